@@ -46,7 +46,7 @@ const BUSY_FLUSHES: u32 = 64;
 #[derive(Debug)]
 pub struct Coalesced<IO> {
     io: IO,
-    /// Read by [`Coalesced::is_http2`], and to be read again.
+    /// Read from the socket and not passed on yet: the first bytes, or those that wait for the end of a pause.
     unread: BytesMut,
     buffer: Vec<u8>,
     /// Bytes at the front of `buffer` that the socket has already taken.
@@ -190,9 +190,15 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
         }
         let before = into.filled().len();
         ready!(self.poll_io(cx, into))?;
-        let read = &into.filled()[before..];
-        self.activity.note_read(read);
-        let resets = self.resets.count(read);
+        // One read may hold hundreds of resets, each of which costs a task: those beyond the bound wait for the pause.
+        let (mut later, resets_max) = (&into.filled()[before..], RESETS_AT_ONCE - self.recent_resets);
+        let resets = self.resets.count(&mut later, resets_max);
+        if !later.is_empty() {
+            let rest = std::mem::replace(&mut self.unread, later.into());
+            self.unread.extend_from_slice(&rest);
+            into.set_filled(into.filled().len() - later.len());
+        }
+        self.activity.note_read(&into.filled()[before..]);
         self.recent_resets += resets;
         self.activity.note_resets(resets);
         Poll::Ready(Ok(()))

@@ -229,3 +229,22 @@ proptest! {
         prop_assert_eq!(&transport.io.taken, &sent, "a flush and a turn bring everything out");
     }
 }
+
+/// Each reset that is passed on costs a task until the pause is over, so the bound must hold within a single read too.
+#[tokio::test(start_paused = true)]
+async fn a_read_ends_at_the_bound_of_resets() {
+    use tokio::io::AsyncWriteExt as _;
+    let sent = [
+        &PREFACE[..],
+        &[0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8].repeat(10 * RESETS_AT_ONCE + 1),
+    ]
+    .concat();
+    let (mut client, socket) = tokio::io::duplex(sent.len());
+    client.write_all(&sent).await.unwrap();
+    let (begun, mut received) = (tokio::time::Instant::now(), vec![0; sent.len()]);
+    Coalesced::new(socket, Activity::default())
+        .read_exact(&mut received)
+        .await
+        .unwrap();
+    assert_eq!((begun.elapsed(), received), (10 * RESETS_PAUSE, sent));
+}

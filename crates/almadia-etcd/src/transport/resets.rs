@@ -23,11 +23,13 @@ pub(crate) struct Resets {
 }
 
 impl Resets {
-    /// The number of resets in these bytes, which follow those of the last call.
-    pub(crate) fn count(&mut self, mut bytes: &[u8]) -> usize {
+    /// Counts the resets in `bytes`, which follow those of the last call. Stops at `resets_max`, and leaves the rest in `bytes`.
+    pub(crate) fn count(&mut self, bytes: &mut &[u8], resets_max: usize) -> usize {
         let mut resets = 0;
-        while !(bytes.is_empty() || self.is_other) {
-            let len = if self.preface < PREFACE.len() {
+        while !bytes.is_empty() && resets < resets_max {
+            let len = if self.is_other {
+                bytes.len()
+            } else if self.preface < PREFACE.len() {
                 let expected = &PREFACE[self.preface..];
                 let len = expected.len().min(bytes.len());
                 self.is_other = expected[..len] != bytes[..len];
@@ -49,7 +51,7 @@ impl Resets {
                 }
                 len
             };
-            bytes = &bytes[len..];
+            *bytes = &bytes[len..];
         }
         resets
     }
@@ -75,10 +77,13 @@ mod tests {
         }
         for len in 1..=said.len() {
             let mut resets = Resets::default();
-            let found: usize = said.chunks(len).map(|part| resets.count(part)).sum();
+            let found: usize = said.chunks(len).map(|mut part| resets.count(&mut part, 9)).sum();
             assert_eq!(found, 2, "in parts of {len} bytes");
         }
         let mut resets = Resets::default();
-        assert_eq!(resets.count(b"GET / HTTP/1.1\r\n") + resets.count(&said), 0);
+        assert_eq!(
+            resets.count(&mut &b"GET / HTTP/1.1\r\n"[..], 9) + resets.count(&mut &said[..], 9),
+            0
+        );
     }
 }
