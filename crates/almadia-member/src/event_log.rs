@@ -107,16 +107,14 @@ impl Member {
     pub fn note_isolation(&self, what: Isolation) {
         let consensus = &self.inner.consensus;
         let overview = &self.inner.overview;
-        let mut isolation = overview.isolation.lock().expect("no panic while it is held");
-        isolation.clone_from(&what);
-        drop(isolation);
+        overview.set_isolation(&what);
         let what = match what {
             Isolation::From(peers) => MemberEvent::Isolated(peers),
             Isolation::Over => MemberEvent::Healed,
         };
         let term = consensus.raft_status().borrow().term;
         let committed = consensus.progress().committed;
-        overview.event_log.note(what, term, committed);
+        overview.event_log().note(what, term, committed);
     }
 }
 
@@ -139,7 +137,7 @@ pub(crate) async fn observe(member: Member, mut installed: watch::Receiver<u64>)
         member
             .inner
             .overview
-            .event_log
+            .event_log()
             .note(what, term, consensus.progress().committed);
     };
     let mut seen = RaftStatus::default();

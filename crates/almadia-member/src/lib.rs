@@ -30,6 +30,7 @@ mod reads;
 mod released;
 pub mod restoring;
 mod start;
+mod storage;
 mod vitals;
 mod waiters;
 

@@ -5,34 +5,26 @@
 use crate::backup::Backup;
 use crate::corruption_check::Quarantine;
 use crate::forward::service;
-use crate::gate::SpaceGate;
-use crate::leader::{LeaderRequest, LeaderRequestError, LeaderResponse, LeaderService};
+use crate::leader::{LeaderRequest, LeaderRequestError, LeaderResponse};
 use crate::leases::LeaseClient;
 use crate::log::LogPage;
-use crate::maintenance::Sizes;
-use crate::membership::drain::Clients;
-use crate::membership::own::Belonging;
-use crate::membership::reconcile::ReconcilerState;
-use crate::overview;
+use crate::membership::own::OwnMembership;
+use crate::overview::OverviewState;
 use crate::proposer::Proposals;
-use crate::reads;
-use crate::waiters::Waiters;
+use crate::reads::Reads;
+use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, Command, Kind, LogIndex, MemberId, Term};
-use almadia_consensus::{ClusterMember, Consensus, FRAME_BYTES_MAX, KeeperHandle, Lane, Pipe};
+use almadia_consensus::{ClusterMember, Consensus, FRAME_BYTES_MAX, Lane, Pipe};
 use almadia_store::{Outcome, View, WatchHub};
-use almadia_wal::Wal;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::watch;
 
 /// Size of a command at most: it travels between members in one frame, together with its envelope.
 pub const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
-
-/// Between two checks whether the log waits for space while consensus ends.
-const ROOM_LOOK: Duration = Duration::from_millis(100);
 
 /// How long a stop waits for another member to take leadership.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(3);
@@ -43,34 +35,18 @@ pub struct Member {
     pub(crate) inner: Arc<Inner>,
 }
 
+/// The parts of a member. Each keeps its state private to its own module.
 pub(crate) struct Inner {
-    pub(crate) cluster: ClusterId,
-    pub(crate) own: MemberId,
-    pub(crate) name: String,
-    pub(crate) request_limit: Duration,
     pub(crate) consensus: Consensus,
     pub(crate) proposals: Proposals,
-    pub(crate) reads: mpsc::Sender<reads::Queued>,
-    pub(crate) leader_service: LeaderService,
+    pub(crate) reads: Reads,
     pub(crate) leases: LeaseClient,
-    pub(crate) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
-    pub(crate) applied: watch::Receiver<LogIndex>,
-    pub(crate) waiters: Arc<Waiters>,
-    pub(crate) belonging: Belonging,
-    pub(crate) is_stopping: AtomicBool,
-    pub(crate) removed: watch::Sender<bool>,
-    pub(crate) recovered: watch::Receiver<bool>,
-    pub(crate) watches: WatchHub,
-    pub(crate) wal: Wal,
-    pub(crate) keeper: KeeperHandle,
-    pub(crate) gate: SpaceGate,
+    pub(crate) membership: OwnMembership,
+    pub(crate) storage: MemberStorage,
     pub(crate) quarantine: Quarantine,
-    pub(crate) sizes: Arc<Sizes>,
     pub(crate) taken: Arc<service::Taken>,
-    pub(crate) reconciler_state: Arc<ReconcilerState>,
-    pub(crate) clients: Clients,
     pub(crate) consensus_runtime: Handle,
-    pub(crate) overview: overview::OverviewState,
+    pub(crate) overview: OverviewState,
 }
 
 impl fmt::Debug for Member {
@@ -182,7 +158,7 @@ impl Member {
         if self.inner.quarantine.is_up() {
             return Err(ProposeError::Corrupt);
         }
-        if !self.inner.gate.admits_command(&command) {
+        if !self.inner.storage.gate().admits_command(&command) {
             return Err(ProposeError::NoSpace);
         }
         let physical = matches!(&command.kind, Some(Kind::Compact(compact)) if compact.physical);
@@ -213,9 +189,8 @@ impl Member {
         self.inner.leases.leader_client().ask(question).await
     }
 
-    /// The client for requests about leases.
-    pub(crate) fn lease_desk(&self) -> &LeaseClient {
-        &self.inner.leases
+    pub(crate) fn consensus(&self) -> &Consensus {
+        &self.inner.consensus
     }
 
     async fn compaction_done(&self) {
@@ -230,26 +205,7 @@ impl Member {
     /// # Errors
     /// [`ReadError`].
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
-        let confirmed = self.confirmed().await;
-        if confirmed.is_err() {
-            self.inner.waiters.metrics.reads_failed.inc();
-        }
-        confirmed
-    }
-
-    async fn confirmed(&self) -> Result<(), ReadError> {
-        let (give, take) = oneshot::channel();
-        self.inner.reads.try_send(give).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => ReadError::Busy,
-            mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
-        })?;
-        match tokio::time::timeout(self.inner.request_limit, take).await {
-            Ok(Ok(())) if self.inner.quarantine.is_up() => Err(ReadError::Corrupt),
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(ReadError::Stopped),
-            Err(_) if self.inner.consensus.standing().borrow().leader.is_none() => Err(ReadError::NoLeader),
-            Err(_) => Err(ReadError::TimedOut),
-        }
+        self.inner.reads.barrier().await
     }
 
     /// Waits until a serializable read is safe: right after a start, this member may not have applied yet everything that it showed before
@@ -259,26 +215,12 @@ impl Member {
     /// [`ReadError::Corrupt`] when this member's state differs from the others'; [`ReadError::TimedOut`] when there is a leader and this
     /// member has still not caught up after the request limit; [`ReadError::Stopped`] when this member ends before that.
     pub async fn recovered(&self) -> Result<(), ReadError> {
-        if self.inner.quarantine.is_up() {
-            return Err(ReadError::Corrupt);
-        }
-        let mut recovered = self.inner.recovered.clone();
-        if *recovered.borrow() {
-            return Ok(());
-        }
-        let waited = tokio::time::timeout(self.inner.request_limit, recovered.wait_for(|done| *done)).await;
-        match waited {
-            Ok(Ok(_)) => Ok(()),
-            // It stops before it has caught up.
-            Ok(Err(_)) => Err(ReadError::Stopped),
-            Err(_) if self.has_leader() => Err(ReadError::TimedOut),
-            Err(_) => Ok(()),
-        }
+        self.inner.reads.recovered().await
     }
 
     /// True when its views hold everything that it has ever shown, also before its start.
     pub fn has_recovered(&self) -> bool {
-        *self.inner.recovered.borrow()
+        self.inner.reads.has_recovered()
     }
 
     /// True while this member serves no client, because its state differs from the others'.
@@ -298,22 +240,12 @@ impl Member {
 
     /// Subscribes to changes of this member's own store.
     pub fn watches(&self) -> WatchHub {
-        self.inner.watches.clone()
+        self.inner.storage.watches().clone()
     }
 
     /// The highest term that it has seen; for response headers.
     pub fn term(&self) -> Term {
         self.inner.consensus.standing().borrow().term
-    }
-
-    /// The cluster.
-    pub fn cluster(&self) -> ClusterId {
-        self.inner.cluster
-    }
-
-    /// This member's id.
-    pub fn id(&self) -> MemberId {
-        self.inner.own
     }
 
     /// This member's status.
@@ -325,21 +257,26 @@ impl Member {
         let view = self.view();
         let live_bytes = view.sizes().live_bytes;
         Status {
-            cluster: inner.cluster,
-            member: inner.own,
-            name: inner.name.clone(),
+            cluster: self.cluster(),
+            member: self.id(),
+            name: inner.membership.name().to_owned(),
             term: standing.term,
             leader: standing.leader,
             is_leader: standing.leading,
             is_learner: members
                 .iter()
-                .any(|member| member.id == inner.own && member.is_learner),
+                .any(|member| member.id == self.id() && member.is_learner),
             last_log: progress.last,
             committed: progress.committed,
             applied: view.applied().0,
-            disk_bytes: inner.sizes.disk_bytes.load(Ordering::Relaxed).max(live_bytes),
+            disk_bytes: inner
+                .storage
+                .sizes()
+                .disk_bytes
+                .load(Ordering::Relaxed)
+                .max(live_bytes),
             live_bytes,
-            no_space: inner.gate.is_closed(),
+            no_space: inner.storage.gate().is_closed(),
             corrupt: inner.quarantine.is_up(),
             members,
         }
@@ -352,7 +289,7 @@ impl Member {
 
     /// True while the disk is full and the log waits: this member acknowledges nothing until there is space, and then goes on.
     pub fn log_waits_for_room(&self) -> bool {
-        self.inner.wal.waits_for_room()
+        self.inner.storage.log_waits_for_room()
     }
 
     /// A range of this member's log, for people and for comparing.
@@ -360,15 +297,7 @@ impl Member {
     /// # Errors
     /// A text for people, when the log cannot be read.
     pub async fn log(&self, from: LogIndex, limit: usize) -> Result<LogPage, String> {
-        let wal = self.inner.wal.clone();
-        let committed = self.inner.consensus.progress().committed;
-        // On the keeper's thread, because old entries are read from files.
-        let read = self
-            .inner
-            .keeper
-            .run(move |_| crate::log::read(&wal, from, limit, committed))
-            .await;
-        read.map_err(|gone| gone.to_string())?
+        self.inner.storage.read_log(from, limit, self.committed()).await
     }
 
     /// Makes a backup of everything this member has applied.
@@ -376,7 +305,11 @@ impl Member {
     /// # Errors
     /// A text for people, when the disk does not allow it.
     pub async fn backup(&self) -> Result<Backup, String> {
-        Backup::open(self.inner.keeper.clone(), self.inner.consensus.newest_view()).await
+        Backup::open(
+            self.inner.storage.keeper().clone(),
+            self.inner.consensus.newest_view(),
+        )
+        .await
     }
 
     /// The current leader; changes can be awaited.
@@ -393,8 +326,8 @@ impl Member {
                 let serving = service::Serving {
                     consensus: inner.consensus.clone(),
                     taken: inner.taken.clone(),
-                    gate: inner.gate.clone(),
-                    leader_service: inner.leader_service.clone(),
+                    gate: inner.storage.gate().clone(),
+                    leader_service: inner.leases.leader_client().leader_service.clone(),
                     member: Arc::downgrade(inner),
                 };
                 drop(tokio::spawn(service::serve(serving, from, pipe)));
@@ -430,16 +363,6 @@ impl Member {
         self.inner.consensus.shutdown().await;
     }
 
-    /// Marks the member as stopping: it is not ready from now on, but goes on serving its clients.
-    pub fn begin_to_stop(&self) {
-        self.inner.is_stopping.store(true, Ordering::Relaxed);
-    }
-
-    /// True once a stop was requested.
-    pub fn is_stopping(&self) -> bool {
-        self.inner.is_stopping.load(Ordering::Relaxed)
-    }
-
     /// Hands leadership over if it has it, and goes on as a follower.
     pub async fn resign(&self) {
         if self.is_surplus() {
@@ -450,7 +373,7 @@ impl Member {
                 return;
             }
         }
-        let hand_over = self.inner.consensus.hand_over(self.inner.own);
+        let hand_over = self.inner.consensus.hand_over(self.id());
         match tokio::time::timeout(HAND_OVER_LIMIT, hand_over).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "leadership was not handed over"),
@@ -465,10 +388,7 @@ impl Member {
         // Consensus may be waiting for the sync of a vote, or begin to wait while it ends; without free space that would never finish.
         // Closing the log ends the wait.
         let without_room = async {
-            while !self.inner.wal.waits_for_room() {
-                tokio::time::sleep(ROOM_LOOK).await;
-            }
-            self.inner.wal.close();
+            self.inner.storage.close_log_when_full().await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -482,6 +402,6 @@ impl Member {
     /// directory must wait for this, or finds new files in it afterwards. A plain stop need not: all of this work may be cut off at any
     /// point.
     pub async fn end_file_work(&self) {
-        self.inner.keeper.end().await;
+        self.inner.storage.keeper().end().await;
     }
 }

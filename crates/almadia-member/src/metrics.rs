@@ -49,7 +49,7 @@ impl Member {
     pub fn stages(&self, index: LogIndex) -> Stages {
         let consensus = self.inner.consensus.metrics();
         Stages {
-            entered: self.inner.waiters.metrics.entered.find(index),
+            entered: self.inner.proposals.metrics().entered.find(index),
             received: consensus.received.find(index),
             persisted: consensus.persisted.find(index),
             committed: consensus.committed.find(index),
@@ -59,8 +59,8 @@ impl Member {
 
     /// Bytes at which writes are refused: the operator's quota, or without one what the volume has room for.
     pub fn quota_bytes(&self) -> u64 {
-        match self.inner.sizes.quota_bytes.get() {
-            0 => self.inner.sizes.free_bytes.get() + self.status().disk_bytes,
+        match self.inner.storage.sizes().quota_bytes.get() {
+            0 => self.inner.storage.sizes().free_bytes.get() + self.status().disk_bytes,
             quota => quota,
         }
     }
@@ -68,8 +68,8 @@ impl Member {
     /// Writes everything that is measured below the API. It takes no lock that a request waits for.
     pub fn write_metrics(&self, writer: &mut MetricsWriter) {
         self.inner.consensus.metrics().write_all(writer);
-        self.inner.waiters.metrics.write(writer, &[]);
-        self.inner.sizes.write(writer, &[]);
+        self.inner.proposals.metrics().write(writer, &[]);
+        self.inner.storage.sizes().write(writer, &[]);
         self.phase().write(writer);
         self.write_log(writer);
         self.write_store(writer);
@@ -79,22 +79,22 @@ impl Member {
     #[rustfmt::skip] // One metric a line.
     fn write_log(&self, writer: &mut MetricsWriter) {
         let (inner, progress, applied) = (&self.inner, self.inner.consensus.progress(), self.view().applied().0);
-        let (queued, undecided) = (inner.proposals.queued(), inner.waiters.undecided());
-        let reads_queued = inner.reads.max_capacity() - inner.reads.capacity();
+        let (queued, undecided) = (inner.proposals.queued(), inner.proposals.undecided());
+        let reads_queued = inner.reads.queued();
         writer.gauge("etcd_server_proposals_committed_total", "The total number of consensus proposals committed.", progress.committed.get());
         writer.gauge("etcd_server_proposals_applied_total", "The total number of consensus proposals applied.", applied.get());
         writer.gauge("etcd_server_proposals_pending", "The current number of pending proposals to commit.", queued + undecided);
         writer.gauge("almadia_proposals_queued", "Commands that wait for their turn to enter the log.", queued);
         writer.gauge("almadia_proposals_undecided", "Commands that were sent to the log and have no outcome yet.", undecided);
         writer.gauge("almadia_reads_queued", "Linearizable reads that wait for a confirmation.", reads_queued);
-        let wal = inner.wal.counters();
+        let wal = inner.storage.log_counters();
         writer.gauge("etcd_disk_wal_write_bytes_total", "Total number of bytes written in WAL.", wal.bytes);
         writer.counter("almadia_wal_groups_total", "Writes of the log, each with one sync.", wal.groups);
         writer.counter("almadia_wal_entries_total", "Entries written to the log; divided by the groups, how many shared a sync.", wal.entries);
         writer.counter("almadia_wal_rotations_total", "Files of the log begun.", wal.rotations);
         writer.counter("almadia_wal_spares_missed_total", "Files of the log that had to be made while requests waited.", wal.spares_missed);
-        writer.gauge("almadia_wal_bytes", "Bytes of the log's files.", inner.wal.disk_bytes());
-        writer.gauge("almadia_wal_waits_for_room", "1 while the disk is full and the log waits.", inner.wal.waits_for_room());
+        writer.gauge("almadia_wal_bytes", "Bytes of the log's files.", inner.storage.log_bytes());
+        writer.gauge("almadia_wal_waits_for_room", "1 while the disk is full and the log waits.", inner.storage.log_waits_for_room());
         for (point, index) in [
             ("last", progress.last), ("committed", progress.committed), ("applied", applied),
             ("checkpoint", progress.checkpoint), ("purged", progress.purged),
@@ -122,12 +122,12 @@ impl Member {
         writer.gauge("almadia_store_bytes", "Bytes of all versions and tombstones.", sizes.bytes);
         writer.gauge("almadia_store_revisions", "Versions and tombstones that compaction has not dropped.", sizes.revisions);
         writer.gauge("almadia_leases", "Leases.", view.leases().len());
-        writer.gauge("almadia_watcher_lag_revisions", "Revisions of the view that the slowest watcher has not been told of.", inner.watches.lag());
+        writer.gauge("almadia_watcher_lag_revisions", "Revisions of the view that the slowest watcher has not been told of.", inner.storage.watches().lag());
         writer.gauge("almadia_compaction_pending", "1 while a compaction has not dropped everything yet.", view.compaction_pending());
         for (reason, is_closed) in [
-            ("disk", inner.gate.is_disk_short()),
-            ("memory", inner.gate.is_reached(Limit::Memory)),
-            ("quota", inner.gate.is_reached(Limit::Quota)),
+            ("disk", inner.storage.gate().is_disk_short()),
+            ("memory", inner.storage.gate().is_reached(Limit::Memory)),
+            ("quota", inner.storage.gate().is_reached(Limit::Quota)),
         ] {
             writer.gauge_of("almadia_gate_closed", "1 while what stores data is refused for this reason.", &[("reason", reason)], is_closed);
         }
@@ -154,7 +154,7 @@ impl Member {
             writer.gauge_of("almadia_peer_lag_entries", "Entries of the leader's log that a member does not have yet; told by the leader.", &[("To", &id.to_string())], lag);
         }
         // Shown only where members come and go by themselves.
-        let reconciled = self.inner.reconciler_state.numbers();
+        let reconciled = self.inner.membership.reconcile_counters();
         if let Some(size) = reconciled.wished {
             writer.gauge("almadia_cluster_wished_size", "Members that the cluster is to have, where they come and go by themselves.", size);
         }

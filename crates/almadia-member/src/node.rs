@@ -397,7 +397,7 @@ impl Node {
     pub async fn shutdown(mut self) -> Result<(), NodeError> {
         self.member.shutdown().await;
         self.acceptor.close();
-        self.member.inner.wal.close();
+        self.member.inner.storage.close_log();
         self.storage.log_end().await?;
         info!("stopped");
         Ok(())

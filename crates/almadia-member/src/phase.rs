@@ -72,7 +72,7 @@ impl Phase {
 impl Member {
     /// This member's phase, once it belongs to a cluster and runs.
     pub fn phase(&self) -> Phase {
-        if *self.inner.removed.borrow() {
+        if self.inner.membership.is_removed() {
             Phase::Removed
         } else if self.is_stopping() && self.is_surplus() {
             Phase::Leaving

@@ -6,6 +6,7 @@
 
 use crate::forward::client::Outgoing;
 use crate::member::{Applied, ProposeError};
+use crate::metrics::RequestMetrics;
 use crate::waiters::{ProposalResult, Waiters};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{Command, MemberId, Proposal, Term, Ticket};
@@ -54,6 +55,16 @@ impl Proposals {
     /// How many commands wait in the queue.
     pub fn queued(&self) -> usize {
         self.queue.max_capacity() - self.queue.capacity()
+    }
+
+    /// The number of commands that were sent to the log and have no outcome yet.
+    pub fn undecided(&self) -> usize {
+        self.waiters.undecided()
+    }
+
+    /// The metrics of commands, shared with reads.
+    pub fn metrics(&self) -> &RequestMetrics {
+        &self.waiters.metrics
     }
 
     /// For a client's command: rejected at once when too many wait already.

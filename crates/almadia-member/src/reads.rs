@@ -4,11 +4,14 @@
 //! everything that was committed at that moment. No disk write, and no work per read except a wake-up.
 
 use crate::apply_events::AppliedUpdates;
+use crate::corruption_check::Quarantine;
 use crate::forward::client::Outgoing;
+use crate::member::ReadError;
 use crate::waiters::Waiters;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_consensus::{Consensus, ReadIndexError, Standing};
+use almadia_wal::LogId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -21,24 +24,135 @@ pub const QUEUE_MAX: usize = 64 * 1024;
 const RETRY: Duration = Duration::from_millis(10);
 
 /// A read waiting for its turn.
-pub type Queued = oneshot::Sender<()>;
+type Queued = oneshot::Sender<()>;
 
-/// Starts the task and returns its queue.
-pub fn start(
+/// Delays reads until this member's view is new enough for them.
+pub(crate) struct Reads {
+    queue: mpsc::Sender<Queued>,
+    applied: watch::Receiver<LogIndex>,
+    recovered: watch::Receiver<bool>,
+    /// The longest wait of one read.
+    limit: Duration,
     consensus: Consensus,
-    heard: &AppliedUpdates,
-    forward: mpsc::Sender<Outgoing>,
-) -> mpsc::Sender<Queued> {
-    let (queue, receive) = mpsc::channel(QUEUE_MAX);
-    let reader = Reader {
-        standing: consensus.standing(),
-        consensus,
-        applied: heard.applied.clone(),
-        forward,
-        waiters: heard.waiters.clone(),
-    };
-    tokio::spawn(reader.run(receive));
-    queue
+    quarantine: Quarantine,
+    /// For its counters.
+    waiters: Arc<Waiters>,
+}
+
+impl Reads {
+    /// Starts the task that confirms reads, then the one that awaits recovery. `own_log` is the last entry in this member's log.
+    pub(crate) fn start(
+        consensus: Consensus,
+        updates: &AppliedUpdates,
+        forward: mpsc::Sender<Outgoing>,
+        quarantine: Quarantine,
+        own_log: Option<LogId>,
+        limit: Duration,
+    ) -> Self {
+        let (queue, receive) = mpsc::channel(QUEUE_MAX);
+        let reader = Reader {
+            standing: consensus.standing(),
+            consensus: consensus.clone(),
+            applied: updates.applied.clone(),
+            forward,
+            waiters: updates.waiters.clone(),
+        };
+        tokio::spawn(reader.run(receive));
+        Self {
+            recovered: watch_recovery(queue.clone(), own_log, updates.applied.clone()),
+            queue,
+            applied: updates.applied.clone(),
+            limit,
+            consensus,
+            quarantine,
+            waiters: updates.waiters.clone(),
+        }
+    }
+
+    /// See [`crate::Member::read_barrier`].
+    pub(crate) async fn barrier(&self) -> Result<(), ReadError> {
+        let confirmed = self.confirmed().await;
+        if confirmed.is_err() {
+            self.waiters.metrics.reads_failed.inc();
+        }
+        confirmed
+    }
+
+    async fn confirmed(&self) -> Result<(), ReadError> {
+        let (give, take) = oneshot::channel();
+        self.queue.try_send(give).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => ReadError::Busy,
+            mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
+        })?;
+        match tokio::time::timeout(self.limit, take).await {
+            Ok(Ok(())) if self.quarantine.is_up() => Err(ReadError::Corrupt),
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => Err(ReadError::Stopped),
+            Err(_) if self.consensus.standing().borrow().leader.is_none() => Err(ReadError::NoLeader),
+            Err(_) => Err(ReadError::TimedOut),
+        }
+    }
+
+    /// See [`crate::Member::recovered`].
+    pub(crate) async fn recovered(&self) -> Result<(), ReadError> {
+        if self.quarantine.is_up() {
+            return Err(ReadError::Corrupt);
+        }
+        let mut recovered = self.recovered.clone();
+        if *recovered.borrow() {
+            return Ok(());
+        }
+        let waited = tokio::time::timeout(self.limit, recovered.wait_for(|done| *done)).await;
+        match waited {
+            Ok(Ok(_)) => Ok(()),
+            // It stops before it has caught up.
+            Ok(Err(_)) => Err(ReadError::Stopped),
+            Err(_) if self.consensus.has_leader() => Err(ReadError::TimedOut),
+            Err(_) => Ok(()),
+        }
+    }
+
+    pub(crate) fn has_recovered(&self) -> bool {
+        *self.recovered.borrow()
+    }
+
+    /// Waits until this member has applied the log up to `index`; false when it stops before.
+    pub(crate) async fn applied(&self, index: LogIndex) -> bool {
+        let mut applied = self.applied.clone();
+        applied.wait_for(|applied| *applied >= index).await.is_ok()
+    }
+
+    /// The number of reads that wait for a confirmation.
+    pub(crate) fn queued(&self) -> usize {
+        self.queue.max_capacity() - self.queue.capacity()
+    }
+}
+
+/// Becomes true when this member has applied everything that was committed at a moment after its start, as a majority has
+/// confirmed: before that, it might show an older state than it showed before it stopped. Its own log is not enough, since it may
+/// have applied and shown entries that its disk had not synced; nor is what a leader says unasked, since that may have been said
+/// before the stop.
+fn watch_recovery(
+    reads: mpsc::Sender<Queued>,
+    own_log: Option<LogId>,
+    mut applied: watch::Receiver<LogIndex>,
+) -> watch::Receiver<bool> {
+    let (tell, recovered) = watch::channel(false);
+    tokio::spawn(async move {
+        if let Some(last) = own_log.filter(|_| planted(Bug::RecoveredByOwnLog)) {
+            let _ = applied.wait_for(|applied| *applied >= last.index).await;
+        } else {
+            let (give, take) = oneshot::channel();
+            let is_asked = reads.send(give).await.is_ok();
+            // The queue ends with the member, not with this.
+            drop(reads);
+            if !is_asked || take.await.is_err() {
+                return;
+            }
+        }
+        tell.send_replace(true);
+    });
+    recovered
 }
 
 struct Reader {

@@ -14,24 +14,22 @@ use crate::limits::Limits;
 use crate::maintenance::{Maintenance, Sizes};
 use crate::member::{Inner, Member};
 use crate::membership::change_service::ChangeService;
-use crate::membership::drain::Clients;
 use crate::membership::maintenance::{self as membership_maintenance, PublishedInfo};
-use crate::membership::own::Belonging;
+use crate::membership::own::OwnMembership;
 use crate::overview;
 use crate::proposer::{self, Proposals};
-use crate::reads;
-use almadia_command::planted::{Bug, planted};
-use almadia_command::{ClusterId, LogIndex, MemberId};
+use crate::reads::Reads;
+use crate::storage::MemberStorage;
+use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{Consensus, Ended, KeeperHandle, MemberInfo, Parts, PeerNetwork, Settings};
 use almadia_disk::Disk;
 use almadia_store::Store;
-use almadia_wal::{LogId, Wal};
+use almadia_wal::Wal;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 /// What a member is made of.
 pub struct MemberOptions {
@@ -227,38 +225,31 @@ impl Member {
             name: parts.name.clone(),
             client_urls: parts.client_urls,
         };
-        let reads = reads::start(consensus.clone(), &updates, forward);
+        let (limit, quarantine) = (parts.request_limit, health.quarantine.clone());
+        let reads = Reads::start(
+            consensus.clone(),
+            &updates,
+            forward,
+            quarantine,
+            wal.last(),
+            limit,
+        );
+        let leases = LeaseClient::new(own, parts.drawn, leading.leader_client, limit);
+        let changes = leading.change_service;
         let inner = Arc::new(Inner {
-            cluster: parts.cluster,
-            own,
-            name: parts.name,
-            request_limit: parts.request_limit,
-            recovered: watch_recovery(reads.clone(), wal.last(), updates.applied.clone()),
-            reads,
-            leader_service: leading.leader_client.leader_service.clone(),
-            leases: LeaseClient::new(own, parts.drawn, leading.leader_client, parts.request_limit),
-            random: Mutex::new(parts.random),
-            applied: updates.applied,
-            waiters: updates.waiters,
-            belonging: Belonging::default(),
-            is_stopping: AtomicBool::new(false),
-            removed: watch::Sender::new(false),
-            watches,
             consensus,
             proposals,
-            wal,
-            keeper,
-            gate: health.gate,
+            reads,
+            leases,
+            membership: OwnMembership::new(parts.cluster, own, parts.name, limit, parts.random, &changes),
+            storage: MemberStorage::new(watches, wal, keeper, health.gate, health.sizes),
             quarantine: health.quarantine,
-            sizes: health.sizes,
             taken: Arc::default(),
-            reconciler_state: leading.change_service.reconciler().reconciler_state().clone(),
-            clients: Clients::default(),
             consensus_runtime: runtime.clone(),
             overview: overview::OverviewState::new(network, parts.drawn),
         });
         let member = Self { inner };
-        member.spawn_tasks(updates.installed, leading.change_service, info);
+        member.spawn_tasks(updates.installed, changes, info);
         Ok(member)
     }
 
@@ -281,31 +272,4 @@ async fn start_consensus(
         Ok(consensus)
     });
     started.await.expect("starting consensus does not panic")
-}
-
-/// Becomes true when this member has applied everything that was committed at a moment after its start, as a majority has
-/// confirmed: before that, it might show an older state than it showed before it stopped. Its own log is not enough, since it may
-/// have applied and shown entries that its disk had not synced; nor is what a leader says unasked, since that may have been said
-/// before the stop.
-fn watch_recovery(
-    reads: mpsc::Sender<reads::Queued>,
-    own_log: Option<LogId>,
-    mut applied: watch::Receiver<LogIndex>,
-) -> watch::Receiver<bool> {
-    let (tell, recovered) = watch::channel(false);
-    tokio::spawn(async move {
-        if let Some(last) = own_log.filter(|_| planted(Bug::RecoveredByOwnLog)) {
-            let _ = applied.wait_for(|applied| *applied >= last.index).await;
-        } else {
-            let (give, take) = oneshot::channel();
-            let is_asked = reads.send(give).await.is_ok();
-            // The queue ends with the member, not with this.
-            drop(reads);
-            if !is_asked || take.await.is_err() {
-                return;
-            }
-        }
-        tell.send_replace(true);
-    });
-    recovered
 }

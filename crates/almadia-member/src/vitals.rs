@@ -62,14 +62,14 @@ pub struct Files {
 impl Vitals {
     #[doc(hidden)]
     pub fn tally(&self) -> &RequestMetrics {
-        &self.member.inner.waiters.metrics
+        self.member.inner.proposals.metrics()
     }
 }
 
 impl Member {
     #[doc(hidden)]
     pub fn vitals(&self) -> Vitals {
-        let (inner, view, files) = (&self.inner, self.view(), &self.inner.sizes);
+        let (inner, view, files) = (&self.inner, self.view(), self.inner.storage.sizes());
         let consensus = inner.consensus.metrics().clone();
         Vitals {
             member: self.clone(),
@@ -81,19 +81,19 @@ impl Member {
             peers: consensus.peers(),
             view_age: consensus.applied.last().map(|(_, at)| at.elapsed()),
             consensus,
-            wal: inner.wal.counters(),
-            wal_bytes: inner.wal.disk_bytes(),
-            wal_waits: inner.wal.waits_for_room(),
+            wal: inner.storage.log_counters(),
+            wal_bytes: inner.storage.log_bytes(),
+            wal_waits: inner.storage.log_waits_for_room(),
             queued: inner.proposals.queued(),
-            undecided: inner.waiters.undecided(),
-            reads_queued: inner.reads.max_capacity() - inner.reads.capacity(),
+            undecided: inner.proposals.undecided(),
+            reads_queued: inner.reads.queued(),
             sizes: view.sizes(),
             leases: view.leases().len(),
             revisions: (view.revision().get(), view.compacted().get()),
             auth_revision: view.auth().revision(),
             compaction_pending: view.compaction_pending(),
-            watchers_live: inner.watches.live(),
-            watcher_lag: inner.watches.lag(),
+            watchers_live: inner.storage.watches().live(),
+            watcher_lag: inner.storage.watches().lag(),
             files: Files {
                 segments: files.segments.get(),
                 live_bytes: files.segment_live_bytes.get(),
@@ -104,11 +104,11 @@ impl Member {
                 quota_bytes: files.quota_bytes.get(),
             },
             gates: [
-                inner.gate.is_disk_short(),
-                inner.gate.is_reached(Limit::Memory),
-                inner.gate.is_reached(Limit::Quota),
+                inner.storage.gate().is_disk_short(),
+                inner.storage.gate().is_reached(Limit::Memory),
+                inner.storage.gate().is_reached(Limit::Quota),
             ],
-            course: inner.reconciler_state.numbers(),
+            course: inner.membership.reconcile_counters(),
             recovered: self.has_recovered(),
         }
     }

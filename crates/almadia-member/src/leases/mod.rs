@@ -94,9 +94,8 @@ impl Member {
         if let Some(ttl) = self.renew_lease_at_once(lease) {
             return Ok(ttl);
         }
-        let reconciler_state = self.lease_desk();
-        let kept =
-            tokio::time::timeout(reconciler_state.request_limit, reconciler_state.keep_alive(lease)).await;
+        let leases = &self.inner.leases;
+        let kept = tokio::time::timeout(leases.request_limit, leases.keep_alive(lease)).await;
         let kept = kept.unwrap_or(Err(LeaderRequestError::TimedOut))?;
         self.shows_what_it_has_shown().await?;
         Ok(kept)
@@ -107,7 +106,7 @@ impl Member {
         if !self.has_recovered() {
             return None;
         }
-        self.lease_desk().renew_at_once(lease)
+        self.inner.leases.renew_at_once(lease)
     }
 
     /// The time that a lease has left; `None` when there is no such lease, or it has reached its end.
@@ -165,7 +164,7 @@ impl Member {
     pub fn draw_lease_id(&self) -> LeaseId {
         // An odd step visits every number before one repeats.
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-        let drawn = mixed(self.lease_desk().ids.fetch_add(STEP, Ordering::Relaxed));
+        let drawn = mixed(self.inner.leases.ids.fetch_add(STEP, Ordering::Relaxed));
         LeaseId((drawn >> 1).max(1) as i64)
     }
 }

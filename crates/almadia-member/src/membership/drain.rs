@@ -34,7 +34,7 @@ enum DrainState {
 
 /// The drain's state, for the tasks that wait for it.
 #[derive(Debug, Default)]
-pub(crate) struct Clients(watch::Sender<DrainState>);
+pub(super) struct Clients(watch::Sender<DrainState>);
 
 impl Clients {
     fn are_served(&self) -> bool {
@@ -66,17 +66,21 @@ impl Member {
     /// reject new ones, and then call [`Member::serves_nobody`].
     pub async fn is_next_to_leave(&self) {
         let begun = |drain_state: &DrainState| *drain_state != DrainState::Serving;
-        self.inner.clients.reach(begun).await;
+        self.inner.membership.clients().reach(begun).await;
     }
 
     /// Reports that no client call is under way on this member and none can begin: a scale-down may remove it now.
     pub fn serves_nobody(&self) {
-        self.inner.clients.0.send_replace(DrainState::Drained);
+        self.inner
+            .membership
+            .clients()
+            .0
+            .send_replace(DrainState::Drained);
     }
 
     /// Returns once the target size includes this member.
     pub async fn is_wanted(&self) {
-        let reconciling = self.inner.reconciler_state.reconciling();
+        let reconciling = self.inner.membership.reconciler_state().reconciling();
         let Some(mut wished) = reconciling.map(|reconciling| reconciling.wished.clone()) else {
             return;
         };
@@ -92,7 +96,7 @@ impl Member {
 /// Reports to the leader that this member is beyond the target size, for as long as it is: the leader removes no running member that does
 /// not know the new size. Reports again at once when the clients are drained.
 pub(super) async fn leave(member: &Member) {
-    let clients = &member.inner.clients;
+    let clients = member.inner.membership.clients();
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -62,12 +62,12 @@ impl Member {
         let Some(applied) = applied.filter(|applied| !applied.is_joint) else {
             return;
         };
-        let reconciler_state = &self.inner.reconciler_state;
+        let reconciler_state = self.inner.membership.reconciler_state();
         let told = reconciler_state
             .history()
             .see(applied, reconciler_state.reconciling());
         // Entries that are read again after a start are not logged.
-        if *self.inner.recovered.borrow() {
+        if self.has_recovered() {
             for words in told {
                 tracing::info!("{words}");
             }
@@ -76,7 +76,7 @@ impl Member {
 
     /// Takes over the leader's lines.
     pub(super) fn learn_history(&self, leaders: Vec<MembershipEvent>) {
-        self.inner.reconciler_state.history().learn(leaders);
+        self.inner.membership.reconciler_state().history().learn(leaders);
     }
 }
 

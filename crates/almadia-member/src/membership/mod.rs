@@ -7,7 +7,7 @@
 
 mod admission;
 pub(crate) mod change_service;
-pub(crate) mod drain;
+mod drain;
 mod history;
 pub(crate) mod maintenance;
 pub(crate) mod own;
@@ -276,7 +276,11 @@ impl Member {
 
     /// Waits until a change is applied here.
     async fn see(&self, done: &Done) -> Result<Changed, MemberChangeError> {
-        let applied = timeout(self.request_limit(), self.applied(LogIndex(done.index))).await;
+        let applied = timeout(
+            self.request_limit(),
+            self.inner.reads.applied(LogIndex(done.index)),
+        )
+        .await;
         match applied {
             Ok(true) => Ok(Changed {
                 member: MemberId(done.member),

@@ -1,33 +1,110 @@
 //! Answers a member's questions about its own place in the cluster.
 
-use super::reconcile::Reconciling;
+use super::change_service::ChangeService;
+use super::drain::Clients;
+use super::reconcile::{ReconcileCounters, ReconcilerState, Reconciling};
 use super::request::ChangeRules;
 use crate::identity::draw_id;
 use crate::member::Member;
-use almadia_command::{LogIndex, MemberId};
-use almadia_consensus::Consensus;
+use almadia_command::{ClusterId, MemberId};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::sync::watch;
 
-/// A member's state about its own membership.
-#[derive(Default)]
-pub(crate) struct Belonging {
+/// A member's identity, and its state from joining to leaving.
+pub(crate) struct OwnMembership {
+    cluster: ClusterId,
+    own: MemberId,
+    name: String,
+    /// The longest wait for a membership change.
+    request_limit: Duration,
+    /// For the ids of new members.
+    random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     /// Stays true once set; see [`Member::is_learner`].
     has_vote: AtomicBool,
     rules: Mutex<ChangeRules>,
+    is_stopping: AtomicBool,
+    removed: watch::Sender<bool>,
+    reconciler_state: Arc<ReconcilerState>,
+    clients: Clients,
+}
+
+impl OwnMembership {
+    pub(crate) fn new(
+        cluster: ClusterId,
+        own: MemberId,
+        name: String,
+        request_limit: Duration,
+        random: Box<dyn FnMut() -> u64 + Send>,
+        changes: &ChangeService,
+    ) -> Self {
+        Self {
+            cluster,
+            own,
+            name,
+            request_limit,
+            random: Mutex::new(random),
+            has_vote: AtomicBool::new(false),
+            rules: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+            removed: watch::Sender::new(false),
+            reconciler_state: changes.reconciler().reconciler_state().clone(),
+            clients: Clients::default(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        *self.removed.borrow()
+    }
+
+    pub(crate) fn reconcile_counters(&self) -> ReconcileCounters {
+        self.reconciler_state.numbers()
+    }
+
+    pub(super) fn reconciler_state(&self) -> &ReconcilerState {
+        &self.reconciler_state
+    }
+
+    pub(super) fn clients(&self) -> &Clients {
+        &self.clients
+    }
 }
 
 impl Member {
+    /// The cluster.
+    pub fn cluster(&self) -> ClusterId {
+        self.inner.membership.cluster
+    }
+
+    /// This member's id.
+    pub fn id(&self) -> MemberId {
+        self.inner.membership.own
+    }
+
+    /// Marks the member as stopping: it is not ready from now on, but goes on serving its clients.
+    pub fn begin_to_stop(&self) {
+        self.inner.membership.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// True once a stop was requested.
+    pub fn is_stopping(&self) -> bool {
+        self.inner.membership.is_stopping.load(Ordering::Relaxed)
+    }
+
     /// True while this member is a learner, by the newest membership applied here: it serves only what learners serve. Cheap for voters.
     pub fn is_learner(&self) -> bool {
         // A vote is permanent: a voter never becomes a learner again.
-        if self.inner.belonging.has_vote.load(Ordering::Relaxed) {
+        if self.inner.membership.has_vote.load(Ordering::Relaxed) {
             return false;
         }
         let own = self.members().into_iter().find(|one| one.id == self.id());
         let has_vote = own.as_ref().is_some_and(|own| !own.is_learner);
-        self.inner.belonging.has_vote.store(has_vote, Ordering::Relaxed);
+        self.inner.membership.has_vote.store(has_vote, Ordering::Relaxed);
         own.is_some_and(|own| own.is_learner)
     }
 
@@ -41,13 +118,13 @@ impl Member {
     }
 
     fn lock_rules(&self) -> MutexGuard<'_, ChangeRules> {
-        let rules = self.inner.belonging.rules.lock();
+        let rules = self.inner.membership.rules.lock();
         rules.expect("no task panics while copying a value")
     }
 
     /// Returns once this member has read in its log that it was removed from the cluster.
     pub async fn removed(&self) {
-        let mut removed = self.inner.removed.subscribe();
+        let mut removed = self.inner.membership.removed.subscribe();
         // The sender lives as long as this member.
         let _ = removed.wait_for(|removed| *removed).await;
     }
@@ -57,15 +134,15 @@ impl Member {
     /// # Panics
     /// When called twice.
     pub fn reconcile(&self, reconciling: Reconciling) {
-        self.inner.reconciler_state.open(reconciling);
+        self.inner.membership.reconciler_state.open(reconciling);
     }
 
     /// True when the target size excludes this member, so that it must leave for good.
     pub fn is_surplus(&self) -> bool {
-        let Some(reconciling) = self.inner.reconciler_state.reconciling() else {
+        let Some(reconciling) = self.inner.membership.reconciler_state.reconciling() else {
             return false;
         };
-        let rank = reconciling.roll.rank(&self.inner.name, &[]);
+        let rank = reconciling.roll.rank(&self.inner.membership.name, &[]);
         let wished = *reconciling.wished.borrow();
         rank.zip(wished)
             .is_some_and(|(rank, wished)| wished > 0 && rank >= wished)
@@ -74,6 +151,7 @@ impl Member {
     /// The target size of the cluster, as far as this member knows.
     pub fn wished_size(&self) -> Option<u32> {
         self.inner
+            .membership
             .reconciler_state
             .reconciling()
             .and_then(|reconciling| *reconciling.wished.borrow())
@@ -81,34 +159,25 @@ impl Member {
 
     /// True when empty members are admitted automatically.
     pub fn is_unattended(&self) -> bool {
-        self.inner.reconciler_state.reconciling().is_some()
+        self.inner.membership.reconciler_state.reconciling().is_some()
     }
 
     pub(super) fn note_removed(&self) {
-        self.inner.removed.send_replace(true);
-    }
-
-    pub(super) fn consensus(&self) -> &Consensus {
-        &self.inner.consensus
+        self.inner.membership.removed.send_replace(true);
     }
 
     pub(super) fn request_limit(&self) -> Duration {
-        self.inner.request_limit
+        self.inner.membership.request_limit
     }
 
     /// Draws an id for a new member.
     pub(super) fn draw_new_id(&self) -> MemberId {
         let mut random = self
             .inner
+            .membership
             .random
             .lock()
             .expect("no task panics while drawing a number");
         MemberId(draw_id(&mut **random))
-    }
-
-    /// Waits until this member has applied the log up to `index`; false when it stops before.
-    pub(super) async fn applied(&self, index: LogIndex) -> bool {
-        let mut applied = self.inner.applied.clone();
-        applied.wait_for(|applied| *applied >= index).await.is_ok()
     }
 }

@@ -70,9 +70,7 @@ impl Member {
             let Some(peer) = members.iter().find(|one| one.id == id) else {
                 return;
             };
-            line = line
-                .ask(self.inner.overview.network.clone(), address_of(peer))
-                .await;
+            line = line.ask(self.inner.overview.network(), address_of(peer)).await;
             let applied = line.newest.take().map_or(0, |(report, _)| report.applied);
             if applied >= index.0 {
                 return;
@@ -104,7 +102,7 @@ impl ClusterMonitor {
                 self.lines.insert(membered.id, line);
                 continue;
             }
-            let network = self.member.inner.overview.network.clone();
+            let network = self.member.inner.overview.network();
             let address = address_of(membered);
             asked.spawn(async move { (address.member, line.ask(network, address).await) });
         }

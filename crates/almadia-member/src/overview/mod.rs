@@ -21,12 +21,12 @@ use std::sync::{Arc, Mutex, Weak};
 
 /// The state behind a member's reports and its questions to the others.
 pub(crate) struct OverviewState {
-    pub(crate) event_log: EventLog,
+    event_log: EventLog,
     /// The peers from which this member was isolated on purpose, as last reported.
-    pub(crate) isolation: Mutex<Isolation>,
-    pub(crate) network: Arc<dyn PeerNetwork>,
+    isolation: Mutex<Isolation>,
+    network: Arc<dyn PeerNetwork>,
     /// The number drawn for this start of the process.
-    pub(crate) drawn: u32,
+    drawn: u32,
 }
 
 impl OverviewState {
@@ -37,6 +37,19 @@ impl OverviewState {
             network,
             drawn,
         }
+    }
+
+    pub(crate) fn event_log(&self) -> &EventLog {
+        &self.event_log
+    }
+
+    pub(crate) fn network(&self) -> Arc<dyn PeerNetwork> {
+        self.network.clone()
+    }
+
+    pub(crate) fn set_isolation(&self, now: &Isolation) {
+        let mut isolation = self.isolation.lock().expect("no panic while it is held");
+        isolation.clone_from(now);
     }
 }
 

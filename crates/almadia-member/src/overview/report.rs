@@ -186,7 +186,7 @@ impl Member {
         let inner = &self.inner;
         let (status, raft_status) = (self.status(), *inner.consensus.raft_status().borrow());
         let view = self.view();
-        let (sizes, written) = (view.sizes(), inner.wal.counters());
+        let (sizes, written) = (view.sizes(), inner.storage.log_counters());
         let after = if options.life == inner.overview.drawn {
             options.after
         } else {
@@ -210,7 +210,7 @@ impl Member {
             disk_bytes: status.disk_bytes,
             no_space: status.no_space,
             corrupt: status.corrupt,
-            watchers: inner.watches.live() as u64,
+            watchers: inner.storage.watches().live() as u64,
             entries_written: written.entries,
             syncs: written.groups,
             leases: view.leases().len() as u64,
@@ -253,7 +253,7 @@ impl Member {
         let mut terms = Vec::new();
         for index in (first..=last.get()).rev() {
             // Entries that were purged, or truncated meanwhile, have no term any more.
-            let Some(id) = self.inner.wal.log_id_at(LogIndex(index)) else {
+            let Some(id) = self.inner.storage.log_id_at(LogIndex(index)) else {
                 break;
             };
             terms.push(id.term.get());

@@ -66,7 +66,8 @@ impl Member {
         if !self.has_leader() {
             return Ok(self
                 .inner
-                .reconciler_state
+                .membership
+                .reconciler_state()
                 .cluster_status(Vec::new(), LEADERLESS.to_owned()));
         }
         self.leaders_cluster_status().await

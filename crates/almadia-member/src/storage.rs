@@ -1,0 +1,101 @@
+//! Holds a running member's log, keeper, watches and measurements of space.
+//!
+//! Only consensus writes to the log: the other parts can read it and close it.
+
+use crate::gate::SpaceGate;
+use crate::log::LogPage;
+use crate::maintenance::Sizes;
+use almadia_command::LogIndex;
+use almadia_consensus::KeeperHandle;
+use almadia_store::WatchHub;
+use almadia_wal::{Counters, LogId, Wal};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two checks whether the log waits for space while consensus ends.
+const ROOM_LOOK: Duration = Duration::from_millis(100);
+
+/// The storage of a running member. The maintenance task keeps `gate` and `sizes` up to date.
+pub(crate) struct MemberStorage {
+    watches: WatchHub,
+    wal: Wal,
+    keeper: KeeperHandle,
+    gate: SpaceGate,
+    sizes: Arc<Sizes>,
+}
+
+impl MemberStorage {
+    pub(crate) fn new(
+        watches: WatchHub,
+        wal: Wal,
+        keeper: KeeperHandle,
+        gate: SpaceGate,
+        sizes: Arc<Sizes>,
+    ) -> Self {
+        Self {
+            watches,
+            wal,
+            keeper,
+            gate,
+            sizes,
+        }
+    }
+
+    pub(crate) fn watches(&self) -> &WatchHub {
+        &self.watches
+    }
+
+    pub(crate) fn keeper(&self) -> &KeeperHandle {
+        &self.keeper
+    }
+
+    pub(crate) fn gate(&self) -> &SpaceGate {
+        &self.gate
+    }
+
+    pub(crate) fn sizes(&self) -> &Sizes {
+        &self.sizes
+    }
+
+    pub(crate) fn log_counters(&self) -> Counters {
+        self.wal.counters()
+    }
+
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.wal.disk_bytes()
+    }
+
+    pub(crate) fn log_id_at(&self, index: LogIndex) -> Option<LogId> {
+        self.wal.log_id_at(index)
+    }
+
+    pub(crate) fn log_waits_for_room(&self) -> bool {
+        self.wal.waits_for_room()
+    }
+
+    /// Reads on the keeper's thread, because old entries come from files.
+    pub(crate) async fn read_log(
+        &self,
+        from: LogIndex,
+        limit: usize,
+        committed: LogIndex,
+    ) -> Result<LogPage, String> {
+        let wal = self.wal.clone();
+        let read = self
+            .keeper
+            .run(move |_| crate::log::read(&wal, from, limit, committed));
+        read.await.map_err(|gone| gone.to_string())?
+    }
+
+    pub(crate) fn close_log(&self) {
+        self.wal.close();
+    }
+
+    /// Closes the log once it waits for space; never returns before that.
+    pub(crate) async fn close_log_when_full(&self) {
+        while !self.wal.waits_for_room() {
+            tokio::time::sleep(ROOM_LOOK).await;
+        }
+        self.wal.close();
+    }
+}
