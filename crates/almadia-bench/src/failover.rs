@@ -116,7 +116,7 @@ fn check(arguments: &FailoverArguments, target: &Target) -> Result<(), CommandEr
     Ok(())
 }
 
-/// Waits until all members respond and one of them leads.
+/// Waits until a member reports that it leads.
 async fn wait_for_leader(target: &Target) -> Result<usize, CommandError> {
     let until = Instant::now() + LEADER_MAX;
     loop {

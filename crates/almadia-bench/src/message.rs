@@ -231,7 +231,7 @@ pub fn find_number(message: &[u8], number: u64) -> u64 {
         .unwrap_or(0)
 }
 
-/// How often a field with bytes occurs.
+/// Counts the occurrences of a field with bytes.
 pub fn count_of(message: &[u8], number: u64) -> usize {
     all_bytes(message, number).count()
 }

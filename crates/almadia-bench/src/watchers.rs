@@ -48,7 +48,7 @@ pub enum Expected {
     Nothing,
 }
 
-/// What the watchers and the writers share.
+/// The state shared by watchers and writers.
 #[derive(Debug, Default)]
 pub struct Board {
     /// The counted time.
@@ -61,7 +61,7 @@ pub struct Board {
 }
 
 impl Board {
-    /// How many watches the server has created.
+    /// The number of watches that the server has created.
     pub fn created(&self) -> usize {
         self.created.load(Ordering::Acquire)
     }

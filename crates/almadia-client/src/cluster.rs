@@ -45,7 +45,7 @@ const ANSWER_SHARE: u32 = 4;
 /// Responses may be larger than gRPC's default of 4 MiB: a range has no limit.
 pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// What the client may do when no response arrives.
+/// The retry policy for a call without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
     /// The call changes nothing, or may be carried out twice: try the next member.
@@ -54,7 +54,7 @@ pub enum Repeat {
     OnlyIfNotCarriedOut,
 }
 
-/// How long a member may take to respond.
+/// The time limit for a member's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Patience {
     /// Until the command's time limit.

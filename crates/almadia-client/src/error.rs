@@ -58,7 +58,7 @@ pub enum CommandError {
         "unknown: the write may or may not have been carried out ({reason}); look at what is there before you repeat it"
     )]
     Unknown {
-        /// What happened instead of a response.
+        /// The failure that prevented a response.
         reason: String,
     },
     /// Something else went wrong.
@@ -72,7 +72,7 @@ pub enum CommandError {
 const TOO_LARGE: &str =
     "; members take 1.5 MiB (1572864 bytes) unless they were started with another --max-request-bytes";
 
-/// What to do about errors that the request itself did not cause.
+/// Advice for errors that the request itself did not cause.
 fn advice(message: &str) -> &'static str {
     [
         (

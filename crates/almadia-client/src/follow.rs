@@ -15,7 +15,7 @@ use super::output::tell as tell_output;
 const BACK_OFF_MIN: Duration = Duration::from_millis(50);
 const BACK_OFF_MAX: Duration = Duration::from_secs(2);
 
-/// What follows after a message.
+/// The next step after a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Wait for the next one.
@@ -82,7 +82,7 @@ async fn follow_on<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(
     }
 }
 
-/// How a stream ended.
+/// The reason why a stream ended.
 enum Read {
     /// No more messages are needed.
     End,

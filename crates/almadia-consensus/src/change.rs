@@ -37,7 +37,7 @@ pub struct MemberProgress {
     pub member: ClusterMember,
     /// The last entry that its log shares with the leader's.
     pub matched: Option<LogIndex>,
-    /// How long ago it last answered the leader; `None` when it never did. Zero for the leader itself.
+    /// The time since its last answer to the leader; `None` when it never answered. Zero for the leader itself.
     pub silent_for: Option<Duration>,
 }
 
@@ -206,7 +206,7 @@ impl Consensus {
     }
 }
 
-/// What is written for a change.
+/// The membership to write for a change.
 enum Next {
     Whole(RaftMembership),
     Info(u64, MemberInfo),

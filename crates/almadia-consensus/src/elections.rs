@@ -99,7 +99,7 @@ fn led_by(peer: MemberId, metrics: &RaftMetrics<Types>) -> Option<u64> {
     (metrics.current_leader == Some(peer.0)).then_some(metrics.current_term)
 }
 
-/// How many voters campaign before this member when `gone` has ended; none when this member does not vote.
+/// The number of voters that campaign before this member when `gone` has ended; none when this member does not vote.
 fn turn(gone: MemberId, metrics: &RaftMetrics<Types>) -> Option<u32> {
     let mut left = metrics.membership_config.voter_ids().filter(|id| *id != gone.0);
     left.position(|id| id == metrics.id)

@@ -92,7 +92,7 @@ pub enum DialError {
     Unreachable {
         /// The peer's name.
         name: String,
-        /// What was tried last.
+        /// The URL tried last.
         url: String,
         /// The system's error.
         reason: String,

@@ -202,6 +202,6 @@ pub fn from_entry(entry: almadia_wal::Entry) -> Result<RaftEntry, BadEntry> {
 pub struct BadEntry {
     /// Its position.
     pub index: LogIndex,
-    /// What does not fit.
+    /// The mismatch, as text.
     pub reason: String,
 }

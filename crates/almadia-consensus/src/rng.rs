@@ -121,7 +121,7 @@ impl AsyncRuntime for Runtime {
 mod tests {
     use super::*;
 
-    /// What a generator draws shows in its state.
+    /// Returns generator states, which determine the draws.
     fn drawn() -> [String; 2] {
         [(); 2].map(|()| format!("{:?}", generator()))
     }

@@ -93,7 +93,7 @@ impl<B: Backend> Edge<B> {
         self.state.shared.wait().await;
     }
 
-    /// How connections are served.
+    /// The protocol settings for connections.
     pub(crate) fn protocol(&self, config: &Config) -> Protocol {
         Protocol::new(config, self.state.metrics.bounds.clone())
     }

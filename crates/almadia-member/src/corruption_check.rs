@@ -25,7 +25,7 @@ const REMEMBERED_MAX: usize = 8;
 /// After this long without a result, the member waits for the next compaction.
 const JUDGED_WITHIN: Duration = Duration::from_secs(60);
 
-/// How long a member that differs waits for the leader's state before it asks again.
+/// A member that differs waits this long for the leader's state before it asks again.
 const STATE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A ticket that no caller's proposal has: no task waits for the entry.

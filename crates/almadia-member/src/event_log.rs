@@ -57,7 +57,7 @@ pub struct Event {
     pub term: Term,
     /// The commit index that it knew then.
     pub committed: LogIndex,
-    /// What happened.
+    /// The kind of event, with its details.
     pub what: MemberEvent,
 }
 

@@ -54,7 +54,7 @@ pub struct Hello {
     pub lane: u8,
 }
 
-/// What a first frame can be.
+/// The kinds of first frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FirstFrame {
     /// The other side introduces itself.

@@ -86,7 +86,7 @@ pub enum IdentityError {
         "{IDENT_FILE} is damaged ({what}): restore the data directory or remove it, to come back as a new member"
     )]
     Damaged {
-        /// What is wrong.
+        /// The defect.
         what: &'static str,
     },
     /// There is a log without an identity.

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 /// Size of a command at most: it travels between members in one frame, together with its envelope.
 pub const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
 
-/// How long a stop waits for another member to take leadership.
+/// A stop waits this long for another member to take leadership.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(3);
 
 /// A member that runs. Cheap to clone.

@@ -103,7 +103,7 @@ impl NodeOptions {
     }
 }
 
-/// How many members the cluster should have.
+/// A source of the cluster's target size.
 pub trait TargetSize: Send + Sync {
     /// The newest size; `None` until it is known.
     fn size(&self) -> watch::Receiver<Option<u32>>;
@@ -141,7 +141,7 @@ pub enum NodeError {
          acknowledged. Restore wal/, or empty the whole data directory so that it joins as a new member"
     )]
     LogMissing {
-        /// What shows that there was a log.
+        /// The evidence that there was a log.
         store: String,
     },
     /// The store cannot be read.
@@ -155,7 +155,7 @@ pub enum NodeError {
     Threads(io::Error),
 }
 
-/// How a member ended.
+/// The reason why a member ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// It stopped as requested and belongs to its cluster still.
@@ -197,7 +197,7 @@ pub struct Node {
 }
 
 impl Opened {
-    /// What the process tells peers of this member.
+    /// The identity that this member presents to its peers.
     pub fn peer_identity(&self) -> &PeerIdentity {
         &self.peer_identity
     }

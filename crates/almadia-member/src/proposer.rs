@@ -25,7 +25,7 @@ pub const QUEUE_MAX: usize = 5000;
 /// Commands of one batch at most.
 const BATCH_MAX: usize = 1024;
 
-/// How long the next batch waits for the last one at most.
+/// The longest wait of a batch for the previous one.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1);
 
 /// A command's bytes, the caller that waits for its result, and since when.
@@ -52,7 +52,7 @@ impl Proposals {
         }
     }
 
-    /// How many commands wait in the queue.
+    /// The number of commands in the queue.
     pub fn queued(&self) -> usize {
         self.queue.max_capacity() - self.queue.capacity()
     }

@@ -31,7 +31,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-/// What a member is made of.
+/// The settings and resources that a member starts with.
 pub struct MemberOptions {
     /// The cluster it belongs to.
     pub cluster: ClusterId,
@@ -43,9 +43,9 @@ pub struct MemberOptions {
     pub founders: Vec<(MemberId, MemberInfo)>,
     /// Timers of consensus.
     pub settings: Settings,
-    /// How long a request waits for its outcome before the answer is "unknown".
+    /// A request waits this long for its outcome; then the answer is "unknown".
     pub request_limit: Duration,
-    /// What it may hold.
+    /// The bounds on its resources.
     pub limits: Limits,
     /// Where clients reach it.
     pub client_urls: Vec<String>,
@@ -111,7 +111,7 @@ impl Leading {
     }
 }
 
-/// What of the ingredients is needed again and again.
+/// The options that the leader's services need.
 #[derive(Clone, Copy)]
 struct Timing {
     own: MemberId,
@@ -253,7 +253,7 @@ impl Member {
         Ok(member)
     }
 
-    /// What a member does by itself: it keeps its event log and its entry in the membership.
+    /// Spawns the tasks that keep the event log and this member's entry in the membership.
     fn spawn_tasks(&self, installed: watch::Receiver<u64>, changes: ChangeService, info: PublishedInfo) {
         let runtime = &self.inner.consensus_runtime;
         runtime.spawn(event_log::observe(self.clone(), installed));

@@ -171,7 +171,7 @@ impl Waiters {
         self.progress.notify_one();
     }
 
-    /// How many proposals have no outcome yet.
+    /// The number of proposals without an outcome yet.
     pub fn undecided(&self) -> usize {
         self.state().waiting.len()
     }

@@ -55,7 +55,7 @@ pub struct Family<M> {
     by_values: Arc<Mutex<BTreeMap<Vec<String>, M>>>,
 }
 
-/// What a field declared by [`metrics!`] can be.
+/// The type of a field declared by [`metrics!`].
 pub trait Metric {
     /// Writes the metric under this name.
     fn write(&self, writer: &mut MetricsWriter, name: &'static str, help: &str, labels: Labels<'_>);
@@ -291,7 +291,7 @@ mod tests {
         assert!((read.sum - 0.075).abs() < 1e-9, "{}", read.sum);
     }
 
-    /// What dashboards made for etcd compute quantiles from.
+    /// Dashboards made for etcd compute quantiles from these bounds.
     #[test]
     fn the_bounds_are_etcd_s() {
         let bounds = |histogram: Histogram| {

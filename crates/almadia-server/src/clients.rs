@@ -30,7 +30,7 @@ pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// TLS handshakes under way on one listening socket at most; one more ends the oldest.
 pub const HANDSHAKES_MAX: usize = 512;
 
-/// What a TLS connection begins with: a record of type "handshake".
+/// The first byte of a TLS connection: a record of type "handshake".
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The kind of a listening socket. The edge decides what is served there.

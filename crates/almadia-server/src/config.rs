@@ -70,7 +70,7 @@ pub struct ServerConfig {
     pub election_ms: u64,
     /// Certificates, and the clients and peers that each admits.
     pub tls: TlsSettings,
-    /// How long a request waits for its outcome at most (etcd: 5 s plus two election timeouts).
+    /// The longest wait of a request for its outcome (etcd: 5 s plus two election timeouts).
     pub request_limit: Duration,
     /// `--quota-backend-bytes`: live keys and values at most; `None` for no quota.
     pub quota_bytes: Option<u64>,
@@ -116,7 +116,7 @@ impl Default for ServerConfig {
     }
 }
 
-/// What is wrong with a configuration.
+/// An error in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// A flag that needs a value has none.
@@ -172,7 +172,7 @@ pub enum ConfigError {
     /// Too many members.
     #[error("--initial-cluster names {count} members; at most {INITIAL_MEMBERS_MAX} found a cluster")]
     TooMany {
-        /// How many.
+        /// Their number.
         count: usize,
     },
     /// Two members at one address.
@@ -188,9 +188,9 @@ pub enum ConfigError {
     OwnUrls {
         /// The member's name.
         name: String,
-        /// What the list says.
+        /// The value in the list.
         listed: String,
-        /// What the flag says.
+        /// The value of the flag.
         advertised: String,
     },
     /// A member that is not to be.
@@ -257,7 +257,7 @@ impl ServerConfig {
         Settings::from_etcd(self.election_ms, self.heartbeat_ms)
     }
 
-    /// What the operator should know of its certificates, one line each.
+    /// Warnings about its certificates, one line each.
     pub fn tls_warnings(&self) -> Vec<String> {
         let mut warnings = self.tls.warnings();
         let all = [

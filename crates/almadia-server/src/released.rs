@@ -22,7 +22,7 @@ pub struct Serving {
     pub clients: ClientListener,
     /// The switch that cuts the member off its peers.
     pub who: LocalPeer,
-    /// What is counted below the member.
+    /// The metrics of the layers below the member.
     pub vitals: ServerMetrics,
     /// Asks to stop serving.
     pub stop: Stop,

@@ -63,9 +63,9 @@ pub enum ServerError {
     Directory {
         /// As configured.
         directory: String,
-        /// What failed.
+        /// The underlying error.
         cause: Box<ServerError>,
-        /// What to do.
+        /// Advice for the operator.
         remedy: &'static str,
     },
     /// The data directory is another member's, or damaged.
@@ -80,7 +80,7 @@ pub enum ServerError {
     /// The store is there and the log is not.
     #[error("{}", NodeError::LogMissing { store: store.clone() })]
     LogMissing {
-        /// What shows that there was a log.
+        /// The evidence that there was a log.
         store: String,
     },
     /// The store cannot be read.
@@ -111,7 +111,7 @@ pub enum ServerError {
     /// The system has no threads, no randomness, no signals.
     #[error("the system refuses {what}: {cause}")]
     System {
-        /// What was asked for.
+        /// The requested resource.
         what: &'static str,
         /// Its words.
         cause: io::Error,

@@ -19,7 +19,7 @@ pub const NOT_YET: &str = "this member does not serve yet: ";
 pub struct Starting {
     /// Accepts clients already.
     pub clients: ClientListener,
-    /// What the member waits for.
+    /// The progress of the start.
     pub state: StartupState,
     /// The member, once it has started.
     pub started: oneshot::Receiver<Started>,
@@ -40,7 +40,7 @@ pub struct Started {
 /// Serves clients. In boxes, so that a server is compiled with this crate and not with the program's.
 pub type ServeFromStart<'a> = Box<dyn FnOnce(Starting) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
 
-/// How far the start of a member has come. Clones are the same start.
+/// The progress of a member's start. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct StartupState(Arc<OnceLock<BootstrapService>>);
 
@@ -51,7 +51,7 @@ impl StartupState {
         assert!(is_new, "a process asks for a cluster once");
     }
 
-    /// What the member is doing, and why it does not serve yet, in one line.
+    /// Returns the member's phase, and in one line why it does not serve yet.
     pub fn now(&self) -> (Phase, String) {
         let bootstrap = self.0.get();
         let Some(bootstrap) = bootstrap.filter(|bootstrap| !bootstrap.identity().is_founded()) else {

@@ -77,7 +77,7 @@ pub struct PeerTraffic {
     pub received: AtomicU64,
     /// Connections that are open.
     pub open: AtomicU64,
-    /// How often the last one was closed.
+    /// The number of times that the last connection was closed.
     pub disconnected: AtomicU64,
 }
 

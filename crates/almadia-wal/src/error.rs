@@ -21,7 +21,7 @@ pub enum WalError {
         file: String,
         /// The position in the segment.
         offset: u64,
-        /// What was found there.
+        /// The defect found there.
         what: &'static str,
     },
     /// Written by a newer release.

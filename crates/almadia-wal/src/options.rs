@@ -14,7 +14,7 @@ pub struct Options {
     pub frame_bytes_max: usize,
     /// Bytes of the log that are kept in memory. Entries that are not synced yet stay in any case.
     pub tail_bytes_max: usize,
-    /// How many segments are kept ready. If there is none, the writer makes one itself.
+    /// The number of segments kept ready. If there is none, the writer makes one itself.
     pub spares_min: usize,
     /// While the disk has plenty of space, up to this many spares stay: purged segments are reused instead of removed. Otherwise each byte
     /// of the log would be written twice, once as a zero. Spares are never made for this, only kept.

@@ -63,7 +63,7 @@ impl Wal {
         }
     }
 
-    /// How many spares may be kept, depending on the free space.
+    /// The bound on spares, which depends on the free space.
     fn spares_kept_max(&self) -> usize {
         let few = self.shared.spares_min + 1;
         match self.shared.disk.space() {
@@ -91,7 +91,7 @@ impl Wal {
         Ok(true)
     }
 
-    /// How many spares are ready for the writer.
+    /// The number of spares that are ready for the writer.
     pub fn spares_ready(&self) -> usize {
         self.shared.lock().spares.len()
     }

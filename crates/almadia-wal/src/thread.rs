@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::WalError;
 use crate::writer::Writer;
 
-/// How often a full disk is checked for space for a new segment, unless maintenance has made one.
+/// Between two checks of a full disk for space for a new segment, unless maintenance has made one.
 const LOOK_FOR_ROOM: Duration = Duration::from_millis(200);
 
 /// The running thread.

@@ -36,7 +36,7 @@ pub struct Writer {
     work: VecDeque<Request>,
     /// Reused: swapped with the queue each time.
     swap: Vec<Request>,
-    /// How many entries of the first request in `work` are in earlier frames.
+    /// The number of entries of the first request in `work` that are in earlier frames.
     entries_done: usize,
     /// The newest hint of what is committed.
     hint: Option<LogId>,

@@ -25,7 +25,7 @@ const LATENCY_NS_MAX: u64 = 120_000_000_000;
 /// At most this many failure texts are counted separately; further ones count as "other".
 const FAILURE_KINDS_MAX: usize = 32;
 
-/// How a response counts.
+/// The classification of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// An operation of the workload.

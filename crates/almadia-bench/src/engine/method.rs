@@ -7,11 +7,11 @@
 pub struct Method {
     /// `/package.Service/Method`.
     pub path: &'static str,
-    /// How it uses streams.
+    /// Its use of streams.
     pub style: Style,
 }
 
-/// How a method uses streams.
+/// A method's use of streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
     /// One message, one response, and the stream is over.

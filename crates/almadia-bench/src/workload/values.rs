@@ -78,7 +78,7 @@ mod tests {
         assert!(seen.iter().all(|count| (800..1200).contains(count)), "{seen:?}");
     }
 
-    /// How many positions in 256 KiB of values repeat the eight bytes of an earlier one: LZ4 and similar algorithms use such
+    /// Counts the positions in 256 KiB of values that repeat the eight bytes of an earlier one: LZ4 and similar algorithms use such
     /// repetitions.
     fn repeats(values: &Values) -> usize {
         let mut random = Random(3);

@@ -36,7 +36,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 struct Session<'s, S> {
     home: &'s mut Option<Pipe>,
     pipe: Pipe,
-    /// What openraft has to send; none when it has ended.
+    /// The stream of openraft's requests; none when it has ended.
     input: Option<S>,
     /// A batch that waits for room in the pipe.
     outgoing: Option<Bytes>,
@@ -225,7 +225,7 @@ mod tests {
         }
     }
 
-    /// What openraft sees while the peer answers these positions one after the other; none where it sees nothing.
+    /// The results that openraft sees while the peer answers these positions one after the other; none where it sees nothing.
     async fn told(batches: Vec<AppendEntriesRequest<Types>>, answered: &[u64]) -> Vec<Option<u64>> {
         let (mut home, (pipe, mut peer)) = (None, Pipe::pair());
         let mut batches = batches.into_iter();

@@ -98,7 +98,7 @@ impl ControlLink {
 }
 
 impl Connection {
-    /// What can be said without dialling: the open connection, or that it has just failed.
+    /// Returns the open connection or its recent failure, without dialling.
     fn known(&mut self) -> Option<Result<(Open, u64), RpcError>> {
         if let Some(open) = self.open.as_ref().filter(|open| !open.send.is_closed()) {
             self.next_number += 1;

@@ -24,7 +24,7 @@ type Failed = StreamingError<Types>;
 pub struct StateSource {
     /// Reads the files.
     pub keeper: KeeperHandle,
-    /// What they are made of.
+    /// The view that snapshots are made from.
     pub newest: NewestView,
     /// Keeps the log that follows them.
     pub holds: PurgeGuards,

@@ -100,7 +100,7 @@ const PERSISTED: u8 = 1;
 const CONFLICT: u8 = 2;
 const HIGHER_VOTE: u8 = 3;
 
-/// What became of a batch, as bytes.
+/// Encodes the result of a batch.
 pub fn encode_answer(answer: &StreamAppendResult<Types>) -> Bytes {
     let mut frame = BytesMut::with_capacity(18);
     match answer {

@@ -16,7 +16,7 @@ pub struct ControlRequest {
     pub ask: Option<RequestKind>,
 }
 
-/// What can be asked.
+/// The requests of the control lane.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
 pub enum RequestKind {
     #[prost(message, tag = "2")]
@@ -71,7 +71,7 @@ pub struct ControlResponse {
     pub say: Option<ResponseKind>,
 }
 
-/// What can be answered.
+/// The responses of the control lane.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum ResponseKind {
     #[prost(message, tag = "2")]
@@ -97,7 +97,7 @@ pub struct WireVoteResponse {
     pub last: WirePosition,
 }
 
-/// How a heartbeat was taken.
+/// The response to a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct WireHeartbeatResponse {
     /// The log does not have the entry that was said to match.

@@ -19,7 +19,7 @@ use almadia_command::{LogIndex, MemberId, Term};
 pub struct BadFrame {
     /// Which lane.
     pub lane: &'static str,
-    /// What does not fit.
+    /// The mismatch, as text.
     pub reason: String,
 }
 

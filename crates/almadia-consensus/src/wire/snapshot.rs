@@ -58,7 +58,7 @@ pub struct Receipt {
     pub said: Option<Said>,
 }
 
-/// What the receiver may say.
+/// The receiver's responses.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Said {
     /// Go on with this file at this offset: what is before it is here already.

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// length of the request. A value of 1 572 000 bytes passes the default limit, as in etcd.
 const ENTRY_OVERHEAD_BYTES: usize = 18;
 
-/// How often a command is proposed while users and roles change faster than it is applied.
+/// Proposals of one command at most, while users and roles change faster than it is applied.
 const TRIES_MAX: usize = 4;
 
 /// Whether a command was refused because its actor was found before users and roles changed.

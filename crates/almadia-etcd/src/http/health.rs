@@ -37,7 +37,7 @@ pub(super) enum Check {
     NonLearner,
 }
 
-/// What a path asks for.
+/// The check that a path selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Question {
     /// `/health`.

@@ -9,7 +9,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Method, Request, Response, StatusCode};
 
-/// What a starting member is doing, and why it does not serve yet, in one line.
+/// Returns a starting member's phase, and in one line why it does not serve yet.
 pub type StartupStatus = Arc<dyn Fn() -> (Phase, String) + Send + Sync>;
 
 /// The answer to a probe or a collector of metrics; `None` for any other request.

@@ -71,7 +71,7 @@ pub struct ValueWishes {
     branches: Option<Box<[Vec<Wish>; 2]>>,
 }
 
-/// What one operation of a transaction asked for.
+/// The values that one operation of a transaction requested.
 #[derive(Debug)]
 enum Wish {
     Values,

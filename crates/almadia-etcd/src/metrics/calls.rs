@@ -44,7 +44,7 @@ const CANCELED: usize = 1;
 /// Where an answer says how it went: in its headers when it is nothing but a refusal, else behind its messages.
 const STATUS: &str = "grpc-status";
 
-/// What kind of method a path is, in the words of Go's library.
+/// The method type of a path, in the words of Go's library.
 fn kind(path: &str) -> &'static str {
     match path {
         "/etcdserverpb.KV/RangeStream"
@@ -91,7 +91,7 @@ pub(crate) struct Method {
     is_stream: bool,
     started: Counter,
     handled: [Counter; CODES.len()],
-    /// How long answers took, once one did: most methods are never called.
+    /// Response times, allocated at the first response: most methods are never called.
     took: OnceLock<Histogram>,
     all_took: Family<Histogram>,
     /// The same in finer buckets for reads and writes; for some others, what etcd times apart.
@@ -163,7 +163,7 @@ impl Method {
         self.started.inc();
     }
 
-    /// How many calls went well, and how many did not.
+    /// The numbers of successful and of failed calls.
     pub(super) fn handled(&self) -> (u64, u64) {
         let (well, others) = self.handled.split_first().expect("there are codes");
         (well.get(), others.iter().map(Counter::get).sum())

@@ -38,7 +38,7 @@ pub(super) struct Timed {
 }
 
 impl Requests {
-    /// What etcd times apart, whatever becomes of it.
+    /// The histogram of a method that etcd times separately, whatever its result.
     pub(super) fn apart(&self, path: &str) -> Option<Histogram> {
         match path {
             "/etcdserverpb.Maintenance/Hash" => Some(self.hashes.clone()),

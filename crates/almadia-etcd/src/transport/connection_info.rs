@@ -25,7 +25,7 @@ pub trait Origin {
         None
     }
 
-    /// What its listener serves.
+    /// The services of its listener.
     fn served(&self) -> Served {
         Served::Everything
     }
@@ -128,7 +128,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for ConnectionInfo<IO> {
     }
 }
 
-/// What a listener serves: a member can have one for all, or one for gRPC, one for HTTP, and one for supervisors.
+/// The services of a listener: a member can have one for all, or one for gRPC, one for HTTP, and one for supervisors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Served {
     /// gRPC and HTTP.

@@ -96,9 +96,9 @@ pub enum WaitReason {
     },
     /// Fewer peers have answered than a majority of the list needs.
     TooFew {
-        /// How many listed members it takes, including this one.
+        /// The number of listed members required, including this one.
         needed: usize,
-        /// How many members the list has.
+        /// The length of the list.
         listed: usize,
         /// The silent peers, each with the reason.
         peers: Vec<(String, String)>,

@@ -31,7 +31,7 @@ pub struct BootstrapState {
     newcomers_count: u64,
     /// For how many turns we have waited for silent members; `None` where all must answer.
     patience: Option<u32>,
-    /// How often each member of the list has asked us, under any instance id.
+    /// The number of requests from each member of the list, under any instance id.
     asked_by_count: BTreeMap<String, u64>,
     /// The instances that have answered the last question to each peer, and have no cluster.
     answered: BTreeMap<String, MemberId>,
@@ -41,7 +41,7 @@ pub struct BootstrapState {
 #[derive(Clone, Debug)]
 pub struct Asking {
     peer: String,
-    /// How often the peer had asked us when this question began.
+    /// The number of the peer's requests when this question began.
     asked_by_count: u64,
 }
 

@@ -11,7 +11,7 @@ use super::state::BootstrapState;
 use crate::identity::{Identity, InitialMember};
 use almadia_command::{ClusterId, MemberId};
 
-/// What a member learns from a cluster that a majority has accepted.
+/// The result for this member of a cluster that a majority has accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Learned {
     /// It is one of its first members.

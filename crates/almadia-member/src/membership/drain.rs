@@ -20,7 +20,7 @@ const REPEAT: Duration = Duration::from_millis(500);
 /// The client services get this long to finish; after that, the leader receives the report in any case.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 
-/// How far this member has drained its clients. Only a restart of the process goes back.
+/// The progress of draining this member's clients. Only a restart of the process goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum DrainState {
     /// Clients are served.

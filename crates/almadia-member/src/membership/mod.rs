@@ -37,7 +37,7 @@ const DRAWS_MAX: usize = 16;
 /// After this long without a new leader, the transfer of leadership is requested again.
 const TRANSFER_AGAIN: Duration = Duration::from_millis(500);
 
-/// How long to wait at most until a promoted member knows of its vote.
+/// The longest wait until a promoted member knows of its vote.
 const PROMOTED_MAX: Duration = Duration::from_secs(1);
 
 /// Why a membership change is refused. The numbers are on the wire between members.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
-/// What a member tells its peers of itself, and what they tell it. Clones share what changes.
+/// A member's identity in handshakes, and the peers' verdicts on it. Clones share their state.
 #[derive(Clone)]
 pub struct PeerIdentity {
     group: GroupId,

@@ -22,7 +22,7 @@ pub struct ReportOptions {
     /// The receiver knows this start's events up to this number.
     #[prost(uint64, tag = "2")]
     pub after: u64,
-    /// How many of the log's last entries to report the terms of.
+    /// The number of entries at the log's end whose terms are reported.
     #[prost(uint32, tag = "3")]
     pub tail: u32,
 }
@@ -122,10 +122,10 @@ pub struct ReportedEvent {
     /// Its number since the member's start.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// How long ago, so that clocks need not agree.
+    /// The event's age, so that clocks need not agree.
     #[prost(uint64, tag = "2")]
     pub age_ms: u64,
-    /// What kind of event.
+    /// An [`EventKind`].
     #[prost(enumeration = "EventKind", tag = "3")]
     pub kind: i32,
     /// The member's term.

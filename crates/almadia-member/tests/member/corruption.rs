@@ -133,7 +133,7 @@ async fn a_member_in_quarantine_serves_no_client() {
     assert!(member.is_fenced());
 }
 
-/// What a member would load from this disk: its log, and the last index in its store.
+/// Loads a disk as a member would: its log, and the last index in its store.
 fn held(disk: MemDisk) -> (Recovered, LogIndex) {
     let disk = Arc::new(disk);
     let options = almadia_wal::Options::new(Box::new(|| 1), Box::new(|_| {}));

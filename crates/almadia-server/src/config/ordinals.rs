@@ -4,7 +4,7 @@ use almadia_member::bootstrap::InitialPeer;
 use almadia_member::naming::{MEMBERS_MAX, Naming};
 use std::path::PathBuf;
 
-/// How the members of a set find each other.
+/// The settings by which the members of a set find each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ordinals {
     /// Names and addresses.

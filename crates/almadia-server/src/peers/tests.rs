@@ -358,10 +358,10 @@ async fn the_oldest_silent_connection_gives_way() {
     assert_eq!(strangers.refused.load(Ordering::Relaxed), 1, "and nobody else");
 }
 
-/// How many invalid clients connect at the same time, each again as soon as it is thrown out.
+/// Invalid clients that connect at the same time, each again as soon as it is disconnected.
 const FLOODS: usize = 16;
 
-/// How long a member may need to connect meanwhile.
+/// The time limit for a member to connect meanwhile.
 const DIAL_MAX: Duration = Duration::from_secs(1);
 
 /// A steady flood of invalid connections, beside as many silent ones as possible: members still connect all the time.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// What the pod's account must be allowed.
+/// The permission that the pod's account needs.
 const RIGHT: Right = Right {
     verbs: "get and watch",
     kind: "StatefulSet",
@@ -28,7 +28,7 @@ const WATCH_MAX: Duration = Duration::from_secs(40);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// What is known of the object.
+/// The last known state of the object.
 struct Seen {
     size: u32,
     version: String,

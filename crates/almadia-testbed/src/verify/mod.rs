@@ -65,7 +65,7 @@ pub struct VerifyArguments {
     pub hooks: HookArguments,
 }
 
-/// How a test ended.
+/// The result of a test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Outcome {
     Passed,

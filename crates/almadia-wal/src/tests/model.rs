@@ -36,7 +36,7 @@ enum Change {
     Vote(Vote),
 }
 
-/// What the log should say.
+/// The reference model of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Twin {
     vote: Option<Vote>,

@@ -8,7 +8,7 @@ use proptest::test_runner::TestRunner;
 use super::model::*;
 use super::support::*;
 
-/// What was acknowledged and requested after this many syncs.
+/// The acknowledged and the requested state after this many syncs.
 struct Moment {
     syncs: usize,
     acknowledged: usize,

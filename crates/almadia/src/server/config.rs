@@ -38,7 +38,7 @@ const COMPACTION_AGE_MIN: Duration = Duration::from_secs(1);
 /// Connections beyond the bound that are being refused at the same time.
 const CONNECTIONS_REFUSED_MAX: usize = 256;
 
-/// What etcd adds to twice the election timeout to get a request's time limit.
+/// etcd adds this to twice the election timeout to get a request's time limit.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// etcd's 0 for "never", as a time that no connection lives to see and every timer can hold.
@@ -49,7 +49,7 @@ const TOKEN_TTL: u64 = 300;
 /// A year: a token that holds for longer is a password.
 const TOKEN_TTL_MAX: u64 = 365 * 24 * 60 * 60;
 
-/// What bcrypt can do.
+/// The costs that bcrypt supports.
 const BCRYPT_COSTS: std::ops::RangeInclusive<u64> = 4..=31;
 
 /// Said once, at the start.
@@ -67,13 +67,13 @@ pub struct Settings {
     pub auth_token: AuthToken,
     /// The least important messages that are logged.
     pub log_level: tracing::Level,
-    /// How they are written.
+    /// The format of log lines.
     pub log_format: LogFormat,
     /// Where they go.
     pub log_outputs: Vec<LogOutput>,
     /// Whether clients may cut the member off its peers and kill it.
     pub fault_injection: bool,
-    /// What the operator should know, one line each.
+    /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
 }
 
@@ -346,7 +346,7 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
     }
 }
 
-/// What clients may make the member hold.
+/// Reads the bounds on the resources that clients may use.
 fn limits(values: &Values, defaults: Limits) -> Result<Limits, ConfigError> {
     let count = |name, default| number(values, name, default, 1, u64::from(u32::MAX));
     let bytes = |name, default| bytes(values, name, default, 1, u64::from(u32::MAX));
@@ -399,7 +399,7 @@ pub(super) fn complain(values: &Values, name: &str, allowed: &str) -> ConfigErro
     ConfigError::new(format!("{}: {allowed}", values.wording(name)))
 }
 
-/// What must not be ignored.
+/// Rejects unsupported settings that must not be ignored.
 fn refuse(values: &Values) -> Result<(), ConfigError> {
     for (setting, text) in values.iter() {
         if let Treatment::Refused(reason) = setting.treatment
@@ -415,7 +415,7 @@ fn refuse(values: &Values) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// What the operator should know: how values were read, and which of them have no effect.
+/// Warnings for the operator: how values were read, and which of them have no effect.
 fn warnings(values: &Values) -> Vec<String> {
     let mut warnings = values.warnings.clone();
     let ignored: Vec<String> = SETTINGS

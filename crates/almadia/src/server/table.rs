@@ -9,7 +9,6 @@ pub struct Setting {
     pub name: &'static str,
     /// A switch works without a value (`--pre-vote`, `--pre-vote=false`); for other settings the help shows this word.
     pub value: Value,
-    /// How Almadia treats it.
     pub treatment: Treatment,
     /// The help text; empty for settings that are accepted only for compatibility with etcd.
     pub help: &'static str,
@@ -24,7 +23,7 @@ pub enum Value {
     Text(&'static str),
 }
 
-/// How Almadia treats a setting.
+/// Almadia's support for a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
     /// It works as described.

@@ -8,7 +8,7 @@ use almadia_testbed::writers::Writers;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// How often all members are killed; ten times as often in the long form (`FULL=1 .ci/run`).
+/// The number of rounds that kill all members; ten times as many in the long form (`FULL=1 .ci/run`).
 fn rounds() -> usize {
     if std::env::var_os("ALMADIA_TEST_FULL").is_some() {
         500

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 /// Room for the log's first segments, its spares and a checkpoint.
 const VOLUME_MIB: u64 = 96;
 
-/// How long the disk stays full at most.
+/// The longest time that the disk stays full.
 const FULL_MS_MAX: u64 = 1500;
 
 /// The member with the small disk.

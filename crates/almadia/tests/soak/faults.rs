@@ -5,9 +5,9 @@ use crate::workload::Chance;
 use std::process::Command;
 use std::time::Duration;
 
-/// How long a member is away at most.
+/// The longest absence of a member.
 const AWAY_MS_MAX: u64 = 1500;
-/// How long nothing is done between faults at most.
+/// The longest pause between faults.
 const CALM_MS_MAX: u64 = 1500;
 
 /// A fault to inject.

@@ -94,7 +94,7 @@ fn members_with_cut_links() {
     assert!(status.success(), "the test inside: {status}");
 }
 
-/// What [`members_with_cut_links`] runs; by itself it has nothing to do.
+/// The body of [`members_with_cut_links`]; by itself it has nothing to do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn inside() {
     let Ok(prefix) = std::env::var(SPACES) else {

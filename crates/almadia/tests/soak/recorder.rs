@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// What is seen.
+/// Records the observations of a run.
 pub struct Recorder {
     members: usize,
     begun: Instant,

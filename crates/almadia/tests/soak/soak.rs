@@ -17,7 +17,7 @@ const LEASE_LATE: Duration = Duration::from_secs(15);
 /// Fewer answered calls than this a second would prove nothing.
 const ANSWERED_PER_SECOND_MIN: usize = 5;
 
-/// How long the faults go on.
+/// The duration of the faults.
 pub fn seconds() -> u64 {
     let told = std::env::var("ALMADIA_SOAK_SECONDS").ok();
     told.and_then(|text| text.parse().ok()).unwrap_or(4)

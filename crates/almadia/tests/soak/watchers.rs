@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 
 /// Before a watcher is asked for again.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How far around now the others begin.
+/// The distance from the current revision at which the others begin.
 const REVISIONS_BACK: u64 = 50;
 /// The others are over after this time at most.
 const LIFE_MS_MAX: u64 = 2000;

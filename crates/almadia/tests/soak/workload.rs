@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// What a client does all the time.
+/// A client's workload.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     /// Puts, reads, deletes, transactions.
@@ -30,7 +30,7 @@ pub enum Kind {
     Compacts,
 }
 
-/// What runs at each member.
+/// The workloads of each member.
 pub const KINDS: &[Kind] = &[Kind::Keys, Kind::Keys, Kind::Leases, Kind::Locks, Kind::Compacts];
 
 /// Longer than it takes to elect a leader, so that most calls are answered.

@@ -24,7 +24,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub enum TokenKind {
     /// Signed by a secret that the cluster generates.
     Simple {
-        /// How long an unused token is valid (`--auth-token-ttl`).
+        /// The lifetime of an unused token (`--auth-token-ttl`).
         ttl: Duration,
     },
     /// JSON Web Tokens, signed by keys that an operator provides.

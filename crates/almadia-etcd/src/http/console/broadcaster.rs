@@ -17,7 +17,7 @@ const WAITING_MAX: usize = 8;
 /// Events that a new subscriber gets at once; older ones are forgotten.
 const EVENTS_MAX: usize = 512;
 
-/// What the subscribers share. Costs nothing without one.
+/// The state shared by the subscribers. Costs nothing without one.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcaster(Mutex<State>);
 

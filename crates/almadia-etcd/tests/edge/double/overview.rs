@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How often the cluster's state was requested, and how many monitors there are.
+/// Counts the requests for the cluster's state, and the monitors.
 #[derive(Debug, Default)]
 pub struct Lookouts {
     pub looks: AtomicU64,

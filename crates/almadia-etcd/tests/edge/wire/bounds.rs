@@ -106,7 +106,7 @@ async fn leases_have_a_bound() {
     leases.lease_grant(grant(3)).await.expect("there is room again");
 }
 
-/// What a transaction reads is in the log with what it writes. Every member would have to collect it, again after a restart; so it is
+/// A transaction's reads are in the log with its writes. Every member would have to collect the result, again after a restart; so it is
 /// rejected before.
 #[tokio::test]
 async fn a_transaction_reads_no_more_than_there_is() {

@@ -393,7 +393,7 @@ async fn requests_under_way_are_counted() {
     );
 }
 
-/// How many requests a client may cancel per second, and at once.
+/// Requests that a client may cancel per second, and at once.
 const GIVEN_UP_PER_SECOND: u32 = 1;
 const GIVEN_UP_AT_ONCE: u32 = 9;
 

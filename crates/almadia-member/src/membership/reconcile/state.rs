@@ -162,7 +162,7 @@ impl ReconcilerState {
         since(&mut self.notes().membership, index) < COMING_MAX
     }
 
-    /// How long this member has led in this term.
+    /// The duration of this member's leadership in this term.
     pub(super) fn led_for(&self, term: Term) -> Duration {
         since(&mut self.notes().leads, term)
     }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// What anything may take, in the world's own time.
+/// The limit of every wait, in simulated time.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Counts processes: a pod that is started again is another one.
@@ -71,7 +71,7 @@ fn unreachable(to: &PeerAddress) -> DialError {
     }
 }
 
-/// What the handshake decides, and a pipe that can be cut.
+/// Decides the handshake and returns a pipe that can be cut.
 fn connect(net: &Shared, run: Run, to: &PeerAddress, lane: Lane) -> Option<Pipe> {
     let mut shared = look(net);
     let target = *to.urls.iter().find_map(|url| shared.dns.get(url))?;
@@ -241,7 +241,7 @@ impl Pods {
         self.has_clients.send_replace(has_clients);
     }
 
-    /// How a process has ended by itself.
+    /// The reason why a process has ended by itself.
     pub fn ending(&self, run: Run) -> Option<Ending> {
         look(&self.net).runs.get(&run)?.ending.clone()
     }

@@ -136,7 +136,7 @@ pub struct World {
     links: Shared,
     disks: BTreeMap<MemberId, MemDisk>,
     random: Random,
-    /// What a member that is started next may hold.
+    /// Each member's limits at its next start.
     limits: Mutex<BTreeMap<MemberId, Limits>>,
 }
 
@@ -317,7 +317,7 @@ impl World {
         self.links.lock().unwrap().carried = Some(Vec::new());
     }
 
-    /// What was written down so far.
+    /// The traffic recorded so far.
     pub fn carried(&self) -> Vec<Carried> {
         self.links.lock().unwrap().carried.clone().unwrap_or_default()
     }

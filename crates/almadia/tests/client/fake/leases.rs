@@ -27,7 +27,7 @@ impl Fake {
         self.shared.lock().leases.keys().copied().collect()
     }
 
-    /// How often a lease was renewed.
+    /// The number of renewals of a lease.
     pub fn renewals(&self, id: i64) -> usize {
         self.shared.lock().leases[&id].renewals
     }

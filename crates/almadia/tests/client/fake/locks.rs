@@ -22,7 +22,7 @@ pub struct Locks {
 }
 
 impl Fake {
-    /// How often a client released a lock, and how often a leadership.
+    /// The numbers of released locks and of resigned leaderships.
     pub fn given_back(&self) -> (usize, usize) {
         let state = self.shared.lock();
         (state.locks.unlocks, state.locks.resigns)

@@ -45,13 +45,13 @@ type Stream<T> = ReceiverStream<Result<T, Status>>;
 /// The longest time that a test waits for another process.
 const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// How long a member without a leader waits for one before it rejects a write.
+/// A member without a leader waits this long for one before it rejects a write.
 const LEADERLESS_WAIT: std::time::Duration = std::time::Duration::from_millis(62);
 
-/// How long a slow member takes to hash a password.
+/// The time that a slow member takes to hash a password.
 pub const HASHING: std::time::Duration = std::time::Duration::from_millis(800);
 
-/// How the member treats calls.
+/// The member's behaviour towards calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mood {
     /// Serves them and reports log positions, as Almadia does.

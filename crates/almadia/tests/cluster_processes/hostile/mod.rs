@@ -31,7 +31,7 @@ const MIB: u64 = 1 << 20;
 /// adds its own limit.
 const SERVING_BYTES: u64 = 16 * MIB;
 
-/// How much slower other clients may become: three times, or half of a heartbeat's interval if they were fast. An attack uses both
+/// The slowdown allowed for other clients: three times, or half of a heartbeat's interval if they were fast. An attack uses both
 /// processors. A put passes four threads (the client's runtime, consensus, the log, and back), and each of them then waits for
 /// about four others, 3 ms each. A client with a response within 50 ms notices nothing, nor does a member.
 const SLOWER_MAX: u32 = 3;
