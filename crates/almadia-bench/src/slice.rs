@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::engine::load::{self, Load, Plan, Window, Workload};
 use super::process::{Usage, disks_written_bytes};
-use super::tally::Tally;
+use super::revision_digest::Tally;
 use super::target::Target;
 use super::watchers::{self, Board, Expected, Watching};
 use super::workload::{self, Spec};

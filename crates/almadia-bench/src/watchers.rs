@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::engine::load::{Load, Window};
 use super::engine::subscription::{self, Subscriber};
 use super::message::{self, Event};
-use super::tally::Tally;
+use super::revision_digest::Tally;
 use super::workload::STAMP_BYTES;
 use almadia_client::global::Address;
 

@@ -14,6 +14,7 @@ mod leader_label;
 mod listen;
 mod log_throttle;
 mod memory;
+mod metrics;
 pub mod peers;
 mod reach;
 mod released;
@@ -24,11 +25,12 @@ pub mod target_size;
 pub mod tls;
 mod transport;
 pub mod url;
-mod vitals;
+
+use metrics as vitals;
 
 pub use listen::ListenError;
+pub use metrics::{BodyVitals, PeerTraffic, ServerMetrics, Traffic};
 #[doc(hidden)]
 pub use released::{Serve, Serving, run, wished};
 pub use server::{Server, ServerError, run_from_start};
 pub use starting::{NOT_YET, ServeFromStart, Started, Starting, StartupState};
-pub use vitals::{BodyVitals, PeerTraffic, ServerMetrics, Traffic};

@@ -18,7 +18,7 @@ pub use listener::{Accept, Accepted, PeerListener};
 pub use resolver::{Resolve, Resolving, SystemResolver};
 pub(crate) use socket::configure as configure_socket;
 
-use crate::vitals::Traffic;
+use crate::metrics::Traffic;
 use almadia_command::MemberId;
 use almadia_member::identity::Identity;
 use almadia_member::node::PeerIdentity;

@@ -6,11 +6,11 @@ pub use crate::target_size::TargetSizeWatch as WishedSize;
 
 use crate::clients::ClientListener;
 use crate::config::ServerConfig;
+use crate::metrics::ServerMetrics;
 use crate::peers::LocalPeer;
 use crate::server::{ServerError, run_from_start};
 use crate::signals::Stop;
 use crate::starting::Starting;
-use crate::vitals::ServerMetrics;
 use almadia_member::Member;
 use std::pin::Pin;
 

@@ -3,9 +3,9 @@
 //! With them comes the reason why the member does not serve yet.
 
 use crate::clients::ClientListener;
+use crate::metrics::ServerMetrics;
 use crate::peers::LocalPeer;
 use crate::signals::Stop;
-use crate::vitals::ServerMetrics;
 use almadia_member::bootstrap::BootstrapService;
 use almadia_member::{Member, Phase};
 use std::pin::Pin;

@@ -11,7 +11,7 @@ use super::{Calls, KEY_PREFIX, KEY_PREFIX_END, Spec, key};
 use crate::engine::load::{Verdict, Workload};
 use crate::engine::method::Method;
 use crate::message;
-use crate::tally::Tally;
+use crate::revision_digest::Tally;
 
 /// The prefix of events, which are created and deleted; separate from the objects, so that the number of those stays known.
 pub const EVENT_PREFIX: &[u8] = b"almadia-bench-kube/";

@@ -14,7 +14,7 @@ use std::time::Instant;
 use self::kind::Kind;
 use self::values::{Random, Values};
 use super::engine::load::Workload;
-use super::tally::Tally;
+use super::revision_digest::Tally;
 
 /// The prefix of all keys that the benchmark reads.
 pub const KEY_PREFIX: &[u8] = b"almadia-bench/";

@@ -8,7 +8,7 @@ use super::{Calls, KEY_PREFIX, KEY_PREFIX_END, PAGE_KEYS, SWAP_PREFIX, Spec, key
 use crate::engine::load::{Verdict, Workload};
 use crate::engine::method::Method;
 use crate::message::{self, Range};
-use crate::tally::Tally;
+use crate::revision_digest::Tally;
 
 /// A client's outstanding call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@
 use super::frame::{FrameError, FrameReader, put_header};
 use super::socket::{Address, PeerStream};
 use super::{Cut, STALL_MAX};
+use crate::metrics::Connected;
 use crate::transport::Socket;
-use crate::vitals::Connected;
 use almadia_command::MemberId;
 use almadia_consensus::{PIPE_FRAMES_MAX, Pipe};
 use bytes::Bytes;

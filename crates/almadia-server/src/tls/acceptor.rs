@@ -1,11 +1,11 @@
 //! Performs TLS handshakes on the listening side, and explains failures in one line.
 
 use super::certificate::Facts;
-use super::live::{Changing, Contents, Live};
 use super::pem::Named;
+use super::reload::{Changing, Contents, Live};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::trust::{self, Rules};
-use super::{connector, origin, suites};
+use super::{connector, san_check, suites};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -137,7 +137,7 @@ impl Acceptor {
         if self.files.skips_origin {
             return Ok(());
         }
-        origin::check(certificate, address)
+        san_check::check(certificate, address)
             .await
             .map_err(HandshakeFailure::Refused)
     }

@@ -2,8 +2,8 @@
 //!
 //! It trusts a server that shows a certificate of a trusted authority for the dialed host. The explanation includes the remedy.
 
-use super::live::{Changing, Contents, Live};
 use super::pem::Named;
+use super::reload::{Changing, Contents, Live};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::suites;
 use super::trust::{self, Anybody, Rules};

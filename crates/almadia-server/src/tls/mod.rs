@@ -12,11 +12,11 @@ pub mod certificate;
 mod chain;
 mod connector;
 pub mod issue;
-mod live;
 mod names;
-mod origin;
 mod pem;
+mod reload;
 mod revocation;
+mod san_check;
 mod settings;
 mod signature;
 mod suites;
@@ -40,7 +40,7 @@ pub(crate) struct Certificates {
     pub(crate) peers: Option<Arc<Acceptor>>,
     /// For dialing `https://` peer URLs.
     pub(crate) dialer: Option<Arc<Connector>>,
-    _watching: live::Watching,
+    _watching: reload::Watching,
 }
 
 impl Certificates {
@@ -73,7 +73,7 @@ impl Certificates {
             dialer = Some(Arc::new(Connector::for_peers(&files, tls)?));
             peers = Some(Arc::new(Acceptor::open(files, tls, &[])?));
         }
-        let mut watching = live::Watching::default();
+        let mut watching = reload::Watching::default();
         for changing in clients.iter().chain(&peers) {
             watching.watch(changing.clone());
         }

@@ -2,7 +2,7 @@
 
 use super::acceptor::ALPN_CLIENTS;
 use super::issue::{self, Issued, Purpose, Wish};
-use super::live::Changing;
+use super::reload::Changing;
 use super::*;
 use proptest::prelude::*;
 use std::path::{Path, PathBuf};

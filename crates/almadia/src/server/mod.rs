@@ -15,6 +15,7 @@ mod host;
 mod log;
 #[cfg(test)]
 mod manual;
+mod metrics;
 mod ordinals;
 mod run;
 mod slow;
@@ -24,7 +25,6 @@ mod table;
 mod tests;
 mod tls;
 mod values;
-mod vitals;
 mod web;
 mod yaml;
 

@@ -5,7 +5,7 @@
 use super::Flags;
 use super::faults::{Switch, tell_of_cuts};
 use super::log;
-use super::vitals::ProcessMetrics;
+use super::metrics::ProcessMetrics;
 use almadia_etcd::{CertificateName, Connection, Limits, ReadError, Served};
 use almadia_member::Member;
 use almadia_server::clients::{ClientListener, Entrance};
