@@ -1,22 +1,22 @@
 //! Describes sets of revisions by two numbers, to compare received with written ones.
 
-/// The count and a sum over a set of revisions. Two tallies with the same count and sum describe the same revisions, except for one
+/// The count and a sum over a set of revisions. Two digests with the same count and sum describe the same revisions, except for one
 /// chance in 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct RevisionDigest {
     /// The number of revisions.
     pub count: u64,
     sum: u64,
 }
 
-impl Tally {
+impl RevisionDigest {
     /// Counts a revision, in any order.
     pub fn add(&mut self, revision: u64) {
         self.count += 1;
         self.sum = self.sum.wrapping_add(mixed(revision));
     }
 
-    /// Adds another tally.
+    /// Adds another digest.
     pub fn add_all(&mut self, other: Self) {
         self.count += other.count;
         self.sum = self.sum.wrapping_add(other.sum);
@@ -35,19 +35,19 @@ fn mixed(number: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn tally(revisions: &[u64]) -> Tally {
-        let mut tally = Tally::default();
-        revisions.iter().for_each(|revision| tally.add(*revision));
-        tally
+    fn digest(revisions: &[u64]) -> RevisionDigest {
+        let mut digest = RevisionDigest::default();
+        revisions.iter().for_each(|revision| digest.add(*revision));
+        digest
     }
 
     #[test]
     fn the_order_does_not_matter_and_the_revisions_do() {
-        assert_eq!(tally(&[5, 9, 7]), tally(&[7, 5, 9]));
-        assert_ne!(tally(&[5, 9, 7]), tally(&[5, 8, 8]));
-        assert_ne!(tally(&[5, 9]), tally(&[5, 9, 9]));
-        let mut sum = tally(&[1, 2]);
-        sum.add_all(tally(&[3]));
-        assert_eq!(sum, tally(&[1, 2, 3]));
+        assert_eq!(digest(&[5, 9, 7]), digest(&[7, 5, 9]));
+        assert_ne!(digest(&[5, 9, 7]), digest(&[5, 8, 8]));
+        assert_ne!(digest(&[5, 9]), digest(&[5, 9, 9]));
+        let mut sum = digest(&[1, 2]);
+        sum.add_all(digest(&[3]));
+        assert_eq!(sum, digest(&[1, 2, 3]));
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::engine::load::{self, Load, Plan, Window, Workload};
 use super::process::{Usage, disks_written_bytes};
-use super::revision_digest::Tally;
+use super::revision_digest::RevisionDigest;
 use super::target::Target;
 use super::watchers::{self, Board, Expected, Watching};
 use super::workload::{self, Spec};
@@ -122,7 +122,7 @@ fn calls(
     connections: &[Address],
     seed: u64,
     board: Option<&Board>,
-) -> Result<(SliceResult, Vec<Tally>), CommandError> {
+) -> Result<(SliceResult, Vec<RevisionDigest>), CommandError> {
     let from = Instant::now() + slice.warm_up;
     let window = Window {
         from,
@@ -149,13 +149,13 @@ fn calls(
         let before = sample_at(from, target)?;
         let after = sample_at(from + slice.duration, target)?;
         let mut load = Load::empty();
-        let mut written: Vec<Tally> = Vec::new();
+        let mut written: Vec<RevisionDigest> = Vec::new();
         for thread in running {
-            let (part, tallies) = thread.join().map_err(|_| panicked())?;
+            let (part, digests) = thread.join().map_err(|_| panicked())?;
             load.add(&part);
-            written.resize(tallies.len(), Tally::default());
-            for (sum, tally) in written.iter_mut().zip(tallies) {
-                sum.add_all(tally);
+            written.resize(digests.len(), RevisionDigest::default());
+            for (sum, digest) in written.iter_mut().zip(digests) {
+                sum.add_all(digest);
             }
         }
         Ok((result(slice, load, &before, &after), written))

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::engine::load::{Load, Window};
 use super::engine::subscription::{self, Subscriber};
 use super::message::{self, Event};
-use super::revision_digest::Tally;
+use super::revision_digest::RevisionDigest;
 use super::workload::STAMP_BYTES;
 use almadia_client::global::Address;
 
@@ -41,7 +41,7 @@ pub struct Watching {
 #[derive(Clone, Debug)]
 pub enum Expected {
     /// The acknowledged writes to each range, and how many uncertain ones there were.
-    Written(Vec<Tally>, u64),
+    Written(Vec<RevisionDigest>, u64),
     /// All events up to this revision.
     UpTo(u64),
     /// Not checked any more.
@@ -88,7 +88,7 @@ pub fn run(watching: &Watching, connections: &[Address], stamps_from: Instant, b
 
 #[derive(Clone, Debug, Default)]
 struct Watcher {
-    tally: Tally,
+    digest: RevisionDigest,
     last: u64,
 }
 
@@ -157,7 +157,7 @@ impl<'a> Watchers<'a> {
             self.load.note_failure("events are missing", gap);
         }
         watcher.last = event.revision;
-        watcher.tally.add(event.revision);
+        watcher.digest.add(event.revision);
         let Some(window) = self.board.window.get() else {
             return;
         };
@@ -177,7 +177,7 @@ impl<'a> Watchers<'a> {
     fn is_complete(&self, expected: &Expected) -> bool {
         let ranges = self.watching.ranges.len();
         self.each.iter().enumerate().all(|(at, watcher)| match expected {
-            Expected::Written(written, _) => watcher.tally.count >= written[at % ranges].count,
+            Expected::Written(written, _) => watcher.digest.count >= written[at % ranges].count,
             Expected::UpTo(revision) => watcher.last >= *revision,
             Expected::Nothing => true,
         })
@@ -192,7 +192,7 @@ impl<'a> Watchers<'a> {
         for (at, watcher) in self.each.iter().enumerate() {
             let (reason, count) = match expected {
                 Expected::Written(written, uncertain) => {
-                    compare(watcher.tally, written[at % written.len()], *uncertain)
+                    compare(watcher.digest, written[at % written.len()], *uncertain)
                 }
                 Expected::UpTo(revision) => ("events are missing", revision.saturating_sub(watcher.last)),
                 Expected::Nothing => ("", 0),
@@ -207,7 +207,7 @@ impl<'a> Watchers<'a> {
 }
 
 /// The errors in a watcher's events, with their number.
-fn compare(told: Tally, written: Tally, uncertain: u64) -> (&'static str, u64) {
+fn compare(told: RevisionDigest, written: RevisionDigest, uncertain: u64) -> (&'static str, u64) {
     if told.count < written.count {
         ("events are missing", written.count - told.count)
     } else if told.count > written.count + uncertain {

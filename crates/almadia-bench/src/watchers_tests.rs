@@ -47,10 +47,10 @@ fn told(watch_id: i64, revisions: &[i64]) -> Vec<u8> {
     .encode_to_vec()
 }
 
-fn tally(revisions: &[u64]) -> Tally {
-    let mut tally = Tally::default();
-    revisions.iter().for_each(|revision| tally.add(*revision));
-    tally
+fn digest(revisions: &[u64]) -> RevisionDigest {
+    let mut digest = RevisionDigest::default();
+    revisions.iter().for_each(|revision| digest.add(*revision));
+    digest
 }
 
 /// The errors of a watcher that received these revisions, in these messages, where 5, 7 and 8 were written.
@@ -64,7 +64,7 @@ fn complaints(messages: &[&[i64]], uncertain: u64) -> Vec<(String, u64)> {
     }
     board
         .expected
-        .set(Expected::Written(vec![tally(&[5, 7, 8])], uncertain))
+        .set(Expected::Written(vec![digest(&[5, 7, 8])], uncertain))
         .expect("once");
     watchers.verdict().failures.into_iter().collect()
 }
@@ -123,7 +123,7 @@ fn watches_share_streams() {
         watchers.message(stream, &told(10, &[5]), now);
     }
     watchers.message(1, &told(11, &[5, 6]), now);
-    let counts: Vec<u64> = watchers.each.iter().map(|watcher| watcher.tally.count).collect();
+    let counts: Vec<u64> = watchers.each.iter().map(|watcher| watcher.digest.count).collect();
     assert_eq!(counts, [1, 0, 1, 2, 1]);
     assert!(watchers.load.failures.is_empty());
     watchers.message(0, &told(99, &[9]), now);
@@ -177,7 +177,7 @@ fn waiting_has_an_end() {
     let now = Instant::now();
     watchers.message(0, &created(0), now);
     assert!(!watchers.is_over(now));
-    let expected = Expected::Written(vec![tally(&[5])], 0);
+    let expected = Expected::Written(vec![digest(&[5])], 0);
     board.expected.set(expected).expect("once");
     assert!(!watchers.is_over(now));
     assert!(!watchers.is_over(now + LATE_MAX / 2));

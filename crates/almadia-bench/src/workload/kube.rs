@@ -11,7 +11,7 @@ use super::{Calls, KEY_PREFIX, KEY_PREFIX_END, Spec, key};
 use crate::engine::load::{Verdict, Workload};
 use crate::engine::method::Method;
 use crate::message;
-use crate::revision_digest::Tally;
+use crate::revision_digest::RevisionDigest;
 
 /// The prefix of events, which are created and deleted; separate from the objects, so that the number of those stays known.
 pub const EVENT_PREFIX: &[u8] = b"almadia-bench-kube/";
@@ -36,7 +36,7 @@ pub struct Kube {
     first_client: usize,
     clients: Vec<Client>,
     /// Acknowledged writes to objects and to events.
-    written: [Tally; 2],
+    written: [RevisionDigest; 2],
 }
 
 /// The revisions that a client knows. 0 means: unknown (objects), or deleted (events).
@@ -71,7 +71,7 @@ impl Kube {
             plain: Plain::new(spec, first_client, clients, seed),
             first_client,
             clients: vec![client; clients],
-            written: [Tally::default(); 2],
+            written: [RevisionDigest::default(); 2],
         }
     }
 
@@ -199,7 +199,7 @@ impl Workload for Kube {
 }
 
 impl Calls for Kube {
-    fn written(&self) -> Vec<Tally> {
+    fn written(&self) -> Vec<RevisionDigest> {
         self.written.to_vec()
     }
 }
@@ -319,7 +319,7 @@ mod tests {
             later.iter().all(|verdict| *verdict == Verdict::Counted),
             "{later:?}"
         );
-        let written: u64 = kube.written().iter().map(|tally| tally.count).sum();
+        let written: u64 = kube.written().iter().map(|digest| digest.count).sum();
         assert_eq!(written, store.revision as u64 - 500);
         assert!(store.leased > 20 && store.deleted > 20);
     }

@@ -14,7 +14,7 @@ use std::time::Instant;
 use self::kind::Kind;
 use self::values::{Random, Values};
 use super::engine::load::Workload;
-use super::revision_digest::Tally;
+use super::revision_digest::RevisionDigest;
 
 /// The prefix of all keys that the benchmark reads.
 pub const KEY_PREFIX: &[u8] = b"almadia-bench/";
@@ -58,7 +58,7 @@ impl Spec {
 /// The calls of one kind for all clients of a thread.
 pub trait Calls: Workload {
     /// The acknowledged writes to each watched range.
-    fn written(&self) -> Vec<Tally> {
+    fn written(&self) -> Vec<RevisionDigest> {
         Vec::new()
     }
 }

@@ -8,7 +8,7 @@ use super::{Calls, KEY_PREFIX, KEY_PREFIX_END, PAGE_KEYS, SWAP_PREFIX, Spec, key
 use crate::engine::load::{Verdict, Workload};
 use crate::engine::method::Method;
 use crate::message::{self, Range};
-use crate::revision_digest::Tally;
+use crate::revision_digest::RevisionDigest;
 
 /// A client's outstanding call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Plain {
     end: Vec<u8>,
     pub(super) value: Vec<u8>,
     /// The acknowledged ones among the watched puts.
-    written: Tally,
+    written: RevisionDigest,
 }
 
 impl Plain {
@@ -53,7 +53,7 @@ impl Plain {
             key: Vec::new(),
             end: Vec::new(),
             value,
-            written: Tally::default(),
+            written: RevisionDigest::default(),
         }
     }
 
@@ -209,7 +209,7 @@ pub(super) fn judge_read(pairs_min: u64, answer: &[u8]) -> Verdict {
 }
 
 impl Calls for Plain {
-    fn written(&self) -> Vec<Tally> {
+    fn written(&self) -> Vec<RevisionDigest> {
         vec![self.written]
     }
 }
@@ -272,7 +272,7 @@ mod tests {
         .encode_to_vec();
         assert_eq!(calls.written()[0].count, 0);
         assert_eq!(calls.answer(0, &answer), Verdict::Counted);
-        let mut expected = Tally::default();
+        let mut expected = RevisionDigest::default();
         expected.add(9);
         assert_eq!(calls.written(), [expected]);
     }
