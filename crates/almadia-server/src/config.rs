@@ -7,9 +7,11 @@
 mod group;
 mod ordinals;
 
+#[doc(hidden)]
+pub use crate::released::WishedSource;
 pub use crate::url::split_urls as parse_urls;
 pub use group::{GroupError, group_from_token, parse_group};
-pub use ordinals::{ApiObject, Ordinals, OrdinalsError, WishedSource};
+pub use ordinals::{ApiObject, Ordinals, OrdinalsError, TargetSizeSource};
 
 use crate::first_start;
 use crate::tls::{TlsError, TlsSettings};

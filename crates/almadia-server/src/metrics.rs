@@ -285,8 +285,8 @@ mod tests {
         let mut config = ServerConfig::default();
         config.tls.client.certificate = Some(path);
         config.tls.peer.certificate = Some(directory.path().join("not there"));
-        let vitals = ServerMetrics::new(&config, LogTimes::default(), Traffic::default());
-        let ends = vitals.certificates_end();
+        let metrics = ServerMetrics::new(&config, LogTimes::default(), Traffic::default());
+        let ends = metrics.certificates_end();
         assert_eq!(ends.len(), 1);
         let (purpose, end) = ends[0];
         let left = end - certificate::now();

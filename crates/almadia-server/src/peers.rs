@@ -12,7 +12,7 @@ mod resolver;
 mod socket;
 
 #[doc(hidden)]
-pub use crate::released::Who;
+pub use crate::released::{Cut, Who};
 pub use dialer::PeerDialer;
 pub use listener::{Accept, Accepted, PeerListener};
 pub use resolver::{Resolve, Resolving, SystemResolver};
@@ -48,7 +48,7 @@ pub const CONNECTIONS_MAX: usize = 1024;
 
 /// The peers from which a member is isolated, as an exercise for people.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Cut {
+pub enum PeerIsolation {
     /// No peer.
     #[default]
     None,
@@ -58,7 +58,7 @@ pub enum Cut {
     All,
 }
 
-impl Cut {
+impl PeerIsolation {
     /// True when this member is isolated from that peer.
     pub fn is_from(&self, peer: MemberId) -> bool {
         match self {
@@ -75,7 +75,7 @@ pub struct LocalPeer {
     identity: PeerIdentity,
     /// The member must join an existing cluster, whatever that cluster's token is.
     joins: bool,
-    cut: watch::Sender<Cut>,
+    cut: watch::Sender<PeerIsolation>,
     traffic: Traffic,
 }
 
@@ -92,7 +92,7 @@ impl From<PeerIdentity> for LocalPeer {
         Self {
             identity,
             joins: false,
-            cut: watch::Sender::new(Cut::None),
+            cut: watch::Sender::new(PeerIsolation::None),
             traffic: Traffic::default(),
         }
     }
@@ -113,19 +113,21 @@ impl LocalPeer {
 
     /// Isolates the member from peers, or ends that: open connections end, new ones are refused in both directions. An exercise for people;
     /// the process goes on and serves its clients. Replaces the previous isolation.
-    pub fn cut_off(&self, cut: Cut) {
+    pub fn cut_off(&self, cut: PeerIsolation) {
         if self.cut.send_replace(cut.clone()) == cut {
             return;
         }
         match cut {
-            Cut::None => tracing::warn!("fault injection: connections to peers are allowed again"),
-            Cut::Peers(peers) => tracing::warn!(?peers, "fault injection: cut off from these peers"),
-            Cut::All => tracing::warn!("fault injection: cut off from all peers"),
+            PeerIsolation::None => tracing::warn!("fault injection: connections to peers are allowed again"),
+            PeerIsolation::Peers(peers) => {
+                tracing::warn!(?peers, "fault injection: cut off from these peers")
+            }
+            PeerIsolation::All => tracing::warn!("fault injection: cut off from all peers"),
         }
     }
 
     /// The current isolation.
-    pub fn cut(&self) -> Cut {
+    pub fn cut(&self) -> PeerIsolation {
         self.cut.borrow().clone()
     }
 
@@ -135,7 +137,7 @@ impl LocalPeer {
     }
 
     /// Subscribes to the isolation.
-    pub fn cuts(&self) -> watch::Receiver<Cut> {
+    pub fn cuts(&self) -> watch::Receiver<PeerIsolation> {
         self.cut.subscribe()
     }
 }

@@ -1,6 +1,7 @@
 //! Names of earlier releases, kept for programs written against them.
 
-pub use crate::peers::LocalPeer as Who;
+pub use crate::config::TargetSizeSource as WishedSource;
+pub use crate::peers::{LocalPeer as Who, PeerIsolation as Cut};
 pub use crate::target_size as wished;
 pub use crate::target_size::TargetSizeWatch as WishedSize;
 
@@ -44,7 +45,7 @@ pub fn run(config: &ServerConfig, serve: Serve<'_>) -> Result<(), ServerError> {
                     member: started.member,
                     clients: starting.clients,
                     who: started.who,
-                    vitals: started.vitals,
+                    vitals: started.metrics,
                     stop: starting.stop,
                 })
                 .await;

@@ -204,7 +204,7 @@ async fn run_until_stopped(
     let _ = start.send(Started {
         member,
         who: server.local_peer.clone(),
-        vitals: ServerMetrics::new(
+        metrics: ServerMetrics::new(
             config,
             server.log_times.clone(),
             server.local_peer.traffic().clone(),

@@ -34,7 +34,7 @@ pub struct Started {
     /// The switch that isolates the member from its peers.
     pub who: LocalPeer,
     /// Metrics of everything below the member.
-    pub vitals: ServerMetrics,
+    pub metrics: ServerMetrics,
 }
 
 /// Serves clients. In boxes, so that a server is compiled with this crate and not with the program's.

@@ -9,7 +9,7 @@ mod statefulset;
 pub use crate::released::WishedSize;
 pub use statefulset::{size_after, size_of};
 
-use crate::config::{Ordinals, ServerConfig, WishedSource};
+use crate::config::{Ordinals, ServerConfig, TargetSizeSource};
 use almadia_member::node::TargetSize;
 use std::pin::Pin;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const REFRESH_MAX: Duration = Duration::from_secs(1);
 /// The target size, kept up to date until this is dropped.
 #[derive(Debug)]
 pub struct TargetSizeWatch {
-    source: WishedSource,
+    source: TargetSizeSource,
     tell: watch::Sender<Option<u32>>,
     following: Option<JoinHandle<()>>,
 }
@@ -44,18 +44,18 @@ impl TargetSizeWatch {
 
     /// A size that never changes.
     pub fn fixed(size: u32) -> Self {
-        Self::of(WishedSource::Fixed, size)
+        Self::of(TargetSizeSource::Fixed, size)
     }
 
-    fn of(source: WishedSource, fixed: u32) -> Self {
+    fn of(source: TargetSizeSource, fixed: u32) -> Self {
         let tell = watch::Sender::new(None);
         let following = match &source {
-            WishedSource::Fixed => {
+            TargetSizeSource::Fixed => {
                 tell.send_replace(Some(fixed));
                 None
             }
-            WishedSource::File(path) => Some(tokio::spawn(file::follow(path.clone(), tell.clone()))),
-            WishedSource::StatefulSet(set) => {
+            TargetSizeSource::File(path) => Some(tokio::spawn(file::follow(path.clone(), tell.clone()))),
+            TargetSizeSource::StatefulSet(set) => {
                 Some(tokio::spawn(statefulset::follow(set.clone(), tell.clone())))
             }
         };
@@ -82,9 +82,9 @@ impl TargetSizeWatch {
     pub async fn refresh(&self) {
         let looked = async {
             match &self.source {
-                WishedSource::Fixed => Ok(()),
-                WishedSource::File(path) => file::look(path, &self.tell).await,
-                WishedSource::StatefulSet(set) => statefulset::get(set, &self.tell).await.map(drop),
+                TargetSizeSource::Fixed => Ok(()),
+                TargetSizeSource::File(path) => file::look(path, &self.tell).await,
+                TargetSizeSource::StatefulSet(set) => statefulset::get(set, &self.tell).await.map(drop),
             }
         };
         let looked = timeout(REFRESH_MAX, looked).await;

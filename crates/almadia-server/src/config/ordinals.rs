@@ -14,12 +14,12 @@ pub struct Ordinals {
     /// `--cluster-size`: the number of bootstrap members.
     pub size: u32,
     /// `--target-size`: where the number of members comes from.
-    pub wished: WishedSource,
+    pub wished: TargetSizeSource,
 }
 
 /// The source of the target size.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WishedSource {
+pub enum TargetSizeSource {
     /// `--cluster-size`, for as long as the process runs.
     Fixed,
     /// A number in this file, which is looked at again and again.
@@ -69,7 +69,7 @@ impl Ordinals {
         if size == 0 || size > MEMBERS_MAX {
             return Err(OrdinalsError::Size(size));
         }
-        if own >= size && self.wished == WishedSource::Fixed {
+        if own >= size && self.wished == TargetSizeSource::Fixed {
             return Err(OrdinalsError::Outside { own, size });
         }
         Ok(())
@@ -94,7 +94,7 @@ impl Ordinals {
 mod tests {
     use super::*;
 
-    fn ordinals(own: u32, size: u32, wished: WishedSource) -> Ordinals {
+    fn ordinals(own: u32, size: u32, wished: TargetSizeSource) -> Ordinals {
         let naming = Naming::new("a-0", "http://a-%d.a:2380").unwrap();
         Ordinals {
             naming,
@@ -107,10 +107,10 @@ mod tests {
     /// M1.11: a member outside a fixed size is refused. Where the size may grow, it joins and never bootstraps a cluster.
     #[test]
     fn members_bootstrap_or_join_by_ordinal() {
-        let file = || WishedSource::File("size".into());
-        assert_eq!(ordinals(2, 3, WishedSource::Fixed).check(), Ok(()));
+        let file = || TargetSizeSource::File("size".into());
+        assert_eq!(ordinals(2, 3, TargetSizeSource::Fixed).check(), Ok(()));
         let outside = Err(OrdinalsError::Outside { own: 3, size: 3 });
-        assert_eq!(ordinals(3, 3, WishedSource::Fixed).check(), outside);
+        assert_eq!(ordinals(3, 3, TargetSizeSource::Fixed).check(), outside);
         assert_eq!(ordinals(3, 3, file()).check(), Ok(()));
         assert_eq!(ordinals(0, 0, file()).check(), Err(OrdinalsError::Size(0)));
         assert_eq!(ordinals(0, 10, file()).check(), Err(OrdinalsError::Size(10)));

@@ -5,7 +5,7 @@
 
 use super::frame::{FrameError, FrameReader, put_header};
 use super::socket::{Address, PeerStream};
-use super::{Cut, STALL_MAX};
+use super::{PeerIsolation, STALL_MAX};
 use crate::metrics::Connected;
 use crate::transport::Socket;
 use almadia_command::MemberId;
@@ -28,7 +28,7 @@ pub(super) type Ballast = Box<dyn std::any::Any + Send>;
 
 /// Signals the isolation from the connection's peer.
 pub(super) struct CutFrom {
-    pub(super) cuts: watch::Receiver<Cut>,
+    pub(super) cuts: watch::Receiver<PeerIsolation>,
     pub(super) peer: MemberId,
 }
 

@@ -447,8 +447,8 @@ async fn connections_of_members_are_bounded() {
 #[tokio::test]
 async fn an_isolated_member_has_no_connections() {
     let (mut ours, mut theirs, two) = pair().await;
-    two.who.cut_off(Cut::All);
-    assert_eq!(two.who.cut(), Cut::All);
+    two.who.cut_off(PeerIsolation::All);
+    assert_eq!(two.who.cut(), PeerIsolation::All);
     assert_eq!(theirs.pipe.receive.recv().await, None);
     assert_eq!(ours.receive.recv().await, None);
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7)));
@@ -456,7 +456,7 @@ async fn an_isolated_member_has_no_connections() {
     let outwards = PeerDialer::new(two.who.clone());
     let one = listen(identity(1, 7)).await;
     assert!(outwards.dial(one.as_peer(1), Lane::Control).await.is_err());
-    two.who.cut_off(Cut::None);
+    two.who.cut_off(PeerIsolation::None);
     assert!(dialer.dial(two.as_peer(2), Lane::Control).await.is_ok());
     assert!(outwards.dial(one.as_peer(1), Lane::Control).await.is_ok());
 }
@@ -465,7 +465,7 @@ async fn an_isolated_member_has_no_connections() {
 #[tokio::test]
 async fn a_cut_from_one_peer_leaves_the_others() {
     let (mut ours, mut theirs, two) = pair().await;
-    let cut_from = |id| Cut::Peers([MemberId(id)].into());
+    let cut_from = |id| PeerIsolation::Peers([MemberId(id)].into());
     two.who.cut_off(cut_from(3));
     ours.send.send(Bytes::from_static(b"still here")).await.unwrap();
     assert_eq!(
@@ -497,7 +497,7 @@ async fn members_found_a_cluster_over_sockets() {
             peer_urls: member.as_peer(0).urls,
         })
         .collect();
-    let mut founding = Vec::new();
+    let mut bootstraps = Vec::new();
     for (number, member) in (1u64..).zip(members) {
         let service = BootstrapService::new(BootstrapOptions {
             disk: Arc::new(almadia_disk::MemDisk::new()),
@@ -512,7 +512,7 @@ async fn members_found_a_cluster_over_sockets() {
         let answering = service.clone();
         let mut accepted = member.accepted;
         let serving = member._serving;
-        founding.push(tokio::spawn(async move { service.establish().await.unwrap() }));
+        bootstraps.push(tokio::spawn(async move { service.establish().await.unwrap() }));
         tokio::spawn(async move {
             let _serving = serving;
             while let Some(accepted) = accepted.recv().await {
@@ -521,7 +521,7 @@ async fn members_found_a_cluster_over_sockets() {
             }
         });
     }
-    for identity in founding {
+    for identity in bootstraps {
         let identity = identity.await.unwrap();
         assert_eq!(
             identity.cluster,

@@ -58,7 +58,7 @@ fn parse(text: &str) -> Result<u32, String> {
 mod tests {
     use super::super::TargetSizeWatch;
     use super::*;
-    use crate::config::WishedSource;
+    use crate::config::TargetSizeSource;
 
     #[test]
     fn a_size_is_a_number() {
@@ -78,11 +78,11 @@ mod tests {
     async fn changes_are_noticed_and_nonsense_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("size");
-        let wished = TargetSizeWatch::of(WishedSource::File(path.clone()), 0);
-        let mut size = wished.size();
+        let target_size = TargetSizeWatch::of(TargetSizeSource::File(path.clone()), 0);
+        let mut size = target_size.size();
         assert_eq!(*size.borrow(), None, "there is no file yet");
         std::fs::write(&path, "3").unwrap();
-        assert_eq!(wished.known().await, Some(3));
+        assert_eq!(target_size.known().await, Some(3));
         std::fs::write(&path, "many").unwrap();
         std::fs::remove_file(&path).unwrap();
         let next = directory.path().join("next");
@@ -91,7 +91,7 @@ mod tests {
         let five = size.wait_for(|size| *size == Some(5)).await;
         assert_eq!(*five.unwrap(), Some(5));
         std::fs::write(&path, "4").unwrap();
-        wished.refresh().await;
+        target_size.refresh().await;
         assert_eq!(
             *size.borrow(),
             Some(4),

@@ -2,7 +2,7 @@
 
 use super::certificate::Facts;
 use super::pem::Named;
-use super::reload::{Changing, Contents, Live};
+use super::reload::{Changing, Contents, Reloadable};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::trust::{self, Rules};
 use super::{connector, san_check, suites};
@@ -26,7 +26,7 @@ const PLAIN_ANSWER: &[u8] =
 /// The listening side.
 #[derive(Debug)]
 pub struct Acceptor {
-    live: Live<ServerConfig>,
+    live: Reloadable<ServerConfig>,
     files: TlsFiles,
 }
 
@@ -64,7 +64,7 @@ impl Acceptor {
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         let sources = sources(&files);
         let set = files.clone();
-        let live = Live::open(sources, move |contents| {
+        let live = Reloadable::open(sources, move |contents| {
             let mut config = server_config(&set, &settings, &rules, contents)?;
             config.alpn_protocols.clone_from(&protocols);
             Ok(config)

@@ -3,7 +3,7 @@
 //! It trusts a server that shows a certificate of a trusted authority for the dialed host. The explanation includes the remedy.
 
 use super::pem::Named;
-use super::reload::{Changing, Contents, Live};
+use super::reload::{Changing, Contents, Reloadable};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::suites;
 use super::trust::{self, Anybody, Rules};
@@ -32,7 +32,7 @@ const SYSTEM_BUNDLES: [&str; 4] = [
 /// The dialing side.
 #[derive(Debug)]
 pub struct Connector {
-    live: Live<ClientConfig>,
+    live: Reloadable<ClientConfig>,
 }
 
 /// The authorities that a client trusts.
@@ -98,7 +98,7 @@ impl Connector {
         }
         let revoked = flags.revoked.iter().zip(&files.revoked);
         sources.extend(revoked.map(|(flag, path)| Named::new(flag.clone(), path)));
-        let live = Live::open(sources, move |contents| {
+        let live = Reloadable::open(sources, move |contents| {
             client_config(&flags, &settings, &rules, contents)
         })?;
         Ok(Self { live })
@@ -145,7 +145,7 @@ impl Connector {
             trusted: bundle.map_or(Believed::Anybody, |_| Believed::File("--cacert".to_owned())),
             revoked: None,
         };
-        let live = Live::open(sources, move |contents| {
+        let live = Reloadable::open(sources, move |contents| {
             client_config(&flags, &TlsSettings::default(), &Rules::default(), contents)
         })?;
         Ok(Self { live })

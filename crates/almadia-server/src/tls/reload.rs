@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const TIMES_TELL_AFTER: Duration = Duration::from_secs(2);
 
 /// A value that is built from files.
-pub(super) struct Live<T> {
+pub(super) struct Reloadable<T> {
     files: Vec<Named>,
     make: Make<T>,
     current: ArcSwap<T>,
@@ -57,7 +57,7 @@ impl Contents {
     }
 }
 
-impl<T> fmt::Debug for Live<T> {
+impl<T> fmt::Debug for Reloadable<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Live")
             .field("files", &self.files)
@@ -71,7 +71,7 @@ pub(super) trait Changing: Send + Sync + 'static {
     fn look(&self);
 }
 
-impl<T> Live<T> {
+impl<T> Reloadable<T> {
     /// Reads the files and builds the first value.
     pub(super) fn open(
         files: Vec<Named>,
@@ -192,13 +192,13 @@ mod tests {
     use super::*;
     use std::path::Path;
 
-    fn text_of(path: &Path) -> Live<String> {
+    fn text_of(path: &Path) -> Reloadable<String> {
         let make = |contents: &Contents| {
             let (named, bytes) = contents.get("--file").expect("named");
             let text = String::from_utf8(bytes.to_vec()).map_err(|_| named.error("no text"))?;
             Ok(text)
         };
-        Live::open(vec![Named::new("--file", path)], make).expect("readable")
+        Reloadable::open(vec![Named::new("--file", path)], make).expect("readable")
     }
 
     /// Promise: valid contents are taken over at the next check, even when a file is written twice within a tick of its times; invalid
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_there_is_named() {
-        let missing = Live::open(vec![Named::new("--cert-file", Path::new("/no/such"))], |_| Ok(()));
+        let missing = Reloadable::open(vec![Named::new("--cert-file", Path::new("/no/such"))], |_| Ok(()));
         assert_eq!(
             missing.unwrap_err().to_string(),
             "--cert-file /no/such: there is no such file"

@@ -5,7 +5,7 @@
 use almadia_etcd::{CutOff, FaultSwitch};
 use almadia_member::Member;
 use almadia_member::event_log::Isolation;
-use almadia_server::peers::{Cut, Who};
+use almadia_server::peers::{LocalPeer, PeerIsolation};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -16,14 +16,14 @@ const LAST_ANSWER: Duration = Duration::from_millis(50);
 /// The fault switch of this process.
 #[derive(Debug)]
 pub struct Switch {
-    who: Who,
+    who: LocalPeer,
     /// Counts the changes: the end of a timed isolation must not end a later one.
     switched: Arc<Mutex<u64>>,
 }
 
 impl Switch {
     /// Creates the switch of a member.
-    pub fn new(who: Who) -> Self {
+    pub fn new(who: LocalPeer) -> Self {
         Self {
             who,
             switched: Arc::default(),
@@ -37,9 +37,9 @@ impl FaultSwitch for Switch {
             let mut switched = self.switched.lock().expect("nothing panics while it is held");
             *switched += 1;
             self.who.cut_off(match from {
-                CutOff::Nobody => Cut::None,
-                CutOff::Some(peers) => Cut::Peers(peers),
-                CutOff::All => Cut::All,
+                CutOff::Nobody => PeerIsolation::None,
+                CutOff::Some(peers) => PeerIsolation::Peers(peers),
+                CutOff::All => PeerIsolation::All,
             });
             *switched
         };
@@ -49,16 +49,16 @@ impl FaultSwitch for Switch {
             tokio::time::sleep(heal_after).await;
             let switched = switched.lock().expect("nothing panics while it is held");
             if *switched == now {
-                who.cut_off(Cut::None);
+                who.cut_off(PeerIsolation::None);
             }
         });
     }
 
     fn cut_off(&self) -> CutOff {
         match self.who.cut() {
-            Cut::None => CutOff::Nobody,
-            Cut::Peers(peers) => CutOff::Some(peers),
-            Cut::All => CutOff::All,
+            PeerIsolation::None => CutOff::Nobody,
+            PeerIsolation::Peers(peers) => CutOff::Some(peers),
+            PeerIsolation::All => CutOff::All,
         }
     }
 
@@ -74,13 +74,13 @@ impl FaultSwitch for Switch {
 }
 
 /// Adds an event to the member's event log when its isolation begins and ends.
-pub async fn tell_of_cuts(member: Member, mut cuts: watch::Receiver<Cut>) {
+pub async fn tell_of_cuts(member: Member, mut cuts: watch::Receiver<PeerIsolation>) {
     while cuts.changed().await.is_ok() {
         let cut = cuts.borrow_and_update().clone();
         member.note_isolation(match cut {
-            Cut::None => Isolation::Over,
-            Cut::Peers(peers) => Isolation::From(peers.into_iter().collect()),
-            Cut::All => Isolation::From(Vec::new()),
+            PeerIsolation::None => Isolation::Over,
+            PeerIsolation::Peers(peers) => Isolation::From(peers.into_iter().collect()),
+            PeerIsolation::All => Isolation::From(Vec::new()),
         });
     }
 }
@@ -92,7 +92,7 @@ mod tests {
     use almadia_member::identity::Identity;
 
     fn switch() -> Switch {
-        Switch::new(Who::new(&Identity {
+        Switch::new(LocalPeer::new(&Identity {
             group: GroupId([1; 16]),
             cluster: ClusterId(7),
             member: MemberId(1),

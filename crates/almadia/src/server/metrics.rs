@@ -3,7 +3,7 @@
 use almadia_member::Member;
 use almadia_metrics::{MetricsWriter, Source};
 use almadia_server::ServerMetrics;
-use almadia_server::peers::{Cut, Who};
+use almadia_server::peers::{LocalPeer, PeerIsolation};
 use rustix::process::{Resource, getrlimit};
 
 /// The source of these metrics.
@@ -11,14 +11,14 @@ pub struct ProcessMetrics {
     pub member: Member,
     pub server: ServerMetrics,
     /// Knows from which peers the member is isolated on request.
-    pub who: Who,
+    pub who: LocalPeer,
 }
 
 impl Source for ProcessMetrics {
     #[rustfmt::skip] // One metric a line.
     fn write(&self, writer: &mut MetricsWriter) {
         self.server.write(self.member.id(), writer);
-        writer.gauge("almadia_isolated", "1 while this member is cut off its peers, or some of them, on purpose.", self.who.cut() != Cut::None);
+        writer.gauge("almadia_isolated", "1 while this member is cut off its peers, or some of them, on purpose.", self.who.cut() != PeerIsolation::None);
         writer.counter("almadia_log_messages_lost_total", "Messages of the log that were dropped, because their output did not take them.", super::log::lost());
         writer.gauge_of("almadia_build_info", "1, with the release that runs.", &[("version", env!("CARGO_PKG_VERSION"))], true);
         write_process(writer);

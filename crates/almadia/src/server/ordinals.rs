@@ -6,7 +6,7 @@ use super::ConfigError;
 use super::config::{complain, number, switch, written};
 use super::values::Values;
 use almadia_member::naming::{MEMBERS_MAX, Naming, before_ordinal};
-use almadia_server::config::{ApiObject, Ordinals, WishedSource};
+use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};
 use almadia_server::tls::TlsSettings;
 use almadia_server::url::{ClientUrl, Url};
 
@@ -83,7 +83,7 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
         .own(&name)
         .map_err(|error| ConfigError::new(format!("--name: {error}")))?;
     let size = size(values)?;
-    let wished = wished(values, &name)?;
+    let source = target_size_source(values, &name)?;
     let (is_tls, is_tls_for_clients) = (tls.peer.is_configured(), tls.client.is_configured());
     let all = |is_tls: bool, port: u64| vec![format!("{}://[::]:{port}", scheme(is_tls))];
     let peer_port = Url::parse(&naming.peer(own).peer_urls[0]);
@@ -96,7 +96,7 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
             naming,
             own,
             size,
-            wished,
+            wished: source,
         },
         listen: Listen {
             peer: all(is_tls, peer_port.into()),
@@ -171,19 +171,19 @@ fn size(values: &Values) -> Result<u32, ConfigError> {
     Ok(u32::try_from(size).expect("at most MEMBERS_MAX"))
 }
 
-fn wished(values: &Values, own_name: &str) -> Result<WishedSource, ConfigError> {
+fn target_size_source(values: &Values, own_name: &str) -> Result<TargetSizeSource, ConfigError> {
     let name = "target-size";
     let allowed = "allowed are fixed, statefulset and file:PATH";
     match written(values, name).unwrap_or("fixed") {
-        "fixed" => Ok(WishedSource::Fixed),
+        "fixed" => Ok(TargetSizeSource::Fixed),
         "statefulset" => {
             let set = before_ordinal(own_name);
             let set = set.map_err(|error| ConfigError::new(format!("--name: {error}")))?;
             let set = api_object(values, name, set.trim_end_matches('-'))?;
-            Ok(WishedSource::StatefulSet(set))
+            Ok(TargetSizeSource::StatefulSet(set))
         }
         text => match text.strip_prefix("file:").filter(|path| !path.is_empty()) {
-            Some(path) => Ok(WishedSource::File(path.into())),
+            Some(path) => Ok(TargetSizeSource::File(path.into())),
             None => Err(complain(values, name, allowed)),
         },
     }
@@ -267,7 +267,7 @@ mod tests {
             .collect();
         assert_eq!(names, ["almadia-0", "almadia-1", "almadia-2"]);
         assert!(config.is_unattended && config.initial_state == InitialState::New);
-        assert_eq!(config.ordinals.unwrap().wished, WishedSource::Fixed);
+        assert_eq!(config.ordinals.unwrap().wished, TargetSizeSource::Fixed);
     }
 
     #[test]
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(config.advertise_client_urls, ["http://[fd00::1]:2379"]);
         assert_eq!(
             config.ordinals.unwrap().wished,
-            WishedSource::File("/etc/size".into())
+            TargetSizeSource::File("/etc/size".into())
         );
         let named = load("--name etcd-0 --peer-pattern http://10.0.0.%d:2380 --cluster-size 1 --unattended-admission=false").server;
         assert!(named.name == "etcd-0" && !named.is_unattended);
@@ -325,7 +325,7 @@ mod tests {
             let source = ordinals.map(|ordinals| ordinals.wished);
             assert_eq!(
                 source,
-                Some(WishedSource::File("/size".into())),
+                Some(TargetSizeSource::File("/size".into())),
                 "{line} {variables:?}"
             );
         }
@@ -345,7 +345,7 @@ mod tests {
         };
         assert_eq!(
             config.ordinals.unwrap().wished,
-            WishedSource::StatefulSet(statefulset)
+            TargetSizeSource::StatefulSet(statefulset)
         );
         refused(
             "--peer-domain d --cluster-size 1",

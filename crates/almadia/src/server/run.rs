@@ -72,13 +72,13 @@ async fn serve(starting: Starting, edge: almadia_etcd::Config, fault_injection: 
     let (addresses, others) = (addresses(&clients), others(&clients));
     let (mut config, stopping) = (edge.clone(), stop.clone());
     let member = async move {
-        let Ok(Started { member, who, vitals }) = started.await else {
+        let Ok(Started { member, who, metrics }) = started.await else {
             // The start has failed, and the process ends.
             return std::future::pending().await;
         };
         config.sources.0.push(Arc::new(ProcessMetrics {
             member: member.clone(),
-            server: vitals,
+            server: metrics,
             who: who.clone(),
         }));
         if fault_injection {

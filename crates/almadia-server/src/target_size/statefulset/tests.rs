@@ -3,26 +3,26 @@
 //! Tokens change, watches end, and answers are invalid.
 
 use super::*;
-use crate::config::WishedSource;
+use crate::config::TargetSizeSource;
 use crate::kubernetes::stub::Api;
 use crate::target_size::TargetSizeWatch;
 
-async fn becomes(size: &mut watch::Receiver<Option<u32>>, wished: u32) {
-    let heard = size.wait_for(|size| *size == Some(wished));
+async fn becomes(size: &mut watch::Receiver<Option<u32>>, target_size: u32) {
+    let heard = size.wait_for(|size| *size == Some(target_size));
     let heard = timeout(Duration::from_secs(20), heard).await;
     heard.expect("heard of in time").unwrap();
 }
 
 fn followed(source: Source) -> TargetSizeWatch {
-    TargetSizeWatch::of(WishedSource::StatefulSet(source), 0)
+    TargetSizeWatch::of(TargetSizeSource::StatefulSet(source), 0)
 }
 
 /// C3: one `get` and one `watch` on this one object; each change is heard of at once.
 #[tokio::test]
 async fn the_size_is_followed() {
     let api = Api::new().await;
-    let wished = followed(api.object("almadia"));
-    let mut size = wished.size();
+    let target_size = followed(api.object("almadia"));
+    let mut size = target_size.size();
     becomes(&mut size, 3).await;
     while api.asked().len() < 2 {
         tokio::task::yield_now().await;
@@ -48,8 +48,8 @@ async fn the_size_is_followed() {
 async fn what_goes_wrong_changes_nothing() {
     let api = Api::new().await;
     let source = api.object("almadia");
-    let wished = followed(source.clone());
-    let mut size = wished.size();
+    let target_size = followed(source.clone());
+    let mut size = target_size.size();
     becomes(&mut size, 3).await;
     while api.asked().len() < 2 {
         tokio::task::yield_now().await;
@@ -67,7 +67,7 @@ async fn what_goes_wrong_changes_nothing() {
     }
     std::fs::write(source.account.join("token"), "second").unwrap();
     api.scale("4");
-    wished.refresh().await;
+    target_size.refresh().await;
     assert_eq!(
         *size.borrow(),
         Some(4),
