@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The members by the newest membership entry, committed or not, with their progress, which only a leader knows.
 #[derive(Clone, Debug)]
-pub struct Roster {
+pub struct MembershipView {
     /// The members in order of their ids.
     pub members: Vec<MemberProgress>,
     /// The last entry of the leader's log.
@@ -89,27 +89,27 @@ pub enum ChangeError {
     Ended(#[from] Ended),
 }
 
-impl Roster {
+impl MembershipView {
     /// Two sets of voters decide together: a [`MemberChange::Swap`] that has not been settled.
     pub fn is_joint(&self) -> bool {
         self.stored.membership().get_joint_config().len() > 1
     }
 
     /// Whether both were seen in the same term.
-    pub fn is_of_term_of(&self, other: &Roster) -> bool {
+    pub fn is_of_term_of(&self, other: &MembershipView) -> bool {
         self.term == other.term
     }
 }
 
 impl Consensus {
     /// The members as this member sees them now; only a leader knows their progress.
-    pub fn roster(&self) -> Roster {
+    pub fn membership_view(&self) -> MembershipView {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched().clone();
         let matched = metrics.replication.unwrap_or_default();
         let heard = metrics.heartbeat.unwrap_or_default();
         let last = metrics.last_log_index.map_or(LogIndex(0), to_index);
-        let rostered = |member: ClusterMember| {
+        let member_progress = |member: ClusterMember| {
             let id = member.id.0;
             if id == metrics.id {
                 return MemberProgress {
@@ -128,8 +128,8 @@ impl Consensus {
         };
         let stored = metrics.membership_config.as_ref().clone();
         let members = membership::list(stored.membership());
-        Roster {
-            members: members.into_iter().map(rostered).collect(),
+        MembershipView {
+            members: members.into_iter().map(member_progress).collect(),
             last,
             index: to_position(stored.log_id().as_ref()).0,
             term: Term(metrics.vote.leader_id.term),
@@ -142,7 +142,11 @@ impl Consensus {
     ///
     /// # Errors
     /// [`ChangeError`].
-    pub async fn change_members(&self, seen: &Roster, change: MemberChange) -> Result<LogIndex, ChangeError> {
+    pub async fn change_members(
+        &self,
+        seen: &MembershipView,
+        change: MemberChange,
+    ) -> Result<LogIndex, ChangeError> {
         let conditions = [
             Precondition::LastMembershipLogId {
                 last_membership_log_id: *seen.stored.log_id(),

@@ -23,7 +23,7 @@
 //!    [`Consensus::view`]. [`Consensus::leader_lease`] saves the round to a majority where clocks allow it.
 //! 7. **Maintain.** Nothing is checkpointed or dropped by itself: call [`Consensus::checkpoint`], then [`Consensus::purge`], not
 //!    beyond [`Consensus::purgeable`], and [`Consensus::compact_slice`] while there is more.
-//! 8. **Change members** one step at a time, on top of the [`Roster`] that the decision was made from:
+//! 8. **Change members** one step at a time, on top of the [`MembershipView`] that the decision was made from:
 //!    [`Consensus::change_members`].
 //! 9. **Stop.** [`Consensus::hand_over`], then [`Consensus::shutdown`], then close the log. When [`Consensus::ended`] returns
 //!    unasked, the log has failed, and the process must end.
@@ -66,7 +66,7 @@ mod state_machine;
 mod status;
 mod wire;
 
-pub use change::{AppliedMembership, ChangeError, MemberChange, MemberProgress, Roster};
+pub use change::{AppliedMembership, ChangeError, MemberChange, MemberProgress, MembershipView};
 pub use consensus::{Consensus, Ended, Parts, ReadIndexError};
 pub use keeper::{KeeperGone, KeeperHandle, NewestView};
 pub use leader_lease::Leads;

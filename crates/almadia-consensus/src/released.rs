@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 pub use crate::{
     BOOTSTRAP_POSITION as BEGINNING, ClusterMember as Membered, MemberProgress as Rostered,
-    MembershipEntry as Charter, RaftStatus as Bearing, RejectionSink as Refusals,
+    MembershipEntry as Charter, MembershipView as Roster, RaftStatus as Bearing, RejectionSink as Refusals,
     bootstrap_membership as beginning_membership, seed_rng as seed_chance, stir_rng as stir_chance,
 };
 
@@ -16,6 +16,11 @@ pub use crate::{
 pub use almadia_metrics::{Histogram as Durations, HistogramSnapshot as Counted};
 
 impl Consensus {
+    #[doc(hidden)]
+    pub fn roster(&self) -> Roster {
+        self.membership_view()
+    }
+
     #[doc(hidden)]
     pub fn tally(&self) -> &Arc<Tally> {
         self.metrics()

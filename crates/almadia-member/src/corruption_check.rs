@@ -199,8 +199,8 @@ impl HashChecker {
 
     /// True when this leader reaches a majority of the voters without the member.
     fn can_do_without(&self, member: MemberId) -> bool {
-        let roster = self.consensus.roster();
-        let voters = || roster.members.iter().filter(|one| one.member.votes);
+        let membership = self.consensus.membership_view();
+        let voters = || membership.members.iter().filter(|one| one.member.votes);
         let is_heard = |one: &&MemberProgress| {
             let heard = one.silent_for.is_some_and(|silent| silent <= self.silent_max);
             one.member.id != member && (heard || one.member.id == self.own)

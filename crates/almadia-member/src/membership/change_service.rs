@@ -5,7 +5,7 @@ use super::reconcile::Reconciler;
 use super::request::{Change, ChangeRequest, ChangeResponse, ChangeRules};
 use super::rules::{Decision, Situation};
 use almadia_command::MemberId;
-use almadia_consensus::{ChangeError, Consensus, MemberChange, Roster};
+use almadia_consensus::{ChangeError, Consensus, MemberChange, MembershipView};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -61,18 +61,18 @@ impl ChangeService {
         loop {
             // A leader that has been replaced must not answer from its old state.
             self.consensus.read_index().await.ok()?;
-            let roster = self.consensus.roster();
-            if roster.index > self.consensus.progress().committed {
+            let membership = self.consensus.membership_view();
+            if membership.index > self.consensus.progress().committed {
                 sleep(PAUSE).await;
                 continue;
             }
-            match self.situation(&roster, rules, |situation| situation.decide(change)) {
-                Decision::Write(what, member) => match self.write(&roster, what).await {
+            match self.situation(&membership, rules, |situation| situation.decide(change)) {
+                Decision::Write(what, member) => match self.write(&membership, what).await {
                     Ok(index) => return Some(ChangeResponse::done(index, member)),
                     Err(ChangeError::Again(_)) => sleep(PAUSE).await,
                     Err(ChangeError::NotLeader | ChangeError::Ended(_)) => return None,
                 },
-                Decision::Already(member) => return Some(ChangeResponse::done(roster.index, member)),
+                Decision::Already(member) => return Some(ChangeResponse::done(membership.index, member)),
                 Decision::Refuse(MembershipRefusal::Unhealthy) if began.elapsed() < PATIENCE => {
                     sleep(PAUSE).await;
                 }
@@ -91,13 +91,14 @@ impl ChangeService {
         if !self.consensus.standing().borrow().leading {
             return;
         }
-        let roster = self.consensus.roster();
-        let Some(ripe) = self.situation(&roster, ChangeRules::default(), |situation| situation.ripe()) else {
+        let membership = self.consensus.membership_view();
+        let Some(ripe) = self.situation(&membership, ChangeRules::default(), |situation| situation.ripe())
+        else {
             return;
         };
         match self
             .consensus
-            .change_members(&roster, MemberChange::GiveVote(ripe))
+            .change_members(&membership, MemberChange::GiveVote(ripe))
             .await
         {
             Ok(_) => {}
@@ -108,21 +109,26 @@ impl ChangeService {
 
     async fn write(
         &self,
-        roster: &Roster,
+        membership: &MembershipView,
         what: MemberChange,
     ) -> Result<almadia_command::LogIndex, ChangeError> {
         // The history describes the change, but cannot know that a person asked for it.
         if let MemberChange::Remove(id) = &what {
             self.reconciler.reconciler_state().history().removes_by_hand(*id);
         }
-        self.consensus.change_members(roster, what).await
+        self.consensus.change_members(membership, what).await
     }
 
-    fn situation<T>(&self, roster: &Roster, rules: ChangeRules, look: impl FnOnce(&Situation<'_>) -> T) -> T {
+    fn situation<T>(
+        &self,
+        membership: &MembershipView,
+        rules: ChangeRules,
+        look: impl FnOnce(&Situation<'_>) -> T,
+    ) -> T {
         look(&Situation {
             own: self.own,
-            members: &roster.members,
-            last: roster.last,
+            members: &membership.members,
+            last: membership.last,
             is_removed: &|id| self.consensus.is_removed(id),
             silent_max: self.silent_max,
             rules,

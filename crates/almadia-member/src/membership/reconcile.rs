@@ -20,7 +20,7 @@ pub(crate) use state::ReconcilerState;
 use super::request::{ChangeResponse, JoinRequest, Leave};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, MemberId};
-use almadia_consensus::{ChangeError, Consensus, MemberChange, MemberInfo, MemberProgress, Roster};
+use almadia_consensus::{ChangeError, Consensus, MemberChange, MemberInfo, MemberProgress, MembershipView};
 use plan::{Observed, PendingMember, Reason, Seen, Step, Why};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,19 +64,19 @@ impl Reconciler {
                 self.reconciler_state.rest();
                 return;
             }
-            let roster = match planted(Bug::StaleRoster) {
-                true => self.reconciler_state.remembered(self.consensus.roster()),
-                false => self.consensus.roster(),
+            let membership = match planted(Bug::StaleRoster) {
+                true => self.reconciler_state.remembered(self.consensus.membership_view()),
+                false => self.consensus.membership_view(),
             };
             let led_for = self.reconciler_state.led_for(standing.term);
             let Some(reconciling) = self.reconciler_state.reconciling() else {
                 // This member has no target, but an earlier leader had one: finish the replacement that it began.
-                if self.is_committed(&roster) && roster.is_joint() {
-                    let _ = self.write(&roster, MemberChange::Settle).await;
+                if self.is_committed(&membership) && membership.is_joint() {
+                    let _ = self.write(&membership, MemberChange::Settle).await;
                 }
                 return;
             };
-            let observed = self.observe(reconciling, &roster);
+            let observed = self.observe(reconciling, &membership);
             let mut step = plan::next(&observed);
             // Silence means nothing before the running members had time to answer this leader.
             if led_for < self.silent_max && step != Step::Settle {
@@ -84,7 +84,7 @@ impl Reconciler {
             }
             let told = tell(&step, &observed);
             self.reconciler_state.note(&step, &told);
-            if !self.act(&roster, &step, &told, &draw).await {
+            if !self.act(&membership, &step, &told, &draw).await {
                 return;
             }
         }
@@ -102,8 +102,8 @@ impl Reconciler {
         if pending_member.rank.is_some() {
             self.reconciler_state.ask(&pending_member, &seek.peer_urls);
         }
-        let roster = self.consensus.roster();
-        let reason = plan::obstacle(&self.observe(reconciling, &roster), &pending_member);
+        let membership = self.consensus.membership_view();
+        let reason = plan::obstacle(&self.observe(reconciling, &membership), &pending_member);
         if let Some(reason @ (Reason::Stranger(_) | Reason::NotWished(..))) = &reason {
             let reason = reason.to_string();
             if self.reconciler_state.history().refuse(&reason) {
@@ -119,33 +119,33 @@ impl Reconciler {
     /// Notes a member's report that it is beyond the target size; answers "done" when only its clients prevent the removal.
     pub(crate) fn hear_leave(&self, leave: &Leave) -> ChangeResponse {
         self.reconciler_state.leaves(leave);
-        let (member, roster) = (MemberId(leave.member), self.consensus.roster());
+        let (member, membership) = (MemberId(leave.member), self.consensus.membership_view());
         let standing = *self.consensus.standing().borrow();
         let is_next = self.reconciler_state.reconciling().is_some_and(|reconciling| {
             standing.leading
                 && self.reconciler_state.led_for(standing.term) >= self.silent_max
-                && plan::awaits_clients_of(&self.observe(reconciling, &roster), member)
+                && plan::awaits_clients_of(&self.observe(reconciling, &membership), member)
         });
         match is_next {
-            true => ChangeResponse::done(roster.index, member),
+            true => ChangeResponse::done(membership.index, member),
             false => ChangeResponse::waits("it was noted".to_owned()),
         }
     }
 
-    fn is_committed(&self, roster: &Roster) -> bool {
-        roster.index <= self.consensus.progress().committed
+    fn is_committed(&self, membership: &MembershipView) -> bool {
+        membership.index <= self.consensus.progress().committed
     }
 
-    fn observe(&self, reconciling: &Reconciling, roster: &Roster) -> Observed {
+    fn observe(&self, reconciling: &Reconciling, membership: &MembershipView) -> Observed {
         let roll = &reconciling.roll;
-        let seen = |one: &MemberProgress| self.see(roll, roster.last, one);
-        let pending_members = self.reconciler_state.pending_members(roster.index);
+        let seen = |one: &MemberProgress| self.see(roll, membership.last, one);
+        let pending_members = self.reconciler_state.pending_members(membership.index);
         Observed {
             own: self.own,
-            members: roster.members.iter().map(seen).collect(),
-            is_committed: self.is_committed(roster),
-            is_joint: roster.is_joint(),
-            is_fresh: self.reconciler_state.is_fresh(roster.index),
+            members: membership.members.iter().map(seen).collect(),
+            is_committed: self.is_committed(membership),
+            is_joint: membership.is_joint(),
+            is_fresh: self.reconciler_state.is_fresh(membership.index),
             wished: *reconciling.wished.borrow(),
             pending_members,
         }
@@ -177,7 +177,13 @@ impl Reconciler {
     }
 
     /// Carries a step out; true when another one may follow at once.
-    async fn act(&self, roster: &Roster, step: &Step, told: &str, draw: impl Fn() -> MemberId) -> bool {
+    async fn act(
+        &self,
+        membership: &MembershipView,
+        step: &Step,
+        told: &str,
+        draw: impl Fn() -> MemberId,
+    ) -> bool {
         let change = match step {
             Step::Rest | Step::Wait(_) => return false,
             Step::HandOver(to) => {
@@ -205,7 +211,7 @@ impl Reconciler {
                 MemberChange::Add(draw(), info)
             }
         };
-        match self.write(roster, change).await {
+        match self.write(membership, change).await {
             Ok(index) => {
                 tracing::debug!(%index, "{told}: done");
                 self.reconciler_state.count_change();
@@ -219,8 +225,12 @@ impl Reconciler {
         }
     }
 
-    async fn write(&self, roster: &Roster, change: MemberChange) -> Result<LogIndex, ChangeError> {
-        self.consensus.change_members(roster, change).await
+    async fn write(
+        &self,
+        membership: &MembershipView,
+        change: MemberChange,
+    ) -> Result<LogIndex, ChangeError> {
+        self.consensus.change_members(membership, change).await
     }
 }
 

@@ -263,8 +263,8 @@ impl Member {
     }
 
     fn followers(&self) -> Vec<FollowerProgress> {
-        let roster = self.inner.consensus.roster();
-        let others = roster
+        let membership = self.inner.consensus.membership_view();
+        let others = membership
             .members
             .into_iter()
             .filter(|one| one.member.id != self.id());

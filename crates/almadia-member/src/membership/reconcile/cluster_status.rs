@@ -89,21 +89,21 @@ impl Member {
 impl Reconciler {
     /// The leader's answer.
     pub(crate) fn cluster_status(&self) -> ClusterStatus {
-        let roster = self.consensus.roster();
+        let membership = self.consensus.membership_view();
         let nobody = EligibleMembers::List(Vec::new());
         let reconciling = self.reconciler_state.reconciling();
         let roll = reconciling.map_or(&nobody, |reconciling| &reconciling.roll);
-        let mut members: Vec<MemberStatus> = roster
+        let mut members: Vec<MemberStatus> = membership
             .members
             .iter()
             .map(|one| {
-                let seen = self.see(roll, roster.last, one);
+                let seen = self.see(roll, membership.last, one);
                 MemberStatus {
                     member: seen.id.0,
                     name: seen.name,
                     rank: seen.rank,
                     votes: seen.votes,
-                    lag: roster
+                    lag: membership
                         .last
                         .0
                         .saturating_sub(one.matched.map_or(0, |matched| matched.0)),

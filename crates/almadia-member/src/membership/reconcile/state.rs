@@ -7,7 +7,7 @@ use super::{Reconciling, Since, is_worth_telling};
 use crate::membership::history::History;
 use crate::membership::request::Leave;
 use almadia_command::{LogIndex, MemberId, Term};
-use almadia_consensus::Roster;
+use almadia_consensus::MembershipView;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -66,7 +66,7 @@ struct Notes {
     doing: Option<String>,
     is_waiting: Option<bool>,
     changes: u64,
-    roster: Since<Roster>,
+    remembered: Since<MembershipView>,
 }
 
 #[derive(Debug)]
@@ -212,12 +212,12 @@ impl ReconcilerState {
     }
 
     /// The planted bug: returns what was observed a while ago.
-    pub(super) fn remembered(&self, now: Roster) -> Roster {
+    pub(super) fn remembered(&self, now: MembershipView) -> MembershipView {
         let mut notes = self.notes();
-        match &notes.roster {
+        match &notes.remembered {
             Some((before, at)) if at.elapsed() < STALE && before.is_of_term_of(&now) => before.clone(),
             _ => {
-                notes.roster = Some((now.clone(), Instant::now()));
+                notes.remembered = Some((now.clone(), Instant::now()));
                 now
             }
         }
