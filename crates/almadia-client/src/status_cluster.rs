@@ -30,7 +30,7 @@ pub fn text(told: &ClusterResponse) -> String {
         let _ = match (told.unattended, told.wished_size) {
             (false, _) => writeln!(text, "; an operator adds and removes them"),
             (true, Some(0)) => writeln!(text, "; target size: 0, so all pause and none is removed"),
-            (true, Some(wished)) => writeln!(text, "; target size: {wished}"),
+            (true, Some(target_size)) => writeln!(text, "; target size: {target_size}"),
             (true, None) => writeln!(text, "; the target size is not known yet"),
         };
     }

@@ -165,8 +165,8 @@ impl Hello {
     /// Treats a member without a cluster as the one that `member` expects, since it has reached it by its address, as etcd does. A member
     /// that must join a cluster (`--initial-cluster-state existing`) need not know the cluster's token, nor the members' current names.
     pub fn join(&mut self, member: &Self) {
-        let is_founding = self.known_lane() == Some(Lane::Founding);
-        if is_founding && self.cluster.get() == 0 && member.cluster.get() != 0 {
+        let is_bootstrap = self.known_lane() == Some(Lane::Founding);
+        if is_bootstrap && self.cluster.get() == 0 && member.cluster.get() != 0 {
             self.group = member.group;
             self.to_name.clone_from(&member.from_name);
         }

@@ -9,13 +9,13 @@ use prost::Message;
 
 /// The file's name in the data directory.
 pub const FOUNDING_FILE: &str = "FOUNDING";
-const FOUNDING_TEMPORARY: &str = "FOUNDING.new";
+const BOOTSTRAP_TEMPORARY: &str = "FOUNDING.new";
 
 const MAGIC: [u8; 8] = *b"ALMFOUND";
 const CHECKSUM_BYTES: usize = 4;
 
 /// The file's size at most: far above 9 members with all their addresses.
-const FOUNDING_BYTES_MAX: u64 = 1024 * 1024;
+const BOOTSTRAP_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Why a member cannot know its promises.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ impl Acceptor {
         }
         let file = disk.open(FOUNDING_FILE)?;
         let len = file.len()?;
-        if len > FOUNDING_BYTES_MAX {
+        if len > BOOTSTRAP_BYTES_MAX {
             return Err(KeepingError::Damaged);
         }
         let mut bytes = vec![0; usize::try_from(len).expect("checked against a bound that fits")];
@@ -54,13 +54,13 @@ impl Acceptor {
     /// # Errors
     /// The disk's; the old file is then still there, whole.
     pub fn save(&self, disk: &dyn Disk) -> Result<(), KeepingError> {
-        if has(disk, FOUNDING_TEMPORARY)? {
-            disk.remove(FOUNDING_TEMPORARY)?; // left by a crash before the rename
+        if has(disk, BOOTSTRAP_TEMPORARY)? {
+            disk.remove(BOOTSTRAP_TEMPORARY)?; // left by a crash before the rename
         }
-        let file = disk.create(FOUNDING_TEMPORARY)?;
+        let file = disk.create(BOOTSTRAP_TEMPORARY)?;
         file.write_at(0, &encode(self))?;
         file.sync_all()?;
-        disk.rename(FOUNDING_TEMPORARY, FOUNDING_FILE)?;
+        disk.rename(BOOTSTRAP_TEMPORARY, FOUNDING_FILE)?;
         disk.sync_dir("")?;
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Acceptor {
     /// # Errors
     /// The disk's.
     pub fn forget(disk: &dyn Disk) -> Result<(), KeepingError> {
-        for name in [FOUNDING_TEMPORARY, FOUNDING_FILE] {
+        for name in [BOOTSTRAP_TEMPORARY, FOUNDING_FILE] {
             if has(disk, name)? {
                 disk.remove(name)?;
             }

@@ -81,11 +81,11 @@ impl Member {
     /// Returns once the target size includes this member.
     pub async fn is_wanted(&self) {
         let reconciling = self.inner.membership.reconciler_state().reconciling();
-        let Some(mut wished) = reconciling.map(|reconciling| reconciling.wished.clone()) else {
+        let Some(mut target_size) = reconciling.map(|reconciling| reconciling.wished.clone()) else {
             return;
         };
         while self.is_surplus() {
-            if wished.changed().await.is_err() {
+            if target_size.changed().await.is_err() {
                 // No task is left that could change it.
                 std::future::pending::<()>().await;
             }

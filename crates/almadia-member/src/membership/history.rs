@@ -100,7 +100,7 @@ impl History {
         };
         let told = match &pages.seen {
             Some(before) => around.changes(&before.members, &now.members),
-            None if now.index == LogIndex(1) => vec![founding(&now.members)],
+            None if now.index == LogIndex(1) => vec![describe_bootstrap(&now.members)],
             None => Vec::new(),
         };
         for words in &told {
@@ -170,7 +170,7 @@ impl Pages {
     }
 }
 
-fn founding(members: &[ClusterMember]) -> String {
+fn describe_bootstrap(members: &[ClusterMember]) -> String {
     let mut names: Vec<&str> = members.iter().map(|one| one.info.name.as_str()).collect();
     names.sort_unstable();
     format!("the cluster was formed by {}", names.join(", "))
@@ -240,13 +240,13 @@ impl Around<'_> {
 
     fn left(&self, one: &ClusterMember) -> String {
         let who = self.who(one);
-        let wished = self
+        let target_size = self
             .reconciling
             .and_then(|reconciling| *reconciling.wished.borrow());
-        match (self.rank(one), wished) {
+        match (self.rank(one), target_size) {
             _ if self.removed_by_hand == Some(one.id) => format!("{who} was removed by hand"),
-            (Some(rank), Some(wished)) if wished > 0 && rank >= wished => {
-                format!("{who} has left the cluster: the target size is {wished}")
+            (Some(rank), Some(target_size)) if target_size > 0 && rank >= target_size => {
+                format!("{who} has left the cluster: the target size is {target_size}")
             }
             _ if !one.votes => format!("{who} was removed before it had a vote"),
             _ => format!("{who} was removed"),

@@ -143,9 +143,9 @@ impl Member {
             return false;
         };
         let rank = reconciling.roll.rank(&self.inner.membership.name, &[]);
-        let wished = *reconciling.wished.borrow();
-        rank.zip(wished)
-            .is_some_and(|(rank, wished)| wished > 0 && rank >= wished)
+        let target_size = *reconciling.wished.borrow();
+        rank.zip(target_size)
+            .is_some_and(|(rank, target_size)| target_size > 0 && rank >= target_size)
     }
 
     /// The target size of the cluster, as far as this member knows.

@@ -104,7 +104,7 @@ impl Reconciler {
         }
         let membership = self.consensus.membership_view();
         let reason = plan::obstacle(&self.observe(reconciling, &membership), &pending_member);
-        if let Some(reason @ (Reason::Stranger(_) | Reason::NotWished(..))) = &reason {
+        if let Some(reason @ (Reason::Stranger(_) | Reason::BeyondTargetSize(..))) = &reason {
             let reason = reason.to_string();
             if self.reconciler_state.history().refuse(&reason) {
                 tracing::warn!(reason, "refused an empty data directory that asks for admission");
@@ -146,7 +146,7 @@ impl Reconciler {
             is_committed: self.is_committed(membership),
             is_joint: membership.is_joint(),
             is_fresh: self.reconciler_state.is_fresh(membership.index),
-            wished: *reconciling.wished.borrow(),
+            target_size: *reconciling.wished.borrow(),
             pending_members,
         }
     }
@@ -248,8 +248,8 @@ fn tell(step: &Step, observed: &Observed) -> String {
         Step::Admit(pending_member) => format!("admitting {}", pending_member.name),
         Step::Promote(id) => format!("giving {} a vote", who(id)),
         Step::Swap { new, dead } => format!("putting {} in the place of member {dead}", who(new)),
-        Step::Remove(id, Why::Surplus(wished)) => {
-            format!("removing {}: the target size is {wished}", who(id))
+        Step::Remove(id, Why::Surplus(target_size)) => {
+            format!("removing {}: the target size is {target_size}", who(id))
         }
         Step::Remove(id, Why::Superseded) => format!(
             "removing {}: it never voted, and another data directory has its name",

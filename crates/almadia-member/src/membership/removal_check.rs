@@ -13,7 +13,7 @@ use tokio::time::{MissedTickBehavior, interval};
 const LOOK: Duration = Duration::from_secs(5);
 
 /// Checks until the member ends.
-pub async fn watch_for_removal(member: Member, founding: BootstrapService) {
+pub async fn watch_for_removal(member: Member, bootstrap: BootstrapService) {
     let looks = async {
         let mut ticks = interval(LOOK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -23,7 +23,7 @@ pub async fn watch_for_removal(member: Member, founding: BootstrapService) {
             // Needs proof: a member that comes back alone believes in the leader of its last vote until a message contradicts.
             let is_alone = !member.has_leader();
             if is_alone && was_alone {
-                founding.show_itself().await;
+                bootstrap.show_itself().await;
             }
             was_alone = is_alone;
         }

@@ -35,10 +35,10 @@ fn at(index: u64, members: &[ClusterMember]) -> AppliedMembership {
     }
 }
 
-fn reconciling(wished: u32) -> Reconciling {
+fn reconciling(target_size: u32) -> Reconciling {
     Reconciling {
         roll: EligibleMembers::Set(Naming::new("m-0", "http://m-%d:2380").unwrap()),
-        wished: watch::channel(Some(wished)).1,
+        wished: watch::channel(Some(target_size)).1,
     }
 }
 

@@ -23,7 +23,7 @@ pub struct Observed {
     pub is_fresh: bool,
     /// The target size; `None` while it is unknown, and then members are only replaced. 0 means that all of them pause: no member leaves
     /// for good.
-    pub wished: Option<u32>,
+    pub target_size: Option<u32>,
     /// Empty data directories that ask for admission.
     pub pending_members: Vec<PendingMember>,
 }
@@ -113,9 +113,9 @@ pub enum Reason {
     /// A new member was admitted and has not arrived yet.
     Coming(String),
     /// The member with that name answers: it is not dead.
-    NamesakeLives(String),
+    PredecessorReachable(String),
     /// The target size excludes it.
-    NotWished(String, u32),
+    BeyondTargetSize(String, u32),
     /// The target size is unknown.
     SizeUnknown(String),
     /// No member of this cluster can have this name.
@@ -179,7 +179,7 @@ impl Observed {
             });
         };
         if predecessor.is_heard && !planted(Bug::NamesakeNotAwaited) {
-            return Some(Step::Wait(Reason::NamesakeLives(new.name.clone())));
+            return Some(Step::Wait(Reason::PredecessorReachable(new.name.clone())));
         }
         Some(if self.is_healthy_with(Some(new.id), Some(predecessor.id)) {
             Step::Swap {
@@ -217,7 +217,7 @@ impl Observed {
     /// member that does not know that size: members learn of a new size at different times, and a removed member deletes its data. A member
     /// that serves clients lets their calls finish first, so that no call is cut off.
     fn shrink(&self) -> Option<Step> {
-        let wished = self.wished?;
+        let target_size = self.target_size?;
         let mut surplus: Vec<&Seen> = self.members.iter().filter(|one| self.is_surplus(one)).collect();
         surplus.sort_by_key(|one| (one.votes, one.is_heard, std::cmp::Reverse(one.rank), one.id));
         let first = surplus.first()?;
@@ -239,7 +239,7 @@ impl Observed {
         let next = safe.clone().find(|one| !serves(one)).or_else(|| safe.next());
         Some(match (next, others.find(|one| !agrees(one))) {
             (Some(one), _) if serves(one) => Step::Wait(Reason::Serves(one.name.clone(), one.id)),
-            (Some(one), _) => Step::Remove(one.id, Why::Surplus(wished)),
+            (Some(one), _) => Step::Remove(one.id, Why::Surplus(target_size)),
             (None, Some(unaware)) => Step::Wait(Reason::Unaware(unaware.name.clone())),
             (None, None) => Step::Wait(Reason::Unhealthy(first.name.clone())),
         })
@@ -263,7 +263,7 @@ impl Observed {
             match self.refusal(pending_member) {
                 None => return Some(Step::Admit(pending_member.clone())),
                 // Only the directory itself gets this answer.
-                Some(Reason::Stranger(_) | Reason::NotWished(..)) => {}
+                Some(Reason::Stranger(_) | Reason::BeyondTargetSize(..)) => {}
                 Some(reason) => waits = waits.or(Some(reason)),
             }
         }
@@ -278,14 +278,16 @@ impl Observed {
         if self.is_let_in(pending_member) {
             return None;
         }
-        match self.wished {
+        match self.target_size {
             None if !self.is_replacement(pending_member) => return Some(Reason::SizeUnknown(name())),
-            Some(wished) if rank >= wished => return Some(Reason::NotWished(name(), wished)),
+            Some(target_size) if rank >= target_size => {
+                return Some(Reason::BeyondTargetSize(name(), target_size));
+            }
             _ => {}
         }
-        let mut namesakes = self.members.iter().filter(|one| one.rank == Some(rank));
-        if namesakes.any(|one| one.is_heard) && !planted(Bug::NamesakeNotAwaited) {
-            return Some(Reason::NamesakeLives(name()));
+        let mut predecessors = self.members.iter().filter(|one| one.rank == Some(rank));
+        if predecessors.any(|one| one.is_heard) && !planted(Bug::NamesakeNotAwaited) {
+            return Some(Reason::PredecessorReachable(name()));
         }
         if self.learners().any(|one| one.rank == Some(rank)) {
             // The old member is removed first.
@@ -314,8 +316,8 @@ impl Observed {
     }
 
     fn is_replacement(&self, pending_member: &PendingMember) -> bool {
-        let is_namesake = |one: &Seen| one.rank.is_some() && one.rank == pending_member.rank;
-        self.members.iter().any(is_namesake)
+        let is_predecessor = |one: &Seen| one.rank.is_some() && one.rank == pending_member.rank;
+        self.members.iter().any(is_predecessor)
     }
 
     /// The members that were admitted automatically and have no vote yet.
@@ -326,8 +328,8 @@ impl Observed {
     }
 
     fn is_surplus(&self, one: &Seen) -> bool {
-        match (one.rank, self.wished) {
-            (Some(rank), Some(wished)) => wished > 0 && rank >= wished,
+        match (one.rank, self.target_size) {
+            (Some(rank), Some(target_size)) => target_size > 0 && rank >= target_size,
             _ => false,
         }
     }
@@ -366,13 +368,15 @@ impl fmt::Display for Reason {
             Self::UnderWay => f.write_str("a change of the membership is under way"),
             Self::CatchingUp(name) => write!(f, "{name} is catching up"),
             Self::Coming(name) => write!(f, "{name} was admitted and is expected"),
-            Self::NamesakeLives(name) => {
+            Self::PredecessorReachable(name) => {
                 write!(
                     f,
                     "the member called {name} is still heard of, so nobody takes its place"
                 )
             }
-            Self::NotWished(name, wished) => write!(f, "{name} is not wanted: the target size is {wished}"),
+            Self::BeyondTargetSize(name, target_size) => {
+                write!(f, "{name} is not wanted: the target size is {target_size}")
+            }
             Self::SizeUnknown(name) => {
                 write!(
                     f,

@@ -14,11 +14,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Names with a pending request at most; a set has fewer members. Others ask again.
-const APPLICANTS_MAX: usize = 32;
+const PENDING_MEMBERS_MAX: usize = 32;
 
 /// After this long without a request, a directory may be gone: it would repeat its request every two seconds. While others keep it waiting
 /// it asks less often, and is admitted at one of those times.
-const APPLICANT_FRESH: Duration = Duration::from_secs(3);
+const JOIN_REQUEST_FRESH: Duration = Duration::from_secs(3);
 
 /// A member beyond the target size reports that twice a second.
 const LEAVING_FRESH: Duration = Duration::from_secs(2);
@@ -106,7 +106,7 @@ impl ReconcilerState {
     pub(super) fn ask(&self, pending_member: &PendingMember, peer_urls: &[String]) {
         let mut notes = self.notes();
         notes.drop_the_gone();
-        if notes.asking.len() >= APPLICANTS_MAX && !notes.asking.contains_key(&pending_member.name) {
+        if notes.asking.len() >= PENDING_MEMBERS_MAX && !notes.asking.contains_key(&pending_member.name) {
             return;
         }
         let asking = Asking {
@@ -231,7 +231,7 @@ impl ReconcilerState {
 impl Notes {
     fn drop_the_gone(&mut self) {
         self.asking
-            .retain(|_, asking| asking.at.elapsed() < APPLICANT_FRESH);
+            .retain(|_, asking| asking.at.elapsed() < JOIN_REQUEST_FRESH);
     }
 }
 

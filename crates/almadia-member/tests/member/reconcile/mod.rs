@@ -28,7 +28,7 @@ async fn members_start_in_any_order() {
         pods.size_is(3).await;
         assert_eq!(pods.clusters().len(), 1);
         assert!(pods.member(3).is_none(), "nobody has asked for a fourth");
-        pods.wish(4);
+        pods.set_target_size(4);
         pods.size_is(4).await;
         assert_eq!(pods.clusters().len(), 1);
     }
@@ -40,21 +40,21 @@ async fn it_grows_and_shrinks_as_wished() {
     let mut pods = Pods::of(1).await;
     pods.put("k", "1").await;
     let mut runs = BTreeMap::new();
-    for (wished, value) in [(3, "3"), (5, "5"), (3, "3 again"), (1, "1 again"), (2, "2")] {
-        for ordinal in 0..wished {
+    for (target_size, value) in [(3, "3"), (5, "5"), (3, "3 again"), (1, "1 again"), (2, "2")] {
+        for ordinal in 0..target_size {
             if pods.member(ordinal).is_none() {
                 runs.insert(ordinal, pods.start(ordinal));
             }
         }
-        pods.wish(wished);
+        pods.set_target_size(target_size);
         pods.put("during", value).await;
-        pods.size_is(wished).await;
+        pods.size_is(target_size).await;
         pods.put("k", value).await;
-        for ordinal in 0..wished {
+        for ordinal in 0..target_size {
             let member = pods.member(ordinal).unwrap();
             assert_eq!(get(&member, "k").await.as_deref(), Some(value.as_bytes()));
         }
-        for (ordinal, run) in runs.split_off(&wished) {
+        for (ordinal, run) in runs.split_off(&target_size) {
             assert_eq!(pods.end_of(run).await, Ending::ScaledDown);
             assert_eq!(
                 Identity::load(&pods.disks[&ordinal]).unwrap(),
@@ -69,7 +69,7 @@ async fn it_grows_and_shrinks_as_wished() {
 #[tokio::test(start_paused = true)]
 async fn a_size_of_none_changes_nothing() {
     let pods = Pods::of(3).await;
-    pods.wish(0);
+    pods.set_target_size(0);
     sleep(A_WHILE).await;
     pods.size_is(3).await;
 }
@@ -87,12 +87,14 @@ async fn changes_by_hand_go_on_beside_it() {
         (voters, members.iter().any(|one| one.id == added))
     };
     pods.start(3);
-    for wished in [4, 3] {
-        pods.wish(wished);
-        pods.until("the set has its size", |pods| counts(pods).0 == wished as usize)
-            .await;
+    for target_size in [4, 3] {
+        pods.set_target_size(target_size);
+        pods.until("the set has its size", |pods| {
+            counts(pods).0 == target_size as usize
+        })
+        .await;
         sleep(A_WHILE).await;
-        assert_eq!(counts(&pods), (wished as usize, true));
+        assert_eq!(counts(&pods), (target_size as usize, true));
     }
     pods.leader().unwrap().remove_member(added).await.unwrap();
     pods.size_is(3).await;
@@ -356,7 +358,7 @@ async fn a_leaving_member_finishes_its_clients_calls() {
         }
     };
     let clients: Vec<_> = (0..8).map(|number| tokio::spawn(call_on(number))).collect();
-    pods.wish(2);
+    pods.set_target_size(2);
     let mut calls = Vec::new();
     for client in clients {
         calls.push(client.await.expect("no call has failed"));
@@ -377,7 +379,7 @@ async fn a_leaving_member_finishes_its_clients_calls() {
 async fn a_leaving_member_waits_for_its_clients_for_a_while() {
     let pods = Pods::of(3).await;
     pods.have_clients(true);
-    pods.wish(1);
+    pods.set_target_size(1);
     let began = Instant::now();
     pods.size_is(1).await;
     let took = began.elapsed();
@@ -391,9 +393,9 @@ async fn a_leaving_member_may_be_wanted_again() {
     let mut pods = Pods::of(3).await;
     pods.have_clients(true);
     let (member, mut closing) = pods.serving(2).unwrap();
-    pods.wish(2);
+    pods.set_target_size(2);
     closing.wait_for(|closes| *closes).await.unwrap();
-    pods.wish(3);
+    pods.set_target_size(3);
     pods.have_clients(false);
     assert_eq!(pods.end_of(3).await, Ending::ScaleDownCancelled);
     pods.start(2);
@@ -407,13 +409,13 @@ async fn a_leaving_member_may_be_wanted_again() {
 async fn who_was_taken_out_before_it_had_anything_is_told() {
     let mut pods = Pods::of(1).await;
     pods.put("k", "v").await;
-    pods.wish(2);
+    pods.set_target_size(2);
     pods.start(1);
     while !has_cluster(&pods.disks[&1]) {
         sleep(Duration::from_millis(1)).await;
     }
     pods.kill(1).await;
-    pods.wish(1);
+    pods.set_target_size(1);
     pods.size_is(1).await;
     let run = pods.start(1);
     assert_eq!(pods.end_of(run).await, Ending::ScaledDown);

@@ -108,7 +108,7 @@ pub struct Pods {
     pub disks: BTreeMap<u32, MemDisk>,
     naming: Naming,
     founders: u32,
-    wished: watch::Sender<Option<u32>>,
+    target_size: watch::Sender<Option<u32>>,
     /// While true, members have clients to drain.
     has_clients: watch::Sender<bool>,
     random: Random,
@@ -122,7 +122,7 @@ impl Pods {
             disks: BTreeMap::new(),
             naming: Naming::new("m-0", "http://m-%d.pods:2380").unwrap(),
             founders,
-            wished: watch::Sender::new(Some(founders)),
+            target_size: watch::Sender::new(Some(founders)),
             has_clients: watch::Sender::new(false),
             random: random(),
         }
@@ -139,8 +139,8 @@ impl Pods {
     }
 
     /// Sets the target size.
-    pub fn wish(&self, size: u32) {
-        self.wished.send_replace(Some(size));
+    pub fn set_target_size(&self, size: u32) {
+        self.target_size.send_replace(Some(size));
     }
 
     /// Starts a pod on its volume, under its name.
@@ -180,7 +180,13 @@ impl Pods {
         let joining = joining.map_err(|error| error.to_string())?;
         let acceptor = joining.acceptor().clone();
         let clients = self.has_clients.subscribe();
-        let live = live(joining, run, self.net.clone(), self.wished.subscribe(), clients);
+        let live = live(
+            joining,
+            run,
+            self.net.clone(),
+            self.target_size.subscribe(),
+            clients,
+        );
         let running = Running {
             ordinal,
             identity,
@@ -356,10 +362,12 @@ async fn live(
     joining: Joining,
     run: Run,
     net: Shared,
-    wished: watch::Receiver<Option<u32>>,
+    target_size: watch::Receiver<Option<u32>>,
     mut has_clients: watch::Receiver<bool>,
 ) {
-    let node = joining.start(Box::new(wished), Box::new(Tasks::default())).await;
+    let node = joining
+        .start(Box::new(target_size), Box::new(Tasks::default()))
+        .await;
     let node = node.expect("its disk is good");
     let member = node.member().clone();
     let note = |serving, ending| {

@@ -31,7 +31,7 @@ fn pending_member(rank: u32, instance: u64) -> PendingMember {
 }
 
 /// Ids are 1, 2, 3 and so on; 1 leads.
-fn observed(members: &[(u32, &str)], wished: Option<u32>, pending_members: &[(u32, u64)]) -> Observed {
+fn observed(members: &[(u32, &str)], target_size: Option<u32>, pending_members: &[(u32, u64)]) -> Observed {
     let members = (1..)
         .zip(members)
         .map(|(id, (rank, marks))| seen(id, *rank, marks));
@@ -41,7 +41,7 @@ fn observed(members: &[(u32, &str)], wished: Option<u32>, pending_members: &[(u3
         is_committed: true,
         is_joint: false,
         is_fresh: false,
-        wished,
+        target_size,
         pending_members: pending_members
             .iter()
             .map(|(rank, instance)| pending_member(*rank, *instance))
@@ -50,11 +50,11 @@ fn observed(members: &[(u32, &str)], wished: Option<u32>, pending_members: &[(u3
 }
 
 #[track_caller]
-fn check(members: &[(u32, &str)], wished: Option<u32>, pending_members: &[(u32, u64)], expected: &Step) {
-    let step = next(&observed(members, wished, pending_members));
+fn check(members: &[(u32, &str)], target_size: Option<u32>, pending_members: &[(u32, u64)], expected: &Step) {
+    let step = next(&observed(members, target_size, pending_members));
     assert_eq!(
         step, *expected,
-        "{members:?} wished {wished:?} asked by {pending_members:?}"
+        "{members:?} wished {target_size:?} asked by {pending_members:?}"
     );
 }
 
@@ -133,7 +133,7 @@ fn an_unwanted_member_is_not_admitted() {
     assert_eq!(next(&with), Step::Rest);
     assert_eq!(obstacle(&with, &stranger), Some(Reason::Stranger("m-3".into())));
     let refused = obstacle(&observed(&THREE, Some(3), &[]), &pending_member(3, 9));
-    assert_eq!(refused, Some(Reason::NotWished("m-3".into(), 3)));
+    assert_eq!(refused, Some(Reason::BeyondTargetSize("m-3".into(), 3)));
 }
 
 /// C2: a lost disk. The old identity leaves in the same change in which the new one gets its vote.
@@ -167,7 +167,7 @@ fn a_dead_namesake_is_replaced() {
 /// The old pod still runs, on a machine that the node controller has given up: as long as it answers, it is the member.
 #[test]
 fn a_namesake_that_lives_is_not_replaced() {
-    let lives = Step::Wait(Reason::NamesakeLives("m-1".into()));
+    let lives = Step::Wait(Reason::PredecessorReachable("m-1".into()));
     check(&THREE, Some(3), &[(1, 9)], &lives);
     check(&[(0, "v"), (1, "v"), (2, "v"), (1, "l")], Some(3), &[], &lives);
 }
@@ -203,7 +203,7 @@ fn a_learner_that_lost_its_disk_makes_room() {
         &lives,
         Some(4),
         &[(3, 9)],
-        &Step::Wait(Reason::NamesakeLives("m-3".into())),
+        &Step::Wait(Reason::PredecessorReachable("m-3".into())),
     );
 }
 
@@ -226,7 +226,7 @@ fn a_replacement_makes_room_when_its_namesake_is_back() {
         &[],
         &Step::Rest,
     );
-    let lives = Step::Wait(Reason::NamesakeLives("m-1".into()));
+    let lives = Step::Wait(Reason::PredecessorReachable("m-1".into()));
     check(&[(0, "v"), (1, "v"), (2, "v"), (1, "l")], Some(3), &[], &lives);
 }
 
@@ -325,7 +325,7 @@ fn situations() -> impl Strategy<Value = Observed> {
         any::<[bool; 3]>(),
     )
         .prop_map(
-            |(members, pending_members, wished, [is_committed, is_joint, is_fresh])| {
+            |(members, pending_members, target_size, [is_committed, is_joint, is_fresh])| {
                 let members = (1..).zip(members).map(|(id, (rank, flags, instance))| Seen {
                     id: MemberId(id),
                     name: format!("m-{rank}"),
@@ -345,7 +345,7 @@ fn situations() -> impl Strategy<Value = Observed> {
                     is_committed,
                     is_joint,
                     is_fresh,
-                    wished,
+                    target_size,
                     pending_members: pending_members
                         .into_iter()
                         .map(|(rank, instance)| PendingMember {
@@ -396,8 +396,8 @@ proptest! {
                 prop_assert!(id != observed.own);
                 prop_assert!(!one.votes || is_healthy(&observed, None, Some(id)));
                 match why {
-                    Why::Surplus(wished) => {
-                        prop_assert!(observed.wished == Some(wished) && wished > 0 && one.rank >= Some(wished));
+                    Why::Surplus(target_size) => {
+                        prop_assert!(observed.target_size == Some(target_size) && target_size > 0 && one.rank >= Some(target_size));
                         prop_assert!(!one.is_heard || one.is_leaving && !one.serves_clients);
                     }
                     Why::Superseded => {
@@ -413,7 +413,7 @@ proptest! {
             }
             Step::Admit(pending_member) => {
                 let rank = pending_member.rank.unwrap();
-                prop_assert!(observed.wished.is_none_or(|wished| rank < wished));
+                prop_assert!(observed.target_size.is_none_or(|target_size| rank < target_size));
                 prop_assert!(observed.members.iter().all(|one| one.rank != Some(rank) || !one.is_heard));
                 prop_assert!(observed.members.iter().all(|one| one.instance == 0 || one.instance != pending_member.instance));
                 prop_assert_eq!(obstacle(&observed, &pending_member), None);
@@ -428,17 +428,17 @@ proptest! {
     /// Step by step, among members that answer, the plan reaches the target size with one living member for each rank, and then rests; with
     /// any member as leader.
     #[test]
-    fn it_arrives(from in 1..7u32, wished in 1..7u32, lost in proptest::option::of(0..7u32)) {
+    fn it_arrives(from in 1..7u32, target_size in 1..7u32, lost in proptest::option::of(0..7u32)) {
         let marks = vec![(0, "vs"); from as usize];
         let members: Vec<(u32, &str)> = (0..).zip(&marks).map(|(rank, (_, marks))| (rank, *marks)).collect();
-        let mut now = observed(&members, Some(wished), &[]);
+        let mut now = observed(&members, Some(target_size), &[]);
         let quorum_survives = from > 2;
         if let Some(lost) = lost.filter(|lost| *lost > 0 && *lost < from && quorum_survives) {
             now.members[lost as usize].is_heard = false;
         }
         let mut next_id = 100;
         for _ in 0..60 {
-            now.pending_members = (0..wished)
+            now.pending_members = (0..target_size)
                 .filter(|rank| now.members.iter().all(|one| one.rank != Some(*rank) || !one.is_heard))
                 .map(|rank| pending_member(rank, u64::from(rank) + 5000))
                 .collect();
@@ -468,7 +468,7 @@ proptest! {
         prop_assert_eq!(next(&now), Step::Rest);
         let mut ranks: Vec<u32> = now.members.iter().map(|one| one.rank.unwrap()).collect();
         ranks.sort_unstable();
-        prop_assert_eq!(ranks, (0..wished).collect::<Vec<u32>>());
+        prop_assert_eq!(ranks, (0..target_size).collect::<Vec<u32>>());
         prop_assert!(now.members.iter().all(|one| one.votes && one.is_heard));
     }
 }
