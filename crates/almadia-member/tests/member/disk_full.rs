@@ -2,22 +2,13 @@
 //!
 //! The volumes are tiny, so that a few hundred writes fill them; time is virtual, so waiting costs nothing.
 
-use crate::world::{World, get, put};
-use almadia_command::{Command, DeleteRange, Kind};
+use crate::world::{World, delete, get, put};
+use almadia_command::Command;
 use almadia_disk::Disk;
 use almadia_member::{Member, ProposeError};
-use bytes::Bytes;
 use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
-
-fn delete(key: &str) -> Command {
-    Kind::DeleteRange(DeleteRange {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        ..DeleteRange::default()
-    })
-    .into()
-}
 
 /// Text that does not compress: segments are compressed, and the volume must get full.
 fn noise(seed: u64, bytes: usize) -> String {

@@ -2,23 +2,14 @@
 //!
 //! Commands that store data are refused before anything breaks, the others go on, and free space is all it takes to recover.
 
-use crate::world::{World, get, put};
-use almadia_command::{Command, Compact, DeleteRange, Kind, LeaseGrant, MemberId};
+use crate::world::{World, delete, get, put};
+use almadia_command::{Command, Compact, Kind, LeaseGrant, MemberId};
 use almadia_member::{COMMAND_BYTES_MAX, Limits, Member, MemoryBudget, ProposeError};
-use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
-
-fn delete(key: &str) -> Command {
-    Kind::DeleteRange(DeleteRange {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        ..DeleteRange::default()
-    })
-    .into()
-}
 
 fn compact(revision: i64) -> Command {
     let physical = false;

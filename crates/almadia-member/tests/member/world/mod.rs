@@ -7,7 +7,7 @@ mod tasks;
 
 pub use tasks::Tasks;
 
-use almadia_command::{ClusterId, Command, GroupId, Kind, MemberId, Put, Range};
+use almadia_command::{ClusterId, Command, DeleteRange, GroupId, Kind, MemberId, Put, Range};
 use almadia_consensus::{DialError, Dialing, FRAME_BYTES_MAX, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_disk::MemDisk;
 use almadia_member::identity::{Identity, InitialMember};
@@ -376,6 +376,15 @@ pub fn put(key: &str, value: &str) -> Command {
         key,
         value,
         ..Put::default()
+    })
+    .into()
+}
+
+/// A command that deletes one key.
+pub fn delete(key: &str) -> Command {
+    Kind::DeleteRange(DeleteRange {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        ..DeleteRange::default()
     })
     .into()
 }
