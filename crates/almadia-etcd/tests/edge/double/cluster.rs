@@ -30,7 +30,6 @@ pub struct ClusterDouble {
 struct State {
     asked: Vec<Asked>,
     refusal: Option<MemberChangeError>,
-    move_refusal: Option<MoveLeaderError>,
     is_learner: bool,
     takes: Duration,
 }
@@ -39,11 +38,6 @@ impl ClusterDouble {
     /// From now on every change fails with this error.
     pub fn refuse(&self, refusal: MemberChangeError) {
         self.state.lock().expect("no test panics holding it").refusal = Some(refusal);
-    }
-
-    /// From now on transfers of leadership fail.
-    pub fn refuse_to_move(&self, refusal: MoveLeaderError) {
-        self.state.lock().expect("no test panics holding it").move_refusal = Some(refusal);
     }
 
     /// From now on a promotion and a transfer of leadership take this long.
@@ -124,10 +118,10 @@ impl ClusterBackend for Double {
         self.cluster.work().await;
         let mut state = self.cluster.state.lock().expect("no test panics holding it");
         state.asked.push(Asked::MoveLeader(to));
-        match state.move_refusal {
-            Some(refusal) => Err(refusal),
-            None if to == MEMBER => Ok(()),
-            None => Err(MoveLeaderError::BadTransferee),
+        if to == MEMBER {
+            Ok(())
+        } else {
+            Err(MoveLeaderError::BadTransferee)
         }
     }
 
