@@ -22,7 +22,7 @@ pub struct ReportOptions {
     /// The receiver knows this start's events up to this number.
     #[prost(uint64, tag = "2")]
     pub after: u64,
-    /// The number of entries at the log's end whose terms are reported.
+    /// The report has the terms of this many entries at the log's end.
     #[prost(uint32, tag = "3")]
     pub tail: u32,
 }
