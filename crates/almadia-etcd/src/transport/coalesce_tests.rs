@@ -235,7 +235,7 @@ proptest! {
 async fn a_read_ends_at_the_bound_of_resets() {
     use tokio::io::AsyncWriteExt as _;
     let sent = [
-        &PREFACE[..],
+        PREFACE,
         &[0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8].repeat(10 * RESETS_AT_ONCE + 1),
     ]
     .concat();
