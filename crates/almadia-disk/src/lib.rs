@@ -75,6 +75,11 @@ pub trait DiskFile: Send + Sync + Debug {
     }
     /// Fills the whole buffer from `offset`; an error when the file ends before.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+    /// As [`DiskFile::read_at`], but only if that needs no wait for the device. After false the buffer's content is undefined.
+    fn read_cached_at(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
+        false
+    }
+
     /// Writes all bytes at `offset`, growing the file where needed.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
     /// Makes the written bytes durable (`fdatasync`).

@@ -206,6 +206,12 @@ impl DiskFile for RealFile {
             .map_err(failed("read", &self.name))
     }
 
+    #[cfg(target_os = "linux")]
+    fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
+        rustix::io::preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, flags) == Ok(len)
+    }
+
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let written = match self.direct.as_ref().filter(|direct| direct.takes(offset, bytes)) {
             Some(direct) => direct.write_at(offset, bytes),
