@@ -89,7 +89,7 @@ fn advice(message: &str) -> &'static str {
         ),
         (
             "database space exceeded",
-            "; make room with 'almadia compact' and 'almadia defrag', then 'almadia alarm disarm'",
+            "; the member's log says whether disk, memory or quota is full, and by how much. Delete keys and run 'almadia compact', or give it more; 'almadia alarm disarm' clears an alarm that stays",
         ),
         ("request is too large", TOO_LARGE),
         ("larger than max", TOO_LARGE),

@@ -155,6 +155,12 @@ bugs! {
     CompactedReadable = "compacted-readable",
     /// A put does not increment the version of its key.
     VersionStays = "version-stays",
+    /// A compare takes a value that cannot be read from disk for a different one.
+    UnreadableDiffers = "unreadable-differs",
+    /// A read of past changes skips a damaged block.
+    DamagedBlockSkipped = "damaged-block-skipped",
+    /// Records are evicted although their checkpoint failed on a full disk.
+    EvictsUnsaved = "evicts-unsaved",
 }
 
 #[cfg(feature = "planted")]

@@ -1,7 +1,8 @@
 //! Applies committed entries to `almadia-store`, as openraft's state machine.
 //!
 //! Entries are applied in order, in memory; then the view is published; then the outcomes of this member's own proposals are
-//! reported, one message a batch. File work is the keeper's, and applying waits for it only while a snapshot is installed.
+//! reported, one message a batch. File work is the keeper's, and applying waits for it only while a snapshot is installed or a
+//! value that a command needs is repaired.
 
 use crate::keeper::KeeperHandle;
 use crate::membership::{decode_stored, encode_stored};
@@ -12,18 +13,25 @@ use crate::raft::{
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{Command, LogIndex, MemberId, Term, Ticket};
 use almadia_store::disk::SnapshotSink;
-use almadia_store::{Outcome, Store, View};
+use almadia_store::{Outcome, Store, Unreadable, View};
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Revisions to clear of garbage after each applied batch, or as many as the batch has entries, so that compaction keeps pace
 /// with writing.
 const COMPACT_REVISIONS: usize = 64;
+
+/// Between two attempts to apply a command that needs a damaged block.
+const UNREADABLE_PAUSE: Duration = Duration::from_millis(50);
+
+/// Without a repair in this time consensus ends: the member may not skip the command, and its state grows old.
+const UNREADABLE_MAX: Duration = Duration::from_secs(60);
 
 /// The outcome of one of this member's own proposals.
 #[derive(Clone, Debug)]
@@ -119,7 +127,7 @@ impl StateMachine {
     fn apply_entry(&mut self, entry: &RaftEntry, batch: &mut AppliedBatch) -> Result<(), io::Error> {
         let (index, term) = to_position(Some(&entry.log_id));
         assert!(index > batch.index, "entries are applied in order");
-        (batch.index, batch.term) = (index, term);
+
         match &entry.payload {
             EntryPayload::Blank => self.store.note_applied(index, term),
             EntryPayload::Membership(membership) => {
@@ -137,9 +145,13 @@ impl StateMachine {
                     return Ok(());
                 }
                 let begun = Instant::now();
-                let is_accepted = if proposal.origin() == self.own && self.sink.may_await(proposal.ticket()) {
-                    let outcome = self.store.apply(index, term, &command);
-                    let is_accepted = outcome.result.is_ok();
+                let is_awaited = proposal.origin() == self.own && self.sink.may_await(proposal.ticket());
+                let outcome = self
+                    .store
+                    .try_apply(index, term, &command, is_awaited)
+                    .map_err(io::Error::other)?;
+                let is_accepted = outcome.result.is_ok();
+                if is_awaited {
                     batch.outcomes.push(OwnOutcome {
                         ticket: proposal.ticket(),
                         checksum: proposal.checksum(),
@@ -147,10 +159,7 @@ impl StateMachine {
                         term,
                         outcome,
                     });
-                    is_accepted
-                } else {
-                    self.store.apply_unheard(index, term, &command)
-                };
+                }
                 self.timer.note(&command, is_accepted, begun.elapsed());
                 if planted(Bug::ApplyTwice) && index.0.is_multiple_of(23) {
                     self.store.apply_unheard(index, term, &command);
@@ -158,6 +167,24 @@ impl StateMachine {
             }
         }
         Ok(())
+    }
+
+    /// Tries an entry again while it fails for an unreadable value. The member repairs the segment meanwhile.
+    async fn apply_after_repair(
+        &mut self,
+        entry: &RaftEntry,
+        batch: &mut AppliedBatch,
+        mut error: io::Error,
+    ) -> Result<(), io::Error> {
+        let end = Instant::now() + UNREADABLE_MAX;
+        while error.get_ref().is_some_and(|cause| cause.is::<Unreadable>()) && Instant::now() < end {
+            tokio::time::sleep(UNREADABLE_PAUSE).await;
+            match self.apply_entry(entry, batch) {
+                Ok(()) => return Ok(()),
+                Err(again) => error = again,
+            }
+        }
+        Err(error)
     }
 
     fn publish(&mut self) {
@@ -232,7 +259,10 @@ impl RaftStateMachine<Types> for StateMachine {
             begun.get_or_insert_with(Instant::now);
             count += 1;
             let (entry, responder) = item?;
-            self.apply_entry(&entry, &mut batch)?;
+            if let Err(error) = self.apply_entry(&entry, &mut batch) {
+                self.apply_after_repair(&entry, &mut batch, error).await?;
+            }
+            (batch.index, batch.term) = to_position(Some(&entry.log_id));
             if let Some(responder) = responder {
                 responder.send(());
             }

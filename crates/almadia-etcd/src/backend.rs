@@ -68,6 +68,11 @@ pub trait Backend:
         }
     }
 
+    /// Free and total bytes of the volume; 0 where they are unknown.
+    fn disk_space(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
     /// Bytes at which the member refuses writes, by its quota or its volume; 0 where that is unknown.
     fn quota_bytes(&self) -> u64 {
         self.vitals().map_or(0, |vitals| vitals.member.quota_bytes())
@@ -133,6 +138,10 @@ impl Backend for Member {
 
     fn quota_bytes(&self) -> u64 {
         Self::quota_bytes(self)
+    }
+
+    fn disk_space(&self) -> (u64, u64) {
+        Self::disk_space(self)
     }
 
     fn vitals(&self) -> Option<Vitals> {

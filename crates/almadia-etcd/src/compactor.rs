@@ -6,7 +6,7 @@
 
 use crate::backend::Backend;
 use almadia_command::{Actor, Command, Compact, Kind, Revision};
-use almadia_store::Refusal;
+use almadia_store::{Refusal, View};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,6 +20,9 @@ const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
 /// By age: checks in one period.
 const LOOKS: u32 = 10;
 
+/// Between two checks whether history fills the member.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
+
 /// The history that is compacted automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AutoCompaction {
@@ -30,6 +33,8 @@ pub enum AutoCompaction {
     Age(Duration),
     /// All but so many revisions.
     Revisions(i64),
+    /// The older half, whenever history is about to fill the volume or the memory budget.
+    WhenFull,
 }
 
 /// When to compact, and up to where. It reads no clock and proposes nothing.
@@ -61,6 +66,7 @@ impl Schedule {
             AutoCompaction::Off => None,
             AutoCompaction::Age(age) => Some(age.min(PERIOD_MAX) / LOOKS),
             AutoCompaction::Revisions(_) => Some(REVISION_PAUSE),
+            AutoCompaction::WhenFull => Some(FULL_PAUSE),
         }
     }
 
@@ -80,7 +86,7 @@ impl Schedule {
     /// The revision to compact to, if it is time; called after each pause.
     fn due(&self, revision: Revision, now: Instant) -> Option<Revision> {
         let (target, is_time) = match self.kind {
-            AutoCompaction::Off => return None,
+            AutoCompaction::Off | AutoCompaction::WhenFull => return None,
             AutoCompaction::Revisions(kept) => (Revision(revision.get() - kept), true),
             AutoCompaction::Age(age) => {
                 // The first time only once history is as old as it may get.
@@ -103,6 +109,58 @@ impl Schedule {
     }
 }
 
+/// The room that the store and its history take on this member.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    history_bytes: u64,
+    free_bytes: u64,
+    volume_bytes: u64,
+    keys: u64,
+    old_versions: u64,
+    index_bytes: u64,
+    budget_bytes: u64,
+}
+
+impl Usage {
+    fn of(view: &View, disk_bytes: u64, (free_bytes, volume_bytes): (u64, u64)) -> Self {
+        let sizes = view.sizes();
+        Self {
+            history_bytes: (sizes.bytes - sizes.live_bytes).min(disk_bytes),
+            free_bytes,
+            volume_bytes,
+            keys: sizes.keys,
+            old_versions: sizes.revisions - sizes.keys,
+            index_bytes: view.memory().index_bytes,
+            budget_bytes: view.paging().map_or(u64::MAX, |paging| paging.budget_bytes()),
+        }
+    }
+
+    /// True shortly before puts would be refused, and only if a compaction helps: history is not given up because something else has
+    /// filled the volume.
+    fn is_full(self) -> bool {
+        let fills_disk = self.free_bytes < self.volume_bytes / 4
+            && self.history_bytes > self.free_bytes.max(self.volume_bytes / 20);
+        let fills_memory = self.index_bytes > self.budget_bytes / 4 * 3 && self.old_versions > self.keys / 16;
+        fills_disk || fills_memory
+    }
+}
+
+fn older_half_if_full(backend: &impl Backend) -> Option<Revision> {
+    let view = backend.view();
+    let usage = Usage::of(&view, backend.status().disk_bytes, backend.disk_space());
+    // Sizes are right only after the last compaction is complete.
+    if !usage.is_full() || view.compaction_pending() || view.compacted() == view.revision() {
+        return None;
+    }
+    tracing::warn!(
+        history_bytes = usage.history_bytes,
+        free_bytes = usage.free_bytes,
+        index_bytes = usage.index_bytes,
+        "history is about to fill the volume or the memory budget; compacting its older half. Choose what to keep with --auto-compaction-retention"
+    );
+    Some(Revision((view.compacted().0 + 1).midpoint(view.revision().0)))
+}
+
 /// Compacts for as long as it is polled.
 pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
     let mut schedule = Schedule::new(kind, now());
@@ -112,7 +170,11 @@ pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
         if !backend.status().is_leader {
             continue;
         }
-        let Some(target) = schedule.due(backend.view().revision(), now()) else {
+        let target = match kind {
+            AutoCompaction::WhenFull => older_half_if_full(&*backend),
+            _ => schedule.due(backend.view().revision(), now()),
+        };
+        let Some(target) = target else {
             continue;
         };
         let command = Command {
@@ -193,5 +255,32 @@ mod tests {
         schedule.done(Revision(40), start);
         assert_eq!(schedule.due(Revision(50), start), None);
         assert_eq!(Schedule::new(AutoCompaction::Off, start).pause(), None);
+    }
+
+    #[test]
+    fn history_is_given_up_only_when_that_keeps_puts_going() {
+        let disk = |history_bytes, free_bytes| {
+            Usage {
+                history_bytes,
+                free_bytes,
+                volume_bytes: 100,
+                ..Usage::default()
+            }
+            .is_full()
+        };
+        assert!(disk(70, 24) && !disk(70, 25));
+        assert!(!disk(10, 20) && !disk(4, 0), "something else fills the volume");
+        let memory = |index_bytes, old_versions| {
+            Usage {
+                index_bytes,
+                old_versions,
+                keys: 160,
+                budget_bytes: 100,
+                ..Usage::default()
+            }
+            .is_full()
+        };
+        assert!(memory(76, 11) && !memory(75, 11));
+        assert!(!memory(90, 10), "keys fill the budget");
     }
 }

@@ -6,6 +6,7 @@
 use crate::corruption_check::{self, HashChecker};
 use crate::forward::client;
 use crate::leases::Lessor;
+use crate::maintenance::Records;
 use crate::membership::change_service::ChangeService;
 use crate::membership::reconcile::ClusterStatus;
 use crate::membership::request::{ChangeRequest, ChangeResponse};
@@ -23,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(10);
 /// A question to the leader.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaderRequest {
-    #[prost(oneof = "LeaderRequestKind", tags = "2, 3, 4, 10, 11, 20, 21, 30")]
+    #[prost(oneof = "LeaderRequestKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31")]
     pub kind: Option<LeaderRequestKind>,
 }
 
@@ -54,6 +55,9 @@ pub enum LeaderRequestKind {
     /// The status of the asked member: any member answers it for itself, not the leader for all.
     #[prost(message, tag = "30")]
     StatusQuery(ReportOptions),
+    /// The records at these positions, to repair a segment. Any member answers; releases before this request answer nothing.
+    #[prost(message, tag = "31")]
+    ReadRecords(Records),
 }
 
 /// The hash of a member's state at a compaction.
@@ -102,7 +106,7 @@ pub struct LeaseLeft {
 /// The leader's answer.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaderResponse {
-    #[prost(oneof = "LeaderResponseKind", tags = "2, 3, 4, 10, 11, 20, 21, 30")]
+    #[prost(oneof = "LeaderResponseKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31")]
     pub kind: Option<LeaderResponseKind>,
 }
 
@@ -133,6 +137,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::StatusQuery`].
     #[prost(message, tag = "30")]
     StatusReport(Box<Report>),
+    /// See [`LeaderRequestKind::ReadRecords`]: the first of those that the member has.
+    #[prost(message, tag = "31")]
+    Records(Records),
 }
 
 impl From<LeaderRequestKind> for LeaderRequest {
@@ -215,8 +222,8 @@ impl LeaderService {
             LeaderRequestKind::ClusterStatus(_) => {
                 LeaderResponseKind::ClusterStatus(self.change_service.reconciler().cluster_status())
             }
-            // The member itself answers this one, before the question gets here.
-            LeaderRequestKind::StatusQuery(_) => return None,
+            // The member itself answers these, before the question gets here.
+            LeaderRequestKind::StatusQuery(_) | LeaderRequestKind::ReadRecords(_) => return None,
             LeaderRequestKind::Membership(question) => {
                 LeaderResponseKind::Membership(self.change_service.answer(&question).await?)
             }

@@ -17,7 +17,7 @@ const FAR_PERCENT: u64 = 70;
 pub struct Limits {
     /// Bytes of live keys and values at most (`--quota-backend-bytes`).
     pub live_bytes_max: Option<u64>,
-    /// Memory at most.
+    /// Memory of the whole process at most. The store's own budget bounds its index.
     pub memory: Option<MemoryBudget>,
 }
 
@@ -30,20 +30,25 @@ pub struct MemoryBudget {
 }
 
 impl Limits {
-    /// Sets the gate by the current use. Returns true when no limit is near.
-    pub(crate) fn look(&self, gate: &SpaceGate, live_bytes: u64) -> bool {
+    /// Sets the gate by the current use. `index` has the bytes of the store's index and its budget. Returns true when no limit is near.
+    pub(crate) fn look(&self, gate: &SpaceGate, live_bytes: u64, index: Option<(u64, u64)>) -> bool {
         let quota = self.live_bytes_max.map(|max| (Limit::Quota, live_bytes, max));
-        let memory = self.memory.as_ref().and_then(|budget| {
-            let used = (budget.used)()?;
-            Some((Limit::Memory, used, budget.bytes_max / 100 * MEMORY_PERCENT))
-        });
+        let process = self
+            .memory
+            .as_ref()
+            .and_then(|budget| Some(((budget.used)()?, budget.bytes_max)));
+        let fullest = process
+            .into_iter()
+            .chain(index)
+            .max_by_key(|(used, max)| used.saturating_mul(1000) / (*max).max(1));
+        let memory = fullest.map(|(used, max)| (Limit::Memory, used, max / 100 * MEMORY_PERCENT));
         let mut is_far = true;
         for (limit, used, max) in quota.into_iter().chain(memory) {
             let was_reached = gate.is_reached(limit);
             let is_reached = is_reached(used, max, was_reached);
             gate.set_reached(limit, is_reached);
             if is_reached != was_reached {
-                tell(limit, is_reached, used, max);
+                tell(limit, is_reached, fullest == index, used, max);
             }
             is_far &= used < max / 100 * FAR_PERCENT;
         }
@@ -57,12 +62,16 @@ fn is_reached(used: u64, max: u64, was_reached: bool) -> bool {
     used >= opens_below
 }
 
-fn tell(limit: Limit, is_reached: bool, used: u64, max: u64) {
+fn tell(limit: Limit, is_reached: bool, is_index: bool, used: u64, max: u64) {
     match (limit, is_reached) {
-        (Limit::Memory, true) => tracing::error!(
-            used_bytes = used,
+        (Limit::Memory, true) if is_index => tracing::error!(
+            index_bytes = used,
             max_bytes = max,
-            "memory is nearly full: puts are refused until keys are deleted and compacted, or there is more"
+            "memory is nearly full: the keys alone fill the budget. Puts are refused until you compact, delete keys, or raise --memory-budget-bytes"
+        ),
+        (Limit::Memory, true) => tracing::error!(
+            used_percent = used.saturating_mul(MEMORY_PERCENT) / max.max(1),
+            "memory is nearly full: the process is near the limit of its machine or container. Puts are refused until you raise that limit, or lower --memory-budget-bytes"
         ),
         (Limit::Quota, true) => tracing::error!(
             used_bytes = used,
@@ -103,15 +112,19 @@ mod tests {
             }),
         };
         let gate = SpaceGate::default();
-        assert!(limits.look(&gate, 699) && !gate.is_closed());
-        assert!(!limits.look(&gate, 701) && !gate.is_closed());
-        assert!(!limits.look(&gate, 1000) && gate.is_reached(Limit::Quota));
+        assert!(limits.look(&gate, 699, None) && !gate.is_closed());
+        assert!(!limits.look(&gate, 701, None) && !gate.is_closed());
+        assert!(!limits.look(&gate, 1000, None) && gate.is_reached(Limit::Quota));
         used.store(8500, Ordering::Relaxed);
-        limits.look(&gate, 0);
+        limits.look(&gate, 0, None);
         assert!(gate.is_reached(Limit::Memory) && !gate.is_reached(Limit::Quota));
         used.store(7000, Ordering::Relaxed);
-        limits.look(&gate, 0);
+        limits.look(&gate, 0, None);
         assert!(!gate.is_closed());
-        assert!(Limits::default().look(&gate, u64::MAX) && !gate.is_closed());
+        limits.look(&gate, 0, Some((850, 1000)));
+        assert!(gate.is_reached(Limit::Memory), "the index fills its budget");
+        limits.look(&gate, 0, Some((850, 2000)));
+        assert!(!gate.is_closed(), "the budget was raised");
+        assert!(Limits::default().look(&gate, u64::MAX, None) && !gate.is_closed());
     }
 }

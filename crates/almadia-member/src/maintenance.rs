@@ -1,15 +1,20 @@
 //! Runs a member's background work: checkpoints, purges, compaction, garbage collection, disk space checks.
 //!
-//! One slow tick paces all of it, and it runs on the keeper's thread or in slices; none of it delays a request.
+//! It runs on the keeper's thread or in slices; none of it delays a request.
+
+mod reclaim;
+mod repair;
+
+pub(crate) use repair::{Records, send_records};
 
 use crate::gate::{Room, SpaceGate};
 use crate::limits::Limits;
 use crate::waiters::Waiters;
-use almadia_command::LogIndex;
-use almadia_consensus::{Consensus, Ended, KeeperHandle};
+use almadia_command::{LogIndex, MemberId};
+use almadia_consensus::{Consensus, Ended, KeeperHandle, PeerNetwork};
 use almadia_disk::{Disk, Space};
 use almadia_metrics::{Gauge, metrics};
-use almadia_store::disk::Scrubbed;
+use almadia_store::disk::{Keeper, Scrubbed};
 use almadia_wal::Wal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,12 +39,6 @@ const KEPT_BYTES: u64 = 32 * 1024 * 1024;
 
 /// The pause between two segments when the member verifies their checksums again.
 const SCRUB_EVERY: Duration = Duration::from_secs(60);
-
-/// Revisions with leftovers that one slice drops: less than a millisecond of the worker's time, for which the next batch waits.
-const SLICE_REVISIONS: usize = 64;
-
-/// Between two slices, so that concurrent writes are hardly delayed.
-const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// Between two checks of the free disk space, unless there is plenty.
 const LOOK_SHORT: Duration = Duration::from_millis(50);
@@ -76,6 +75,10 @@ metrics! {
 
 /// The parts that the maintenance works on.
 pub struct Maintenance {
+    /// This member.
+    pub own: MemberId,
+    /// The way to the peers, for repairs.
+    pub network: Arc<dyn PeerNetwork>,
     /// Consensus, for checkpoints and purges.
     pub consensus: Consensus,
     /// The thread for file work.
@@ -99,8 +102,12 @@ impl Maintenance {
     pub async fn run(self) {
         let files = Files::default();
         tokio::select! {
+            biased;
             () = self.work(&files) => {}
             () = self.watch(&files) => {}
+            _ = self.free_memory() => {}
+            _ = self.free_disk() => {}
+            _ = self.repair() => {}
         }
     }
 
@@ -131,7 +138,7 @@ impl Maintenance {
         self.waiters.sweep();
         // Spare files come first: a checkpoint that takes the last free space would leave the log without them.
         self.files(files).await?;
-        self.compact().await?;
+
         if self.consensus.progress().checkpoint > checkpoint.index {
             files.saved_bytes.store(checkpoint.bytes, Ordering::Relaxed);
         }
@@ -143,7 +150,7 @@ impl Maintenance {
             };
             self.consensus.checkpoint().await?;
         }
-        self.purge().await
+        self.purge(checkpoint.index).await
     }
 
     fn checkpoint_is_due(&self, last: &Pace) -> bool {
@@ -162,24 +169,14 @@ impl Maintenance {
         last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max
     }
 
-    /// Drops what compactions left, slice by slice; the worker applies entries between two slices.
-    async fn compact(&self) -> Result<(), Ended> {
-        while self.consensus.view().has_leftovers() {
-            self.consensus.compact_slice(SLICE_REVISIONS).await?;
-            tokio::time::sleep(SLICE_PAUSE).await;
-        }
-        Ok(())
-    }
-
     fn kept_entries(&self) -> u64 {
         let counters = self.wal.counters();
         kept_entries(counters.bytes, counters.entries)
     }
 
-    /// Verifies one segment again: a damaged one is rewritten from memory, while the correct data are still there.
+    /// Verifies one segment again: a damaged one is repaired while memory or peers still have its records.
     async fn scrub(&self) {
-        let view = self.consensus.view();
-        match self.keeper.run(move |keeper| keeper.scrub(&view)).await {
+        match self.on_keeper(Keeper::scrub).await {
             Ok(Ok(Scrubbed::Repaired(damage))) => {
                 tracing::error!(
                     ?damage,
@@ -193,7 +190,9 @@ impl Maintenance {
         }
     }
 
-    async fn purge(&self) -> Result<(), Ended> {
+    /// `previous` is the regular checkpoint before the last. Those for eviction come more often, and must not shorten the log that a late
+    /// follower can catch up from.
+    async fn purge(&self, previous: LogIndex) -> Result<(), Ended> {
         let progress = self.consensus.progress();
         let purgeable = self.keeper.run(|keeper| keeper.purgeable()).await;
         let Ok((index, _)) = purgeable else {
@@ -203,7 +202,14 @@ impl Maintenance {
         let (kept, needed) = if self.gate.is_disk_short() {
             (0, None)
         } else {
-            (self.kept_entries(), self.consensus.purgeable())
+            (
+                self.kept_entries(),
+                Some(
+                    self.consensus
+                        .purgeable()
+                        .map_or(previous, |needed| needed.min(previous)),
+                ),
+            )
         };
         let behind = LogIndex(progress.applied.0.saturating_sub(kept));
         let upto = index.min(behind).min(needed.unwrap_or(behind));
@@ -214,20 +220,20 @@ impl Maintenance {
     }
 
     async fn files(&self, files: &Files) -> Result<(), Ended> {
-        let (wal, view) = (self.wal.clone(), self.consensus.view());
-        let work = move |keeper: &mut almadia_store::disk::Keeper| {
+        let wal = self.wal.clone();
+        let work = move |keeper: &mut Keeper| {
             let spares = wal.prepare_spares();
-            let garbage = keeper.collect_garbage(&view);
+
             let disk_bytes = keeper.disk_bytes() + keeper.manifest_bytes();
             let segments = (keeper.segment_count() as u64, keeper.disk_live_bytes());
-            (disk_bytes, segments, spares.err(), garbage.err())
+            (disk_bytes, segments, spares.err())
         };
         let done = self
             .keeper
             .run(work)
             .await
             .map_err(|gone| Ended(gone.to_string()))?;
-        let (disk_bytes, (segments, live_bytes), spares, garbage) = done;
+        let (disk_bytes, (segments, live_bytes), spares) = done;
         self.sizes.disk_bytes.set(disk_bytes);
         self.sizes.segments.set(segments);
         self.sizes.segment_live_bytes.set(live_bytes);
@@ -235,10 +241,7 @@ impl Maintenance {
         if let Some(error) = spares.filter(|_| is_new) {
             tracing::warn!(%error, "cannot prepare log files: writes are refused; will try again");
         }
-        let is_new = turned(&files.garbage_fails, garbage.is_some());
-        if let Some(error) = garbage.filter(|_| is_new) {
-            tracing::warn!(%error, "cannot collect garbage; will try again");
-        }
+
         Ok(())
     }
 
@@ -249,14 +252,10 @@ impl Maintenance {
     /// writer makes itself within the head room. A follower takes what its leader accepts, and the leader's disk may be larger: the
     /// follower's log waits when even those files are full.
     async fn watch(&self, files: &Files) {
-        let memory = self.limits.memory.as_ref().map_or(0, |memory| memory.bytes_max);
-        self.sizes.memory_bytes_max.set(memory);
         let quota = self.limits.live_bytes_max.unwrap_or(0);
         self.sizes.quota_bytes.set(quota);
         loop {
-            let is_far = self
-                .limits
-                .look(&self.gate, self.consensus.view().sizes().live_bytes);
+            let is_far = self.look_at_limits();
             let pause = match self.disk.space() {
                 Ok(space) => {
                     turned(&files.blind, false);
@@ -274,6 +273,19 @@ impl Maintenance {
             self.look_at_log(files);
             tokio::time::sleep(if is_far { pause } else { LOOK_SHORT }).await;
         }
+    }
+
+    /// Sets the gate by memory and quota; true when no limit is near.
+    fn look_at_limits(&self) -> bool {
+        let view = self.consensus.view();
+        let budget = view
+            .paging()
+            .map(|paging| paging.budget_bytes())
+            .filter(|bytes| *bytes < u64::MAX);
+        let process = self.limits.memory.as_ref().map(|memory| memory.bytes_max);
+        self.sizes.memory_bytes_max.set(budget.or(process).unwrap_or(0));
+        let index = budget.map(|budget| (view.memory().index_bytes, budget));
+        self.limits.look(&self.gate, view.sizes().live_bytes, index)
     }
 
     /// A log without space for its next file acknowledges nothing: a person must learn of it.
@@ -330,7 +342,7 @@ struct Files {
     saved_bytes: AtomicU64,
     /// The last attempt to prepare spare files failed.
     spares_fail: AtomicBool,
-    garbage_fails: AtomicBool,
+
     /// The log has no space for its next file.
     log_waits: AtomicBool,
     /// The disk does not report its free space.

@@ -171,7 +171,13 @@ impl Member {
         if matches!(&command.kind, Some(Kind::Txn(_))) && Command::decode_bytes(bytes.clone()).is_err() {
             return Err(ProposeError::Malformed);
         }
-        let applied = self.inner.proposals.try_propose(bytes).await?;
+        let mut applied = self.inner.proposals.try_propose(bytes).await?;
+        if let Ok(answer) = &mut applied.outcome.result {
+            // The command is applied, so an unreadable record must not look like a refusal.
+            self.view()
+                .load_answer(answer)
+                .map_err(|_| ProposeError::TimedOut)?;
+        }
         if physical && applied.outcome.result.is_ok() {
             self.compaction_done().await;
         }

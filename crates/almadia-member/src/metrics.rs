@@ -57,6 +57,14 @@ impl Member {
         }
     }
 
+    /// Free and total bytes of the volume.
+    pub fn disk_space(&self) -> (u64, u64) {
+        (
+            self.inner.storage.sizes().free_bytes.get(),
+            self.inner.storage.sizes().total_bytes.get(),
+        )
+    }
+
     /// Bytes at which writes are refused: the operator's quota, or without one what the volume has room for.
     pub fn quota_bytes(&self) -> u64 {
         match self.inner.storage.sizes().quota_bytes.get() {
@@ -118,6 +126,11 @@ impl Member {
         writer.gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.", view.revision().get());
         writer.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.", view.compacted().get());
         writer.gauge("etcd_debugging_auth_revision", "The current revision of auth store.", view.auth().revision());
+        let memory = view.memory();
+        writer.gauge("almadia_store_index_bytes", "Memory of keys and versions, which is never evicted: puts are refused at 85 % of almadia_memory_budget_bytes.", memory.index_bytes);
+        writer.gauge("almadia_store_resident_bytes", "Memory of the records that are not evicted, and of the cache.", memory.record_bytes + memory.cache_bytes);
+        writer.counter("almadia_store_blocks_read_total", "Blocks read from segments for evicted records.", view.paging().map_or(0, |paging| paging.blocks_read()));
+        writer.gauge("almadia_store_damaged", "1 while a block cannot be read and is not repaired.", view.has_damage());
         writer.gauge("almadia_live_bytes", "Bytes of the keys that exist now: what --quota-backend-bytes bounds.", sizes.live_bytes);
         writer.gauge("almadia_store_bytes", "Bytes of all versions and tombstones.", sizes.bytes);
         writer.gauge("almadia_store_revisions", "Versions and tombstones that compaction has not dropped.", sizes.revisions);

@@ -147,6 +147,17 @@ pub enum NodeError {
     /// The store cannot be read.
     #[error("cannot open the store: {0}")]
     Store(#[from] KeeperError),
+    /// The keys alone take more than the memory budget.
+    #[error(
+        "the memory budget is {budget_bytes} bytes, but the keys alone take {index_bytes}: set --memory-budget-bytes to {} or more",
+        index_bytes + index_bytes / 2
+    )]
+    BudgetTooSmall {
+        /// The budget.
+        budget_bytes: u64,
+        /// The memory of the index.
+        index_bytes: u64,
+    },
     /// Consensus did not start.
     #[error("cannot start consensus: {0}")]
     Consensus(#[from] Ended),

@@ -141,6 +141,7 @@ fn take_care(
     own: MemberId,
     runtime: &Handle,
     (keeper, wal, disk, limits): (&KeeperHandle, &Wal, Arc<dyn Disk>, Limits),
+    network: Arc<dyn PeerNetwork>,
     leading: &Leading,
     updates: &AppliedUpdates,
 ) -> HealthSignals {
@@ -167,6 +168,8 @@ fn take_care(
         }
     });
     let maintenance = Maintenance {
+        own,
+        network,
         consensus: consensus.clone(),
         keeper: keeper.clone(),
         wal: wal.clone(),
@@ -220,7 +223,7 @@ impl Member {
         let proposals = Proposals::new(queue, parts.request_limit, updates.waiters.clone());
         let leading = Leading::start(&timing, &consensus, &forward, &proposals, &updates);
         let held = (&keeper, &wal, parts.disk, parts.limits);
-        let health = take_care(own, &runtime, held, &leading, &updates);
+        let health = take_care(own, &runtime, held, network.clone(), &leading, &updates);
         let info = PublishedInfo {
             name: parts.name.clone(),
             client_urls: parts.client_urls,

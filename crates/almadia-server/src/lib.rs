@@ -26,8 +26,6 @@ pub mod tls;
 mod transport;
 pub mod url;
 
-use metrics as vitals;
-
 pub use listen::ListenError;
 pub use metrics::{BodyVitals, PeerTraffic, ServerMetrics, Traffic};
 #[doc(hidden)]

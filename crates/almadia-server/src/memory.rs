@@ -1,27 +1,98 @@
 //! Reads this process's memory limit and use from `/proc` and `/sys/fs/cgroup`.
 //!
-//! Reads and computes only; the member acts when the limit is reached.
+//! The store evicts to stay within its budget; the member refuses puts when the process is near the limit all the same.
 
 use almadia_member::MemoryBudget;
+use almadia_store::Paging;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The default share of the memory that this process can have, in hundredths: the rest is for the page cache, connections and other
 /// processes.
 const SHARE_PERCENT: u64 = 60;
 
-/// The requested budget, or the default share of the memory that this process can have; `None` without a limit: 0 was requested, or the
-/// system does not report the size.
-pub fn budget(asked_bytes: Option<u64>) -> Option<MemoryBudget> {
-    let bytes_max = match asked_bytes {
-        Some(0) => return None,
-        Some(bytes) => bytes,
-        None => available_bytes(Path::new("/"))? / 100 * SHARE_PERCENT,
-    };
-    resident_bytes()?;
-    Some(MemoryBudget {
-        bytes_max,
-        used: Box::new(resident_bytes),
-    })
+/// Between two readings of use and limit: Kubernetes resizes a pod while it runs.
+const LIMIT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The store's budget, and the limit of the process.
+pub(crate) struct Budgets {
+    /// `--memory-budget-bytes`: `None` for the default share, 0 for no bound.
+    asked_bytes: Option<u64>,
+    /// `u64::MAX` while the system reports none.
+    limit_bytes: AtomicU64,
+    pub(crate) paging: Arc<Paging>,
+}
+
+impl Budgets {
+    /// Reads the limit, and follows it on the current runtime for as long as the result or [`Budgets::of_process`] lives.
+    pub(crate) fn follow(asked_bytes: Option<u64>) -> Arc<Self> {
+        let budgets = Self::read(asked_bytes, Path::new("/"));
+        let weak = Arc::downgrade(&budgets);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(LIMIT_PAUSE).await;
+                let Some(budgets) = weak.upgrade() else { return };
+                budgets.paging.note_process_bytes(resident_bytes().unwrap_or(0));
+                if let Some(limit_bytes) = budgets.refresh(Path::new("/")) {
+                    tracing::info!(
+                        limit_bytes,
+                        budget_bytes = budgets.paging.budget_bytes(),
+                        "the memory limit has changed"
+                    );
+                }
+            }
+        });
+        budgets
+    }
+
+    /// The limit at the start. After a change the use is scaled, so that it is the right share of that number.
+    pub(crate) fn of_process(self: Arc<Self>) -> Option<MemoryBudget> {
+        let bytes_max = self.limit_bytes.load(Ordering::Relaxed);
+        (bytes_max < u64::MAX && self.asked_bytes != Some(0)).then(|| MemoryBudget {
+            bytes_max,
+            used: Box::new(move || {
+                let scaled = u128::from(resident_bytes()?) * u128::from(bytes_max);
+                scaled
+                    .checked_div(self.limit_bytes.load(Ordering::Relaxed).into())?
+                    .try_into()
+                    .ok()
+            }),
+        })
+    }
+
+    fn read(asked_bytes: Option<u64>, root: &Path) -> Arc<Self> {
+        let paging = Paging::new(
+            asked_bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX),
+            wait_for_disk,
+        );
+        let budgets = Self {
+            asked_bytes,
+            limit_bytes: u64::MAX.into(),
+            paging,
+        };
+        budgets.refresh(root);
+        Arc::new(budgets)
+    }
+
+    /// Returns the limit if it has changed.
+    fn refresh(&self, root: &Path) -> Option<u64> {
+        let limit = available_bytes(root)?;
+        if self.asked_bytes.is_none() {
+            self.paging.set_budget_bytes(limit / 100 * SHARE_PERCENT);
+        }
+        (self.limit_bytes.swap(limit, Ordering::Relaxed) != limit).then_some(limit)
+    }
+}
+
+/// Hands the other tasks of this thread to another thread while `work` runs.
+fn wait_for_disk(work: &mut dyn FnMut()) {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
 }
 
 /// Memory of this process that is in RAM now.
@@ -94,6 +165,19 @@ mod tests {
         assert_eq!(available_bytes(root.path()), Some(500_000));
         write("sys/fs/cgroup/a/b/memory.max", "400000\n");
         assert_eq!(available_bytes(root.path()), Some(400_000));
+
+        // The pod is resized.
+        let [default, asked] = [None, Some(7)].map(|asked| Budgets::read(asked, root.path()));
+        assert_eq!(default.paging.budget_bytes(), 240_000);
+        write("sys/fs/cgroup/a/b/memory.max", "100000\n");
+        assert_eq!(
+            [&default, &asked, &asked].map(|budgets| budgets.refresh(root.path())),
+            [Some(100_000), Some(100_000), None]
+        );
+        assert_eq!(
+            [default, asked].map(|budgets| budgets.paging.budget_bytes()),
+            [60_000, 7]
+        );
     }
 
     #[test]
@@ -110,10 +194,14 @@ mod tests {
 
     #[test]
     fn this_process_has_a_budget_unless_none_is_wanted() {
+        let budget = |asked| Budgets::read(asked, Path::new("/")).of_process();
         let default = budget(None).expect("Linux tells");
         let used = (default.used)().expect("Linux tells");
         assert!(used > 0 && used < default.bytes_max);
-        assert_eq!(budget(Some(7)).map(|budget| budget.bytes_max), Some(7));
+        assert_eq!(
+            budget(Some(7)).map(|budget| budget.bytes_max),
+            Some(default.bytes_max)
+        );
         assert!(budget(Some(0)).is_none());
     }
 }

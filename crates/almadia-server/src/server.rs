@@ -74,6 +74,9 @@ pub enum ServerError {
     /// The member cannot bootstrap or join a cluster.
     #[error(transparent)]
     Founding(#[from] BootstrapError),
+    /// The keys alone take more than the memory budget.
+    #[error("{0}")]
+    BudgetTooSmall(String),
     /// The log cannot be read.
     #[error("cannot open the log: {0}")]
     Wal(#[from] almadia_wal::WalError),
@@ -126,6 +129,7 @@ impl From<NodeError> for ServerError {
             NodeError::Founding(error) => Self::Founding(error),
             NodeError::Wal(error) => Self::Wal(error),
             NodeError::LogMissing { store } => Self::LogMissing { store },
+            error @ NodeError::BudgetTooSmall { .. } => Self::BudgetTooSmall(error.to_string()),
             NodeError::Store(error) => Self::Store(error),
             NodeError::Consensus(error) => Self::Consensus(error),
             NodeError::Threads(cause) => Self::System {
@@ -160,8 +164,8 @@ pub fn run_from_start(config: &ServerConfig, serve: ServeFromStart<'_>) -> Resul
     for warning in reach::warnings(&config) {
         warn!("{warning}");
     }
-    let peers = runtime("raft", peer_threads())?;
-    let clients = runtime("client", config.client_threads_count)?;
+    let peers = runtime("raft", peer_threads(), None)?;
+    let clients = runtime("client", config.client_threads_count, Some(DISK_THREADS_PER_CORE))?;
     // In a box: see `Foreground` of the commands.
     let serving: Pin<Box<dyn Future<Output = Result<(), ServerError>> + '_>> =
         Box::pin(run_until_stopped(&config, peers.handle(), serve));
@@ -279,7 +283,8 @@ impl Server {
     ) -> Result<Self, ServerError> {
         let random = random()?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&config.data_dir)?);
-        let opened = Node::open(node_options(config, peers), disk, random)?;
+        let budgets = memory::Budgets::follow(config.memory_bytes_max);
+        let opened = Node::open(node_options(config, peers, &budgets), disk, random)?;
         let local_peer = LocalPeer::from(opened.peer_identity().clone()).joining(first_start::joins(config));
         let dialer = PeerDialer::new(local_peer.clone()).with_tls(certificates.dialer.clone());
         let listener = bind_peers(config, &local_peer, certificates.peers.clone(), peers).await?;
@@ -289,7 +294,7 @@ impl Server {
         let accept: Accept =
             Arc::new(move |Accepted { lane, from, pipe, .. }| acceptor.accept(lane, from, pipe));
         let listening = AbortOnDrop(peers.spawn(listener.serve(accept)));
-        let threads = StorageThreads::default();
+        let threads = StorageThreads::new(budgets.paging.clone());
         let log_times = threads.log_times.clone();
         let target_size = TargetSizeWatch::new(config);
         let node = joining.start(Box::new(target_size), Box::new(threads)).await?;
@@ -323,7 +328,7 @@ impl Server {
     }
 }
 
-fn node_options(config: &ServerConfig, peers: &Handle) -> NodeOptions {
+fn node_options(config: &ServerConfig, peers: &Handle, budgets: &Arc<memory::Budgets>) -> NodeOptions {
     NodeOptions {
         group: config.group,
         name: config.name.clone(),
@@ -337,7 +342,7 @@ fn node_options(config: &ServerConfig, peers: &Handle) -> NodeOptions {
         request_limit: config.request_limit,
         limits: Limits {
             live_bytes_max: config.quota_bytes,
-            memory: memory::budget(config.memory_bytes_max),
+            memory: budgets.clone().of_process(),
         },
         consensus_runtime: peers.clone(),
     }
@@ -365,11 +370,21 @@ async fn bind_peers(
     Ok(bound.await.expect("binding neither panics nor is cancelled")?)
 }
 
+/// Each read that waits for the disk takes a thread, and each thread keeps memory of its own. At the bound requests wait for a thread.
+const DISK_THREADS_PER_CORE: usize = 8;
+
 /// A runtime with named threads; 0 threads means one for each core.
-fn runtime(name: &'static str, threads_count: usize) -> Result<Runtime, ServerError> {
+fn runtime(
+    name: &'static str,
+    threads_count: usize,
+    blocking_per_core: Option<usize>,
+) -> Result<Runtime, ServerError> {
     let mut builder = Builder::new_multi_thread();
     if threads_count > 0 {
         builder.worker_threads(threads_count);
+    }
+    if let Some(count) = blocking_per_core {
+        builder.max_blocking_threads(count * std::thread::available_parallelism().map_or(1, usize::from));
     }
     let built = builder.thread_name(name).enable_all().build();
     built.map_err(|cause| ServerError::System {

@@ -15,6 +15,7 @@ use almadia_command::planted::{Bug, planted};
 use almadia_command::{
     AlarmKind, Command, DeleteRange, Kind, LeaseId, Operation, OperationKind, Put, Range, Revision, Term, Txn,
 };
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Whether a client waits for the command's answer.
@@ -114,13 +115,19 @@ fn apply_txn(state: &mut View, txn: &Txn, heard: Heard) -> Result<Answer, Refusa
             &path,
             |operation| matches!(operation, OperationKind::Put(put) if keeps(put)),
         );
-    let before = may_fail.then(|| state.clone());
+    // A value that is needed half-way may be unreadable.
+    let may_load = txn::any(txn, &path, |operation| match operation {
+        OperationKind::Put(put) => put.ignore_value && state.may_load(0),
+        OperationKind::Range(range) => read::is_by_value(range) && state.may_load(range.revision),
+        OperationKind::DeleteRange(_) | OperationKind::Txn(_) => false,
+    });
+    let before = (may_fail || may_load).then(|| state.clone());
     let mut writer = Writer::new(state);
     writer.heard = heard;
     let done = txn::execute(txn, &path, &mut writer);
     writer.finish();
     if done.is_err() {
-        *state = before.expect("only a put that keeps what the transaction deleted fails after the checks");
+        *state = before.expect("nothing else fails after the checks");
     }
     done.map(Answer::Txn)
 }
@@ -182,24 +189,13 @@ impl<'a> Writer<'a> {
 
     /// Adds a version to the index, the revision log and the sizes.
     fn add(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Record) -> Option<Record> {
-        let done = self.state.index.upsert(key, make);
+        let (record, previous) = self.state.insert(key, make);
         self.changes = self
             .changes
             .checked_add(1)
             .expect("one command changes fewer than 2^32 keys");
-        let bytes = |record: &Record| record.encoded().len() as u64;
-        let previous = done.previous.filter(|previous| !previous.is_tombstone());
-        let sizes = &mut self.state.sizes;
-        sizes.revisions += 1;
-        sizes.bytes += bytes(&done.record);
-        sizes.live_bytes -= previous.as_ref().map_or(0, bytes);
-        if !done.record.is_tombstone() {
-            sizes.live_bytes += bytes(&done.record);
-        }
-        self.state.hash.add(&done.record);
-        let before = previous.as_ref().map_or(LeaseId(0), Record::lease);
-        self.state.leases.move_key(key, before, done.record.lease());
-        self.state.revlog.push(done.record);
+        self.state.hash.add(&record);
+        self.state.log(record);
         previous
     }
 
@@ -240,15 +236,19 @@ impl Executor for Writer<'_> {
             return Ok(RangeAnswer::default());
         }
         let at = read::in_transaction(self.state, range.revision)?;
-        Ok(read::range(self.state, range, at))
+        read::range(self.state, range, at)
     }
 
     fn put(&mut self, put: &Put) -> Result<Answer, Refusal> {
         txn::check_kept(self.state, put)?;
         let (main, sub) = (self.main, self.changes);
+        let kept = put.ignore_value.then(|| self.state.newest(&put.key)).flatten();
+        let kept = kept
+            .map(|kept| self.state.load(kept).map(Cow::into_owned))
+            .transpose()?;
         let previous = self.add(&put.key, |newest| {
             let live = newest.filter(|newest| !newest.is_tombstone());
-            put_over(live, put, main, sub)
+            put_over(kept.as_ref().or(live), put, main, sub)
         });
         Ok(Answer::Put {
             prev: previous.filter(|_| put.prev_kv),
@@ -257,13 +257,16 @@ impl Executor for Writer<'_> {
 
     fn delete(&mut self, delete: &DeleteRange) -> Result<Answer, Refusal> {
         let bounds = Bounds::new(&delete.key, &delete.range_end);
-        let prev: Vec<Record> = self.state.index.seen(bounds, None).cloned().collect();
-        prev.iter().for_each(|record| self.bury(record.key()));
+        let mut prev: Vec<Record> = self.state.index.seen(bounds, None).map(Cow::into_owned).collect();
+
         let deleted = i64::try_from(prev.len()).expect("keys in memory are fewer than an i64 counts");
-        Ok(Answer::DeleteRange {
-            deleted,
-            prev: if delete.prev_kv { prev } else { Vec::new() },
-        })
+        // Each stub is freed as its tombstone is made.
+        prev.retain(|record| {
+            self.bury(record.key());
+            delete.prev_kv
+        });
+        prev.shrink_to_fit();
+        Ok(Answer::DeleteRange { deleted, prev })
     }
 }
 

@@ -1,10 +1,10 @@
 //! Turns committed commands into revisions, outcomes and views.
 //!
-//! Everything is in memory. A [`Store`] applies commands in log order and publishes an immutable [`View`] after each batch, which readers
+//! A [`Store`] applies commands in log order and publishes an immutable [`View`] after each batch, which readers
 //! use without locks. The result depends only on the log: there is no clock, no randomness and no hash map order, and no command makes it
 //! panic. `docs/internals/store.md` describes the parts.
 //!
-//! Only [`disk`], which keeps checkpoints, uses files.
+//! Only [`disk`], which keeps checkpoints, uses files. With [`Paging`], records that a checkpoint holds may leave memory.
 
 mod alarm;
 mod apply;
@@ -14,10 +14,11 @@ mod compaction;
 pub mod disk;
 mod downgrade;
 mod hash;
-mod history;
+
 mod index;
 mod lease;
 mod outcome;
+mod paging;
 mod read;
 mod record;
 mod restore;
@@ -36,9 +37,10 @@ pub use downgrade::Downgrade;
 pub use hash::{HistoryHash, Sealed};
 pub use lease::{HeldKey, Lease, LeaseChange, LeaseTable};
 pub use outcome::{Answer, AuthRefusal, OpAnswer, Outcome, RangeAnswer, Refusal, TxnAnswer};
-pub use record::{KEY_BYTES_MAX, Record, RecordError, RecordParts};
+pub use paging::{Blocking, Memory, Paging};
+pub use record::{KEY_BYTES_MAX, Position, Record, RecordError, RecordParts};
 pub use restore::{RestoreError, RestoredState};
-pub use store::{Store, Views};
+pub use store::{Store, Unreadable, Views};
 pub use table::TableError;
 pub use txn::{NESTING_MAX, is_read_only};
 pub use view::{Sizes, View};

@@ -78,7 +78,7 @@ pub struct OpAnswer {
 /// The answer to a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeAnswer {
-    /// The records in the requested order. They contain values even if the request asked only for keys: the encoder leaves them out.
+    /// The records in the requested order. They may contain values even if the request asked only for keys: the encoder leaves them out.
     pub records: Vec<Record>,
     /// The number of keys in the range at that revision, before limit and filters.
     pub count: i64,
@@ -128,7 +128,7 @@ pub enum Refusal {
     /// A leader of an earlier term found the lease expired, or measured its time: a client may have kept it alive since.
     #[error("the request comes from the leader of an earlier term")]
     StaleTerm,
-    /// A member's data differs from that of the others: no changes until the alarm is cleared.
+    /// A member's data differs from that of the others: no changes until the alarm is cleared. For a read: an evicted record cannot be read.
     #[error("a member is corrupt")]
     Corrupt,
     /// A downgrade is prepared already.

@@ -4,13 +4,17 @@
 //! changes since, whichever is cheaper.
 
 use crate::bounds::{Bounds, End};
-use crate::index::{EntryRef, Span};
+use crate::index::{EntryRef, Span, Version};
 use crate::outcome::{RangeAnswer, Refusal};
 use crate::record::Record;
 use crate::view::View;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{Range, Revision, SortOrder, SortTarget};
+use std::borrow::Cow;
 use std::cmp::Ordering;
+
+/// Reading a change from a segment costs as much as visiting this many keys.
+const KEYS_PER_EVICTED_CHANGE: u64 = 16;
 
 /// The revision to read at; `None` is the current state, which inside a transaction includes its own writes.
 pub(crate) type At = Option<Revision>;
@@ -55,42 +59,104 @@ pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<At, Refusal> 
     Ok(Some(Revision(revision)))
 }
 
-/// Executes a range that has been checked.
-pub(crate) fn range(view: &View, range: &Range, at: At) -> RangeAnswer {
+/// Executes a range that has been checked. The answer may hold stubs; only an order by value loads records, and can fail.
+pub(crate) fn range(view: &View, range: &Range, at: At) -> Result<RangeAnswer, Refusal> {
     let bounds = Bounds::new(&range.key, &range.range_end);
     if bounds.end == End::Only {
-        return one(view, range, at);
+        return Ok(one(view, range, at));
     }
     let span = view.index.span(bounds);
-    let count = count(view, bounds, span, at);
-    let count = i64::try_from(count).expect("keys in memory are fewer than an i64 counts");
+    let count =
+        i64::try_from(count(view, bounds, span, at)).expect("keys in memory are fewer than an i64 counts");
     let (records, more) = if range.count_only {
         (Vec::new(), false)
     } else {
-        select(view, range, span, at)
+        select(view, range, span, at)?
     };
-    RangeAnswer { records, count, more }
+    Ok(RangeAnswer { records, count, more })
 }
 
 /// The same without counting the keys.
-pub(crate) fn range_uncounted(view: &View, range: &Range, at: At) -> RangeAnswer {
+pub(crate) fn range_uncounted(view: &View, range: &Range, at: At) -> Result<RangeAnswer, Refusal> {
     let bounds = Bounds::new(&range.key, &range.range_end);
     if bounds.end == End::Only {
-        return one(view, range, at);
+        return Ok(one(view, range, at));
     }
-    let (records, more) = select(view, range, view.index.span(bounds), at);
-    RangeAnswer {
+    let (records, more) = select(view, range, view.index.span(bounds), at)?;
+    Ok(RangeAnswer {
         records,
         count: 0,
         more,
+    })
+}
+
+/// See [`View::evicted_bytes`].
+pub(crate) fn evicted_bytes(view: &View, range: &Range, bytes_max: u64) -> Result<u64, Refusal> {
+    check(range)?;
+    let at = standing_alone(view, range.revision)?;
+    if range.count_only {
+        return Ok(0);
+    }
+    if range.range_end.is_empty() {
+        let seen = view.index.get(&range.key).and_then(|entry| entry.version_at(at));
+        return Ok(seen
+            .filter(|seen| matches!(seen, Version::Evicted(_)))
+            .map_or(0, |seen| seen.encoded_len()));
+    }
+    let (span, limit) = (
+        view.index.span(Bounds::new(&range.key, &range.range_end)),
+        limit_of(range),
+    );
+    let (entries, considered): (&mut dyn Iterator<Item = EntryRef<'_>>, _) = match order(range) {
+        Order::Key => (&mut view.index.forward(span), limit),
+        Order::KeyDescending => (&mut view.index.backward(span), limit),
+        Order::By { .. } => (&mut view.index.forward(span), usize::MAX),
+    };
+    let loaded_max = match range.keys_only {
+        _ if is_by_value(range) => u64::MAX,
+        true => 0,
+        false => limit as u64,
+    };
+    let records = entries
+        .filter_map(|entry| entry.at(at))
+        .filter(|record| passes(range, record));
+    let (mut stubs, mut values, mut longest, mut bytes) = (0, 0, 0, 0);
+    for stub in records.take(considered).filter(|record| record.is_stub()) {
+        let len = stub.encoded_len();
+        (stubs, values, longest) = (stubs + stub.memory_bytes(), values + len, len.max(longest));
+        bytes = stubs + longest.saturating_mul(loaded_max).min(values);
+        if bytes > bytes_max {
+            break;
+        }
+    }
+    Ok(bytes)
+}
+
+fn limit_of(range: &Range) -> usize {
+    usize::try_from(range.limit)
+        .ok()
+        .filter(|limit| *limit > 0)
+        .unwrap_or(usize::MAX)
+}
+
+pub(crate) fn is_by_value(range: &Range) -> bool {
+    range.sort_target == SortTarget::Value as i32
+}
+
+/// A record as the answer holds it. A read of keys only needs nothing from disk.
+fn answered(range: &Range, record: Cow<'_, Record>) -> Record {
+    match range.keys_only && record.is_stub() {
+        true => Record::from_parts(record.parts()),
+        false => record.into_owned(),
     }
 }
 
-/// The same for a single key, which needs no limit and no order.
+/// Reads a single key, which needs no limit and no order.
 fn one(view: &View, range: &Range, at: At) -> RangeAnswer {
     let seen = view.index.get(&range.key).and_then(|entry| entry.at(at));
+    let count = i64::from(seen.is_some());
     let shown = seen.filter(|record| !range.count_only && passes(range, record));
-    let (records, count) = (shown.into_iter().cloned().collect(), i64::from(seen.is_some()));
+    let records = shown.into_iter().map(|record| answered(range, record)).collect();
     RangeAnswer {
         records,
         count,
@@ -99,18 +165,19 @@ fn one(view: &View, range: &Range, at: At) -> RangeAnswer {
 }
 
 /// The records of the answer, and whether there are more.
-fn select<'a>(view: &'a View, range: &Range, span: Span, at: At) -> (Vec<Record>, bool) {
-    let limit = usize::try_from(range.limit)
-        .ok()
-        .filter(|limit| *limit > 0)
-        .unwrap_or(usize::MAX);
+fn select<'a>(view: &'a View, range: &Range, span: Span, at: At) -> Result<(Vec<Record>, bool), Refusal> {
+    let limit = limit_of(range);
     let see = |entry: EntryRef<'a>| entry.at(at).filter(|record| passes(range, record));
+    let answered = |record| answered(range, record);
     match order(range) {
         Order::Key => {
             let walk = view.index.forward_looking(span, at.is_some());
-            take(walk.filter_map(see), limit)
+            Ok(take(walk.filter_map(see).map(answered), limit))
         }
-        Order::KeyDescending => take(view.index.backward(span).filter_map(see), limit),
+        Order::KeyDescending => Ok(take(
+            view.index.backward(span).filter_map(see).map(answered),
+            limit,
+        )),
         Order::By {
             compare,
             within_limit,
@@ -122,20 +189,28 @@ fn select<'a>(view: &'a View, range: &Range, span: Span, at: At) -> (Vec<Record>
             };
             let walk = view.index.forward_looking(span, at.is_some());
             let seen = walk.filter_map(see).take(considered);
-            let mut records: Vec<&Record> = seen.collect();
+            let mut records: Vec<Cow<'_, Record>> = seen.collect();
+            if is_by_value(range) {
+                view.load_all(
+                    records
+                        .iter_mut()
+                        .filter(|record| record.is_stub())
+                        .map(Cow::to_mut),
+                )?;
+            }
             let more = records.len() > limit;
             if more {
                 records.select_nth_unstable_by(limit, |a, b| compare(a, b));
                 records.truncate(limit);
             }
             records.sort_unstable_by(|a, b| compare(a, b));
-            (records.into_iter().cloned().collect(), more)
+            Ok((records.into_iter().map(answered).collect(), more))
         }
     }
 }
 
-fn take<'a>(mut records: impl Iterator<Item = &'a Record>, limit: usize) -> (Vec<Record>, bool) {
-    let taken: Vec<Record> = records.by_ref().take(limit).cloned().collect();
+fn take(mut records: impl Iterator<Item = Record>, limit: usize) -> (Vec<Record>, bool) {
+    let taken: Vec<Record> = records.by_ref().take(limit).collect();
     let more = taken.len() == limit && records.next().is_some();
     (taken, more)
 }
@@ -215,23 +290,34 @@ fn filters(range: &Range) -> bool {
 fn count(view: &View, bounds: Bounds<'_>, span: Span, at: At) -> u64 {
     let now = span.inside;
     let Some(revision) = at else { return now.live };
-    let since = view
-        .revlog
-        .partition_point(|record| record.mod_revision() <= revision);
-    if view.revlog.end() - since > now.entries {
-        let walk = view.index.forward_looking(span, true);
-        return walk.filter_map(|entry| entry.at(at)).count() as u64;
+    let recent = view.revlog.end()
+        - view
+            .revlog
+            .partition_point(|record| record.mod_revision() <= revision);
+    let evicted = u64::try_from(view.released.0 - revision.0).unwrap_or(0);
+    if evicted
+        .saturating_mul(KEYS_PER_EVICTED_CHANGE)
+        .saturating_add(recent)
+        <= now.entries
+        && let Ok(grown) = view.scanning(revision, || growth(view, bounds, revision))
+    {
+        return now
+            .live
+            .checked_add_signed(-grown)
+            .expect("keys that were made since are there, unless deleted since");
     }
-    let change = |record: &Record| match record.is_tombstone() {
+    let walk = view.index.forward_looking(span, true);
+    walk.filter_map(|entry| entry.version_at(at)).count() as u64
+}
+
+/// The keys within `bounds` that were created after `revision`, less those that were deleted.
+fn growth(view: &View, bounds: Bounds<'_>, revision: Revision) -> Result<i64, Refusal> {
+    let change = |record: Cow<'_, Record>| match record.is_tombstone() {
+        _ if !bounds.contains(record.key()) => 0,
         true => -1,
         false => i64::from(record.version() == 1),
     };
-    let changes = view
-        .revlog
-        .iter_from(since)
-        .filter(|record| bounds.contains(record.key()));
-    let grown: i64 = changes.map(change).sum();
-    now.live
-        .checked_add_signed(-grown)
-        .expect("keys that were made since are there, unless deleted since")
+    view.changes_after(revision)
+        .map(|record| record.map(change))
+        .sum()
 }

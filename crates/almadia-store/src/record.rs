@@ -17,6 +17,20 @@ const VERSION: u8 = 0x20;
 const VALUE: u8 = 0x2a;
 const LEASE: u8 = 0x30;
 
+/// In place of [`KEY`] in a stub. No field has this tag, so no decoder can take a stub for a key-value pair.
+const STUB: u8 = 0;
+
+/// Reference count, length and header.
+const OVERHEAD_BYTES: u64 = 32;
+
+/// The place of a record in the store's history: its revision, and its number among the changes of that revision.
+pub type Position = (Revision, u32);
+
+/// The position after all records up to `revision`.
+pub(crate) fn end_of(revision: Revision) -> Position {
+    (Revision(revision.0.saturating_add(1)), 0)
+}
+
 /// The longest key a record can hold: far above what one request may contain.
 pub const KEY_BYTES_MAX: usize = (u32::MAX >> 1) as usize;
 
@@ -24,6 +38,9 @@ pub const KEY_BYTES_MAX: usize = (u32::MAX >> 1) as usize;
 ///
 /// Invariants: the key is not empty; the bytes are the canonical encoding of their fields; a tombstone's bytes
 /// hold the key and the modification revision only, as etcd's DELETE event does.
+///
+/// A *stub* stands for an evicted record and has all of its fields but the value. Only the outcomes of a store with
+/// [`Paging`](crate::Paging) hold stubs, until [`View::load_answer`](crate::View::load_answer) replaces them.
 #[derive(Clone)]
 pub struct Record {
     inner: ThinArc<Header, u8>,
@@ -39,7 +56,7 @@ struct Header {
 }
 
 /// The fields of a new record.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordParts<'a> {
     /// The revision that made this version.
     pub main: Revision,
@@ -137,6 +154,75 @@ impl Record {
         Ok(Self::with_bytes(main, sub, tombstone, key.len(), encoded))
     }
 
+    /// Makes a record from its [`Record::sub`] and [`Record::encoded`] alone; `None` when the bytes are not a record.
+    pub fn decode(sub: u32, encoded: &[u8]) -> Option<Self> {
+        let Fields {
+            mod_revision,
+            create_revision,
+            version,
+            lease,
+            ..
+        } = parse(encoded).filter(|fields| fields.create_revision >= 0 && fields.version >= 0)?;
+        Self::from_encoded(
+            Revision(mod_revision),
+            sub,
+            Revision(create_revision),
+            version,
+            LeaseId(lease),
+            version == 0,
+            encoded,
+        )
+        .ok()
+    }
+
+    /// Makes the stub of a record that is `encoded_len` bytes long.
+    pub(crate) fn stub(parts: RecordParts<'_>, encoded_len: u32) -> Self {
+        let mut encoded = encode(&RecordParts {
+            value: &encoded_len.to_le_bytes(),
+            ..parts
+        });
+        encoded[0] = STUB;
+        Self::with_bytes(parts.main, parts.sub, false, parts.key.len(), &encoded)
+    }
+
+    pub(crate) fn is_stub(&self) -> bool {
+        self.inner.slice[0] == STUB
+    }
+
+    /// Whether `record` has the fields and the length that this stub has noted.
+    pub(crate) fn is_stub_of(&self, record: &Self) -> bool {
+        self.parts() == record.parts() && self.encoded_len() == record.encoded_len()
+    }
+
+    /// All fields except the value.
+    pub(crate) fn parts(&self) -> RecordParts<'_> {
+        let fields = self.fields();
+        RecordParts {
+            main: self.mod_revision(),
+            sub: self.sub(),
+            create_revision: Revision(fields.create_revision),
+            version: fields.version,
+            lease: LeaseId(fields.lease),
+            tombstone: self.is_tombstone(),
+            key: self.key(),
+            value: &[],
+        }
+    }
+
+    /// The length of the encoding; for a stub, of the record on disk.
+    pub(crate) fn encoded_len(&self) -> u64 {
+        if !self.is_stub() {
+            return self.inner.slice.len() as u64;
+        }
+        let len = self.inner.slice[self.fields().value].try_into();
+        u32::from_le_bytes(len.expect("a stub has the length in place of the value")).into()
+    }
+
+    /// Approximate memory. The allocator rounds up by an eighth on average.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        (self.inner.slice.len() as u64 + OVERHEAD_BYTES) * 9 / 8
+    }
+
     fn with_bytes(main: Revision, sub: u32, tombstone: bool, key_len: usize, encoded: &[u8]) -> Self {
         assert!(
             key_len <= KEY_BYTES_MAX,
@@ -177,6 +263,10 @@ impl Record {
 
     /// The value; empty for a tombstone.
     pub fn value(&self) -> &[u8] {
+        assert!(
+            !self.is_stub(),
+            "an evicted record is loaded before its value is used"
+        );
         &self.encoded()[self.fields().value]
     }
 
@@ -196,7 +286,7 @@ impl Record {
     }
 
     /// The record's position in the store's history.
-    pub fn position(&self) -> (Revision, u32) {
+    pub fn position(&self) -> Position {
         (self.mod_revision(), self.sub())
     }
 
@@ -226,7 +316,7 @@ impl Record {
         ThinArc::strong_count(&self.inner)
     }
 
-    /// Whether both are the same allocation. Two records at the same position of the same store always are.
+    /// Whether both are the same allocation. Two records at the same position of the same store are, unless one was read from disk.
     pub fn same(&self, other: &Self) -> bool {
         self.inner.ptr() == other.inner.ptr()
     }
@@ -242,7 +332,7 @@ impl fmt::Debug for Record {
         f.debug_struct(kind)
             .field("at", &format_args!("{}.{}", self.mod_revision(), self.sub()))
             .field("key", &format_args!("\"{}\"", self.key().escape_ascii()))
-            .field("value_bytes", &self.value().len())
+            .field("value_bytes", &self.fields().value.len())
             .finish_non_exhaustive()
     }
 }

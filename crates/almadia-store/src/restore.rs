@@ -1,16 +1,19 @@
 //! Builds a store from the contents of a checkpoint or a snapshot.
 
-use crate::history::History;
-use crate::index::Index;
-use crate::lease::LeaseTable;
-use crate::record::Record;
-use crate::sequence::Sequence;
-use crate::table::{self, TableError};
-use crate::view::{Sizes, View};
+use crate::compaction::{self, Compaction};
+use crate::index::Holds;
+use crate::paging::{Paged, Pager};
+use crate::record::{Position, Record};
+use crate::table::{self, Table, TableError};
+use crate::view::View;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, Revision, Term};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The effort of evicting values between two looks at the budget.
+const EVICTION_EFFORT: u64 = 1024;
 
 /// The contents of a checkpoint or snapshot.
 #[derive(Clone, Debug)]
@@ -51,100 +54,137 @@ pub enum RestoreError {
 
 /// Builds the state that `restored` describes.
 pub(crate) fn restore(restored: RestoredState) -> Result<View, RestoreError> {
-    let RestoredState {
-        applied,
-        membership,
-        revision,
-        compacted,
-        sections,
-        mut records,
-    } = restored;
-    check_order(revision, compacted, &records)?;
-    let mut revlog = Sequence::default();
-    let from = records.partition_point(|record| record.mod_revision() < compacted);
-    let after = records.partition_point(|record| record.mod_revision() <= compacted);
-    records[from..]
-        .iter()
-        .for_each(|record| revlog.push(record.clone()));
-    // A stable sort keeps the versions of a key in the order of the changes.
-    records.sort_by(|a, b| a.key().cmp(b.key()));
-    check_histories(compacted, &records)?;
-    let (mut sizes, mut entries) = (Sizes::default(), Vec::new());
-    for versions in records.chunk_by(|a, b| a.key() == b.key()) {
-        let visible = &versions[first_visible(compacted, versions)..];
-        entries.extend(entry(visible, &mut sizes));
-    }
-    let mut leases: LeaseTable = table::load(&sections)?;
-    if planted(Bug::RestoreForgetsLeases) {
-        leases = LeaseTable::default();
-    }
-    entries.iter().for_each(|(newest, _)| leases.attach_live(newest));
-    let index = Index::build(entries.into_iter());
-    Ok(View {
-        applied,
-        membership,
-        revision,
-        compacted,
-        index,
-        // The changes of the compacted revision itself stay for watches that start there. What it superseded is left out below.
-        settled: (after - from) as u64,
-        released: Revision((compacted.0 - 1).max(0)),
-        revlog,
-        sizes,
-        leases,
-        auth: match planted(Bug::RestoreForgetsUsers) {
-            true => crate::auth::AuthTable::default(),
-            false => table::load(&sections)?,
-        },
-        alarms: table::load(&sections)?,
-        downgrade: table::load(&sections)?,
-        hash: if planted(Bug::RestoreForgetsHash) {
-            crate::HistoryHash::default()
-        } else {
-            table::load(&sections)?
-        },
-        ..View::empty()
-    })
+    let mut restorer = Restorer::new(&restored)?;
+    restorer.add(Run::new(restored.records))?;
+    Ok(restorer.finish())
 }
 
-fn check_order(revision: Revision, compacted: Revision, records: &[Record]) -> Result<(), RestoreError> {
-    if revision.0 < 1 || compacted.0 < 0 {
-        return Err(RestoreError::NoState(revision, compacted));
+/// Consecutive records. They are inserted in key order, which finds the nodes of the index in the processor's cache.
+pub(crate) struct Run {
+    records: Vec<Record>,
+    by_key: Vec<usize>,
+}
+
+impl Run {
+    pub(crate) fn new(records: Vec<Record>) -> Self {
+        let mut keys: Vec<(&[u8], usize)> = records.iter().map(Record::key).zip(0..).collect();
+        keys.sort_unstable();
+        let by_key = keys.into_iter().map(|(_, at)| at).collect();
+        Self { records, by_key }
     }
-    if compacted > revision {
-        return Err(RestoreError::Beyond(compacted, revision));
-    }
-    if let Some(pair) = records
-        .windows(2)
-        .find(|pair| pair[0].position() >= pair[1].position())
-    {
-        return Err(RestoreError::OutOfOrder(pair[1].position()));
-    }
-    match records.last() {
-        Some(last) if last.mod_revision() > revision => {
-            Err(RestoreError::Beyond(last.mod_revision(), revision))
+}
+
+/// Builds a state run by run. After each run it drops and evicts, so it needs no more memory than the state does afterwards.
+pub(crate) struct Restorer {
+    state: View,
+    compaction: Compaction,
+    last: Option<Position>,
+}
+
+impl Restorer {
+    /// Begins with everything but the records.
+    pub(crate) fn new(restored: &RestoredState) -> Result<Self, RestoreError> {
+        let RestoredState {
+            revision,
+            compacted,
+            ref sections,
+            ..
+        } = *restored;
+        if revision.0 < 1 || compacted.0 < 0 {
+            return Err(RestoreError::NoState(revision, compacted));
         }
-        _ => Ok(()),
+        if compacted > revision {
+            return Err(RestoreError::Beyond(compacted, revision));
+        }
+        let mut state = View {
+            applied: restored.applied,
+            membership: restored.membership.clone(),
+            revision,
+            compacted,
+            // The changes of the compacted revision itself stay for watches that start there.
+            released: Revision((compacted.0 - 1).max(0)),
+            leases: load_unless(Bug::RestoreForgetsLeases, sections)?,
+            auth: load_unless(Bug::RestoreForgetsUsers, sections)?,
+            alarms: table::load(sections)?,
+            downgrade: table::load(sections)?,
+            hash: load_unless(Bug::RestoreForgetsHash, sections)?,
+            ..View::empty()
+        };
+        state.swept.compacted = compacted;
+        Ok(Self {
+            state,
+            compaction: Compaction::default(),
+            last: None,
+        })
     }
-}
 
-/// After the compacted revision every version must follow from the one before, with none missing: counting the keys at an old revision
-/// relies on it.
-fn check_histories(compacted: Revision, records: &[Record]) -> Result<(), RestoreError> {
-    for versions in records.chunk_by(|a, b| a.key() == b.key()) {
-        let mut previous: Option<&Record> = None;
-        for record in versions {
-            if record.mod_revision() > compacted && !follows(previous, record) {
+    /// Allows eviction. `bytes` is the size of all records; the pager must have their segments before [`Restorer::finish`].
+    pub(crate) fn page(&mut self, pager: Arc<Pager>, bytes: u64) {
+        let evict_to = if bytes < pager.paging.recent_bytes() {
+            Revision(0)
+        } else {
+            self.state.revision
+        };
+        self.state.released = self.state.released.max(evict_to);
+        self.state.paged = Some(Paged {
+            segments: pager.newest.load_full(),
+            pager,
+            evict_to,
+            evicts_values: false,
+        });
+    }
+
+    pub(crate) fn add(&mut self, run: Run) -> Result<(), RestoreError> {
+        let state = &mut self.state;
+        let Some(first) = run.records.first().map(Record::mod_revision) else {
+            return Ok(());
+        };
+        for record in &run.records {
+            if self.last.replace(record.position()) >= Some(record.position()) {
+                return Err(RestoreError::OutOfOrder(record.position()));
+            }
+            if record.mod_revision() > state.revision {
+                return Err(RestoreError::Beyond(record.mod_revision(), state.revision));
+            }
+            if record.mod_revision() > state.released {
+                state.log(record.clone());
+            }
+        }
+        for record in run.by_key.iter().map(|at| &run.records[*at]) {
+            let (_, previous) = state.insert(record.key(), |_| record.clone());
+            // After the compacted revision no version may be missing: counting the keys at an old revision relies on it.
+            if record.mod_revision() > state.compacted && !follows(previous.as_ref(), record) {
                 return Err(RestoreError::Unconnected(record.position()));
             }
-            previous = Some(record);
         }
+        drop(run);
+        if first <= state.compacted.max(state.released) {
+            self.compaction.sweep_history(state, Holds::SUPERSEDED, u64::MAX);
+        }
+        // The run has added values behind the sweep, so a sweep that ends here has not evicted all.
+        for _ in 0..2 {
+            while self.compaction.evict_values(state, EVICTION_EFFORT) {}
+            state.swept.values = Revision(0);
+        }
+        Ok(())
     }
-    Ok(())
+
+    pub(crate) fn finish(mut self) -> View {
+        compaction::adopt_segments(&mut self.state);
+        self.state.fit_cache();
+        self.state
+    }
 }
 
-fn follows(previous: Option<&Record>, record: &Record) -> bool {
-    let live = previous.filter(|previous| !previous.is_tombstone());
+fn load_unless<T: Table + Default>(bug: Bug, sections: &BTreeMap<String, Bytes>) -> Result<T, TableError> {
+    if planted(bug) {
+        Ok(T::default())
+    } else {
+        table::load(sections)
+    }
+}
+
+fn follows(live: Option<&Record>, record: &Record) -> bool {
     match (live, record.is_tombstone()) {
         (live, true) => live.is_some(),
         (None, false) => record.version() == 1 && record.create_revision() == record.mod_revision(),
@@ -152,33 +192,4 @@ fn follows(previous: Option<&Record>, record: &Record) -> bool {
             record.version() == live.version() + 1 && record.create_revision() == live.create_revision()
         }
     }
-}
-
-/// The first of a key's versions that a read at the compacted revision or later can see.
-fn first_visible(compacted: Revision, versions: &[Record]) -> usize {
-    let after = versions.partition_point(|record| record.mod_revision() <= compacted);
-    match after.checked_sub(1) {
-        Some(last) if !versions[last].is_tombstone() => last,
-        _ => after,
-    }
-}
-
-fn entry(versions: &[Record], sizes: &mut Sizes) -> Option<(Record, Option<History>)> {
-    let (newest, older) = versions.split_last()?;
-    sizes.revisions += versions.len() as u64;
-    sizes.bytes += versions
-        .iter()
-        .map(|record| record.encoded().len() as u64)
-        .sum::<u64>();
-    if !newest.is_tombstone() {
-        sizes.live_bytes += newest.encoded().len() as u64;
-    }
-    let mut history: Option<History> = None;
-    for record in older {
-        match &mut history {
-            Some(history) => history.push(record.clone()),
-            none => *none = Some(History::of(record.clone())),
-        }
-    }
-    Some((newest.clone(), history))
 }

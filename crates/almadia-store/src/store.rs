@@ -1,14 +1,15 @@
 //! Applies commands in log order and publishes views; the only writer of the state.
 //!
-//! It never waits, and readers never wait for it.
+//! It waits for the disk only when a command needs an evicted value. Readers never wait for it.
 
 use crate::apply::{self, Heard};
 use crate::compaction::{self, Compaction};
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, Refusal};
+use crate::paging::Pager;
 use crate::restore::{self, RestoreError, RestoredState};
 use crate::view::View;
 use crate::watch::{Publisher, WatchHub};
-use almadia_command::{Command, LogIndex, Revision, Term};
+use almadia_command::{AlarmKind, Command, LogIndex, Revision, Term};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -28,6 +29,11 @@ pub struct Store {
 pub struct Views {
     latest: Arc<ArcSwap<View>>,
 }
+
+/// A command needs an evicted value that cannot be read. It was not applied, and no later entry may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a value that the command needs cannot be read from disk")]
+pub struct Unreadable;
 
 impl Views {
     /// The latest published view.
@@ -55,7 +61,7 @@ impl Store {
         Ok(Self::with_state(restore::restore(restored)?))
     }
 
-    fn with_state(mut state: View) -> Self {
+    pub(crate) fn with_state(mut state: View) -> Self {
         let views = Views {
             latest: Arc::new(ArcSwap::from_pointee(state.clone())),
         };
@@ -81,9 +87,10 @@ impl Store {
     /// Applies the command of a log entry. The outcome is the same on every member.
     ///
     /// # Panics
-    /// When `index` is not above the last applied one: an entry is applied once.
+    /// When `index` is not above the last applied one: an entry is applied once. Also where [`Store::try_apply`] returns an error.
     pub fn apply(&mut self, index: LogIndex, term: Term, command: &Command) -> Outcome {
-        self.apply_for(index, term, command, Heard::Yes)
+        self.try_apply(index, term, command, true)
+            .expect("evicted values can be read")
     }
 
     /// The same when no client waits for the answer: it skips reads, which change nothing. That is so on every member but one, and when a
@@ -92,10 +99,26 @@ impl Store {
     /// # Panics
     /// As [`Store::apply`].
     pub fn apply_unheard(&mut self, index: LogIndex, term: Term, command: &Command) -> bool {
-        self.apply_for(index, term, command, Heard::No).result.is_ok()
+        self.try_apply(index, term, command, false)
+            .expect("evicted values can be read")
+            .result
+            .is_ok()
     }
 
-    fn apply_for(&mut self, index: LogIndex, term: Term, command: &Command, heard: Heard) -> Outcome {
+    /// [`Store::apply`] if `is_awaited`, else [`Store::apply_unheard`], for a store with [`Paging`](crate::Paging). Pass the answer to
+    /// [`View::load_answer`] before using its records.
+    ///
+    /// # Errors
+    /// [`Unreadable`]: nothing has changed, and the call may be repeated after a repair.
+    pub fn try_apply(
+        &mut self,
+        index: LogIndex,
+        term: Term,
+        command: &Command,
+        is_awaited: bool,
+    ) -> Result<Outcome, Unreadable> {
+        let heard = if is_awaited { Heard::Yes } else { Heard::No };
+        let applied = self.state.applied;
         self.note_applied(index, term);
         let before = self.state.revision;
         let result = apply::apply(&mut self.state, term, command, heard);
@@ -108,7 +131,13 @@ impl Store {
             result.is_ok() || revision == before,
             "a refused command changes nothing"
         );
-        Outcome { revision, result }
+        // With the alarm, a command is rejected before it reads anything.
+        if matches!(result, Err(Refusal::Corrupt)) && !self.state.alarms.is_raised(AlarmKind::Corrupt) {
+            self.state.applied = applied;
+            compaction::adopt_segments(&mut self.state);
+            return Err(Unreadable);
+        }
+        Ok(Outcome { revision, result })
     }
 
     /// Notes a log entry without a command for the store.
@@ -148,6 +177,10 @@ impl Store {
         view
     }
 
+    pub(crate) fn pager(&self) -> Option<Arc<Pager>> {
+        self.state.paged.as_ref().map(|paged| paged.pager.clone())
+    }
+
     /// Gives readers access to the published views.
     pub fn views(&self) -> Views {
         self.views.clone()
@@ -163,19 +196,9 @@ impl Store {
         self.state.revision
     }
 
-    /// Drops the unreadable versions of up to `revisions_max` compacted revisions, or does a piece of a sweep that costs about the same.
+    /// Drops compacted versions and evicts records, with about the work that `revisions_max` puts cause.
     /// Returns true when there is more to do. Readers see no difference, so it may be called at any time.
     pub fn compact_slice(&mut self, revisions_max: usize) -> bool {
-        compaction::compact_slice(&mut self.compaction, &mut self.state, revisions_max)
-    }
-
-    #[cfg(test)]
-    pub(crate) fn state_mut(&mut self) -> &mut View {
-        &mut self.state
-    }
-
-    #[cfg(test)]
-    pub(crate) fn is_walking(&self) -> bool {
-        self.compaction.is_walking()
+        self.compaction.slice(&mut self.state, revisions_max)
     }
 }

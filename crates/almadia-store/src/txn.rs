@@ -64,7 +64,10 @@ fn choose(view: &View, txn: &Txn, depth: usize, path: &mut Path) -> Result<(), R
     if txn.compares.iter().any(|compare| compare.key.is_empty()) {
         return Err(Refusal::EmptyKey);
     }
-    let holds = txn.compares.iter().all(|compare| holds(view, compare));
+    let holds = txn.compares.iter().try_fold(
+        true,
+        |all, compare| if all { holds(view, compare) } else { Ok(false) },
+    )?;
     path.taken.push(holds);
     for operation in branch(txn, holds) {
         if let Some(OperationKind::Txn(nested)) = &operation.kind {
@@ -135,7 +138,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Refusal> {
 /// The key must exist when the put keeps its value or its lease.
 pub(crate) fn check_kept(view: &View, put: &Put) -> Result<(), Refusal> {
     let keeps = put.ignore_value || put.ignore_lease;
-    if keeps && view.get(&put.key).is_none() {
+    if keeps && view.newest(&put.key).is_none() {
         Err(Refusal::KeyNotFound)
     } else {
         Ok(())
@@ -162,7 +165,7 @@ fn check_put_in_txn(view: &View, put: &Put) -> Result<(), Refusal> {
 /// Executes the chosen branches.
 ///
 /// # Errors
-/// Only errors that [`decide`] cannot find: an executor that does not write, or a put that keeps the value of a key which the transaction
+/// Only errors that [`decide`] cannot find: an executor that does not write, an unreadable value, or a put that keeps the value of a key which the transaction
 /// itself has deleted. The executor has then done a part of the operations.
 pub(crate) fn execute(txn: &Txn, path: &Path, executor: &mut impl Executor) -> Result<TxnAnswer, Refusal> {
     execute_next(txn, &mut path.taken.iter().copied(), executor)
@@ -208,7 +211,7 @@ impl Executor for Reader<'_> {
 
     fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
         let at = read::in_transaction(self.view, range.revision)?;
-        Ok(read::range(self.view, range, at))
+        read::range(self.view, range, at)
     }
 
     fn put(&mut self, _: &Put) -> Result<Answer, Refusal> {
@@ -221,13 +224,24 @@ impl Executor for Reader<'_> {
 }
 
 /// Whether a compare succeeds: for every key of its range, or for a missing key when the range is empty.
-fn holds(view: &View, compare: &Compare) -> bool {
+fn holds(view: &View, compare: &Compare) -> Result<bool, Refusal> {
     let bounds = Bounds::new(&compare.key, &compare.range_end);
     let mut records = view.index.seen(bounds, None).peekable();
     if records.peek().is_none() {
-        return holds_for(compare, None);
+        return Ok(holds_for(compare, None));
     }
-    records.all(|record| holds_for(compare, Some(record)))
+    for mut record in records {
+        if matches!(compare.target, Some(CompareTarget::Value(_))) {
+            record = match view.load(record) {
+                Err(_) if planted(Bug::UnreadableDiffers) => return Ok(false),
+                loaded => loaded?,
+            };
+        }
+        if !holds_for(compare, Some(&record)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn holds_for(compare: &Compare, record: Option<&Record>) -> bool {

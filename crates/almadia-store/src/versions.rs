@@ -2,29 +2,34 @@
 //!
 //! Serves the console and operators; no command reads this.
 
-use crate::record::Record;
+use crate::outcome::Refusal;
+use crate::record::{Record, end_of};
 use crate::view::View;
 use almadia_command::Revision;
+use std::borrow::Cow;
 
 impl View {
     /// The versions of a key, newest first, including tombstones; with `below` only those of earlier revisions.
     ///
     /// At or below the compacted revision there is at most one: the version that a read there sees. Each step costs a search in the key's
     /// own history, independent of the size of the database.
-    pub fn versions(&self, key: &[u8], below: Option<Revision>) -> impl Iterator<Item = &Record> {
-        let entry = self.index.get(key);
+    pub fn history(
+        &self,
+        key: &[u8],
+        below: Option<Revision>,
+    ) -> impl Iterator<Item = Result<Cow<'_, Record>, Refusal>> {
         let compacted = self.compacted();
-        let first = entry.and_then(|entry| match below {
-            None => Some(entry.newest),
-            Some(below) if below <= compacted => None,
-            Some(below) => entry.newest_at(Revision(below.0 - 1)),
-        });
+        let end = below.map_or(end_of(self.revision), |below| (below, 0));
+        let entry = self.index.get(key).filter(|_| end.0 > compacted);
+        let records = entry
+            .into_iter()
+            .flat_map(move |entry| entry.before(end).map(move |version| entry.record(version)));
         let mut is_last = false;
-        std::iter::successors(first, move |record| entry?.older(record)).map_while(move |record| {
+        records.map_while(move |record| {
             let is_behind = std::mem::replace(&mut is_last, record.mod_revision() <= compacted);
             // A compacted deletion no longer exists, like the versions it deleted.
             let is_gone = is_last && record.is_tombstone();
-            (!is_behind && !is_gone).then_some(record)
+            (!is_behind && !is_gone).then(|| self.load(record))
         })
     }
 }

@@ -3,19 +3,21 @@
 use crate::alarm::AlarmTable;
 use crate::auth::AuthTable;
 use crate::bounds::Bounds;
-use crate::compaction;
+use crate::compaction::{self, Swept};
 use crate::downgrade::Downgrade;
 use crate::hash::{HistoryHash, Sealed};
 use crate::index::Index;
 use crate::lease::LeaseTable;
 use crate::outcome::{RangeAnswer, Refusal, TxnAnswer};
+use crate::paging::{Paged, Pinned};
 use crate::read;
-use crate::record::Record;
+use crate::record::{Position, Record, end_of};
 use crate::sequence::Sequence;
 use crate::table;
 use crate::txn;
-use almadia_command::{LogIndex, Range, Revision, Term, Txn};
+use almadia_command::{LeaseId, LogIndex, Range, Revision, Term, Txn};
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -31,13 +33,19 @@ pub struct View {
     /// 0 for none. Not above `revision`.
     pub(crate) compacted: Revision,
     pub(crate) index: Index,
-    /// Every record from the compacted revision on. Also those before it that compaction has not dropped yet, or that a checkpoint or a
-    /// watch still needs.
+    /// The revision log: the records that are neither compacted nor evicted, and those that a checkpoint or a live watcher still needs.
     pub(crate) revlog: Sequence,
-    /// The revision log has every record after this revision. It is below the compacted one, or both are 0.
+    /// The memory of its records.
+    pub(crate) revlog_bytes: u64,
+    /// The revision log has every record after this revision. The others are compacted, or in the segments of `paged`.
     pub(crate) released: Revision,
-    /// Compaction has settled the positions of the revision log below this one.
-    pub(crate) settled: u64,
+    pub(crate) swept: Swept,
+    /// Encoded bytes of the versions that the index has dropped since the state was loaded, and the newest of them.
+    pub(crate) dropped_bytes: u64,
+    pub(crate) last_dropped: Position,
+    /// `None` in a store that evicts nothing.
+    pub(crate) paged: Option<Paged>,
+    pub(crate) pinned: Pinned,
     pub(crate) sizes: Sizes,
     pub(crate) leases: LeaseTable,
     pub(crate) auth: AuthTable,
@@ -76,7 +84,12 @@ impl View {
             index: Index::default(),
             revlog: Sequence::default(),
             released: Revision(0),
-            settled: 0,
+            revlog_bytes: 0,
+            swept: Swept::default(),
+            dropped_bytes: 0,
+            last_dropped: Position::default(),
+            paged: None,
+            pinned: Pinned::default(),
             sizes: Sizes::default(),
             leases: LeaseTable::default(),
             auth: AuthTable::default(),
@@ -132,7 +145,7 @@ impl View {
     /// The hash of all changes up to `revision`. The cost follows the changes since then.
     ///
     /// # Errors
-    /// [`Refusal::Compacted`] and [`Refusal::FutureRevision`], as a read there.
+    /// As a read there.
     pub fn hash_at(&self, revision: Revision) -> Result<HistoryHash, Refusal> {
         if revision < self.compacted {
             return Err(Refusal::Compacted);
@@ -141,8 +154,10 @@ impl View {
             return Err(Refusal::FutureRevision);
         }
         let mut hash = self.hash;
-        self.records_after(revision)
-            .for_each(|record| hash.take_away(record));
+        self.scanning(revision, || {
+            self.changes_after(revision)
+                .try_for_each(|record| record.map(|record| hash.take_away(&record)))
+        })?;
         Ok(hash)
     }
 
@@ -173,11 +188,14 @@ impl View {
     /// Reads the keys of a range. A revision of 0 or below reads the current state.
     ///
     /// # Errors
-    /// [`Refusal`] for an empty key, an unknown sort target, and a revision that is compacted or in the future.
+    /// [`Refusal`] for an empty key, an unknown sort target, a revision that is compacted or in the future, and an evicted record that
+    /// cannot be read.
     pub fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
         read::check(range)?;
         let at = read::standing_alone(self, range.revision)?;
-        Ok(read::range(self, range, at))
+        let mut answer = read::range(self, range, at)?;
+        self.load_all(&mut answer.records)?;
+        Ok(answer)
     }
 
     /// The same without counting: at an old revision, counting may cost more than the answer. For a page of a longer read.
@@ -187,7 +205,9 @@ impl View {
     pub fn range_uncounted(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
         read::check(range)?;
         let at = read::standing_alone(self, range.revision)?;
-        Ok(read::range_uncounted(self, range, at))
+        let mut answer = read::range_uncounted(self, range, at)?;
+        self.load_all(&mut answer.records)?;
+        Ok(answer)
     }
 
     /// Executes a transaction that only reads.
@@ -195,7 +215,25 @@ impl View {
     /// # Errors
     /// As [`View::range`], for the chosen branch; [`Refusal::NotReadOnly`] when that branch writes.
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
-        txn::read(self, txn)
+        let mut answer = txn::read(self, txn)?;
+        self.load_txn(&mut answer)?;
+        Ok(answer)
+    }
+
+    /// Whether a read at this revision (0: the current one) may need evicted records.
+    pub fn may_load(&self, revision: i64) -> bool {
+        self.paged
+            .as_ref()
+            .is_some_and(|paged| paged.evicts_values || (1..self.released.0).contains(&revision))
+    }
+
+    /// The memory that [`View::range`] needs at most for evicted records. Visits the same keys, but reads no file. May stop
+    /// counting once it is above `bytes_max`.
+    pub fn evicted_bytes(&self, range: &Range, bytes_max: u64) -> u64 {
+        if !self.may_load(range.revision) {
+            return 0;
+        }
+        read::evicted_bytes(self, range, bytes_max).unwrap_or(0)
     }
 
     /// How many keys are in a range, including deleted ones that an old revision may still have. Does not visit the keys.
@@ -203,23 +241,48 @@ impl View {
         self.index.span(Bounds::new(key, range_end)).inside.entries
     }
 
-    /// The newest version of `key`, if the key exists.
-    pub fn get(&self, key: &[u8]) -> Option<&Record> {
+    /// The newest version of `key` or its stub, if the key exists.
+    pub(crate) fn newest(&self, key: &[u8]) -> Option<Cow<'_, Record>> {
         self.index.get(key)?.at(None)
     }
 
-    /// Every record after `revision`, in the order of the changes, superseded ones and tombstones included.
-    ///
-    /// Complete if `revision` is at or above the one before the compacted revision, or at or above the last [`View::note_checkpointed`] if
-    /// that is lower: compaction keeps what no checkpoint holds.
-    pub fn records_after(&self, revision: Revision) -> impl Iterator<Item = &Record> {
+    /// Adds a version to index, sizes and leases. Returns it, with the version that it supersedes if the key existed.
+    pub(crate) fn insert(
+        &mut self,
+        key: &[u8],
+        make: impl FnOnce(Option<&Record>) -> Record,
+    ) -> (Record, Option<Record>) {
+        let done = self.index.upsert(key, make);
+        let (record, previous) = (
+            done.record,
+            done.previous.filter(|previous| !previous.is_tombstone()),
+        );
+        self.sizes.revisions += 1;
+        self.sizes.bytes += record.encoded_len();
+        self.sizes.live_bytes -= previous.as_ref().map_or(0, Record::encoded_len);
+        if !record.is_tombstone() {
+            self.sizes.live_bytes += record.encoded_len();
+        }
+        let before = previous.as_ref().map_or(LeaseId(0), Record::lease);
+        self.leases.move_key(key, before, record.lease());
+        (record, previous)
+    }
+
+    /// Appends a record to the revision log.
+    pub(crate) fn log(&mut self, record: Record) {
+        self.revlog_bytes += record.memory_bytes();
+        self.revlog.push(record);
+    }
+
+    /// The records after `revision` that the revision log has. Those that no checkpoint holds are always among them.
+    pub(crate) fn recent_after(&self, revision: Revision) -> impl Iterator<Item = &Record> {
         let start = self
             .revlog
             .partition_point(|record| record.mod_revision() <= revision);
         self.revlog.iter_from(start)
     }
 
-    /// Whether [`View::records_after`], called with the revision before this one, returns every record.
+    /// Whether [`View::recent_after`], called with the revision before this one, returns every record.
     pub(crate) fn holds_from(&self, revision: Revision) -> bool {
         revision > self.released
     }
@@ -235,18 +298,21 @@ impl View {
     /// For the code that rewrites segments: a tombstone at or below the compacted revision is not live. Yet it must stay on disk as long as
     /// an older segment may hold an older version of its key; otherwise a restart would bring that version back.
     pub fn is_live(&self, record: &Record) -> bool {
-        if record.is_tombstone() && record.mod_revision() <= self.compacted {
+        let (main, sub) = record.position();
+        if record.is_tombstone() && main <= self.compacted {
             return false;
         }
-        let Some(entry) = self.index.get(record.key()) else {
-            return false;
-        };
-        if entry.newest.position() == record.position() {
-            return true;
-        }
-        entry
-            .after(record)
-            .is_some_and(|next| next.mod_revision() > self.compacted)
+        let end = end_of(self.compacted).max((main, sub.saturating_add(1)));
+        let seen = self
+            .index
+            .get(record.key())
+            .and_then(|entry| entry.before(end).next());
+        seen.is_some_and(|seen| seen.position() == record.position())
+    }
+
+    /// Whether so many records wait for their eviction that a checkpoint is due.
+    pub fn needs_checkpoint(&self) -> bool {
+        compaction::needs_checkpoint(self)
     }
 
     /// Whether [`crate::Store::compact_slice`] has anything to drop now: what [`View::compaction_pending`] reports, or records that waited
@@ -257,9 +323,7 @@ impl View {
 
     /// Whether compaction still has to drop versions at or below the compacted revision.
     pub fn compaction_pending(&self) -> bool {
-        self.revlog
-            .get(self.settled)
-            .is_some_and(|record| record.mod_revision() <= self.compacted)
+        self.swept.compacted < self.compacted
     }
 }
 

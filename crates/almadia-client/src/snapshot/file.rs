@@ -8,6 +8,10 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256, digest};
 
+use almadia_store::Paging;
+use almadia_store::disk::{Archive, KeeperError};
+use rustix::process::{Resource, getrlimit, setrlimit};
+
 use crate::error::CommandError;
 
 /// The length of the SHA-256 at the end.
@@ -26,6 +30,16 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
+    /// Begins to read the backup. Unpacking it keeps only the keys in memory.
+    pub fn archive(&mut self) -> Result<Archive<&mut Self>, KeeperError> {
+        const RUN_BYTES: u64 = 8 << 20;
+        // Each segment is an open file. If the limit stays too low, opening one reports that.
+        let mut files = getrlimit(Resource::Nofile);
+        files.current = files.maximum;
+        let _ = setrlimit(Resource::Nofile, files);
+        Ok(Archive::open(self)?.paged(Paging::eager(RUN_BYTES)))
+    }
+
     /// Opens a file from `almadia snapshot save` or `etcdctl snapshot save`.
     pub fn open(path: &Path) -> Result<Self, CommandError> {
         let cannot =

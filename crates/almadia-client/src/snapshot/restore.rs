@@ -9,7 +9,7 @@ use almadia_disk::RealDisk;
 use almadia_member::restoring::{Wishes, restore};
 use almadia_server::chance::Chance;
 use almadia_server::config::{group_from_token, parse_group, parse_initial_cluster};
-use almadia_store::disk::Archive;
+
 use serde_json::json;
 
 use super::file::{SnapshotFile, short_digest};
@@ -79,7 +79,7 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
         |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", arguments.file.display()));
     let mut file = SnapshotFile::open(&arguments.file)?;
     let mut progress = Progress::new(file.bytes());
-    let archive = Archive::open(&mut file).map_err(|error| cannot(&error))?;
+    let archive = file.archive().map_err(|error| cannot(&error))?;
     let disk = RealDisk::open(&arguments.data_dir).map_err(|error| cannot(&error))?;
     let wishes = Wishes {
         group,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use almadia_disk::RealDisk;
-use almadia_store::disk::{Archive, Options};
+use almadia_store::disk::Options;
 use serde_json::json;
 
 use super::file::SnapshotFile;
@@ -39,8 +39,9 @@ pub fn run(arguments: &StatusArguments) -> Result<Report, CommandError> {
         reserve_bytes_max: 0,
         ..Options::default()
     };
-    let unpacked =
-        Archive::open(&mut file).and_then(|archive| archive.unpack(Arc::new(disk), options, None, |_| {}));
+    let unpacked = file
+        .archive()
+        .and_then(|archive| archive.unpack(Arc::new(disk), options, None, |_| {}));
     let mut store = unpacked.map_err(|error| cannot(&error))?;
     let digest = file.check()?;
     let view = store.publish();

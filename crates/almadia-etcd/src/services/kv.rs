@@ -8,11 +8,12 @@ use crate::messages::encode::{DeleteRangeReply, PutReply, RangeReply, TxnReply, 
 use crate::messages::translate;
 use crate::proto::etcdserverpb as pb;
 use crate::services::range_stream;
+use crate::services::reads::Reads;
 use crate::slow::request_trace;
-use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX};
+
 use crate::transport::wire::Plain;
-use almadia_command::{DeleteRange, Kind, OperationKind, Range, SortTarget, Txn};
-use almadia_store::{Answer, Need, View};
+use almadia_command::Kind;
+use almadia_store::{Answer, Need};
 use prost::Message;
 use std::sync::Arc;
 use tonic::Status;
@@ -58,8 +59,8 @@ pub(crate) async fn range<B: Backend>(
     let keys_only = request.keys_only;
     let header = shared.read_header(&view);
     let range = translate::range(request);
-    let keys = keys_of(&view, &range);
-    let permit = shared.budget.acquire(keys).await?;
+    let reads = Reads::of_range(&view, &range);
+    let (keys, permit) = (reads.keys, reads.permit(shared).await?);
     let answer = shared.budget.build(keys, move || view.range(&range)).await?;
     Ok(Replied::unlogged(RangeReply {
         header,
@@ -67,75 +68,6 @@ pub(crate) async fn range<B: Backend>(
         keys_only,
         permit,
     }))
-}
-
-/// An upper bound of the keys that a read visits or returns, without visiting them. Deleted keys count: at an old
-/// revision they exist.
-pub(crate) fn keys_of(view: &View, range: &Range) -> u64 {
-    // Sorting by anything but the key visits all of them, whatever the limit.
-    let is_by_key = range.sort_target == SortTarget::Key as i32;
-    let limit = u64::try_from(range.limit)
-        .ok()
-        .filter(|limit| *limit > 0 && is_by_key);
-    // The present is counted without looking.
-    if range.range_end.is_empty() || range.count_only && range.revision <= 0 {
-        return 1;
-    }
-    let keys = view.keys_ever(&range.key, &range.range_end);
-    limit.map_or(keys, |limit| keys.min(limit))
-}
-
-/// The keys that a deletion returns: none unless the request asks for previous values.
-fn keys_of_removal(view: &View, removal: &DeleteRange) -> u64 {
-    if !removal.prev_kv {
-        return 0;
-    }
-    let range = Range {
-        key: removal.key.clone(),
-        range_end: removal.range_end.clone(),
-        ..Range::default()
-    };
-    keys_of(view, &range)
-}
-
-/// When large responses are at their bound together, a transaction may still read all keys this many times.
-const ALL_KEYS_TIMES_MAX: u64 = 4;
-
-/// The same for a transaction. One that reads the same keys over and over is rejected: once in the log, every member
-/// would have to carry it out, and again after a restart.
-fn checked_keys_of_txn<B: Backend>(shared: &Shared<B>, view: &View, txn: &Txn) -> Result<u64, ApiError> {
-    let keys = keys_of_txn(view, txn);
-    // Everything there is gets counted only for the few that read much.
-    if keys > shared.budget.keys_max() && keys > ALL_KEYS_TIMES_MAX * view.keys_ever(&[0], &[0]) {
-        return Err(ApiError::TooMuchToRead);
-    }
-    Ok(keys)
-}
-
-/// Of all reads in a transaction, whichever branch is taken.
-fn keys_of_txn(view: &View, txn: &Txn) -> u64 {
-    let operations = txn.success.iter().chain(&txn.failure);
-    let keys = operations.map(|operation| match &operation.kind {
-        Some(OperationKind::Range(range)) => keys_of(view, range),
-        Some(OperationKind::DeleteRange(removal)) => keys_of_removal(view, removal),
-        Some(OperationKind::Txn(nested)) => keys_of_txn(view, nested),
-        _ => 0,
-    });
-    keys.fold(0, u64::saturating_add)
-}
-
-/// Reserves memory for a write that returns `keys` previous records. Before it is proposed, by the current view: once
-/// it is applied it is too late to wait. Keys written in between are not counted.
-async fn permit_for_change<B: Backend>(
-    shared: &Shared<B>,
-    caller: &Caller,
-    keys: u64,
-) -> Result<Option<ResponsePermit>, ApiError> {
-    // An unauthenticated request will be rejected, and must not keep others waiting.
-    if keys <= SMALL_KEYS_MAX || shared.is_unauthenticated(caller) {
-        return Ok(None);
-    }
-    shared.budget.acquire(keys).await
 }
 
 /// Stores a value.
@@ -172,8 +104,8 @@ pub(crate) async fn delete_range<B: Backend>(
     check::delete_range(&request)?;
     let len = request.encoded_len();
     let removal = translate::delete_range(request);
-    let keys = keys_of_removal(&shared.backend.view(), &removal);
-    let permit = permit_for_change(shared, &caller, keys).await?;
+    let reads = Reads::of_removal(&shared.backend.view(), &removal);
+    let permit = reads.permit_for_change(shared, &caller).await?;
     let written = shared.write(&caller, Kind::DeleteRange(removal), len).await?;
     let Answer::DeleteRange { deleted, prev } = written.answer else {
         unreachable!("a removal was answered with {:?}", written.answer);
@@ -207,8 +139,8 @@ pub(crate) async fn txn<B: Backend>(
         let (view, actor) = shared.readable_as(&caller, serializable).await?;
         view.permits_txn(actor.as_ref(), &txn).map_err(ApiError::from)?;
         let header = shared.read_header(&view);
-        let keys = checked_keys_of_txn(shared, &view, &txn)?;
-        let permit = shared.budget.acquire(keys).await?;
+        let reads = Reads::of_txn(shared, &view, &txn)?;
+        let (keys, permit) = (reads.keys, reads.permit(shared).await?);
         let answer = shared.budget.build(keys, move || view.read_txn(&txn)).await?;
         return Ok(Replied::unlogged(TxnReply {
             header,
@@ -217,8 +149,8 @@ pub(crate) async fn txn<B: Backend>(
             permit,
         }));
     }
-    let keys = checked_keys_of_txn(shared, &shared.backend.view(), &txn)?;
-    let permit = permit_for_change(shared, &caller, keys).await?;
+    let reads = Reads::of_txn(shared, &shared.backend.view(), &txn)?;
+    let permit = reads.permit_for_change(shared, &caller).await?;
     let written = shared.write(&caller, Kind::Txn(txn), len).await?;
     let Answer::Txn(answer) = written.answer else {
         unreachable!("a transaction was answered with {:?}", written.answer);

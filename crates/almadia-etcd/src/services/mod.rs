@@ -11,5 +11,6 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
 mod range_stream;
+mod reads;
 pub(crate) mod reflection;
 pub(crate) mod watch;

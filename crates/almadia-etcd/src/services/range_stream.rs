@@ -13,7 +13,7 @@ use crate::messages::encode::{
 };
 use crate::messages::translate;
 use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
-use crate::services::kv::keys_of;
+use crate::services::reads::Reads;
 use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX};
 use crate::transport::stream;
 use crate::transport::wire::Answer;
@@ -37,6 +37,9 @@ const FIRST_KEYS_MAX: i64 = 10;
 
 /// Keys in one chunk at most: it holds no more than a small response.
 const KEYS_MAX: i64 = SMALL_KEYS_MAX as i64;
+
+/// Bytes that a chunk of several keys loads from disk at most: only its stream holds them.
+const LOADED_BYTES_MAX: u64 = 256 * 1024;
 
 /// Answers a request for a stream.
 pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
@@ -125,11 +128,15 @@ struct Sorted {
 }
 
 impl Sorted {
-    async fn read<B: Backend>(shared: &Shared<B>, view: &Arc<View>, range: &Range) -> Result<Self, ApiError> {
-        let keys = keys_of(view, range);
-        let permit = shared.budget.acquire(keys).await?;
+    async fn read<B: Backend>(shared: &Shared<B>, view: &Arc<View>, range: &Range) -> Result<Self, Status> {
+        let reads = Reads::of_range(view, range);
+        let (keys, permit) = (reads.keys, reads.permit(shared).await?);
         let (view, range) = (view.clone(), range.clone());
-        let answer = shared.budget.build(keys, move || view.range(&range)).await??;
+        let answer = shared
+            .budget
+            .build(keys, move || view.range(&range))
+            .await?
+            .map_err(ApiError::from)?;
         Ok(Self {
             answer,
             taken: 0,
@@ -190,15 +197,20 @@ impl<B: Backend> Pieces<B> {
         }
     }
 
-    fn read(&self, limit: i64) -> Result<RangeAnswer, ApiError> {
+    fn read(&mut self, limit: i64) -> Result<RangeAnswer, ApiError> {
         if let Some(sorted) = &self.sorted {
             return Ok(sorted.next(limit));
         }
-        let range = Range {
+        let mut range = Range {
             limit,
             ..self.range.clone()
         };
-        Ok(self.shared.backend.view().range_uncounted(&range)?)
+        let view = self.shared.backend.view();
+        while range.limit > 1 && view.evicted_bytes(&range, LOADED_BYTES_MAX) > LOADED_BYTES_MAX {
+            range.limit /= 2;
+            self.keys_max = range.limit;
+        }
+        Ok(view.range_uncounted(&range)?)
     }
 
     fn next(&mut self) -> Result<Piece, Status> {

@@ -1,7 +1,7 @@
 //! Shares a memory budget among all large responses.
 //!
 //! Large responses queue for it, small ones bypass it. A response costs what it holds beside the store until its client
-//! has read it: references to its records. Very large ones are built off the request threads, so that small requests do
+//! has read it: references to its records, and the evicted ones themselves. Very large ones are built off the request threads, so that small requests do
 //! not wait behind them.
 
 use crate::error::ApiError;
@@ -12,6 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Responses of up to this many keys need no permit: a client may have as many as requests, and each holds no more than
 /// one chunk ([`crate::transport::chunked_body`]).
 pub(crate) const SMALL_KEYS_MAX: u64 = 2 * 1024;
+
+/// The same for the bytes of records that a response loads from disk.
+const SMALL_LOAD_BYTES_MAX: u64 = 32 * 1024;
 
 /// Responses of up to this many keys are built at once.
 const QUICK_KEYS_MAX: u64 = 16 * 1024;
@@ -73,14 +76,26 @@ impl ResponseBudget {
     /// # Errors
     /// Too many wait.
     pub(crate) async fn acquire(&self, keys: u64) -> Result<Option<ResponsePermit>, ApiError> {
-        if keys <= SMALL_KEYS_MAX {
+        self.acquire_loading(keys, 0).await
+    }
+
+    /// The same for a response that also loads this many bytes of evicted records.
+    pub(crate) async fn acquire_loading(
+        &self,
+        keys: u64,
+        loaded_bytes: u64,
+    ) -> Result<Option<ResponsePermit>, ApiError> {
+        if keys <= SMALL_KEYS_MAX && loaded_bytes <= SMALL_LOAD_BYTES_MAX {
             return Ok(None);
         }
         let _place = self.waiting.try_acquire().map_err(|_| {
             self.metrics.answers_refused.inc();
             ApiError::TooManyRequests
         })?;
-        let permit = self.take(&self.free, keys.saturating_mul(KEY_BYTES));
+        let permit = self.take(
+            &self.free,
+            keys.saturating_mul(KEY_BYTES).saturating_add(loaded_bytes),
+        );
         Ok(Some(permit.await?))
     }
 

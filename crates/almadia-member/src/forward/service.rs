@@ -6,6 +6,7 @@
 use super::wire::{self, Asked, Propose, ReadIndex, Reply, Request, Tickets, ToFollower, ToLeader};
 use crate::gate::SpaceGate;
 use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderService};
+use crate::maintenance::send_records;
 use crate::member::Inner;
 use crate::overview;
 use almadia_command::{MemberId, Proposal, Term, Ticket};
@@ -221,6 +222,9 @@ impl Session {
                         Ok(LeaderRequest {
                             kind: Some(LeaderRequestKind::StatusQuery(options)),
                         }) => overview::answer(&member, options),
+                        Ok(LeaderRequest {
+                            kind: Some(LeaderRequestKind::ReadRecords(asked)),
+                        }) => send_records(&member, &asked),
                         Ok(question) => leader_service.answer(question).await,
                         Err(_) => None,
                     };

@@ -3,6 +3,8 @@
 //! Proposals carry the term they are meant for; the leader appends them in that term or rejects them. Outcomes do not come back here: the
 //! follower finds them when it applies the entries itself.
 
+use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind};
+use almadia_consensus::Pipe;
 use bytes::Bytes;
 use prost::Message;
 
@@ -109,6 +111,25 @@ pub fn encode(message: &impl Message) -> Bytes {
 /// When the bytes are no such message; never panics, whatever the bytes.
 pub fn decode<M: Message + Default>(frame: Bytes) -> Result<M, prost::DecodeError> {
     M::decode(frame)
+}
+
+/// Sends one question and waits for its answer. `None` when the pipe breaks, or the peer's release does not know the question.
+pub(crate) async fn ask(
+    pipe: &mut Pipe,
+    number: u64,
+    question: LeaderRequestKind,
+) -> Option<LeaderResponseKind> {
+    let bytes = LeaderRequest::from(question).encode_bytes();
+    let request = Some(Request::Ask(Asked { number, bytes }));
+    pipe.send.send(encode(&ToLeader { request })).await.ok()?;
+    loop {
+        if let Some(Reply::LeaderResponse(answer)) =
+            decode::<ToFollower>(pipe.receive.recv().await?).ok()?.reply
+            && answer.number == number
+        {
+            return LeaderResponse::from_bytes(answer.bytes)?.kind;
+        }
+    }
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use super::{NodeError, Random, draw_from};
 use almadia_command::planted::{Bug, planted};
 use almadia_consensus::KeeperHandle;
 use almadia_disk::{Disk, DiskError};
-use almadia_store::Store;
 use almadia_store::disk::Keeper;
+use almadia_store::{Paging, Store};
 use almadia_wal::{Wal, WalError, Writer};
 use std::io;
 use std::pin::Pin;
@@ -23,6 +23,11 @@ pub trait StorageDriver: Send + Sync {
     /// How the store writes and checks its files.
     fn store_options(&self) -> almadia_store::disk::Options {
         almadia_store::disk::Options::deterministic()
+    }
+
+    /// The store's memory budget; `None` keeps everything in memory. Called once.
+    fn paging(&self) -> Option<Arc<Paging>> {
+        None
     }
 
     /// Starts to write the log's entries, until the log is closed.
@@ -57,7 +62,18 @@ pub(super) fn open(
             "repaired a flipped bit in the log. Check the disk"
         );
     }
-    let (keeper, store) = Keeper::open(disk.clone(), driver.store_options())?;
+    let paging = driver.paging();
+    let (keeper, store) = Keeper::open_paged(disk.clone(), driver.store_options(), paging.as_ref())?;
+    let index_bytes = store.views().load().memory().index_bytes;
+    if let Some(budget_bytes) = paging
+        .map(|paging| paging.budget_bytes())
+        .filter(|budget| *budget < index_bytes)
+    {
+        return Err(NodeError::BudgetTooSmall {
+            budget_bytes,
+            index_bytes,
+        });
+    }
     for damage in keeper.damages() {
         error!(%damage, "a file of the store is damaged; went back to the state before it and the log. Check the disk");
     }

@@ -1,8 +1,8 @@
 //! Asks all members for their status, repeatedly, over pipes that stay open.
 
 use super::report::{Report, ReportOptions};
-use crate::forward::wire::{self, Asked, Reply, Request, ToFollower, ToLeader};
-use crate::leader::{LeaderRequestKind, LeaderResponse, LeaderResponseKind};
+use crate::forward::wire;
+use crate::leader::{LeaderRequestKind, LeaderResponseKind};
 use crate::member::Member;
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{ClusterMember, Lane, PeerAddress, PeerNetwork, Pipe};
@@ -80,7 +80,7 @@ impl Member {
     }
 }
 
-fn address_of(member: &ClusterMember) -> PeerAddress {
+pub(crate) fn address_of(member: &ClusterMember) -> PeerAddress {
     PeerAddress {
         member: member.id,
         name: member.info.name.clone(),
@@ -149,26 +149,9 @@ impl Line {
         let pipe = self.pipe.as_mut()?;
         self.number += 1;
         let question = LeaderRequestKind::StatusQuery(self.known);
-        let request = Request::Ask(Asked {
-            number: self.number,
-            bytes: crate::leader::LeaderRequest::from(question).encode_bytes(),
-        });
-        let frame = wire::encode(&ToLeader {
-            request: Some(request),
-        });
-        pipe.send.send(frame).await.ok()?;
-        loop {
-            let frame = pipe.receive.recv().await?;
-            match wire::decode::<ToFollower>(frame).ok()?.reply {
-                Some(Reply::LeaderResponse(answer)) if answer.number == self.number => {
-                    // Members of older releases send no report.
-                    return match LeaderResponse::from_bytes(answer.bytes)?.kind {
-                        Some(LeaderResponseKind::StatusReport(report)) => Some(*report),
-                        _ => None,
-                    };
-                }
-                _ => {}
-            }
+        match wire::ask(pipe, self.number, question).await? {
+            LeaderResponseKind::StatusReport(report) => Some(*report),
+            _ => None,
         }
     }
 

@@ -7,6 +7,7 @@
 mod cluster_monitor;
 mod report;
 
+pub(crate) use cluster_monitor::address_of;
 pub use cluster_monitor::{ClusterMonitor, MemberObservation};
 pub use report::{EventKind, FollowerProgress, Report, ReportOptions, ReportedEvent};
 

@@ -27,8 +27,9 @@ async fn a_physical_compaction_is_answered_when_it_is_done() {
     world.start_all().await;
     let member = world.member(world.leader().await);
     for physical in [false, true] {
-        for number in 0..600 {
-            let command = put(&format!("key-{}", number % 300), "v");
+        // More than the first slices of a compaction drop.
+        for number in 0..3000 {
+            let command = put(&format!("key-{}", number % 1500), "v");
             member.propose(command).await.unwrap();
         }
         let revision = member.view().revision().0;

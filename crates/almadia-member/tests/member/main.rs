@@ -7,6 +7,7 @@ mod cluster;
 mod consensus;
 mod corruption;
 mod disk_full;
+mod eviction;
 mod leader_lease;
 mod leaderless;
 mod leases;

@@ -1,24 +1,36 @@
 //! Drives log and store on their own threads, and explains repairs of a data directory.
 
 use super::ServerError;
-use crate::vitals::{LogTimer, LogTimes};
+use crate::metrics::{LogTimer, LogTimes};
 use almadia_consensus::KeeperHandle;
 use almadia_disk::DiskError;
 use almadia_member::bootstrap::BootstrapError;
 use almadia_member::identity::IdentityError;
 use almadia_member::node::{LogEnd, StorageDriver};
+use almadia_store::Paging;
 use almadia_store::disk::{Keeper, KeeperError};
 use almadia_wal::{Options, Wal, WalError, WalThread, Writer, spawn_thread};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 use tracing::error;
 
 /// One thread for the log, one for the store.
-#[derive(Default)]
 pub(super) struct StorageThreads {
+    paging: Arc<Paging>,
     /// How long the log's writes and syncs took.
     pub(super) log_times: LogTimes,
     log: Option<WalThread>,
+}
+
+impl StorageThreads {
+    pub(super) fn new(paging: Arc<Paging>) -> Self {
+        Self {
+            paging,
+            log_times: LogTimes::default(),
+            log: None,
+        }
+    }
 }
 
 impl StorageDriver for StorageThreads {
@@ -31,6 +43,10 @@ impl StorageDriver for StorageThreads {
 
     fn store_options(&self) -> almadia_store::disk::Options {
         almadia_store::disk::Options::default()
+    }
+
+    fn paging(&self) -> Option<Arc<Paging>> {
+        Some(self.paging.clone())
     }
 
     fn drive_log(&mut self, _: &Wal, writer: Writer) -> io::Result<()> {

@@ -42,7 +42,7 @@ struct House {
 }
 
 fn start(config: &ServerConfig) -> Result<House, ServerError> {
-    let (clients, peers) = (runtime("client", 1)?, runtime("raft", 1)?);
+    let (clients, peers) = (runtime("client", 1, None)?, runtime("raft", 1, None)?);
     let server = clients.block_on(Server::start(config, peers.handle()))?;
     Ok(House {
         server,
@@ -159,7 +159,7 @@ fn a_directory_in_use_and_a_taken_port_are_errors() {
 #[test]
 fn the_leader_s_pod_is_labelled() {
     let directory = tempfile::tempdir().unwrap();
-    let api_runtime = runtime("api", 1).unwrap();
+    let api_runtime = runtime("api", 1, None).unwrap();
     let api = api_runtime.block_on(crate::kubernetes::stub::Api::new());
     let config = ServerConfig {
         leader_label: Some(api.object("m0")),

@@ -14,7 +14,7 @@ use super::keeper::Keeper;
 use super::manifest::{MANIFEST_BYTES_MAX, Manifest};
 use super::snapshot_sink::SnapshotSink;
 use super::snapshot_source::SnapshotSource;
-use crate::Store;
+use crate::{Paging, Store};
 use almadia_command::{LogIndex, Revision, Term};
 use almadia_disk::Disk;
 use bytes::Bytes;
@@ -89,6 +89,7 @@ impl ArchiveSource {
 pub struct Archive<R> {
     manifest: Manifest,
     rest: R,
+    paging: Option<Arc<Paging>>,
 }
 
 /// What changes in a backup's state when it becomes the start of a new cluster.
@@ -137,7 +138,20 @@ impl<R: Read> Archive<R> {
             return Err(damaged("it ends within its manifest"));
         }
         let manifest = Manifest::decode(&manifest, NAME)?;
-        Ok(Self { manifest, rest: from })
+        Ok(Self {
+            manifest,
+            rest: from,
+            paging: None,
+        })
+    }
+
+    /// Makes [`Archive::unpack`] build a store within this budget.
+    #[must_use]
+    pub fn paged(self, paging: Arc<Paging>) -> Self {
+        Self {
+            paging: Some(paging),
+            ..self
+        }
     }
 
     /// The revision of the backup.
@@ -160,7 +174,7 @@ impl<R: Read> Archive<R> {
         if let Some(beginning) = beginning {
             self.begin(beginning)?;
         }
-        let (mut keeper, _) = Keeper::open(Arc::clone(&disk), options)?;
+        let (mut keeper, _) = Keeper::open_paged(Arc::clone(&disk), options, self.paging.as_ref())?;
         if keeper.checkpointed().0 != LogIndex(0) || keeper.segment_count() > 0 {
             return Err(KeeperError::Transfer(
                 "the directory holds a store already".to_owned(),

@@ -1,16 +1,18 @@
 //! Writes a run of new segments of about the configured size; the last is smaller.
 
 use almadia_disk::{Disk, DiskError};
+use std::sync::Arc;
 
 use super::block::Stored;
 use super::keeper::Options;
+use super::lookup::OpenSegment;
 use super::segment::SegmentInfo;
 use super::segment_writer::SegmentWriter;
 
 /// Segments that are being written and that no manifest names yet. Finish or abandon it. After a crash the next open removes them.
 pub(super) struct Batch {
     writer: Option<SegmentWriter>,
-    done: Vec<SegmentInfo>,
+    done: Vec<Arc<OpenSegment>>,
     options: Options,
     clean_to: i64,
 }
@@ -51,7 +53,7 @@ impl Batch {
     }
 
     /// Completes and syncs the files; the caller must still sync the directory. None when there was no record.
-    pub(super) fn finish(&mut self, disk: &dyn Disk) -> Result<Vec<SegmentInfo>, DiskError> {
+    pub(super) fn finish(&mut self, disk: &dyn Disk) -> Result<Vec<Arc<OpenSegment>>, DiskError> {
         self.close(disk)?;
         Ok(std::mem::take(&mut self.done))
     }
@@ -61,7 +63,7 @@ impl Batch {
         if let Some(writer) = self.writer.take() {
             writer.abandon(disk);
         }
-        remove_all(disk, &std::mem::take(&mut self.done));
+        remove_all(disk, &infos(&std::mem::take(&mut self.done)));
     }
 
     fn close(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
@@ -77,4 +79,8 @@ pub(super) fn remove_all(disk: &dyn Disk, segments: &[SegmentInfo]) {
     for segment in segments {
         let _ = disk.remove(&segment.name());
     }
+}
+
+pub(super) fn infos(segments: &[Arc<OpenSegment>]) -> Vec<SegmentInfo> {
+    segments.iter().map(|segment| segment.info).collect()
 }

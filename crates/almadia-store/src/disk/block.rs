@@ -10,9 +10,6 @@ use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, 
 use super::fields::{Fields, put_u32, put_varint};
 use crate::record::{Record, RecordError};
 
-/// The lengths and the checksum before a block's payload.
-pub(super) const BLOCK_HEADER_BYTES: usize = 12;
-
 /// LZ4 makes at most this many bytes of one; a block that claims more is damaged.
 const LZ4_GAIN_MAX: usize = 255;
 
@@ -183,6 +180,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    /// The lengths and the checksum before a block's payload.
+    const BLOCK_HEADER_BYTES: usize = 12;
 
     fn stored(encoded: &[u8]) -> Stored<'_> {
         Stored {

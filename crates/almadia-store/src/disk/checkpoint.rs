@@ -2,11 +2,13 @@
 
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, Revision, Term};
+use std::sync::Arc;
 
-use super::batch::{Batch, remove_all};
+use super::batch::{Batch, infos, remove_all};
 use super::block::Stored;
 use super::error::KeeperError;
 use super::keeper::Keeper;
+use super::lookup::{OpenSegment, Segments};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
 use super::reserve;
@@ -27,7 +29,7 @@ pub struct CheckpointDone {
 /// Segments to remove from the manifest, and those that replace them.
 pub(super) struct Replacement {
     pub(super) old: Vec<SegmentInfo>,
-    pub(super) new: Vec<SegmentInfo>,
+    pub(super) new: Vec<Arc<OpenSegment>>,
 }
 
 impl Keeper {
@@ -65,27 +67,31 @@ impl Keeper {
         let delta = match self.write_delta(view) {
             Ok(delta) => delta,
             Err(error) => {
-                remove_all(self.disk.as_ref(), &new);
+                remove_all(self.disk.as_ref(), &infos(&new));
+                if planted(Bug::EvictsUnsaved) {
+                    self.publish_segments(view.revision(), &[]);
+                }
                 return Err(error);
             }
         };
-        let bytes_written = delta.iter().map(|segment| segment.bytes).sum();
+        let bytes_written = delta.iter().map(|segment| segment.info.bytes).sum();
         let mut segments: Vec<SegmentInfo> = self.current.segments.clone();
         segments.retain(|segment| !old.iter().any(|gone| gone.generation == segment.generation));
         new.extend(delta);
-        segments.extend(new.iter().copied());
+        segments.extend(infos(&new));
         segments.sort_by_key(|segment| segment.first);
         self.install(view, segments, &new)?;
         Ok(bytes_written)
     }
 
-    /// Makes `segments` the state; `new` are those that no manifest names yet.
-    pub(super) fn install(
+    /// Makes `segments` the state; `written` are those that no manifest names yet.
+    fn install(
         &mut self,
         view: &View,
         segments: Vec<SegmentInfo>,
-        new: &[SegmentInfo],
+        written: &[Arc<OpenSegment>],
     ) -> Result<(), KeeperError> {
+        let new = &infos(written);
         if let Err(error) = self.sync_segments(new) {
             remove_all(self.disk.as_ref(), new);
             return Err(error);
@@ -109,8 +115,23 @@ impl Keeper {
             return Err(error.into());
         }
         view.note_checkpointed(view.revision());
+        self.publish_segments(view.revision(), written);
         reserve::keep(self.disk.as_ref(), self.options.reserve_bytes_max);
         Ok(())
+    }
+
+    /// Offers the segments of the current manifest to the store, which may then evict their records.
+    fn publish_segments(&self, revision: Revision, written: &[Arc<OpenSegment>]) {
+        let Some(pager) = &self.pager else { return };
+        let named = &self.current.segments;
+        let is_named = |info: &SegmentInfo| {
+            named.get(named.partition_point(|other| other.first < info.first)) == Some(info)
+        };
+        let mut open = [&pager.newest.load().open, written].concat();
+        open.retain(|segment| is_named(&segment.info));
+        open.sort_by_key(|segment| segment.info.first);
+        assert_eq!(open.len(), named.len(), "every segment of the manifest is open");
+        pager.newest.store(Arc::new(Segments { revision, open }));
     }
 
     fn sync_segments(&self, new: &[SegmentInfo]) -> Result<(), KeeperError> {
@@ -131,11 +152,11 @@ impl Keeper {
     }
 
     /// Writes the records after the last checkpoint.
-    fn write_delta(&mut self, view: &View) -> Result<Vec<SegmentInfo>, KeeperError> {
+    fn write_delta(&mut self, view: &View) -> Result<Vec<Arc<OpenSegment>>, KeeperError> {
         let from = self.current.revision;
         // Above `from` nothing is dead at `from`; at a higher compacted revision some records may be.
         let mut batch = Batch::new(&self.options, from.min(view.compacted().0));
-        for record in view.records_after(Revision(from)) {
+        for record in view.recent_after(Revision(from)) {
             let pushed = batch.push(
                 self.disk.as_ref(),
                 &mut self.next_generation,

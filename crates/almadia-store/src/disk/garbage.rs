@@ -31,6 +31,13 @@ const RECORD_OVERHEAD_BYTES: u64 = 13;
 /// segment, as `merging_is_bounded` simulates it; without the rule, 21 times.)
 const MERGE_MIN: usize = 4;
 
+/// A segment with this many bytes before compression is not worth a merge, until there are [`SEGMENTS_MANY`]: each is an open file.
+const MERGED_RAW_BYTES_MAX: u64 = 4 << 20;
+const SEGMENTS_MANY: usize = 256;
+
+/// Segments in one rewrite of garbage at most: their space is freed only at its end.
+const REWRITTEN_MAX: usize = 16;
+
 /// Counts of dead records, as far as they are known.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
@@ -40,6 +47,8 @@ pub(super) struct Garbage {
     counted_at: i64,
     /// Dead records that remained when the last walk ended.
     dead_then: u64,
+    /// Bytes that the store had dropped then.
+    dropped_then: u64,
     walk: Option<Walk>,
 }
 
@@ -64,6 +73,11 @@ impl Garbage {
             .unwrap_or(raw)
             .min(raw);
         (u128::from(segment.bytes) * u128::from(live) / u128::from(raw)) as u64
+    }
+
+    /// Whether the segment has nothing but dead records and compacted tombstones. Dead records stay dead, so an old count is enough.
+    pub(super) fn has_no_live_record(&self, segment: &SegmentInfo) -> bool {
+        segment.last < self.counted_at && self.live.get(&segment.generation) == Some(&0)
     }
 
     /// Notes segments that a rewrite has just written: they hold live records and needed tombstones.
@@ -92,7 +106,11 @@ impl Garbage {
         if let Some(start) = (0..segments.len()).find(|at| self.is_mostly_dead(segments, *at)) {
             let mut end = start + 1;
             let mut live = self.live_share(&segments[start]);
-            while end < segments.len() && self.is_mostly_dead(segments, end) && live < options.segment_bytes {
+            while end < segments.len()
+                && end - start < REWRITTEN_MAX
+                && self.is_mostly_dead(segments, end)
+                && live < options.segment_bytes
+            {
                 live += self.live_share(&segments[end]);
                 end += 1;
             }
@@ -137,14 +155,17 @@ impl Garbage {
     fn is_walk_due(&self, segments: &[SegmentInfo], view: &View, checkpointed: i64) -> bool {
         let records = records(segments);
         let dead = dead(segments, view, checkpointed);
-        view.compacted().0 > self.counted_at
-            && dead > 0
+        let are_many = dead > 0
             && dead >= records / GARBAGE_SHARE_MIN
             && dead
                 >= self
                     .dead_then
                     .saturating_add(records / NEW_GARBAGE_SHARE)
-                    .min(records)
+                    .min(records);
+        // A few large values among many small ones.
+        let raw_bytes: u64 = segments.iter().map(|segment| segment.counts.raw_bytes).sum();
+        let are_large = view.dropped_bytes.saturating_sub(self.dropped_then) > raw_bytes / GARBAGE_SHARE_MIN;
+        view.compacted().0.min(checkpointed) > self.counted_at && (are_many || are_large)
     }
 }
 
@@ -178,7 +199,8 @@ impl Keeper {
         }
         let is_due = self.garbage.is_walk_due(segments, view, self.current.revision);
         if is_due {
-            let began_at = view.compacted().0;
+            // Segments of later checkpoints would be counted only in part.
+            let began_at = view.compacted().0.min(self.current.revision);
             self.garbage.walk = Some(Walk {
                 cursor: vec![0],
                 began_at,
@@ -186,6 +208,19 @@ impl Keeper {
             });
         }
         Ok(is_due)
+    }
+
+    /// Removes the segments that only the previous manifest names, if they are more than a full segment. The next checkpoint would, but
+    /// an idle member makes none.
+    ///
+    /// # Errors
+    /// A failing disk; the call may be repeated.
+    pub fn remove_replaced(&mut self) -> Result<(), KeeperError> {
+        let named: u64 = self.current.segments.iter().map(|segment| segment.bytes).sum();
+        if self.disk_bytes() - named > self.options.segment_bytes {
+            self.commit(self.current.clone())?;
+        }
+        Ok(())
     }
 
     /// Counts the next keys: each key has at most one live version at or below the compacted revision.
@@ -199,7 +234,7 @@ impl Keeper {
             start: &walk.cursor,
             end: End::Open,
         };
-        let mut last_key: Option<&[u8]> = None;
+        let mut last = None;
         let mut seen = 0;
         for entry in view
             .index
@@ -207,15 +242,15 @@ impl Keeper {
             .take(self.options.slice_keys)
         {
             seen += 1;
-            last_key = Some(entry.newest.key());
-            if let Some(record) = entry.at(Some(compacted))
-                && let Some(segment) = find_segment(segments, record.mod_revision())
+            last = Some(entry);
+            if let Some(version) = entry.version_at(Some(compacted))
+                && let Some(segment) = find_segment(segments, version.revision())
             {
-                let bytes = record.encoded().len() as u64 + RECORD_OVERHEAD_BYTES;
+                let bytes = version.encoded_len() + RECORD_OVERHEAD_BYTES;
                 *walk.live.entry(segment.generation).or_default() += bytes;
             }
         }
-        let next = last_key.map(|key| [key, &[0]].concat());
+        let next = last.map(|entry| [entry.key(), vec![0]].concat());
         match next {
             Some(next) if seen == self.options.slice_keys => {
                 walk.cursor = next;
@@ -238,6 +273,7 @@ impl Keeper {
             })
             .collect();
         self.garbage.counted_at = walk.began_at;
+        self.garbage.dropped_then = view.dropped_bytes;
         self.garbage.dead_then = dead(segments, view, self.current.revision);
     }
 }
@@ -272,6 +308,7 @@ fn merge_run(segments: &[SegmentInfo], options: &Options) -> Option<Range<usize>
     let small = segments
         .iter()
         .filter(|segment| segment.bytes < small_max)
+        .filter(|segment| segment.counts.raw_bytes < MERGED_RAW_BYTES_MAX || segments.len() > SEGMENTS_MANY)
         .count();
     if small <= options.small_segments_max {
         return None;

@@ -10,11 +10,12 @@ use super::error::Damage;
 use super::garbage::Garbage;
 use super::manifest::Manifest;
 use super::rewrite::Rewrite;
+use crate::paging::Pager;
 
 /// Settings of the keeper. The defaults are for production.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Threads that read segments at open and after a received snapshot. With 1, the caller's thread reads.
+    /// Above 1, two threads load the segments at open and after a received snapshot. With 1, the caller's thread does.
     pub load_threads: usize,
     /// A segment ends at the first revision that brings it to this many bytes.
     pub segment_bytes: u64,
@@ -36,10 +37,10 @@ impl Default for Options {
         Self {
             load_threads: 2,
             segment_bytes: 64 << 20,
-            block_bytes: 256 << 10,
+            block_bytes: 16 << 10,
             small_segments_max: 12,
             reserve_bytes_max: 16 << 20,
-            slice_blocks: 4,
+            slice_blocks: 64,
             slice_keys: 10_000,
         }
     }
@@ -79,6 +80,8 @@ pub struct Keeper {
     /// Length of the newest manifest.
     pub(super) manifest_bytes: u64,
     pub(super) damages: Vec<Damage>,
+    /// Shared with the store, if that evicts records.
+    pub(super) pager: Option<Arc<Pager>>,
 }
 
 impl Keeper {

@@ -1,153 +1,96 @@
-//! Builds a store from a manifest's segments, and checks every byte that it uses.
+//! Builds a store from a manifest's segments in bounded memory, and checks every byte.
 
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use almadia_command::Revision;
 use almadia_disk::Disk;
 
 use super::error::{Damage, KeeperError};
+use super::lookup::{OpenSegment, Segments};
 use super::manifest::Manifest;
 use super::names;
-use super::segment_reader::{Buffers, Piece, SegmentReader, WholeCheck};
+use super::segment_reader::SegmentReader;
+use crate::paging::{Pager, Paging};
 use crate::record::Record;
-use crate::{RestoredState, Store};
+use crate::restore::{Restorer, Run};
+use crate::{RestoreError, RestoredState, Store};
 
-/// Blocks that a loading thread may be ahead; bounds the memory of blocks that wait for their turn.
-const AHEAD_BLOCKS_MAX: usize = 4;
+/// Records are sorted and inserted in runs of this size; two runs are in memory at a time.
+const RUN_BYTES_MAX: u64 = 8 << 20;
 
-/// Memory is reserved for at most this many records: a number in a file must not make us reserve more.
-const RESERVED_RECORDS_MAX: u64 = 1 << 20;
-
-/// A block, read and decoded.
-struct Decoded {
-    piece: Piece,
-    records: Vec<Record>,
-}
-
-/// Builds the store that `manifest` defines. With `threads` above 1 that many threads read and decompress; the result is the same.
-pub(super) fn load(disk: &dyn Disk, manifest: &Manifest, threads: usize) -> Result<Store, KeeperError> {
-    let records = if threads > 1 {
-        read_by_threads(disk, manifest, threads)
-    } else {
-        read_inline(disk, manifest)
-    }?;
-    let restored = RestoredState {
+/// Builds the store that `manifest` defines. With `threads` above 1, one thread reads while another inserts; the result is the same.
+pub(super) fn load(
+    disk: &dyn Disk,
+    manifest: &Manifest,
+    threads: usize,
+    paging: Option<&Arc<Paging>>,
+) -> Result<Store, KeeperError> {
+    let damaged = |error: RestoreError| {
+        KeeperError::from(Damage::new(&names::manifest(manifest.number), error.to_string()))
+    };
+    let revision = Revision(manifest.revision);
+    let mut restorer = Restorer::new(&RestoredState {
         applied: manifest.applied,
         membership: manifest.membership.clone(),
-        revision: Revision(manifest.revision),
+        revision,
         compacted: Revision(manifest.compacted),
         sections: manifest.sections.clone(),
-        records,
-    };
-    let name = names::manifest(manifest.number);
-    let store = Store::restore(restored).map_err(|error| Damage::new(&name, error.to_string()))?;
-    Ok(store)
-}
-
-fn read_inline(disk: &dyn Disk, manifest: &Manifest) -> Result<Vec<Record>, KeeperError> {
-    let mut buffers = Buffers::default();
-    gather(disk, manifest, |_, reader, block| {
-        decode(reader, block, &mut buffers)
+        records: Vec::new(),
     })
-}
-
-fn read_by_threads(disk: &dyn Disk, manifest: &Manifest, threads: usize) -> Result<Vec<Record>, KeeperError> {
-    thread::scope(|scope| {
-        let receivers: Vec<Receiver<_>> = (0..threads)
-            .map(|turn| {
-                let (sender, receiver) = sync_channel(AHEAD_BLOCKS_MAX);
-                scope.spawn(move || read_turns(disk, manifest, turn, threads, &sender));
-                receiver
-            })
-            .collect();
-        gather(disk, manifest, |number, reader, _| {
-            let ended = || reader.damaged("the thread that reads it ended early");
-            receivers[number % threads].recv().map_err(|_| ended())?
+    .map_err(damaged)?;
+    let pager = paging.cloned().map(Pager::new);
+    if let Some(pager) = &pager {
+        let raw_bytes = manifest.segments.iter().map(|segment| segment.counts.raw_bytes);
+        restorer.page(pager.clone(), raw_bytes.fold(0, u64::saturating_add));
+    }
+    let read = |take: &mut dyn FnMut(Run) -> Result<(), KeeperError>| read_runs(disk, manifest, paging, take);
+    let mut insert = |run| restorer.add(run).map_err(damaged);
+    let open = if threads > 1 {
+        // Neither is the caller's thread: the allocator returns freed memory to the thread that allocated it, unless that has ended.
+        thread::scope(|scope| {
+            let (sender, runs) = sync_channel(0);
+            let gone = |_| KeeperError::Transfer("the records were rejected".to_owned());
+            let reader = scope.spawn(move || read(&mut |run| sender.send(run).map_err(gone)));
+            let inserter = scope.spawn(move || runs.into_iter().try_for_each(insert));
+            inserter.join().expect("inserting does not panic")?;
+            reader.join().expect("reading does not panic")
         })
-    })
-}
-
-/// One thread's share: every `threads`-th block of all, beginning with the `turn`-th.
-fn read_turns(
-    disk: &dyn Disk,
-    manifest: &Manifest,
-    turn: usize,
-    threads: usize,
-    sender: &SyncSender<Result<Decoded, KeeperError>>,
-) {
-    let mut buffers = Buffers::default();
-    let mut number = 0;
-    for info in &manifest.segments {
-        // The gathering thread opens it too and gets the same error there.
-        let Ok(reader) = SegmentReader::open(disk, info) else {
-            return;
-        };
-        for block in 0..reader.block_count() {
-            let is_mine = number % threads == turn;
-            number += 1;
-            // A closed channel: the gathering thread has had an error.
-            if is_mine && sender.send(decode(&reader, block, &mut buffers)).is_err() {
-                return;
-            }
-        }
-    }
-}
-
-/// Joins the blocks of all segments in order and checks each file as a whole. `next` receives the number of the block among all blocks, its
-/// segment, and its number there.
-fn gather(
-    disk: &dyn Disk,
-    manifest: &Manifest,
-    mut next: impl FnMut(usize, &SegmentReader, usize) -> Result<Decoded, KeeperError>,
-) -> Result<Vec<Record>, KeeperError> {
-    let count: u64 = manifest
-        .segments
-        .iter()
-        .map(|segment| segment.counts.records)
-        .fold(0, u64::saturating_add);
-    let mut records = Vec::with_capacity(count.min(RESERVED_RECORDS_MAX) as usize);
-    let mut number = 0;
-    for info in &manifest.segments {
-        let reader = SegmentReader::open(disk, info)?;
-        let mut check = WholeCheck::new();
-        for block in 0..reader.block_count() {
-            let decoded = next(number, &reader, block)?;
-            number += 1;
-            check.block(decoded.piece);
-            for record in &decoded.records {
-                check_place(&reader, &mut check, (record.mod_revision().0, record.sub()))?;
-            }
-            records.extend(decoded.records);
-        }
-        check.end(&reader)?;
-    }
-    Ok(records)
-}
-
-pub(super) fn check_place(
-    reader: &SegmentReader,
-    check: &mut WholeCheck,
-    place: (i64, u32),
-) -> Result<(), KeeperError> {
-    if check.record(reader, place) {
-        Ok(())
     } else {
-        Err(reader.damaged(format!(
-            "the record at revision {}.{} is out of order",
-            place.0, place.1
-        )))
+        read(&mut insert)
+    }?;
+    if let Some(pager) = pager {
+        pager.newest.store(Arc::new(Segments { revision, open }));
     }
+    Ok(Store::with_state(restorer.finish()))
 }
 
-fn decode(reader: &SegmentReader, block: usize, buffers: &mut Buffers) -> Result<Decoded, KeeperError> {
-    let (piece, mut stored) = reader.read(block, buffers)?;
-    let mut records = Vec::new();
-    for record in stored.by_ref() {
-        records.push(Record::try_from(record).map_err(|error| reader.damaged(error.to_string()))?);
+/// Passes all records to `take`. With `paging` it returns the segments, which stay open.
+fn read_runs(
+    disk: &dyn Disk,
+    manifest: &Manifest,
+    paging: Option<&Arc<Paging>>,
+    take: &mut dyn FnMut(Run) -> Result<(), KeeperError>,
+) -> Result<Vec<Arc<OpenSegment>>, KeeperError> {
+    let bytes_max = paging.map_or(RUN_BYTES_MAX, |paging| paging.recent_bytes().min(RUN_BYTES_MAX));
+    let (mut open, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for info in &manifest.segments {
+        let mut reader = SegmentReader::open(disk, info)?;
+        let mut add = |stored: super::block::Stored<'_>| {
+            let record =
+                Record::try_from(stored).map_err(|error| Damage::new(&info.name(), error.to_string()))?;
+            bytes += record.memory_bytes();
+            records.push(record);
+            if bytes < bytes_max {
+                return Ok(());
+            }
+            bytes = 0;
+            take(Run::new(std::mem::take(&mut records)))
+        };
+        while reader.read_next(&mut add)? {}
+        open.extend(paging.map(|_| reader.into_open()));
     }
-    if stored.is_damaged() {
-        return Err(reader.damaged("a block does not hold whole records"));
-    }
-    Ok(Decoded { piece, records })
+    take(Run::new(records))?;
+    Ok(open)
 }

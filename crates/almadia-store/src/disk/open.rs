@@ -13,7 +13,7 @@ use super::manifest::{self, Manifest};
 use super::names::{self, INCOMING_DIR, OUTGOING_DIR, SEGMENT_DIR};
 use super::reserve;
 use super::segment_reader::open_whole;
-use crate::Store;
+use crate::{Paging, Store};
 
 /// A manifest that was read with its segments, and the damaged files that were skipped to get there.
 struct Found {
@@ -32,6 +32,18 @@ impl Keeper {
     /// # Errors
     /// [`KeeperError::NothingValid`], [`KeeperError::ManifestMissing`], [`KeeperError::Newer`], or a failing disk.
     pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<(Self, Store), KeeperError> {
+        Self::open_paged(disk, options, None)
+    }
+
+    /// As [`Keeper::open`]. With `paging` the store evicts records to stay within that budget, and keeps each segment open.
+    ///
+    /// # Errors
+    /// As [`Keeper::open`].
+    pub fn open_paged(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        paging: Option<&Arc<Paging>>,
+    ) -> Result<(Self, Store), KeeperError> {
         assert!(
             options.load_threads > 0 && options.slice_blocks > 0 && options.slice_keys > 0,
             "at least one thread must load"
@@ -45,12 +57,13 @@ impl Keeper {
             .filter_map(|name| names::manifest_number(name))
             .collect();
         numbers.sort_unstable_by(|a, b| b.cmp(a));
-        let found = match find(disk.as_ref(), &numbers, &options)? {
+        let found = match find(disk.as_ref(), &numbers, &options, paging)? {
             Some(found) => found,
-            None => found_fresh(disk.as_ref())?,
+            None => found_fresh(disk.as_ref(), paging)?,
         };
         let is_fresh = numbers.is_empty();
         let mut keeper = Self::with(disk, options, found.manifest, found.damages)?;
+        keeper.pager = found.store.pager();
         keeper.next_number = numbers.first().map_or(1, |newest| newest + 1);
         if is_fresh {
             // From now on segments without a manifest mean a lost manifest, not an empty store.
@@ -90,6 +103,7 @@ impl Keeper {
             leftovers: Vec::new(),
             garbage: Garbage::default(),
             rewrite: None,
+            pager: None,
             scrubbed: 0,
             snapshots_made: 0,
             manifest_bytes: current.encode().len() as u64,
@@ -145,12 +159,17 @@ impl Keeper {
 }
 
 /// The newest manifest that can be read with all its segments. None when there are no manifests at all.
-fn find(disk: &dyn Disk, numbers: &[u64], options: &Options) -> Result<Option<Found>, KeeperError> {
+fn find(
+    disk: &dyn Disk,
+    numbers: &[u64],
+    options: &Options,
+    paging: Option<&Arc<Paging>>,
+) -> Result<Option<Found>, KeeperError> {
     let mut damages = Vec::new();
     for number in numbers {
         let name = names::manifest(*number);
         let read = manifest::read(disk, &name).and_then(|manifest| {
-            let store = load(disk, &manifest, options.load_threads)?;
+            let store = load(disk, &manifest, options.load_threads, paging)?;
             Ok((manifest, store))
         });
         match read {
@@ -174,14 +193,14 @@ fn find(disk: &dyn Disk, numbers: &[u64], options: &Options) -> Result<Option<Fo
     }
 }
 
-fn found_fresh(disk: &dyn Disk) -> Result<Found, KeeperError> {
+fn found_fresh(disk: &dyn Disk, paging: Option<&Arc<Paging>>) -> Result<Found, KeeperError> {
     let segments = disk.list(SEGMENT_DIR)?;
     if let Some(name) = segments.iter().find(|name| name.ends_with(".seg")) {
         return Err(KeeperError::ManifestMissing(names::inside(SEGMENT_DIR, name)));
     }
     Ok(Found {
         manifest: Manifest::empty(0),
-        store: Store::empty(),
+        store: load(disk, &Manifest::empty(0), 1, paging)?,
         damages: Vec::new(),
     })
 }

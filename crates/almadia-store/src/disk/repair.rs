@@ -1,16 +1,18 @@
-//! Finds damaged segments while memory still has their data, and writes them again.
+//! Finds damaged segments and writes them again, from memory, intact blocks and peers.
+
+use std::collections::BTreeMap;
 
 use almadia_command::Revision;
 
-use super::batch::Batch;
-use super::block::Stored;
 use super::error::{Damage, KeeperError};
+use super::garbage::Garbage;
 use super::keeper::Keeper;
+use super::rewrite::Rewrite;
 use super::segment::SegmentInfo;
 use super::segment_reader::verify_file;
 use crate::View;
 use crate::bounds::{Bounds, End};
-use crate::record::Record;
+use crate::record::{Position, Record, end_of};
 
 /// The result of one call of [`Keeper::scrub`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +42,7 @@ impl Keeper {
             Err(KeeperError::Damaged(damage)) => damage,
             Err(error) => Damage::new(&name, error.to_string()),
         };
-        self.repair(segment.generation, view)?;
+        self.repair(segment.generation, view, &mut Vec::new())?;
         Ok(Scrubbed::Repaired(damage))
     }
 
@@ -58,6 +60,52 @@ impl Keeper {
         Ok(mended)
     }
 
+    /// Repairs the segments that [`View::has_damage`] reports. Returns the positions of records that neither memory nor an intact block
+    /// has: call it again with those records, from a peer's [`View::records_at`], as `supplied`.
+    ///
+    /// # Errors
+    /// A failing disk; the call may be repeated.
+    pub fn repair_damaged(
+        &mut self,
+        view: &View,
+        supplied: Vec<Record>,
+    ) -> Result<Vec<Position>, KeeperError> {
+        let mut missing = Vec::new();
+        let Some(pager) = self
+            .pager
+            .clone()
+            .filter(|_| view.applied().0 >= self.current.applied.0)
+        else {
+            return Ok(missing);
+        };
+        pager
+            .repairs()
+            .supplied
+            .extend(supplied.into_iter().map(|record| (record.position(), record)));
+        let damaged = pager.repairs().damaged.clone();
+        for generation in damaged {
+            // The read may have failed only once, or in a file that has been replaced since.
+            let segment = self
+                .current
+                .segments
+                .iter()
+                .find(|segment| segment.generation == generation)
+                .copied();
+            if let Some(segment) =
+                segment.filter(|it| verify_file(self.disk.as_ref(), &it.name(), it).is_err())
+            {
+                match self.repair(generation, view, &mut missing) {
+                    Ok(()) => tracing::warn!(file = segment.name(), "repaired a damaged segment"),
+                    Err(_) if !missing.is_empty() => return Ok(missing),
+                    Err(error) => return Err(error),
+                }
+            }
+            pager.repairs().damaged.remove(&generation);
+        }
+        pager.repairs().supplied.clear();
+        Ok(missing)
+    }
+
     /// By generation, so that new and removed segments do not disturb the round.
     fn next_to_scrub(&self) -> Option<SegmentInfo> {
         let kept = || self.kept().flat_map(|manifest| &manifest.segments);
@@ -69,7 +117,13 @@ impl Keeper {
     }
 
     /// Makes a state without the segment of this generation. It writes two manifests, so that neither kept one names the segment.
-    pub(super) fn repair(&mut self, rotten: u64, view: &View) -> Result<(), KeeperError> {
+    /// It fails when records are lost here, and adds those to `missing`.
+    pub(super) fn repair(
+        &mut self,
+        rotten: u64,
+        view: &View,
+        missing: &mut Vec<Position>,
+    ) -> Result<(), KeeperError> {
         if view.applied().0 < self.current.applied.0 {
             // The view is too old to replace anything. The next round brings a newer one.
             return Ok(());
@@ -81,7 +135,7 @@ impl Keeper {
             .iter()
             .position(|segment| segment.generation == rotten);
         if let Some(at) = at {
-            self.write_again(at, view)?;
+            self.write_again(at, view, missing)?;
         }
         let names_it = |segment: &SegmentInfo| segment.generation == rotten;
         if self
@@ -94,56 +148,82 @@ impl Keeper {
         Ok(())
     }
 
-    /// Replaces the segment at `at` by what memory has of its revisions. Memory lacks the tombstones that compaction dropped. So if the
-    /// segment may have held some that older segments need, those are replaced too.
-    fn write_again(&mut self, at: usize, view: &View) -> Result<(), KeeperError> {
-        self.checkpoint(view)?;
-        let segments = self.current.segments.clone();
+    /// Replaces the segment at `at` by the records that the index names. The index lacks the tombstones that compaction dropped. So if the
+    /// segment may have held some that older segments need, those segments are rewritten too.
+    fn write_again(
+        &mut self,
+        at: usize,
+        view: &View,
+        missing: &mut Vec<Position>,
+    ) -> Result<(), KeeperError> {
+        let (segments, compacted) = (&self.current.segments, view.compacted().0);
         let rotten = segments[at];
-        let start = if rotten.counts.tombstones == 0 { at } else { 0 };
-        let compacted = view.compacted().0;
-        let mut batch = Batch::new(&self.options, compacted);
-        for record in retained(view, segments[start].first, rotten.last) {
-            let pushed = batch.push(
-                self.disk.as_ref(),
-                &mut self.next_generation,
-                &Stored::from(record),
-            );
-            if let Err(error) = pushed {
-                batch.abandon(self.disk.as_ref());
-                return Err(error.into());
+        let mut records = Some(retained(view, &rotten, missing)?);
+        let needs_tombstones = |older: &SegmentInfo| {
+            rotten.counts.tombstones > 0 && rotten.first < compacted && older.clean_at() < compacted
+        };
+        let start = segments[..at].iter().position(needs_tombstones).unwrap_or(at);
+        let mut rewrite = Rewrite::new(segments, start..at + 1, compacted, &self.options);
+        let disk = self.disk.clone();
+        rewrite.run(self, view, |segment| {
+            if *segment == rotten {
+                return Ok(records.take());
             }
-        }
-        let finished = batch.finish(self.disk.as_ref());
-        let new = finished.inspect_err(|_| batch.abandon(self.disk.as_ref()))?;
-        let mut replaced = segments;
-        replaced.splice(start..=at, new.iter().copied());
-        self.install(view, replaced, &new)
+            let is_damaged = verify_file(disk.as_ref(), &segment.name(), segment).is_err();
+            is_damaged.then(|| retained(view, segment, missing)).transpose()
+        })?;
+        self.garbage = Garbage::default();
+        self.end_rewrite(rewrite, view)
     }
 }
 
-/// Every record from revision `first` to `last` that is readable, or visible to a watch, at the compacted revision or later, in order.
-/// Holds a reference to each: about a thousandth of the size of the replaced segments.
-fn retained(view: &View, first: i64, last: i64) -> Vec<&Record> {
-    let compacted = view.compacted();
-    let bounds = Bounds {
-        start: &[0],
+/// Every record of a segment that is readable, or visible to a watch, at the compacted revision or later, in order. Visits all keys.
+fn retained(
+    view: &View,
+    segment: &SegmentInfo,
+    missing: &mut Vec<Position>,
+) -> Result<Vec<Record>, KeeperError> {
+    let (compacted, revisions) = (view.compacted(), Revision(segment.first)..=Revision(segment.last));
+    // Records or stubs; `None` where only the position is known.
+    let mut wanted: BTreeMap<Position, Option<Record>> = BTreeMap::new();
+    // The index drops the tombstones of the compacted revision itself, but a watch may start there.
+    if view.last_dropped.0 == compacted && revisions.contains(&compacted) {
+        wanted.extend((0..=view.last_dropped.1).map(|sub| ((compacted, sub), None)));
+    }
+    for entry in view.index.forward(view.index.span(Bounds {
+        start: &[],
         end: End::Open,
+    })) {
+        let versions = entry.before(end_of(*revisions.end()));
+        let versions = versions.take_while(|version| version.revision() >= compacted.max(*revisions.start()));
+        let seen = entry
+            .version_at(Some(compacted))
+            .filter(|seen| revisions.contains(&seen.revision()));
+        wanted.extend(
+            versions
+                .chain(seen)
+                .map(|version| (version.position(), Some(entry.record(version).into_owned()))),
+        );
+    }
+    let evicted = |wanted: &BTreeMap<Position, Option<Record>>| -> Vec<Position> {
+        let stubs = wanted
+            .iter()
+            .filter(|(_, record)| record.as_ref().is_none_or(Record::is_stub));
+        stubs.map(|(position, _)| *position).collect()
     };
-    // The revision log has all changes of the compacted revision itself, tombstones too.
-    let old = view
-        .index
-        .forward(view.index.span(bounds))
-        .filter_map(|entry| entry.at(Some(compacted)))
-        .filter(|record| record.mod_revision() < compacted);
-    let mut records: Vec<&Record> = old
-        .filter(|record| (first..=last).contains(&record.mod_revision().0))
-        .collect();
-    records.sort_unstable_by_key(|record| record.position());
-    let from = Revision((compacted.0 - 1).max(first - 1));
-    records.extend(
-        view.records_after(from)
-            .take_while(|record| record.mod_revision().0 <= last),
-    );
-    records
+    for record in view.records_at(evicted(&wanted)) {
+        let place = wanted.entry(record.position()).or_default();
+        if place.as_ref().is_none_or(|stub| stub.is_stub_of(&record)) {
+            *place = Some(record);
+        }
+    }
+    *missing = evicted(&wanted);
+    if !missing.is_empty() {
+        return Err(Damage::new(
+            &segment.name(),
+            format!("{} records must come from a peer", missing.len()),
+        )
+        .into());
+    }
+    Ok(wanted.into_values().flatten().collect())
 }

@@ -6,15 +6,15 @@
 use std::fmt;
 use std::ops::Range;
 
-use super::batch::Batch;
+use super::batch::{Batch, infos};
 use super::block::Stored;
 use super::checkpoint::Replacement;
-use super::error::KeeperError;
+use super::error::{Damage, KeeperError};
 use super::garbage::tombstones_needed_after;
 use super::keeper::{Keeper, Options};
-use super::load::check_place;
+
 use super::segment::SegmentInfo;
-use super::segment_reader::{Buffers, SegmentReader, WholeCheck};
+use super::segment_reader::SegmentReader;
 use crate::View;
 use crate::record::Record;
 use almadia_disk::Disk;
@@ -25,20 +25,13 @@ pub(super) struct Rewrite {
     old: Vec<SegmentInfo>,
     /// How many of them are complete.
     done: usize,
-    reading: Option<Reading>,
+    reading: Option<SegmentReader>,
     batch: Batch,
     /// The compacted revision when it began: the rewrite drops every record that was dead then.
     compacted: i64,
     /// Tombstones up to this revision are no longer needed: older segments no longer hold what they hid, and this rewrite drops the rest.
     /// Below the compacted revision, because a watch can still see the tombstones of that revision itself.
     tombstones_to: i64,
-    buffers: Buffers,
-}
-
-struct Reading {
-    reader: SegmentReader,
-    check: WholeCheck,
-    block: usize,
 }
 
 impl fmt::Debug for Rewrite {
@@ -51,7 +44,12 @@ impl fmt::Debug for Rewrite {
 }
 
 impl Rewrite {
-    fn new(segments: &[SegmentInfo], run: Range<usize>, compacted: i64, options: &Options) -> Self {
+    pub(super) fn new(
+        segments: &[SegmentInfo],
+        run: Range<usize>,
+        compacted: i64,
+        options: &Options,
+    ) -> Self {
         Self {
             tombstones_to: tombstones_needed_after(segments, run.start).min(compacted - 1),
             old: segments[run].to_vec(),
@@ -59,8 +57,32 @@ impl Rewrite {
             reading: None,
             batch: Batch::new(options, compacted),
             compacted,
-            buffers: Buffers::default(),
         }
+    }
+
+    /// Rewrites all segments at once. For a damaged one, `rebuild` returns the records that are still needed.
+    pub(super) fn run(
+        &mut self,
+        keeper: &mut Keeper,
+        view: &View,
+        mut rebuild: impl FnMut(&SegmentInfo) -> Result<Option<Vec<Record>>, KeeperError>,
+    ) -> Result<(), KeeperError> {
+        let (disk, next_generation) = (keeper.disk.as_ref(), &mut keeper.next_generation);
+        let mut write = || {
+            for at in 0..self.old.len() {
+                if let Some(records) = rebuild(&self.old[at])? {
+                    records
+                        .iter()
+                        .try_for_each(|record| self.batch.push(disk, next_generation, &record.into()))?;
+                    self.done += 1;
+                }
+                while self.done == at {
+                    self.step(disk, next_generation, view)?;
+                }
+            }
+            Ok(())
+        };
+        write().inspect_err(|_| self.batch.abandon(disk))
     }
 
     /// Copies the next block's records that are still needed; false when there is no next block.
@@ -68,31 +90,19 @@ impl Rewrite {
         let Some(info) = self.old.get(self.done) else {
             return Ok(false);
         };
-        let mut reading = match self.reading.take() {
-            Some(reading) => reading,
-            None => Reading {
-                reader: SegmentReader::open(disk, info)?,
-                check: WholeCheck::new(),
-                block: 0,
-            },
-        };
-        let reader = &reading.reader;
-        let (piece, mut records) = reader.read(reading.block, &mut self.buffers)?;
-        reading.check.block(piece);
-        for stored in records.by_ref() {
-            check_place(reader, &mut reading.check, stored.place())?;
-            if is_needed(&stored, view, self.tombstones_to).map_err(|why| reader.damaged(why))? {
+        let mut reader = self
+            .reading
+            .take()
+            .map_or_else(|| SegmentReader::open(disk, info), Ok)?;
+        let has_more = reader.read_next(|stored| {
+            if is_needed(&stored, view, self.tombstones_to).map_err(|why| Damage::new(&info.name(), why))? {
                 self.batch.push(disk, next_generation, &stored)?;
             }
-        }
-        if records.is_damaged() {
-            return Err(reader.damaged("a block does not hold whole records"));
-        }
-        reading.block += 1;
-        if reading.block < reader.block_count() {
-            self.reading = Some(reading);
+            Ok(())
+        })?;
+        if has_more {
+            self.reading = Some(reader);
         } else {
-            reading.check.end(&reading.reader)?;
             self.done += 1;
         }
         Ok(true)
@@ -140,8 +150,12 @@ impl Keeper {
                 match error {
                     KeeperError::Damaged(damage) => {
                         let rotten = rewrite.old[rewrite.done].generation;
-                        tracing::error!(%damage, "a segment is damaged and is written again from memory");
-                        self.repair(rotten, view)
+                        if view.has_damage() {
+                            // A repair is under way, and waits for peers.
+                            return Err(damage.into());
+                        }
+                        tracing::error!(%damage, "a segment is damaged and is written again");
+                        self.repair(rotten, view, &mut Vec::new())
                     }
                     error => Err(error),
                 }
@@ -151,14 +165,20 @@ impl Keeper {
 
     fn step_blocks(&mut self, rewrite: &mut Rewrite, view: &View) -> Result<bool, KeeperError> {
         for _ in 0..self.options.slice_blocks {
-            if !rewrite.step(self.disk.as_ref(), &mut self.next_generation, view)? {
+            let is_unneeded = |old: &SegmentInfo| {
+                self.garbage.has_no_live_record(old)
+                    && (old.counts.tombstones == 0 || old.last <= rewrite.tombstones_to)
+            };
+            if rewrite.reading.is_none() && rewrite.old.get(rewrite.done).is_some_and(is_unneeded) {
+                rewrite.done += 1;
+            } else if !rewrite.step(self.disk.as_ref(), &mut self.next_generation, view)? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn end_rewrite(&mut self, mut rewrite: Rewrite, view: &View) -> Result<(), KeeperError> {
+    pub(super) fn end_rewrite(&mut self, mut rewrite: Rewrite, view: &View) -> Result<(), KeeperError> {
         let finished = rewrite.batch.finish(self.disk.as_ref());
         let new = finished.inspect_err(|_| rewrite.batch.abandon(self.disk.as_ref()))?;
         let replacement = Replacement {
@@ -166,7 +186,8 @@ impl Keeper {
             new: new.clone(),
         };
         self.checkpoint_replacing(view, Some(replacement))?;
-        self.garbage.note_rewritten(&rewrite.old, &new, rewrite.compacted);
+        self.garbage
+            .note_rewritten(&rewrite.old, &infos(&new), rewrite.compacted);
         Ok(())
     }
 

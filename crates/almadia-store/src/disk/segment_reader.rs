@@ -2,31 +2,33 @@
 
 use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskFile};
+use std::sync::Arc;
 
-use super::block::{BLOCK_HEADER_BYTES, Stored, read_block};
+use super::block::{Stored, read_block};
 use super::error::{Damage, KeeperError};
 use super::fields::Fields;
+use super::lookup::{BlockPlace, OpenSegment};
 use super::segment::{FORMAT_VERSION, Footer, HEADER_BYTES, SegmentInfo, TAIL_BYTES, Tail, header};
 
 /// The whole-file check reads pieces of this size.
 const CHECK_BYTES: usize = 256 << 10;
 
-/// An open segment.
+/// Reads a segment from its first block to its last.
 #[derive(Debug)]
 pub(super) struct SegmentReader {
     file: Box<dyn DiskFile>,
-    pub(super) info: SegmentInfo,
-    pub(super) name: String,
+    info: SegmentInfo,
     footer: Footer,
     footer_start: u64,
     /// CRC32C of footer and tail, for the checksum of the whole.
     end_checksum: u32,
-}
-
-/// Reused memory for reading blocks.
-#[derive(Debug, Default)]
-pub(super) struct Buffers {
-    block: Vec<u8>,
+    /// The blocks that were read so far, their checksum, the number of their records and the last of those.
+    blocks: Vec<BlockPlace>,
+    checksum: u32,
+    records: u64,
+    last: Option<(i64, u32)>,
+    /// Reused for each block.
+    stored: Vec<u8>,
     raw: Vec<u8>,
 }
 
@@ -67,126 +69,83 @@ impl SegmentReader {
         Ok(Self {
             file,
             info: *info,
-            name,
+            blocks: Vec::with_capacity(footer.offsets.len()),
             footer,
             footer_start,
             end_checksum,
+            checksum: crc32c::crc32c(&start_bytes),
+            records: 0,
+            last: None,
+            stored: Vec::new(),
+            raw: Vec::new(),
         })
     }
 
-    pub(super) fn block_count(&self) -> usize {
-        self.footer.offsets.len()
-    }
-
-    /// Reads a block and passes its records on. Returns the block's checksum and length, for [`WholeCheck`].
-    pub(super) fn read<'b>(
-        &self,
-        number: usize,
-        buffers: &'b mut Buffers,
-    ) -> Result<(Piece, Records<'b>), KeeperError> {
-        let start = self.footer.offsets[number];
-        let end = self
-            .footer
-            .offsets
-            .get(number + 1)
-            .copied()
-            .unwrap_or(self.footer_start);
-        let len = (end - start) as usize;
-        if len < BLOCK_HEADER_BYTES {
-            return Err(self.damaged("a block is shorter than its header"));
+    /// Passes the records of the next block to `take`. After the last block it checks the whole file, and returns false.
+    pub(super) fn read_next(
+        &mut self,
+        mut take: impl FnMut(Stored<'_>) -> Result<(), KeeperError>,
+    ) -> Result<bool, KeeperError> {
+        let offsets = &self.footer.offsets[self.blocks.len()..];
+        let (offset, next) = (offsets[0], offsets.get(1).copied());
+        let len = u32::try_from(next.unwrap_or(self.footer_start) - offset)
+            .map_err(|_| self.damaged("a block is too long"))?;
+        self.stored.resize(len as usize, 0);
+        self.file.read_at(offset, &mut self.stored)?;
+        self.checksum = crc32c::crc32c_append(self.checksum, &self.stored);
+        read_block(&self.stored, &mut self.raw).map_err(|why| self.damaged(why))?;
+        let (mut fields, mut first) = (Fields(&self.raw), None);
+        while !fields.is_done() {
+            let stored = Stored::take(&mut fields)
+                .ok_or_else(|| self.damaged("a block does not hold whole records"))?;
+            let (main, sub) = stored.place();
+            if self.last.replace((main, sub)) >= self.last
+                || !(self.info.first..=self.info.last).contains(&main)
+            {
+                return Err(self.damaged(format!("the record at revision {main}.{sub} is out of order")));
+            }
+            first.get_or_insert(BlockPlace {
+                main,
+                sub,
+                len,
+                offset,
+            });
+            self.records += 1;
+            take(stored)?;
         }
-        buffers.block.resize(len, 0);
-        self.file.read_at(start, &mut buffers.block)?;
-        let checksum = crc32c::crc32c(&buffers.block);
-        read_block(&buffers.block, &mut buffers.raw).map_err(|why| self.damaged(why))?;
-        Ok((
-            Piece { checksum, len },
-            Records {
-                fields: Fields(&buffers.raw),
-                is_damaged: false,
-            },
-        ))
-    }
-
-    pub(super) fn damaged(&self, why: impl Into<String>) -> KeeperError {
-        Damage::new(&self.name, why).into()
-    }
-}
-
-/// The records of one block, in order. Check [`Records::is_damaged`] at the end.
-#[derive(Debug)]
-pub(super) struct Records<'a> {
-    fields: Fields<'a>,
-    is_damaged: bool,
-}
-
-impl<'a> Iterator for Records<'a> {
-    type Item = Stored<'a>;
-
-    fn next(&mut self) -> Option<Stored<'a>> {
-        if self.fields.is_done() || self.is_damaged {
-            return None;
+        self.blocks
+            .push(first.ok_or_else(|| self.damaged("a block is empty"))?);
+        if next.is_none() {
+            self.check_whole()?;
         }
-        let stored = Stored::take(&mut self.fields);
-        self.is_damaged = stored.is_none();
-        stored
+        Ok(next.is_some())
     }
-}
 
-impl Records<'_> {
-    /// Whether it stopped at bytes that are not a record.
-    pub(super) fn is_damaged(&self) -> bool {
-        self.is_damaged
+    /// Keeps the file open for lookups. All blocks must have been read.
+    pub(super) fn into_open(self) -> Arc<OpenSegment> {
+        Arc::new(OpenSegment {
+            info: self.info,
+            file: self.file,
+            blocks: self.blocks.into(),
+        })
     }
-}
 
-/// The checksum of a part of a file.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Piece {
-    pub(super) checksum: u32,
-    pub(super) len: usize,
-}
-
-/// Combines the checksums of a segment's blocks into that of the whole, and checks what only the whole shows.
-#[derive(Debug)]
-pub(super) struct WholeCheck {
-    checksum: u32,
-    records: u64,
-    last: Option<(i64, u32)>,
-}
-
-impl WholeCheck {
-    pub(super) fn new() -> Self {
-        // `SegmentReader::open` has compared the header.
-        Self {
-            checksum: crc32c::crc32c(&header()),
-            records: 0,
-            last: None,
+    fn check_whole(&self) -> Result<(), KeeperError> {
+        let end_len = (self.info.bytes - self.footer_start) as usize;
+        if differs(
+            crc32c::crc32c_combine(self.checksum, self.end_checksum, end_len),
+            self.info.checksum,
+        ) {
+            return Err(self.damaged("the checksum of the file is wrong"));
         }
-    }
-
-    pub(super) fn block(&mut self, piece: Piece) {
-        self.checksum = crc32c::crc32c_combine(self.checksum, piece.checksum, piece.len);
-    }
-
-    /// True when the record may follow those before it.
-    pub(super) fn record(&mut self, reader: &SegmentReader, place: (i64, u32)) -> bool {
-        let fits = self.last < Some(place) && (reader.info.first..=reader.info.last).contains(&place.0);
-        self.last = Some(place);
-        self.records += 1;
-        fits
-    }
-
-    pub(super) fn end(self, reader: &SegmentReader) -> Result<(), KeeperError> {
-        let end_len = (reader.info.bytes - reader.footer_start) as usize;
-        let checksum = crc32c::crc32c_combine(self.checksum, reader.end_checksum, end_len);
-        if differs(checksum, reader.info.checksum) {
-            return Err(reader.damaged("the checksum of the file is wrong"));
-        }
-        if self.records != reader.info.counts.records {
-            return Err(reader.damaged("the file does not hold as many records as it says"));
+        if self.records != self.info.counts.records {
+            return Err(self.damaged("the file does not hold as many records as it says"));
         }
         Ok(())
+    }
+
+    fn damaged(&self, why: impl Into<String>) -> KeeperError {
+        Damage::new(&self.info.name(), why).into()
     }
 }
 

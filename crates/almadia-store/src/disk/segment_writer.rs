@@ -2,8 +2,10 @@
 
 use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskError, DiskFile};
+use std::sync::Arc;
 
 use super::block::{BlockMaker, Stored};
+use super::lookup::{BlockPlace, OpenSegment};
 use super::names;
 use super::segment::{Counts, Footer, SegmentInfo, header};
 
@@ -14,10 +16,10 @@ pub(super) struct SegmentWriter {
     /// The file's length so far, and the checksum of all of it.
     end: u64,
     checksum: u32,
-    first: i64,
+
     last: Option<(i64, u32)>,
     counts: Counts,
-    offsets: Vec<u64>,
+    blocks: Vec<BlockPlace>,
     raw: Vec<u8>,
     block_bytes: usize,
     block: Vec<u8>,
@@ -32,10 +34,10 @@ impl SegmentWriter {
             generation,
             end: 0,
             checksum: 0,
-            first: 0,
+
             last: None,
             counts: Counts::default(),
-            offsets: Vec::new(),
+            blocks: Vec::new(),
             raw: Vec::with_capacity(block_bytes * 2),
             block_bytes,
             block: header(),
@@ -53,8 +55,13 @@ impl SegmentWriter {
             self.last < Some(record.place()),
             "records are written in revision order"
         );
-        if self.last.is_none() {
-            self.first = record.main;
+        if self.raw.is_empty() {
+            self.blocks.push(BlockPlace {
+                main: record.main,
+                sub: record.sub,
+                len: 0,
+                offset: self.end,
+            });
         }
         self.last = Some(record.place());
         let before = self.raw.len();
@@ -85,13 +92,18 @@ impl SegmentWriter {
 
     /// Completes the file, syncs it and gives it its final name; the caller must still sync the directory. After an error no file remains
     /// that could count as a segment.
-    pub(super) fn finish(mut self, disk: &dyn Disk, clean_to: i64) -> Result<SegmentInfo, DiskError> {
+    pub(super) fn finish(mut self, disk: &dyn Disk, clean_to: i64) -> Result<Arc<OpenSegment>, DiskError> {
         let info = self.complete(clean_to);
         let named = info.and_then(|info| {
             disk.rename(&names::segment_temporary(self.generation), &info.name())?;
             Ok(info)
         });
-        named.inspect_err(|_| remove_unfinished(disk, self.generation))
+        let info = named.inspect_err(|_| remove_unfinished(disk, self.generation))?;
+        Ok(Arc::new(OpenSegment {
+            info,
+            file: self.file,
+            blocks: self.blocks.as_slice().into(),
+        }))
     }
 
     /// Removes the file.
@@ -104,9 +116,9 @@ impl SegmentWriter {
         if !self.raw.is_empty() {
             self.close_block()?;
         }
-        let offsets = std::mem::take(&mut self.offsets);
+        let offsets = self.blocks.iter().map(|block| block.offset).collect();
         let footer = Footer {
-            first: self.first,
+            first: self.blocks[0].main,
             last,
             counts: self.counts,
             offsets,
@@ -117,7 +129,7 @@ impl SegmentWriter {
             self.file.sync_all()?;
         }
         Ok(SegmentInfo {
-            first: self.first,
+            first: self.blocks[0].main,
             last,
             generation: self.generation,
             bytes: self.end,
@@ -128,8 +140,12 @@ impl SegmentWriter {
     }
 
     fn close_block(&mut self) -> Result<(), DiskError> {
-        self.offsets.push(self.end);
         self.maker.put(&self.raw, &mut self.block);
+        let place = self
+            .blocks
+            .last_mut()
+            .expect("a block begins with its first record");
+        place.len = u32::try_from(self.block.len()).expect("a block is shorter than 4 GiB");
         self.raw.clear();
         self.write_out()
     }

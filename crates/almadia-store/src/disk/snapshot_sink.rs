@@ -180,7 +180,12 @@ impl Keeper {
         };
         let loaded = self.move_in(&manifest.segments).and_then(|()| {
             let disk = self.disk.as_ref();
-            load(disk, &manifest, self.options.load_threads)
+            load(
+                disk,
+                &manifest,
+                self.options.load_threads,
+                self.pager.as_ref().map(|pager| &pager.paging),
+            )
         });
         let mut store = loaded.inspect_err(|_| self.give_up_segments(&manifest.segments, false))?;
         let new = manifest.segments.clone();
@@ -190,6 +195,7 @@ impl Keeper {
             return Err(error.into());
         }
         self.garbage = Garbage::default();
+        self.pager = store.pager();
         self.forget_previous();
         store.publish().note_checkpointed(Revision(self.current.revision));
         Ok(store)

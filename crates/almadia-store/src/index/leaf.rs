@@ -4,12 +4,13 @@
 //! `FRESH_MAX` newer versions are stored next to it; then a new base is made. Every other change of a leaf (a new key, a dropped version)
 //! makes a new base at once.
 
-use super::heads::Heads;
+use super::base::Base;
 use super::node::Touch;
 use super::slots::Slots;
+use super::sweep::{Freed, Holds, Trim};
+use super::version::Version;
 use super::{Counts, EntryRef};
-use crate::history::History;
-use crate::record::Record;
+use crate::record::{Position, Record};
 use std::hint::black_box;
 use triomphe::Arc;
 
@@ -19,6 +20,9 @@ pub(super) const LEAF_MAX: usize = 32;
 /// Versions next to the base at most. A new base changes the reference count of each of its records and histories twice; a put in between
 /// changes one for each version here. Both cost about the same at this number. Their slots fit into one word.
 const FRESH_MAX: usize = 8;
+
+/// Memory of a leaf and its base without their contents, with its share of the inner nodes.
+const LEAF_BYTES: usize = 300;
 
 /// The slot of no key, in each byte.
 const NO_SLOTS: u64 = u64::MAX;
@@ -33,21 +37,14 @@ pub(super) struct Leaf {
     fresh: Slots<Record, FRESH_MAX>,
     /// The key of each fresh version: byte `i` is the slot of fresh version `i`.
     slots: u64,
-}
-
-/// The keys as they were when the base was made.
-#[derive(Clone)]
-struct Base {
-    /// The newest version of each key.
-    newest: Slots<Record, LEAF_MAX>,
-    /// The versions before it; the whole row is empty when no key has any.
-    older: Vec<Option<Arc<History>>>,
-    heads: Heads<LEAF_MAX>,
+    /// See [`Leaf::bytes`].
+    bytes: u32,
+    holds: Holds,
 }
 
 impl Touch for Leaf {
     fn touch(&self) {
-        let records = self.base.newest.iter().chain(self.fresh.iter());
+        let records = self.base.records().chain(self.fresh.iter());
         let revisions = records.map(|record| record.mod_revision().0);
         black_box(revisions.fold(0, |all, revision| all ^ revision));
     }
@@ -55,17 +52,23 @@ impl Touch for Leaf {
 
 impl Leaf {
     pub(super) fn empty() -> Self {
-        let base = Base {
-            newest: Slots::new(),
-            older: Vec::new(),
-            heads: Heads::new(),
-        };
         Self {
-            base: Arc::new(base),
+            base: Arc::default(),
             live: 0,
             fresh: Slots::new(),
             slots: NO_SLOTS,
+            bytes: 0,
+            holds: Holds::default(),
         }
+    }
+
+    /// Approximate memory, without records and the versions in histories; 0 without keys.
+    pub(super) fn bytes(&self) -> i64 {
+        self.bytes.into()
+    }
+
+    pub(super) fn holds(&self) -> Holds {
+        self.holds
     }
 
     /// How many leaves share the base.
@@ -73,57 +76,46 @@ impl Leaf {
         Arc::strong_count(&self.base)
     }
 
-    /// Prefetches what an iteration over older versions needs, level by level: the reads of one level wait together.
     pub(super) fn touch_history(&self) {
-        let histories = || self.base.older.iter().flatten();
-        black_box(histories().fold(0, |all, history| all ^ history.len()));
-        black_box(histories().fold(0, |all, history| all ^ history.touch()));
+        self.base.touch_history();
     }
 
     /// How many keys there are.
     pub(super) fn len(&self) -> usize {
-        self.base.newest.len()
+        self.base.rows.len()
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.base.newest.is_full()
+        self.len() == LEAF_MAX
     }
 
     /// The slot of `key`, or the one at which to insert it.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let base = &*self.base;
-        base.heads.find(key, base.newest.len(), |slot| base.key(slot))
+        self.base.rows.find(key)
     }
 
-    pub(super) fn key(&self, slot: usize) -> &[u8] {
-        self.base.key(slot)
+    pub(super) fn key(&self, slot: usize) -> Vec<u8> {
+        self.base.rows.key(slot)
     }
 
     /// The newest version of a key.
-    pub(super) fn newest(&self, slot: usize) -> &Record {
+    #[inline]
+    pub(super) fn newest(&self, slot: usize) -> Version<'_> {
         self.fresh_of(slot)
             .next()
-            .unwrap_or_else(|| self.base.newest.get(slot))
+            .map_or_else(|| self.base.newest(slot), Version::Resident)
     }
 
     pub(super) fn entry(&self, slot: usize) -> EntryRef<'_> {
-        EntryRef {
-            newest: self.newest(slot),
-            leaf: self,
-            slot,
-        }
+        EntryRef { leaf: self, slot }
     }
 
-    /// The versions of a key that newer ones superseded since the base was made, newest first.
-    pub(super) fn superseded(&self, slot: usize) -> impl Iterator<Item = &Record> {
-        let mut fresh = self.fresh_of(slot);
-        let base = fresh.next().map(|_| self.base.newest.get(slot));
-        fresh.chain(base)
-    }
-
-    /// The versions before the fresh ones.
-    pub(super) fn history(&self, slot: usize) -> Option<&History> {
-        self.base.older.get(slot)?.as_deref()
+    /// The key's newest version before `end`.
+    pub(super) fn before(&self, slot: usize, end: Position) -> Option<Version<'_>> {
+        let fresh = self.fresh_of(slot).find(|record| record.position() < end);
+        fresh
+            .map(Version::Resident)
+            .or_else(|| self.base.before(slot, end))
     }
 
     /// The fresh versions of a key, newest first.
@@ -134,11 +126,6 @@ impl Leaf {
             places ^= 1 << last;
             Some(self.fresh.get(last as usize / 8))
         })
-    }
-
-    /// Whether a key has a fresh version.
-    pub(super) fn is_changed(&self, slot: usize) -> bool {
-        self.places_of(slot) != 0
     }
 
     /// Bit `8 * i + 7` is set if fresh version `i` belongs to this key. Without a loop: iterations ask for each key.
@@ -165,8 +152,10 @@ impl Leaf {
     /// Puts a newer version over the newest one.
     pub(super) fn supersede(&mut self, slot: usize, record: Record) {
         self.set_live(slot, !record.is_tombstone());
+        self.holds = Holds::ALL;
         if self.fresh.is_full() {
             self.renew();
+            self.measure();
         }
         let place = 8 * self.fresh.len();
         self.slots = self.slots & !(0xff << place) | (slot as u64) << place;
@@ -184,110 +173,64 @@ impl Leaf {
         base
     }
 
-    pub(super) fn insert(&mut self, slot: usize, record: Record, older: Option<Arc<History>>) {
+    /// Must follow each change of the base.
+    fn measure(&mut self) {
+        let bytes = if self.len() == 0 {
+            0
+        } else {
+            LEAF_BYTES + self.base.bytes()
+        };
+        self.bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    }
+
+    pub(super) fn insert(&mut self, slot: usize, record: Record) {
+        self.holds = self.holds | Holds::VALUES | Holds::ALL.when(record.is_tombstone());
         let low = self.live & below(slot);
         self.live = low | ((self.live & !below(slot)) << 1);
         self.set_live(slot, !record.is_tombstone());
-        self.renew().insert(slot, record, older);
+        self.renew().insert(slot, record);
+        self.measure();
     }
 
-    pub(super) fn remove(&mut self, slot: usize) {
+    fn remove(&mut self, slot: usize) {
         self.renew().remove(slot);
         self.live = self.live & below(slot) | ((self.live >> 1) & !below(slot));
     }
 
-    /// Drops the oldest versions of a key as long as `goes` is true for them, and calls `gone` with each. The newest stays.
-    pub(super) fn drop_older(
-        &mut self,
-        slot: usize,
-        goes: impl Fn(&Record) -> bool,
-        gone: impl FnMut(&Record),
-    ) {
-        self.renew().drop_older(slot, goes, gone);
+    /// Drops and evicts what `trim` allows.
+    pub(super) fn trim(&mut self, trim: Trim, freed: &mut Freed) {
+        self.touch();
+        self.renew().trim_histories(trim, freed);
+        for slot in (0..self.len()).rev() {
+            if self.live & 1 << slot == 0 && self.newest(slot).revision() <= trim.compacted {
+                freed.note_dropped(self.newest(slot));
+                self.remove(slot);
+            }
+        }
+        self.renew().evict_newest(trim, freed);
+        self.holds = self.base.holds(self.live != below(self.len()));
+        self.measure();
     }
 
     pub(super) fn split_off(&mut self, slot: usize) -> Self {
         let right = self.renew().split_off(slot);
-        let right = Self {
+        let mut right = Self {
+            holds: self.holds,
             base: Arc::new(right),
             live: self.live >> slot,
             ..Self::empty()
         };
         self.live &= below(slot);
+        self.measure();
+        right.measure();
         right
     }
 
     pub(super) fn append(&mut self, mut right: Self) {
-        right.renew();
-        for slot in 0..right.len() {
-            let older = right.base.older.get(slot).cloned().flatten();
-            self.insert(self.len(), right.newest(slot).clone(), older);
-        }
-    }
-}
-
-impl Base {
-    fn key(&self, slot: usize) -> &[u8] {
-        self.newest.get(slot).key()
-    }
-
-    fn supersede(&mut self, slot: usize, record: Record) {
-        let previous = self.newest.replace(slot, record);
-        if self.older.is_empty() {
-            self.older.resize(self.newest.len(), None);
-        }
-        match &mut self.older[slot] {
-            Some(history) => Arc::make_mut(history).push(previous),
-            none => *none = Some(Arc::new(History::of(previous))),
-        }
-    }
-
-    fn insert(&mut self, slot: usize, record: Record, older: Option<Arc<History>>) {
-        if older.is_some() && self.older.is_empty() {
-            self.older.resize(self.newest.len(), None);
-        }
-        self.newest.insert(slot, record);
-        let newest = &self.newest;
-        self.heads
-            .insert(slot, newest.len(), |slot| newest.get(slot).key());
-        if older.is_some() || !self.older.is_empty() {
-            self.older.insert(slot, older);
-        }
-    }
-
-    fn remove(&mut self, slot: usize) {
-        self.heads.remove(slot, self.newest.len());
-        self.newest.remove(slot);
-        if !self.older.is_empty() {
-            self.older.remove(slot);
-        }
-    }
-
-    /// Frees the row when no key has an older version.
-    fn drop_older(&mut self, slot: usize, goes: impl Fn(&Record) -> bool, gone: impl FnMut(&Record)) {
-        let Some(place) = self.older.get_mut(slot) else {
-            return;
-        };
-        let Some(history) = place else { return };
-        History::drop_oldest(history, goes, gone);
-        if history.is_empty() {
-            *place = None;
-            if self.older.iter().all(Option::is_none) {
-                self.older = Vec::new();
-            }
-        }
-    }
-
-    fn split_off(&mut self, slot: usize) -> Self {
-        let older = if self.older.is_empty() {
-            Vec::new()
-        } else {
-            self.older.split_off(slot)
-        };
-        let newest = self.newest.split_off(slot);
-        let heads = Heads::of(newest.len(), |slot| newest.get(slot).key());
-        self.heads = Heads::of(slot, |slot| self.newest.get(slot).key());
-        Self { newest, older, heads }
+        self.live |= right.live << self.len();
+        self.holds = self.holds | right.holds;
+        self.renew().append(right.renew());
+        self.measure();
     }
 }
 

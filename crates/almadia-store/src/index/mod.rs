@@ -2,35 +2,38 @@
 //!
 //! Cloning costs O(1), so each view is a clone. A change copies only those nodes on its path that a clone still holds: within one batch
 //! each node is copied once. Inner nodes store how many entries, and how many live keys, each child holds, so counting the keys of a range
-//! takes two descents. Keys are not stored a second time: a leaf reads them from its records.
+//! takes two descents. The index has every key and the metadata of every version; records may be evicted.
 //!
-//! Which version a reader may see is decided only in [`EntryRef::at`].
+//! Which version a reader may see is decided only in [`EntryRef::version_at`].
 
-mod build;
+mod base;
 mod cursor;
 mod entry;
-mod heads;
+mod history;
 mod leaf;
 mod node;
-mod remove;
+mod rows;
 mod separators;
 mod slots;
 mod sweep;
 #[cfg(test)]
 mod tests;
 mod upsert;
+mod version;
 
 use crate::bounds::{Bounds, End};
 use crate::record::Record;
 use almadia_command::Revision;
 use leaf::Leaf;
 use node::Node;
+use std::borrow::Cow;
 use std::ops::{Add, AddAssign, Sub};
 use triomphe::Arc;
 
 pub(crate) use cursor::{Backward, Forward};
 pub(crate) use entry::EntryRef;
-pub(crate) use sweep::SweepBounds;
+pub(crate) use sweep::{Holds, Trim};
+pub(crate) use version::Version;
 
 /// Counts of a part of the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,6 +86,9 @@ pub(crate) struct Span {
 pub(crate) struct Index {
     root: Node,
     total: Counts,
+    /// The sum of [`Leaf::bytes`].
+    bytes: i64,
+    record_bytes: u64,
 }
 
 impl Default for Index {
@@ -90,6 +96,8 @@ impl Default for Index {
         Self {
             root: Node::Leaf(Arc::new(Leaf::empty())),
             total: Counts::default(),
+            bytes: 0,
+            record_bytes: 0,
         }
     }
 }
@@ -98,6 +106,16 @@ impl Index {
     /// The counts of the whole index.
     pub(crate) fn total(&self) -> Counts {
         self.total
+    }
+
+    /// Approximate memory, without records and the versions in histories.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.cast_unsigned()
+    }
+
+    /// Approximate memory of the records that are not evicted.
+    pub(crate) fn record_bytes(&self) -> u64 {
+        self.record_bytes
     }
 
     /// The versions of `key`.
@@ -135,7 +153,7 @@ impl Index {
         let first = self.rank(bounds.start);
         let past = match bounds.end {
             End::Only => {
-                let newest = self.get(bounds.start).map(|entry| entry.newest);
+                let newest = self.get(bounds.start).map(EntryRef::newest);
                 let live = newest.is_some_and(|record| !record.is_tombstone());
                 first
                     + Counts {
@@ -169,7 +187,11 @@ impl Index {
     }
 
     /// The versions that a read of `bounds` sees, in key order.
-    pub(crate) fn seen(&self, bounds: Bounds<'_>, at: Option<Revision>) -> impl Iterator<Item = &Record> {
+    pub(crate) fn seen(
+        &self,
+        bounds: Bounds<'_>,
+        at: Option<Revision>,
+    ) -> impl Iterator<Item = Cow<'_, Record>> {
         let (one, many) = match bounds.end {
             End::Only => (self.get(bounds.start), None),
             _ => (None, Some(self.forward_looking(self.span(bounds), at.is_some()))),

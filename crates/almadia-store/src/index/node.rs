@@ -4,6 +4,7 @@ use super::Counts;
 use super::leaf::Leaf;
 use super::separators::Separators;
 use super::slots::Slots;
+use super::sweep::Holds;
 use std::hint::black_box;
 use triomphe::Arc;
 
@@ -23,6 +24,8 @@ pub(super) struct Inner {
     children: Slots<Node, INNER_MAX>,
     /// The counts of each child; zero from the number of children on.
     counts: [Counts; INNER_MAX],
+    /// What each child may hold; undefined from the number of children on.
+    holds: [Holds; INNER_MAX],
     /// One fewer than children.
     separators: Separators,
 }
@@ -32,6 +35,15 @@ impl Node {
         match self {
             Self::Leaf(leaf) => leaf.counts_before(leaf.len()),
             Self::Inner(inner) => inner.counts_before(inner.len()),
+        }
+    }
+
+    pub(super) fn holds(&self) -> Holds {
+        match self {
+            Self::Leaf(leaf) => leaf.holds(),
+            Self::Inner(inner) => inner.holds[..inner.len()]
+                .iter()
+                .fold(Holds::default(), |all, one| all | *one),
         }
     }
 
@@ -65,6 +77,7 @@ impl Inner {
         let mut inner = Self {
             children: Slots::new(),
             counts: [Counts::default(); INNER_MAX],
+            holds: [child.holds(); INNER_MAX],
             separators: Separators::default(),
         };
         inner.counts[0] = child.counts();
@@ -89,7 +102,6 @@ impl Inner {
     }
 
     /// The key that separates the child at `at` from the next.
-    #[cfg(test)]
     pub(super) fn separator(&self, at: usize) -> &[u8] {
         self.separators.get(at)
     }
@@ -103,8 +115,20 @@ impl Inner {
         self.counts[at]
     }
 
-    pub(super) fn set_counts(&mut self, at: usize, counts: Counts) {
+    pub(super) fn holds_of(&self, at: usize) -> Holds {
+        self.holds[at]
+    }
+
+    /// Notes that a child has these counts now, and may hold `more` too.
+    pub(super) fn note_change(&mut self, at: usize, counts: Counts, more: Holds) {
         self.counts[at] = counts;
+        self.holds[at] = self.holds[at] | more;
+    }
+
+    /// Asks a child for its counts and for what it holds.
+    pub(super) fn recount(&mut self, at: usize) {
+        self.counts[at] = self.child(at).counts();
+        self.holds[at] = self.child(at).holds();
     }
 
     pub(super) fn counts_before(&self, at: usize) -> Counts {
@@ -128,8 +152,9 @@ impl Inner {
     pub(super) fn insert_after(&mut self, at: usize, separator: &[u8], child: Node) {
         let len = self.len();
         self.counts.copy_within(at + 1..len, at + 2);
-        self.counts[at + 1] = child.counts();
+        self.holds.copy_within(at + 1..len, at + 2);
         self.children.insert(at + 1, child);
+        self.recount(at + 1);
         self.separators.insert(at, separator);
     }
 
@@ -146,6 +171,7 @@ impl Inner {
         };
         let len = self.len();
         self.counts.copy_within(at + 1..len, at);
+        self.holds.copy_within(at + 1..len, at);
         self.counts[len - 1] = Counts::default();
         (self.children.remove(at), separator)
     }
@@ -157,11 +183,14 @@ impl Inner {
         let mut counts = [Counts::default(); INNER_MAX];
         counts[..children.len()].copy_from_slice(&self.counts[at..at + children.len()]);
         self.counts[at..].fill(Counts::default());
+        let mut holds = self.holds;
+        holds.rotate_left(at);
         (
             middle,
             Self {
                 children,
                 counts,
+                holds,
                 separators,
             },
         )
@@ -170,6 +199,7 @@ impl Inner {
     pub(super) fn append(&mut self, separator: &[u8], right: &Self) {
         let len = self.len();
         self.counts[len..len + right.len()].copy_from_slice(&right.counts[..right.len()]);
+        self.holds[len..len + right.len()].copy_from_slice(&right.holds[..right.len()]);
         self.children.append(right.children.clone());
         self.separators.append(separator, &right.separators);
     }

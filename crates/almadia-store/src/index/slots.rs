@@ -38,13 +38,6 @@ impl<T, const N: usize> Slots<T, N> {
             .map(|item| item.as_ref().expect("a slot below the length is taken"))
     }
 
-    pub(super) fn replace(&mut self, at: usize, item: T) -> T {
-        assert!(at < self.len, "only a taken slot has something to replace");
-        self.items[at]
-            .replace(item)
-            .expect("a slot below the length is taken")
-    }
-
     pub(super) fn insert(&mut self, at: usize, item: T) {
         assert!(
             at <= self.len && self.len < N,

@@ -1,53 +1,178 @@
-//! Sweeps all keys and drops the versions that a compaction has made unreadable.
+//! Sweeps the leaves: drops compacted versions, and evicts records that are on disk.
 //!
-//! It copies each leaf once, however many of its versions it drops. `compaction` decides whether a sweep is worth it.
+//! Each inner node knows what its children hold, so a sweep visits only the leaves that may have work, and copies each once.
 
 use super::Index;
-use super::remove::{Dropped, has_to_go};
-use crate::bounds::{Bounds, End};
-use crate::record::Record;
+use super::leaf::{LEAF_MAX, Leaf};
+use super::node::{INNER_MAX, Inner, Node};
+use super::version::Version;
+use crate::record::{Position, Record};
 use almadia_command::Revision;
+use std::ops::BitOr;
+use triomphe::Arc;
 
-/// The bounds of one piece of a sweep. Both at least 1.
+/// The effort of copying a leaf; dropping or evicting a record is 1.
+const LEAF_EFFORT: u64 = 8;
+
+/// What a subtree may hold. A change adds to it, a sweep makes it exact.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Holds(u8);
+
+impl Holds {
+    /// Superseded versions or tombstones.
+    pub(crate) const HISTORY: Self = Self(1);
+    /// Records of those.
+    pub(crate) const SUPERSEDED: Self = Self(2);
+    /// Records of newest versions.
+    pub(crate) const VALUES: Self = Self(4);
+    pub(super) const ALL: Self = Self(7);
+
+    pub(crate) fn when(self, condition: bool) -> Self {
+        if condition { self } else { Self(0) }
+    }
+
+    fn meets(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+}
+
+impl BitOr for Holds {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+/// The work of a sweep.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SweepBounds {
-    /// Keys of which versions are dropped.
-    pub(crate) settled_max: usize,
-    /// Keys that are checked.
-    pub(crate) passed_max: usize,
+pub(crate) struct Trim {
+    /// It visits the leaves that hold any of this. With [`Holds::VALUES`] it evicts the newest records too.
+    pub(crate) visits: Holds,
+    /// It drops the versions that no read at this revision or later sees.
+    pub(crate) compacted: Revision,
+    /// Records up to this revision can be read from disk; 0 for none.
+    pub(crate) evictable: Revision,
+}
+
+impl Trim {
+    pub(super) fn evicts_values(self) -> bool {
+        self.visits.meets(Holds::VALUES)
+    }
+}
+
+/// What a sweep has dropped and evicted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Freed {
+    /// Dropped versions, tombstones included.
+    pub(crate) versions: u64,
+    /// Their encoded bytes.
+    pub(crate) bytes: u64,
+    /// The newest of them.
+    pub(crate) last: Position,
+    record_bytes: u64,
+    index_bytes: i64,
+    effort: u64,
+}
+
+impl Freed {
+    pub(super) fn note_dropped(&mut self, version: Version<'_>) {
+        self.versions += 1;
+        self.bytes += version.encoded_len();
+        self.last = self.last.max(version.position());
+        match version {
+            Version::Resident(record) => self.note_evicted(record),
+            Version::Evicted(_) => self.effort += 1,
+        }
+    }
+
+    pub(super) fn note_evicted(&mut self, record: &Record) {
+        self.record_bytes += record.memory_bytes();
+        self.effort += 1;
+    }
 }
 
 impl Index {
-    /// Drops, from the next keys from `from` on, the versions that no read can see once reads below `upto` are rejected. Returns what was
-    /// dropped and the key to continue with; `None` at the end.
-    pub(crate) fn sweep(
-        &mut self,
-        from: &[u8],
-        upto: Revision,
-        bounds: SweepBounds,
-    ) -> (Dropped, Option<Vec<u8>>) {
-        let (due, next) = self.due(from, upto, bounds);
-        let mut dropped = Dropped::default();
-        for record in &due {
-            dropped.add_all(self.settle(record));
+    /// Trims leaves from the key `from` on: at least one, and then until `effort_max` is spent. Returns the key to continue with; `None`
+    /// at the end.
+    pub(crate) fn sweep(&mut self, from: &[u8], trim: Trim, effort_max: u64) -> (Freed, Option<Vec<u8>>) {
+        let mut freed = Freed::default();
+        let next = sweep(&mut self.root, from, trim, effort_max, &mut freed);
+        self.total = self.root.counts();
+        self.record_bytes -= freed.record_bytes;
+        self.bytes -= freed.index_bytes;
+        loop {
+            self.root = match &self.root {
+                Node::Inner(inner) if inner.len() == 0 => Node::Leaf(Arc::new(Leaf::empty())),
+                Node::Inner(inner) if inner.len() == 1 => inner.child(0).clone(),
+                _ => return (freed, next),
+            };
         }
-        (dropped, next)
     }
+}
 
-    /// The versions to settle, in key order, and the key after the last one checked.
-    fn due(&self, from: &[u8], upto: Revision, bounds: SweepBounds) -> (Vec<Record>, Option<Vec<u8>>) {
-        let rest = self.span(Bounds {
-            start: from,
-            end: End::Open,
-        });
-        let mut due = Vec::new();
-        for (passed, entry) in self.forward_looking(rest, true).enumerate() {
-            if passed >= bounds.passed_max || due.len() >= bounds.settled_max {
-                return (due, Some(entry.newest.key().to_vec()));
-            }
-            let seen = entry.newest_at(upto);
-            due.extend(seen.filter(|seen| has_to_go(entry.oldest(), seen)).cloned());
+fn sweep(node: &mut Node, from: &[u8], trim: Trim, effort_max: u64, freed: &mut Freed) -> Option<Vec<u8>> {
+    let inner = match node {
+        Node::Leaf(leaf) => {
+            let before = leaf.bytes();
+            Arc::make_mut(leaf).trim(trim, freed);
+            freed.index_bytes += before - leaf.bytes();
+            freed.effort += LEAF_EFFORT;
+            return None;
         }
-        (due, None)
+        Node::Inner(inner) => Arc::make_mut(inner),
+    };
+    let (mut next, mut has_shrunk) = (None, false);
+    for at in inner.child_of(from)..inner.len() {
+        if !inner.holds_of(at).meets(trim.visits) {
+            continue;
+        }
+        if freed.effort > effort_max {
+            // Not the first child: a node is entered only with effort left.
+            next = Some(inner.separator(at - 1).to_vec());
+            break;
+        }
+        let before = inner.counts_of(at);
+        next = sweep(inner.child_mut(at), from, trim, effort_max, freed);
+        inner.recount(at);
+        has_shrunk |= inner.counts_of(at) != before;
+        if next.is_some() {
+            break;
+        }
+    }
+    if has_shrunk {
+        merge_small(inner, freed);
+    }
+    next
+}
+
+/// Merges each child that is at most a quarter full with a neighbour when both fit into one node. Otherwise the few keys left after
+/// deletions would stay spread over many nodes.
+fn merge_small(inner: &mut Inner, freed: &mut Freed) {
+    for at in (0..inner.len()).rev() {
+        if inner.counts_of(at).entries == 0 {
+            inner.remove(at);
+        }
+    }
+    for at in (1..inner.len()).rev() {
+        let len_max = match inner.child(at) {
+            Node::Leaf(_) => LEAF_MAX,
+            Node::Inner(_) => INNER_MAX,
+        };
+        let (left, right) = (inner.child(at - 1).len(), inner.child(at).len());
+        if left.min(right) > len_max / 4 || left + right > len_max {
+            continue;
+        }
+        let (right, separator) = inner.remove(at);
+        match (inner.child_mut(at - 1), &right) {
+            (Node::Leaf(left), Node::Leaf(right)) => {
+                let before = left.bytes() + right.bytes();
+                Arc::make_mut(left).append(Leaf::clone(right));
+                freed.index_bytes += before - left.bytes();
+            }
+            (Node::Inner(left), Node::Inner(right)) => Arc::make_mut(left).append(&separator, right),
+            _ => unreachable!("all leaves are equally deep"),
+        }
+        inner.recount(at - 1);
     }
 }

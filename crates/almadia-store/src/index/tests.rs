@@ -1,10 +1,10 @@
 //! Compares the index with a `BTreeMap` that stores every version.
 
 use super::node::Node;
-use super::remove::Dropped;
+
 use super::*;
-use crate::history::History;
-use crate::record::RecordParts;
+
+use crate::record::{RecordParts, end_of};
 use almadia_command::LeaseId;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -14,10 +14,10 @@ type Model = BTreeMap<Vec<u8>, Vec<Record>>;
 fn record(key: &[u8], main: i64, tombstone: bool) -> Record {
     Record::from_parts(RecordParts {
         main: Revision(main),
-        sub: 0,
+        sub: (main % 7 / 5) as u32,
         create_revision: Revision(main),
-        version: 1,
-        lease: LeaseId(0),
+        version: 1 + main % 3 / 2,
+        lease: LeaseId(-(main % 5 / 4)),
         tombstone,
         key,
         value: b"value",
@@ -30,10 +30,11 @@ fn check(index: &Index) {
         assert!(root || node.len() > 0, "only the root may be empty");
         let inner = match node {
             Node::Leaf(leaf) => {
-                let keys: Vec<&[u8]> = (0..leaf.len()).map(|slot| leaf.key(slot)).collect();
+                let keys: Vec<Vec<u8>> = (0..leaf.len()).map(|slot| leaf.key(slot)).collect();
                 assert!(keys.windows(2).all(|pair| pair[0] < pair[1]), "keys ascend");
-                let inside =
-                    |key: &&[u8]| low.is_none_or(|low| low <= *key) && high.is_none_or(|high| *key < high);
+                let inside = |key: &Vec<u8>| {
+                    low.is_none_or(|low| low <= &key[..]) && high.is_none_or(|high| &key[..] < high)
+                };
                 assert!(keys.iter().all(inside), "keys lie between the separators");
                 let newest = (0..leaf.len()).map(|slot| leaf.newest(slot));
                 let live = newest.filter(|record| !record.is_tombstone()).count() as u64;
@@ -75,104 +76,129 @@ fn check(index: &Index) {
     }
     let (counts, _) = walk(&index.root, None, None, true);
     assert_eq!(index.total, counts);
+    assert_eq!(
+        index.bytes,
+        leaves(&index.root).iter().map(|leaf| leaf.bytes()).sum()
+    );
+    let records = entries(index)
+        .flat_map(versions)
+        .filter_map(|version| match version {
+            Version::Resident(record) => Some(record.memory_bytes()),
+            Version::Evicted(_) => None,
+        });
+    assert_eq!(index.record_bytes, records.sum());
 }
 
-fn versions(entry: EntryRef<'_>) -> Vec<Record> {
-    let mut all = Vec::new();
-    if let Some(history) = entry.leaf.history(entry.slot) {
-        let mut history = Arc::new(history.clone());
-        History::drop_oldest(&mut history, |_| true, |record| all.push(record.clone()));
+fn leaves(node: &Node) -> Vec<&Leaf> {
+    match node {
+        Node::Leaf(leaf) => vec![leaf],
+        Node::Inner(inner) => (0..inner.len()).flat_map(|at| leaves(inner.child(at))).collect(),
     }
-    let superseded: Vec<&Record> = entry.leaf.superseded(entry.slot).collect();
-    all.extend(superseded.into_iter().rev().cloned());
-    all.push(entry.newest.clone());
-    check_neighbours(entry, &all);
-    all
 }
 
-/// For each version the entry finds the next one; for other records it finds none.
-fn check_neighbours(entry: EntryRef<'_>, all: &[Record]) {
-    assert_eq!(Some(entry.oldest()), all.first());
-    for pair in all.windows(2) {
-        assert_eq!(entry.after(&pair[0]), Some(&pair[1]));
-        let between = record(entry.newest.key(), pair[0].mod_revision().0 + 1, false);
-        if between.position() != pair[1].position() {
-            assert_eq!(entry.after(&between), None);
-        }
-    }
-    assert_eq!(entry.after(entry.newest), None);
+fn entries(index: &Index) -> Forward<'_> {
+    index.forward(index.span(Bounds {
+        start: b"",
+        end: End::Open,
+    }))
+}
+
+/// Newest first.
+fn versions(entry: EntryRef<'_>) -> impl Iterator<Item = Version<'_>> {
+    entry.before(end_of(Revision(i64::MAX)))
+}
+
+/// The record as a segment would return it.
+fn loaded(found: &Record) -> Record {
+    let whole = record(found.key(), found.mod_revision().0, found.is_tombstone());
+    assert!(found.is_stub_of(&whole), "{found:?}");
+    whole
+}
+
+fn newest(entry: EntryRef<'_>) -> Record {
+    loaded(&entry.record(entry.newest()))
 }
 
 fn content(index: &Index) -> Model {
-    let everything = Bounds {
-        start: b"",
-        end: End::Open,
+    let of_key = |entry: EntryRef<'_>| {
+        let mut all: Vec<Record> = versions(entry)
+            .map(|version| loaded(&entry.record(version)))
+            .collect();
+        all.reverse();
+        (entry.key(), all)
     };
-    index
-        .forward(index.span(everything))
-        .map(|entry| (entry.newest.key().to_vec(), versions(entry)))
-        .collect()
+    entries(index).map(of_key).collect()
 }
 
-/// The simple model of [`Index::settle`].
-fn settle_model(model: &mut Model, at: &Record) -> Dropped {
-    let Some(all) = model.get_mut(at.key()) else {
-        return Dropped::default();
-    };
-    let goes = |record: &Record| {
-        record.position() < at.position() || (record.position() == at.position() && at.is_tombstone())
-    };
-    let (gone, stay): (Vec<Record>, Vec<Record>) = all.drain(..).partition(goes);
-    let bytes = gone.iter().map(|record| record.encoded().len() as u64).sum();
-    let dropped = Dropped {
-        records: gone.len() as u64,
-        bytes,
-        entry: stay.is_empty(),
-    };
-    *all = stay;
-    if dropped.entry {
-        model.remove(at.key());
-    }
-    dropped
+/// The simple model of a compaction; returns the number and the bytes of the dropped versions.
+fn compact_model(model: &mut Model, compacted: Revision) -> (u64, u64) {
+    let mut gone = Vec::new();
+    model.retain(|_, all| {
+        let old = all.partition_point(|record| record.mod_revision() <= compacted);
+        let is_seen = old > 0 && !all[old - 1].is_tombstone();
+        gone.extend(all.drain(..old - usize::from(is_seen)));
+        !all.is_empty()
+    });
+    (gone.len() as u64, gone.iter().map(Record::encoded_len).sum())
 }
 
-/// The simple model of a whole sweep with [`Index::sweep`].
-fn sweep_model(model: &mut Model, upto: Revision) -> Dropped {
-    let mut dropped = Dropped::default();
-    for all in model.clone().values() {
-        let seen = all.iter().rfind(|record| record.mod_revision() <= upto);
-        seen.into_iter()
-            .for_each(|record| dropped.add_all(settle_model(model, record)));
-    }
-    dropped
-}
-
-fn sweep(index: &mut Index, upto: Revision, bounds: SweepBounds) -> Dropped {
-    let (mut dropped, mut from) = (Dropped::default(), Some(vec![0]));
+/// A whole sweep; returns what [`compact_model`] does, and the number of pieces.
+fn sweep(index: &mut Index, trim: Trim, effort: u64) -> ((u64, u64), usize) {
+    let (mut dropped, mut pieces, mut from) = ((0, 0), 0, Some(Vec::new()));
     while let Some(key) = from {
-        let (piece, next) = index.sweep(&key, upto, bounds);
+        let (freed, next) = index.sweep(&key, trim, effort);
         assert!(next.as_ref().is_none_or(|next| *next > key), "it goes on");
-        dropped.add_all(piece);
-        from = next;
+        (dropped, pieces, from) = (
+            (dropped.0 + freed.versions, dropped.1 + freed.bytes),
+            pieces + 1,
+            next,
+        );
     }
-    dropped
+    (dropped, pieces)
+}
+
+fn compaction(revision: i64) -> Trim {
+    Trim {
+        visits: Holds::HISTORY,
+        compacted: Revision(revision),
+        evictable: Revision(0),
+    }
+}
+
+/// Evicts, and checks that no leaf was passed over.
+fn evict(index: &mut Index, revision: i64, values: bool, effort: u64) {
+    let visits = Holds::SUPERSEDED | Holds::VALUES.when(values);
+    sweep(
+        index,
+        Trim {
+            visits,
+            compacted: Revision(0),
+            evictable: Revision(revision),
+        },
+        effort,
+    );
+    for entry in entries(index) {
+        let stays = !values || entry.newest().revision().0 > revision;
+        let mut old = entry.before(end_of(Revision(revision))).skip(stays.into());
+        assert!(old.all(|version| matches!(version, Version::Evicted(_))));
+    }
 }
 
 fn check_range(index: &Index, model: &Model, bounds: Bounds<'_>) {
-    let inside: Vec<&Record> = model
+    let inside: Vec<Record> = model
         .iter()
         .filter(|(key, _)| bounds.contains(key))
-        .map(|(_, all)| &all[all.len() - 1])
+        .map(|(_, all)| all[all.len() - 1].clone())
         .collect();
     let live = inside.iter().filter(|record| !record.is_tombstone()).count() as u64;
     let (span, entries) = (index.span(bounds), inside.len() as u64);
     assert_eq!(span.inside, Counts { entries, live });
-    let forward: Vec<&Record> = index.forward(span).map(|entry| entry.newest).collect();
+    let forward: Vec<Record> = index.forward(span).map(newest).collect();
     assert_eq!(forward, inside);
-    let mut backward: Vec<&Record> = index.backward(span).map(|entry| entry.newest).collect();
+    let mut backward: Vec<Record> = index.backward(span).map(newest).collect();
     backward.reverse();
     assert_eq!(backward, inside);
-    let seen: Vec<&Record> = index.seen(bounds, None).collect();
+    let seen: Vec<Record> = index.seen(bounds, None).map(|record| loaded(&record)).collect();
     assert_eq!(
         seen,
         inside
@@ -194,17 +220,15 @@ enum Step {
         count: u16,
         stride: u16,
     },
-    /// Settles every version made so far for these keys.
-    Settle {
-        key: u16,
-        count: u16,
-        stride: u16,
-    },
-    /// Sweeps all keys up to this share (in percent) of the revisions made so far, in pieces.
-    Sweep {
+    /// Both go up to this share (in percent) of the revisions made so far, in pieces.
+    Compact {
         share: i64,
-        settled_max: usize,
-        passed_max: usize,
+        effort: u64,
+    },
+    Evict {
+        share: i64,
+        values: bool,
+        effort: u64,
     },
     Keep,
 }
@@ -214,12 +238,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         4 => run().prop_map(|(key, count, stride)| Step::Put { key, count, stride }),
         2 => run().prop_map(|(key, count, stride)| Step::Delete { key, count, stride }),
-        3 => run().prop_map(|(key, count, stride)| Step::Settle { key, count, stride }),
-        2 => (0i64..=100, 1usize..300, 1usize..900).prop_map(|(share, settled_max, passed_max)| Step::Sweep {
-            share,
-            settled_max,
-            passed_max,
-        }),
+        3 => (0i64..150, 0u64..900).prop_map(|(share, effort)| Step::Compact { share, effort }),
+        3 => (0i64..150, any::<bool>(), 0u64..900).prop_map(|(share, values, effort)| Step::Evict { share, values, effort }),
         1 => Just(Step::Keep),
     ];
     proptest::collection::vec(step, 1..24)
@@ -229,17 +249,20 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 fn name(number: u16) -> Vec<u8> {
     let swapped = (number % 64) * 64 + number / 64;
     let mut key = format!("/registry/kind/{swapped:04}").into_bytes();
-    key.extend(std::iter::repeat_n(b'x', (number % 3) as usize));
+    key.extend(std::iter::repeat_n(b'x', (number % 3) as usize * 70));
     key
 }
 
 fn change(index: &mut Index, model: &mut Model, key: &[u8], main: i64, tombstone: bool) {
     let done = index.upsert(key, |previous| {
-        assert_eq!(previous, model.get(key).and_then(|all| all.last()));
+        assert_eq!(
+            previous.map(loaded).as_ref(),
+            model.get(key).and_then(|all| all.last())
+        );
         record(key, main, tombstone)
     });
     let all = model.entry(key.to_vec()).or_default();
-    assert_eq!(done.previous.as_ref(), all.last());
+    assert_eq!(done.previous.as_ref().map(loaded).as_ref(), all.last());
     all.push(done.record);
 }
 
@@ -264,16 +287,11 @@ proptest! {
                     main += 1;
                     change(&mut index, &mut model, &key, main, true);
                 },
-                Step::Settle { key, count, stride } => for key in keys(key, count, stride) {
-                    for at in model.get(&key).cloned().unwrap_or_default() {
-                        prop_assert_eq!(index.settle(&at), settle_model(&mut model, &at));
-                    }
-                },
-                Step::Sweep { share, settled_max, passed_max } => {
-                    let upto = Revision(main * share / 100);
-                    let bounds = SweepBounds { settled_max, passed_max };
-                    prop_assert_eq!(sweep(&mut index, upto, bounds), sweep_model(&mut model, upto));
+                Step::Compact { share, effort } => {
+                    let trim = compaction(main * share / 100);
+                    prop_assert_eq!(sweep(&mut index, trim, effort).0, compact_model(&mut model, trim.compacted));
                 }
+                Step::Evict { share, values, effort } => evict(&mut index, main * share / 100, values, effort),
                 Step::Keep => kept.push((index.clone(), model.clone())),
             }
             check(&index);
@@ -287,27 +305,13 @@ proptest! {
                 for end in [End::Only, End::Open, End::Before(&end), End::Before(&start)] {
                     check_range(&index, &model, Bounds { start: &start, end });
                 }
-                let newest = index.get(&start).map(|entry| entry.newest);
-                prop_assert_eq!(newest, model.get(&start).and_then(|all| all.last()));
+                let found = index.get(&start).map(newest);
+                prop_assert_eq!(found.as_ref(), model.get(&start).and_then(|all| all.last()));
             }
         }
     }
 
-    /// An index built from sorted entries keeps the invariants and holds all entries, however many there are.
-    #[test]
-    fn a_build_is_an_index(count in 0u16..4000, deleted in 1u16..5) {
-        let mut model = Model::new();
-        for number in 0..count {
-            let newest = record(&name(number), 9, number % deleted == 1);
-            model.insert(name(number), vec![record(&name(number), 3, false), newest]);
-        }
-        let mut index = Index::build(model.values().map(|all| (all[1].clone(), Some(History::of(all[0].clone())))));
-        check(&index);
-        prop_assert_eq!(content(&index), model.clone());
-        change(&mut index, &mut model, b"/registry/kind/2000+", 10, false);
-        check(&index);
-        prop_assert_eq!(content(&index), model);
-    }
+
 }
 
 /// A read at a revision finds the right one of many versions, however they are stored.
@@ -316,10 +320,14 @@ fn versions_at_each_revision() {
     let mut index = Index::default();
     for main in (2..300).step_by(2) {
         index.upsert(b"k", |_| record(b"k", main, main % 10 == 0));
+        if main % 70 == 0 {
+            evict(&mut index, main - 40, false, 1);
+        }
     }
+    sweep(&mut index, compaction(52), 1);
     for revision in 0..320 {
         let newest = (revision / 2 * 2).min(298);
-        let expected = (newest >= 2 && newest % 10 != 0).then_some(newest);
+        let expected = (newest >= 52 && newest % 10 != 0).then_some(newest);
         let seen = index
             .get(b"k")
             .and_then(|entry| entry.at(Some(Revision(revision))));
@@ -340,13 +348,8 @@ fn keys_in_order_fill_their_leaves() {
         index.upsert(key.as_bytes(), |_| record(key.as_bytes(), 2, false));
     }
     check(&index);
-    fn leaves(node: &Node) -> usize {
-        match node {
-            Node::Leaf(_) => 1,
-            Node::Inner(inner) => (0..inner.len()).map(|at| leaves(inner.child(at))).sum(),
-        }
-    }
-    assert!(leaves(&index.root) <= 10_000_usize.div_ceil(leaf::LEAF_MAX) + 1);
+
+    assert!(leaves(&index.root).len() <= 10_000_usize.div_ceil(leaf::LEAF_MAX) + 1);
 }
 
 /// The fresh versions of each slot are found, in any mixture and any number.
@@ -367,4 +370,15 @@ fn fresh_versions_are_found_by_their_slot() {
         }
         check(&index);
     }
+}
+
+/// A compaction costs what its garbage does, not what the store does.
+#[test]
+fn a_sweep_visits_only_leaves_with_history() {
+    let (mut index, mut model) = (Index::default(), Model::new());
+    for (number, main) in (0..4000).chain([1, 20, 40]).zip(2..) {
+        change(&mut index, &mut model, &name(number), main, false);
+    }
+    let ((dropped, _), pieces) = sweep(&mut index, compaction(5000), 0);
+    assert_eq!((dropped, pieces), (3, 3));
 }

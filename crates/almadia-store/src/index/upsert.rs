@@ -3,6 +3,7 @@
 use super::leaf::{LEAF_MAX, Leaf};
 use super::node::{INNER_MAX, Inner, Node};
 use super::separators::between;
+use super::sweep::Holds;
 use super::{Counts, Index};
 use crate::record::Record;
 use triomphe::Arc;
@@ -11,8 +12,12 @@ use triomphe::Arc;
 pub(crate) struct Upserted {
     /// The new version.
     pub(crate) record: Record,
-    /// The newest version before it, which may be a tombstone.
+    /// The newest version before it, which may be a tombstone or a stub.
     pub(crate) previous: Option<Record>,
+    /// What its leaf may hold now.
+    holds: Holds,
+    /// The growth of the leaves.
+    bytes: i64,
 }
 
 /// The right half of a node that was full, and the key that separates it from the left one.
@@ -23,6 +28,8 @@ impl Index {
     pub(crate) fn upsert(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Record) -> Upserted {
         let (done, split) = upsert(&mut self.root, key, make);
         self.total = self.total + entries_after(&done) - entries_before(&done);
+        self.bytes += done.bytes;
+        self.record_bytes += done.record.memory_bytes();
         if let Some((separator, right)) = split {
             let mut root = Inner::of(self.root.clone());
             root.push(&separator, right);
@@ -58,13 +65,11 @@ fn upsert(node: &mut Node, key: &[u8], make: impl FnOnce(Option<&Record>) -> Rec
     let at = inner.child_of(key);
     let (done, split) = upsert(inner.child_mut(at), key, make);
     let Some((separator, right)) = split else {
-        inner.set_counts(
-            at,
-            inner.counts_of(at) + entries_after(&done) - entries_before(&done),
-        );
+        let counts = inner.counts_of(at) + entries_after(&done) - entries_before(&done);
+        inner.note_change(at, counts, done.holds);
         return (done, None);
     };
-    inner.set_counts(at, inner.child(at).counts());
+    inner.recount(at);
     if !inner.is_full() {
         inner.insert_after(at, &separator, right);
         return (done, None);
@@ -78,33 +83,30 @@ fn upsert_in_leaf(
     key: &[u8],
     make: impl FnOnce(Option<&Record>) -> Record,
 ) -> (Upserted, Split) {
-    let slot = match leaf.find(key) {
-        Ok(slot) => {
-            let previous = leaf.newest(slot).clone();
-            let record = make(Some(&previous));
-            assert_eq!(record.key(), key, "a version is added to its own key");
-            leaf.supersede(slot, record.clone());
-            return (
-                Upserted {
-                    record,
-                    previous: Some(previous),
-                },
-                None,
-            );
-        }
-        Err(slot) => slot,
-    };
-    let record = make(None);
+    let found = leaf.find(key);
+    let entry = found.ok().map(|slot| leaf.entry(slot));
+    let previous = entry.map(|entry| entry.record(entry.newest()).into_owned());
+    let record = make(previous.as_ref());
     assert_eq!(record.key(), key, "a version is added to its own key");
-    let done = Upserted {
-        record: record.clone(),
-        previous: None,
-    };
-    if !leaf.is_full() {
-        leaf.insert(slot, record, None);
-        return (done, None);
+    let (before, mut right) = (leaf.bytes(), None);
+    match found {
+        Ok(slot) => leaf.supersede(slot, record.clone()),
+        Err(slot) if leaf.is_full() => right = Some(split_leaf(leaf, slot, record.clone())),
+        Err(slot) => leaf.insert(slot, record.clone()),
     }
-    (done, Some(split_leaf(leaf, slot, record)))
+    let mut done = Upserted {
+        record,
+        previous,
+        holds: leaf.holds(),
+        bytes: leaf.bytes() - before,
+    };
+    let split = right.map(|right| {
+        done.holds = done.holds | right.holds();
+        done.bytes += right.bytes();
+        let separator = between(&leaf.key(leaf.len() - 1), &right.key(0)).to_vec();
+        (separator, Node::Leaf(Arc::new(right)))
+    });
+    (done, split)
 }
 
 /// Ascending keys would leave every leaf half full: an insertion at the very end keeps the left node whole.
@@ -112,16 +114,15 @@ fn split_point(at: usize, max: usize) -> usize {
     if at == max { max } else { max / 2 }
 }
 
-fn split_leaf(leaf: &mut Leaf, slot: usize, record: Record) -> (Vec<u8>, Node) {
+fn split_leaf(leaf: &mut Leaf, slot: usize, record: Record) -> Leaf {
     let at = split_point(slot, LEAF_MAX);
     let mut right = leaf.split_off(at);
     if slot >= at {
-        right.insert(slot - at, record, None);
+        right.insert(slot - at, record);
     } else {
-        leaf.insert(slot, record, None);
+        leaf.insert(slot, record);
     }
-    let separator = between(leaf.key(leaf.len() - 1), right.key(0)).to_vec();
-    (separator, Node::Leaf(Arc::new(right)))
+    right
 }
 
 /// Splits a full inner node in two and adds `right` after the child at `at`.

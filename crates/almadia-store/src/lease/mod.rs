@@ -9,7 +9,7 @@ mod tests;
 
 use crate::apply;
 use crate::outcome::{Answer, Refusal};
-use crate::record::Record;
+
 use crate::table::{Table, TableError};
 use crate::view::View;
 use almadia_command::{LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRevoke, LogIndex, Term};
@@ -125,13 +125,6 @@ impl LeaseTable {
             self.held.detach(key, before);
         }
         self.attach(key, after);
-    }
-
-    /// For a store that is restored: attaches the key to the lease in its record.
-    pub(crate) fn attach_live(&mut self, record: &Record) {
-        if !record.is_tombstone() {
-            self.attach(record.key(), record.lease());
-        }
     }
 
     fn attach(&mut self, key: &[u8], lease: LeaseId) {

@@ -1,8 +1,10 @@
 //! Defines the events that watchers receive: changes and previous versions.
 
+use crate::outcome::Refusal;
 use crate::record::Record;
 use crate::view::View;
 use almadia_command::Revision;
+use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -65,18 +67,32 @@ impl Deref for Events {
 impl Event {
     /// The size of its records.
     pub fn bytes(&self) -> usize {
-        self.record.encoded().len() + self.prev.as_ref().map_or(0, |prev| prev.encoded().len())
+        self.record.encoded().len() + self.prev.as_ref().map_or(0, |prev| prev.encoded_len() as usize)
     }
 }
 
-/// The version that `record` replaced, as far as it is still readable; none if `record` created the key.
+/// The version that `record` replaced or its stub, as far as it is still readable; none if `record` created the key.
 pub(super) fn previous(view: &View, record: &Record) -> Option<Record> {
     let before = Revision(record.mod_revision().0 - 1);
     let is_creation = !record.is_tombstone() && record.version() == 1;
     if is_creation || before < view.compacted {
         return None;
     }
-    view.index.get(record.key())?.at(Some(before)).cloned()
+    view.index
+        .get(record.key())?
+        .at(Some(before))
+        .map(Cow::into_owned)
+}
+
+/// Replaces the stubs of previous versions. Those that were compacted since they were matched may be gone, and are left out.
+pub(super) fn load_previous(view: &View, events: &mut [Event]) -> Result<(), Refusal> {
+    for event in events
+        .iter_mut()
+        .filter(|event| event.record.mod_revision() <= view.compacted)
+    {
+        event.prev.take_if(|prev| prev.is_stub());
+    }
+    view.load_all(events.iter_mut().filter_map(|event| event.prev.as_mut()))
 }
 
 #[cfg(test)]

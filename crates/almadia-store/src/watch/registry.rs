@@ -161,7 +161,7 @@ impl Registry {
     /// Matches the next records; returns the last revision it reached. Whole revisions only.
     fn gather(&mut self, view: &View, touched: &mut Vec<usize>) -> Revision {
         let (mut current, mut records, mut bytes) = (self.dispatched, 0, 0);
-        for record in view.records_after(self.dispatched) {
+        for record in view.recent_after(self.dispatched) {
             let revision = record.mod_revision();
             if revision > current && (records >= TURN_RECORDS_MAX || bytes >= TURN_BYTES_MAX) {
                 return current;

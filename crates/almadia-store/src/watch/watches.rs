@@ -1,11 +1,12 @@
 //! Returns the next event for the watchers of one stream.
 
 use super::WatchHub;
-use super::event::Events;
+use super::event::{Event, Events, load_previous};
 use super::history::{self, Wishes};
 use super::inbox::{ALL_TOLD, Arrived, Inbox, Taken};
 use super::key_range::KeyRange;
 use super::registry::Follower;
+use crate::record::Record;
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -93,6 +94,8 @@ pub struct Watches {
     next_number: u64,
     /// A slice was read: let other tasks of this thread run first.
     rests: bool,
+    /// An evicted record could not be read: the stream ends, and its client resumes at another member or after the repair.
+    is_broken: bool,
 }
 
 #[derive(Debug)]
@@ -142,6 +145,7 @@ impl Watches {
             asked: BTreeMap::new(),
             next_number: 0,
             rests: false,
+            is_broken: false,
         }
     }
 
@@ -237,14 +241,16 @@ impl Watches {
         }
     }
 
-    /// The next message; none when the store is gone. Reads one slice of history at most.
+    /// The next message; none when the store is gone or cannot be read. Reads one slice of history at most.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Told>> {
         if std::mem::take(&mut self.rests) {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
         loop {
-            while let Some(next) = self.queue.pop_front() {
+            while !self.is_broken
+                && let Some(next) = self.queue.pop_front()
+            {
                 if let Some(told) = self.tell(next) {
                     return Poll::Ready(Some(told));
                 }
@@ -253,7 +259,7 @@ impl Watches {
                 break;
             }
         }
-        if self.hub.is_closed() {
+        if self.is_broken || self.hub.is_closed() {
             return Poll::Ready(None);
         }
         if self.behind.is_empty() {
@@ -294,20 +300,29 @@ impl Watches {
                 let (from, wishes) = (watcher.next, watcher.wishes);
                 let last = parcel.events.last()?.record.mod_revision();
                 watcher.next = from.max(Revision(last.0 + 1));
-                let is_wanted = |event: &super::Event| {
-                    event.record.mod_revision() >= from && wishes.include(&event.record)
-                };
-                let events = if parcel.events.iter().all(is_wanted) {
+                let is_wanted =
+                    |event: &Event| event.record.mod_revision() >= from && wishes.include(&event.record);
+                let has_stub = |event: &Event| event.prev.as_ref().is_some_and(Record::is_stub);
+                let events = if parcel
+                    .events
+                    .iter()
+                    .all(|event| is_wanted(event) && !has_stub(event))
+                {
                     Events::shared(parcel)
                 } else {
-                    Events::own(
-                        parcel
-                            .events
-                            .iter()
-                            .filter(|event| is_wanted(event))
-                            .cloned()
-                            .collect(),
-                    )
+                    let mut own: Vec<Event> = parcel
+                        .events
+                        .iter()
+                        .filter(|event| is_wanted(event))
+                        .cloned()
+                        .collect();
+                    if !wishes.prev {
+                        own.iter_mut().for_each(|event| event.prev = None);
+                    }
+                    load_previous(&self.hub.view(), &mut own)
+                        .inspect_err(|_| self.is_broken = true)
+                        .ok()?;
+                    Events::own(own)
                 };
                 let events = if planted(Bug::WatchTwice) && last.0 % 16 == 0 {
                     Events::own(events.iter().chain(events.iter()).cloned().collect())
@@ -362,6 +377,7 @@ impl Watches {
             return Some(self.end(number, view.compacted()));
         }
         let slice = history::read(&view, watcher.range.bounds(), watcher.wishes, watcher.next);
+        let slice = slice.inspect_err(|_| self.is_broken = true).ok()?;
         watcher.next = Revision(slice.upto.0.saturating_add(1));
         if slice.upto >= view.revision() {
             if planted(Bug::WatchStaysBehind) && watcher.state == State::Missed {

@@ -9,4 +9,5 @@ mod faults;
 mod garbage;
 mod golden;
 mod model;
+mod paging;
 mod transfer;

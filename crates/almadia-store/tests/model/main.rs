@@ -4,6 +4,7 @@
 //! records, and views kept for later.
 
 mod commands;
+mod paged;
 mod reference;
 
 use almadia_command::{Command, LeaseId, LogIndex, Range, Revision, Term, Txn};

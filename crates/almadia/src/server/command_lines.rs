@@ -125,7 +125,7 @@ fn slow_requests_have_etcd_s_thresholds_and_one_of_our_own() {
 fn b11_2_history_is_kept_as_long_as_etcd_keeps_it() {
     let kept = |line| load(line).edge.auto_compaction;
     let hours = |hours: u64| AutoCompaction::Age(Duration::from_secs(hours * 3600));
-    assert_eq!(kept(""), AutoCompaction::Off);
+    assert_eq!(kept(""), AutoCompaction::WhenFull);
     assert_eq!(kept("--auto-compaction-retention=0"), AutoCompaction::Off);
     assert_eq!(kept("--auto-compaction-retention=8"), hours(8));
     assert_eq!(

@@ -321,7 +321,9 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
         "revision" => true,
         _ => return Err(complain(values, mode, "allowed are periodic and revision")),
     };
-    let text = written(values, retention).unwrap_or("0");
+    let Some(text) = written(values, retention) else {
+        return Ok(AutoCompaction::WhenFull);
+    };
     // Hours and revisions are decimal in etcd, so that "08" is one.
     let number: Option<i64> = text.parse().or_else(|_| read::signed(text)).ok();
     let number = number.filter(|number| *number >= 0);

@@ -22,6 +22,7 @@ use tonic::codegen::tokio_stream::Stream;
 const EXIT_USAGE: u8 = 2;
 
 /// Files reserved for everything except served clients: the log, the store, peers, and connections that are being refused.
+/// Of a high limit an eighth is reserved: the store keeps each segment open.
 const FILES_SPARED: u64 = 512;
 
 /// The pause between two checks whether a member without a leader can serve.
@@ -177,9 +178,9 @@ fn fit_to_files(limits: &mut Limits) {
         tracing::warn!(%error, "the limit of open files cannot be raised");
         files.current = before;
     }
-    let room = files
-        .current
-        .map_or(u64::MAX, |files| files.saturating_sub(FILES_SPARED));
+    let room = files.current.map_or(u64::MAX, |files| {
+        files.saturating_sub(FILES_SPARED.max(files / 8))
+    });
     let room = usize::try_from(room).unwrap_or(usize::MAX).max(1);
     if room < limits.connections_max {
         tracing::warn!(

@@ -265,7 +265,7 @@ pub const SETTINGS: &[Setting] = &[
     used(
         "memory-budget-bytes",
         "BYTES",
-        "Reject writes while 85 % of this much memory is used; 0 is no limit [default: 60 % of what the process can have]",
+        "Memory for keys and the values in use, others are read from disk; 0 is no limit [default: 60 % of what the process can have]",
     ),
     used(
         "slow-request-threshold",
@@ -355,7 +355,7 @@ pub const SETTINGS: &[Setting] = &[
     used(
         "auto-compaction-retention",
         "AGE|COUNT",
-        "History to keep: hours, a duration like 30m, or revisions; 0 keeps all [default: 0]",
+        "History to keep: hours, a duration like 30m, or revisions; 0 keeps all [default: as much as volume and memory hold]",
     ),
     used(
         "log-outputs",

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
 mod backups;
+mod budget;
 mod command_line;
 mod data_directories;
 mod demo;

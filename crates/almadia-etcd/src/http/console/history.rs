@@ -56,14 +56,15 @@ pub(super) async fn json<B: Backend>(
         range_end: b"",
     };
     view.permits(actor.as_ref(), need).map_err(ApiError::from)?;
-    Ok(page(&view, asked).to_string())
+    Ok(page(&view, asked)?.to_string())
 }
 
-fn page(view: &View, asked: &Asked) -> Value {
-    let mut versions = view.versions(&asked.key, asked.below).peekable();
+fn page(view: &View, asked: &Asked) -> Result<Value, ApiError> {
+    let mut versions = view.history(&asked.key, asked.below).peekable();
     let mut changes = Vec::new();
     let mut last = None;
     while let Some(record) = versions.peek() {
+        let record = record.as_ref().map_err(|refusal| *refusal)?;
         let revision = record.mod_revision();
         // The changes of one transaction stay together: the next page begins below a revision.
         if changes.len() >= PAGE_MAX && last != Some(revision) {
@@ -73,11 +74,11 @@ fn page(view: &View, asked: &Asked) -> Value {
         changes.push(change(record));
         versions.next();
     }
-    json!({
+    Ok(json!({
         "compacted": view.compacted().get(),
         "changes": changes,
         "more": versions.peek().is_some(),
-    })
+    }))
 }
 
 fn change(record: &Record) -> Value {

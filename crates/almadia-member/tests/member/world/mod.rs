@@ -224,6 +224,10 @@ impl World {
 
     /// Starts a member on whatever its disk holds.
     pub async fn start(&self, id: MemberId) -> Member {
+        self.start_with(id, Tasks::default()).await
+    }
+
+    pub async fn start_with(&self, id: MemberId, tasks: Tasks) -> Member {
         let options = NodeOptions {
             limits: self.limits.lock().unwrap().remove(&id).unwrap_or_default(),
             ..NodeOptions::new(GROUP, format!("m{id}"))
@@ -235,7 +239,7 @@ impl World {
             links: self.links.clone(),
         }));
         let target_size = Box::new(watch::channel(None).1);
-        let started = joining.unwrap().start(target_size, Box::new(Tasks::default()));
+        let started = joining.unwrap().start(target_size, Box::new(tasks));
         let node = started.await.unwrap();
         let member = node.member().clone();
         self.links.lock().unwrap().up.insert(id, node);

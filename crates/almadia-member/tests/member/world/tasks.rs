@@ -2,6 +2,7 @@
 
 use almadia_consensus::KeeperHandle;
 use almadia_member::node::{LogEnd, StorageDriver};
+use almadia_store::Paging;
 use almadia_store::disk::Keeper;
 use almadia_wal::{Options, Wal, Writer};
 use std::io;
@@ -14,11 +15,25 @@ use tokio::time::sleep;
 /// The log's task ends with this, as with a process.
 #[derive(Default)]
 pub struct Tasks {
+    paging: Option<Arc<Paging>>,
     log: JoinSet<()>,
     log_is_closed: Arc<AtomicBool>,
 }
 
+impl Tasks {
+    pub fn paged(paging: Arc<Paging>) -> Self {
+        Self {
+            paging: Some(paging),
+            ..Self::default()
+        }
+    }
+}
+
 impl StorageDriver for Tasks {
+    fn paging(&self) -> Option<Arc<Paging>> {
+        self.paging.clone()
+    }
+
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> Options {
         Options::new(life, Box::new(|error| panic!("the log failed: {error}")))
     }

@@ -1,0 +1,188 @@
+//! Measures what a request reads, and reserves memory for its response.
+
+use crate::backend::Backend;
+use crate::context::{Caller, Shared};
+use crate::error::ApiError;
+use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX};
+use almadia_command::{CompareTarget, DeleteRange, OperationKind, Range, SortTarget, Txn};
+use almadia_store::View;
+use bytes::Bytes;
+use std::sync::Arc;
+use tonic::Status;
+
+/// When large responses are at their bound together, a transaction may still read all keys this many times.
+const ALL_KEYS_TIMES_MAX: u64 = 4;
+
+/// One response may load a third of the memory budget from disk: the store leaves that free. Always enough for the largest value, and
+/// never more than a gRPC message holds.
+const LOAD_BUDGET_SHARE: u64 = 3;
+const LOAD_BYTES: (u64, u64) = (16 << 20, u32::MAX as u64);
+
+/// One request may delete a key for so many bytes of the memory budget. Until the next checkpoint a deleted key takes about 200 bytes,
+/// many times what an evicted one does: a larger deletion could exhaust the memory of every member, and again after each restart.
+const BUDGET_BYTES_PER_DELETED_KEY: u64 = 320;
+
+/// The reads of one request; of a transaction, those of all branches.
+#[derive(Default)]
+pub(crate) struct Reads {
+    /// An upper bound of the keys that they visit or return.
+    pub(crate) keys: u64,
+    /// The keys in the ranges that it deletes, if values are evicted.
+    deleted: u64,
+    /// Those that may load evicted records.
+    loading: Option<(Arc<View>, Vec<Range>)>,
+}
+
+impl Reads {
+    pub(crate) fn of_range(view: &Arc<View>, range: &Range) -> Self {
+        let mut reads = Self::default();
+        reads.add(view, range);
+        reads
+    }
+
+    pub(crate) fn of_removal(view: &Arc<View>, removal: &DeleteRange) -> Self {
+        let mut reads = Self::default();
+        reads.add_removal(view, removal);
+        reads
+    }
+
+    /// A transaction that reads the same keys over and over is rejected: once in the log, every member would have to carry it out, and
+    /// again after a restart.
+    pub(crate) fn of_txn<B: Backend>(
+        shared: &Shared<B>,
+        view: &Arc<View>,
+        txn: &Txn,
+    ) -> Result<Self, ApiError> {
+        let mut reads = Self::default();
+        reads.add_txn(view, txn);
+        // Everything there is gets counted only for the few that read much.
+        if reads.keys > shared.budget.keys_max()
+            && reads.keys > ALL_KEYS_TIMES_MAX * view.keys_ever(&[0], &[0])
+        {
+            return Err(ApiError::TooMuchToRead);
+        }
+        Ok(reads)
+    }
+
+    /// Reserves memory for the response, if it is a large one; waits for its turn.
+    pub(crate) async fn permit<B: Backend>(
+        self,
+        shared: &Shared<B>,
+    ) -> Result<Option<ResponsePermit>, Status> {
+        let Some((view, ranges)) = self.loading else {
+            return Ok(shared.budget.acquire(self.keys).await?);
+        };
+
+        let bytes_max = (budget_bytes(&view) / LOAD_BUDGET_SHARE).clamp(LOAD_BYTES.0, LOAD_BYTES.1);
+        let measure = move || {
+            ranges
+                .iter()
+                .map(|range| view.evicted_bytes(range, bytes_max))
+                .sum()
+        };
+        let bytes: u64 = shared.budget.build(self.keys, measure).await?;
+        if bytes > bytes_max {
+            return Err(Status::resource_exhausted(format!(
+                "almadia: the answer needs more than {bytes_max} bytes from disk; read in parts, with a limit, or raise --memory-budget-bytes"
+            )));
+        }
+        Ok(shared.budget.acquire_loading(self.keys, bytes).await?)
+    }
+
+    /// The same for a write. Before it is proposed, by the current view: once it is applied it is too late to wait. Keys written in
+    /// between are not counted.
+    pub(crate) async fn permit_for_change<B: Backend>(
+        self,
+        shared: &Shared<B>,
+        caller: &Caller,
+    ) -> Result<Option<ResponsePermit>, Status> {
+        // An unauthenticated request will be rejected, and must not keep others waiting.
+        if self.keys.max(self.deleted) <= SMALL_KEYS_MAX && self.loading.is_none()
+            || shared.is_unauthenticated(caller)
+        {
+            return Ok(None);
+        }
+        let deleted_max =
+            (budget_bytes(&shared.backend.view()) / BUDGET_BYTES_PER_DELETED_KEY).max(SMALL_KEYS_MAX);
+        if self.deleted > deleted_max {
+            return Err(Status::resource_exhausted(format!(
+                "almadia: the request deletes more than {deleted_max} keys; delete in parts, or raise --memory-budget-bytes"
+            )));
+        }
+        self.permit(shared).await
+    }
+
+    fn add(&mut self, view: &Arc<View>, range: &Range) {
+        self.keys = self.keys.saturating_add(keys_of(view, range));
+        if view.may_load(range.revision) {
+            self.loading
+                .get_or_insert_with(|| (view.clone(), Vec::new()))
+                .1
+                .push(range.clone());
+        }
+    }
+
+    /// A deletion returns no keys unless the request asks for previous values.
+    fn add_removal(&mut self, view: &Arc<View>, removal: &DeleteRange) {
+        let range = || range_of(&removal.key, &removal.range_end);
+        if removal.prev_kv {
+            self.add(view, &range());
+        }
+        if view.may_load(0) && !removal.range_end.is_empty() {
+            self.deleted += view
+                .range(&Range {
+                    count_only: true,
+                    ..range()
+                })
+                .map_or(0, |answer| answer.count.unsigned_abs());
+        }
+    }
+
+    fn add_txn(&mut self, view: &Arc<View>, txn: &Txn) {
+        for compare in txn
+            .compares
+            .iter()
+            .filter(|compare| !compare.range_end.is_empty())
+        {
+            if view.may_load(0) && matches!(compare.target, Some(CompareTarget::Value(_))) {
+                self.add(view, &range_of(&compare.key, &compare.range_end));
+            }
+        }
+        for operation in txn.success.iter().chain(&txn.failure) {
+            match &operation.kind {
+                Some(OperationKind::Range(range)) => self.add(view, range),
+                Some(OperationKind::DeleteRange(removal)) => self.add_removal(view, removal),
+                Some(OperationKind::Txn(nested)) => self.add_txn(view, nested),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// An upper bound of the keys that a read visits or returns, without visiting them. Deleted keys count: at an old
+/// revision they exist.
+fn keys_of(view: &View, range: &Range) -> u64 {
+    // Sorting by anything but the key visits all of them, whatever the limit.
+    let is_by_key = range.sort_target == SortTarget::Key as i32;
+    let limit = u64::try_from(range.limit)
+        .ok()
+        .filter(|limit| *limit > 0 && is_by_key);
+    // The present is counted without looking.
+    if range.range_end.is_empty() || range.count_only && range.revision <= 0 {
+        return 1;
+    }
+    let keys = view.keys_ever(&range.key, &range.range_end);
+    limit.map_or(keys, |limit| keys.min(limit))
+}
+
+fn range_of(key: &Bytes, range_end: &Bytes) -> Range {
+    Range {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        ..Range::default()
+    }
+}
+
+fn budget_bytes(view: &View) -> u64 {
+    view.paging().map_or(u64::MAX, |paging| paging.budget_bytes())
+}

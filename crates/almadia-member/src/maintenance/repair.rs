@@ -1,0 +1,173 @@
+//! Repairs damaged segments with records from peers, and sends records to peers that do.
+//!
+//! A position means the same record on every member, so any peer may answer. The member goes on serving everything else meanwhile.
+
+use super::{Maintenance, TICK};
+use crate::forward::wire::ask;
+use crate::leader::{LeaderRequestKind, LeaderResponse, LeaderResponseKind};
+use crate::member::{Inner, Member};
+use crate::overview::address_of;
+use almadia_command::Revision;
+use almadia_consensus::{Ended, Lane, PeerAddress};
+use almadia_store::{Position, Record};
+use bytes::Bytes;
+use prost::Message;
+use std::collections::BTreeSet;
+use std::sync::Weak;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Positions in one request at most.
+const POSITIONS_MAX: usize = 1024;
+
+/// Bytes of the records in one response at most; a single record may be larger.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// After this long without a connection or a response, the next peer is asked.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause after a failed repair doubles up to this: each attempt visits all keys.
+const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// Records by position; in a request, without their bytes.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Records {
+    #[prost(message, repeated, tag = "1")]
+    records: Vec<WireRecord>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct WireRecord {
+    #[prost(int64, tag = "1")]
+    revision: i64,
+    #[prost(uint32, tag = "2")]
+    sub: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    encoded: Bytes,
+    /// CRC32C of `encoded`.
+    #[prost(fixed32, tag = "4")]
+    checksum: u32,
+}
+
+impl WireRecord {
+    fn new((revision, sub): Position, encoded: &[u8]) -> Self {
+        Self {
+            revision: revision.0,
+            sub,
+            encoded: Bytes::copy_from_slice(encoded),
+            checksum: crc32c::crc32c(encoded),
+        }
+    }
+
+    fn record(&self) -> Option<Record> {
+        Record::decode(self.sub, &self.encoded).filter(|_| crc32c::crc32c(&self.encoded) == self.checksum)
+    }
+}
+
+impl Maintenance {
+    /// Repairs the segments in which a read has failed.
+    pub(super) async fn repair(&self) -> Result<(), Ended> {
+        let mut pause = TICK;
+        loop {
+            sleep(pause).await;
+            let is_whole = !self.consensus.view().has_damage() || self.repair_once().await?;
+            pause = if is_whole { TICK } else { PAUSE_MAX.min(pause * 2) };
+        }
+    }
+
+    /// False when it makes no more progress.
+    async fn repair_once(&self) -> Result<bool, Ended> {
+        let (mut fetched, mut asked) = (Vec::new(), Vec::new());
+        loop {
+            match self
+                .on_keeper(|keeper, view| keeper.repair_damaged(view, fetched))
+                .await?
+            {
+                Ok(missing) if missing.is_empty() => return Ok(true),
+                Ok(missing) if missing != asked => asked = missing,
+                Ok(_) => break,
+                Err(error) => {
+                    tracing::error!(%error, "cannot write a damaged segment again; will try again");
+                    return Ok(false);
+                }
+            }
+            fetched = Vec::new();
+            let mut missing = asked.iter().copied().collect();
+            for peer in self.consensus.members().iter().filter(|peer| peer.id != self.own) {
+                self.fetch(address_of(peer), &mut missing, &mut fetched).await;
+            }
+            if fetched.is_empty() {
+                break;
+            }
+        }
+        tracing::error!(
+            records = asked.len(), first_revision = %asked[0].0,
+            "no peer has sent the records of a damaged block; will try again. Without peers, overwrite their keys and compact, or restore a backup"
+        );
+        Ok(false)
+    }
+
+    /// Moves records from `missing` to `fetched` for as long as the peer sends any.
+    async fn fetch(
+        &self,
+        peer: PeerAddress,
+        missing: &mut BTreeSet<Position>,
+        fetched: &mut Vec<Record>,
+    ) -> Option<()> {
+        missing.first()?;
+        let mut pipe = timeout(PEER_TIMEOUT, self.network.dial(peer, Lane::Forward))
+            .await
+            .ok()?
+            .ok()?;
+        for number in 1.. {
+            let records = missing
+                .iter()
+                .take(POSITIONS_MAX)
+                .map(|position| WireRecord::new(*position, &[]))
+                .collect();
+            let asked = ask(
+                &mut pipe,
+                number,
+                LeaderRequestKind::ReadRecords(Records { records }),
+            );
+            let LeaderResponseKind::Records(sent) = timeout(PEER_TIMEOUT, asked).await.ok()?? else {
+                break;
+            };
+            let before = missing.len();
+            fetched.extend(
+                sent.records
+                    .iter()
+                    .filter_map(WireRecord::record)
+                    .filter(|record| missing.remove(&record.position())),
+            );
+            if missing.is_empty() || missing.len() == before {
+                break;
+            }
+        }
+        Some(())
+    }
+}
+
+/// Answers a peer's request for records. A member that has diverged sends none.
+pub(crate) fn send_records(member: &Weak<Inner>, asked: &Records) -> Option<LeaderResponse> {
+    let member = Member {
+        inner: member.upgrade()?,
+    };
+    let view = (!member.is_fenced()).then(|| member.view())?;
+    let positions = asked
+        .records
+        .iter()
+        .take(POSITIONS_MAX)
+        .map(|asked| (Revision(asked.revision), asked.sub));
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    for record in view.records_at(positions) {
+        bytes += record.encoded().len();
+        if bytes > RESPONSE_BYTES_MAX && !records.is_empty() {
+            break;
+        }
+        records.push(WireRecord::new(record.position(), record.encoded()));
+    }
+    Some(LeaderResponse {
+        kind: Some(LeaderResponseKind::Records(Records { records })),
+    })
+}

@@ -1,0 +1,92 @@
+//! Tests members with damage in records that they no longer have in memory.
+
+use crate::world::{Tasks, World, put};
+use almadia_command::{Command, Compact, Kind, MemberId, Put, Range};
+use almadia_disk::Disk;
+use almadia_member::Member;
+use almadia_store::{Paging, Refusal};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Members that have evicted the key "old", and the leader, on which the block with it is damaged.
+async fn damaged(size: u64) -> (World, MemberId) {
+    let world = World::new(size);
+    for id in world.ids() {
+        world.start_with(id, Tasks::paged(Paging::eager(1))).await;
+    }
+    let leader = world.leader().await;
+    world.member(leader).propose(put("old", "right")).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    let disk = world.disk(leader);
+    disk.flip_bit(&format!("seg/{}", disk.list("seg").unwrap()[0]), 40, 0);
+    (world, leader)
+}
+
+fn read(member: &Member, key: &'static str) -> Result<Vec<u8>, Refusal> {
+    let answer = member.view().range(&Range {
+        key: key.into(),
+        ..Range::default()
+    })?;
+    Ok(answer.records[0].value().to_vec())
+}
+
+fn keep_value() -> Command {
+    Kind::Put(Put {
+        key: "old".into(),
+        ignore_value: true,
+        ..Put::default()
+    })
+    .into()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_is_refused_until_a_peer_has_sent_the_record() {
+    let (world, id) = damaged(3).await;
+    assert_eq!(read(&world.member(id), "old"), Err(Refusal::Corrupt));
+    sleep(Duration::from_secs(1)).await;
+    assert!(!world.member(id).view().has_damage());
+    assert_eq!(read(&world.member(id), "old").unwrap(), b"right");
+    world.crash(id).await;
+    assert_eq!(read(&world.start(id).await, "old").unwrap(), b"right");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_waits_for_the_repair() {
+    let (world, id) = damaged(3).await;
+    let applied = world.member(id).propose(keep_value()).await.unwrap();
+    assert!(applied.outcome.result.is_ok());
+    assert_eq!(read(&world.member(id), "old").unwrap(), b"right");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_member_goes_on_and_is_whole_once_the_record_is_compacted() {
+    let (world, id) = damaged(1).await;
+    let member = world.member(id);
+    sleep(Duration::from_secs(90)).await;
+    assert!(member.view().has_damage(), "the scrub has found it");
+    member.propose(put("old", "new")).await.unwrap();
+    member
+        .propose(
+            Kind::Compact(Compact {
+                revision: 3,
+                physical: true,
+            })
+            .into(),
+        )
+        .await
+        .unwrap();
+    sleep(Duration::from_secs(30)).await;
+    assert!(!member.view().has_damage());
+    assert_eq!(read(&member, "old").unwrap(), b"new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_member_ends_rather_than_skip_a_command() {
+    let (world, id) = damaged(1).await;
+    let member = world.member(id);
+    assert!(member.propose(keep_value()).await.is_err());
+    let ended = tokio::time::timeout(Duration::from_secs(90), member.ended())
+        .await
+        .unwrap();
+    assert!(ended.0.contains("cannot be read from disk"), "{ended}");
+}

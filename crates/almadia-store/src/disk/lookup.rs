@@ -1,0 +1,190 @@
+//! Finds records in open segments by their position.
+//!
+//! Segments and their blocks ascend by position, and memory has the first position of each block. So a record costs one read, and a
+//! rewrite of its segment changes nothing in the index.
+
+use super::block::{Stored, read_block};
+use super::fields::Fields;
+use super::segment::SegmentInfo;
+use crate::outcome::Refusal;
+use crate::paging::Pager;
+use crate::record::{Position, Record};
+use almadia_command::Revision;
+use almadia_command::planted::{Bug, planted};
+use almadia_disk::DiskFile;
+use std::sync::Arc;
+
+/// The segments of one manifest. They have every record up to `revision` that a read can see at that manifest or later.
+#[derive(Debug, Default)]
+pub(crate) struct Segments {
+    pub(crate) revision: Revision,
+    pub(super) open: Vec<Arc<OpenSegment>>,
+}
+
+/// A complete segment. It stays readable after its name is removed.
+#[derive(Debug)]
+pub(super) struct OpenSegment {
+    pub(super) info: SegmentInfo,
+    pub(super) file: Box<dyn DiskFile>,
+    /// Never empty.
+    pub(super) blocks: Box<[BlockPlace]>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BlockPlace {
+    /// The position of its first record.
+    pub(super) main: i64,
+    pub(super) sub: u32,
+    pub(super) len: u32,
+    pub(super) offset: u64,
+}
+
+/// The number of a segment, and of a block in it.
+type BlockId = (usize, usize);
+
+/// Reads records, and keeps the last block. It reports a block that cannot be read to the pager.
+pub(crate) struct Cursor<'a> {
+    segments: &'a Segments,
+    pager: &'a Pager,
+    block: Option<(BlockId, Result<(), Refusal>)>,
+    stored: Vec<u8>,
+    raw: Vec<u8>,
+    /// Where in `raw` the next record begins; those before it are before `passed`.
+    next: usize,
+    passed: Position,
+}
+
+impl Segments {
+    /// The last block that begins at or before `position`, or else the first of all.
+    fn block_of(&self, position: Position) -> Option<BlockId> {
+        let is_before = |block: &BlockPlace| (Revision(block.main), block.sub) <= position;
+        let segment = self
+            .open
+            .partition_point(|open| open.info.first <= position.0.0)
+            .saturating_sub(1);
+        Some((
+            segment,
+            self.open
+                .get(segment)?
+                .blocks
+                .partition_point(is_before)
+                .saturating_sub(1),
+        ))
+    }
+
+    /// The next block, if it has records up to `last`.
+    fn block_after(&self, (segment, block): BlockId, last: Revision) -> Option<BlockId> {
+        let is_last = block + 1 == self.open[segment].blocks.len();
+        let (segment, block) = if is_last {
+            (segment + 1, 0)
+        } else {
+            (segment, block + 1)
+        };
+        (self.open.get(segment)?.blocks[block].main <= last.0).then_some((segment, block))
+    }
+}
+
+impl<'a> Cursor<'a> {
+    pub(crate) fn new(segments: &'a Segments, pager: &'a Pager) -> Self {
+        Self {
+            segments,
+            pager,
+            block: None,
+            stored: Vec::new(),
+            raw: Vec::new(),
+            next: 0,
+            passed: Position::default(),
+        }
+    }
+
+    /// The record at `position`; `None` when it is not there or cannot be read.
+    pub(crate) fn find(&mut self, position: Position) -> Option<Record> {
+        match self.first_from(self.segments.block_of(position)?, position) {
+            Ok(found) => found.filter(|record| record.position() == position),
+            Err(_) => self.pager.repairs().supplied.get(&position).cloned(),
+        }
+    }
+
+    /// The records from `from` up to revision `last`. Ends after an error.
+    pub(crate) fn scan(
+        mut self,
+        mut from: Position,
+        last: Revision,
+    ) -> impl Iterator<Item = Result<Record, Refusal>> {
+        let mut block = self.segments.block_of(from);
+        std::iter::from_fn(move || {
+            loop {
+                match self.first_from(block?, from) {
+                    Ok(Some(record)) => {
+                        from = (record.mod_revision(), record.sub().saturating_add(1));
+                        return (record.mod_revision() <= last).then_some(Ok(record));
+                    }
+                    Err(refusal) if !planted(Bug::DamagedBlockSkipped) => {
+                        block = None;
+                        return Some(Err(refusal));
+                    }
+                    _ => block = self.segments.block_after(block?, last),
+                }
+            }
+        })
+    }
+
+    /// The first record of a block that is at or after `position`.
+    fn first_from(&mut self, id: BlockId, position: Position) -> Result<Option<Record>, Refusal> {
+        self.enter(id)?;
+        if position < self.passed {
+            self.next = 0;
+        }
+        self.passed = position;
+        let mut fields = Fields(&self.raw[self.next..]);
+        while !fields.is_done() {
+            let stored = Stored::take(&mut fields).ok_or_else(|| self.damaged(id, "a record is cut"))?;
+            if (Revision(stored.main), stored.sub) >= position {
+                return Record::try_from(stored)
+                    .map(Some)
+                    .map_err(|error| self.damaged(id, &error.to_string()));
+            }
+            self.next = self.raw.len() - fields.0.len();
+        }
+        Ok(None)
+    }
+
+    fn enter(&mut self, id: BlockId) -> Result<(), Refusal> {
+        if let Some((_, result)) = self.block.filter(|(last, _)| *last == id) {
+            return result;
+        }
+        let result = self.read(id).map_err(|why| self.damaged(id, &why));
+        (self.block, self.next) = (Some((id, result)), 0);
+        result
+    }
+
+    fn read(&mut self, (segment, block): BlockId) -> Result<(), String> {
+        let (segment, paging) = (&self.segments.open[segment], &self.pager.paging);
+        let place = segment.blocks[block];
+        self.stored.resize(place.len as usize, 0);
+        paging.note_block_read();
+        if !segment.file.read_cached_at(place.offset, &mut self.stored) {
+            let read = paging.block_on(|| segment.file.read_at(place.offset, &mut self.stored));
+            read.map_err(|error| error.cause.to_string())?;
+        }
+        read_block(&self.stored, &mut self.raw)?;
+        // A block that the disk wrote to the wrong place has a right checksum.
+        match Stored::take(&mut Fields(&self.raw)) {
+            Some(first) if first.place() == (place.main, place.sub) => Ok(()),
+            _ => Err("another block is in its place".to_owned()),
+        }
+    }
+
+    fn damaged(&self, (segment, block): BlockId, why: &str) -> Refusal {
+        let info = &self.segments.open[segment].info;
+        if self.pager.repairs().damaged.insert(info.generation) {
+            tracing::error!(
+                file = info.name(),
+                block,
+                why,
+                "a block cannot be read; reads that need it fail until it is repaired. Check the disk"
+            );
+        }
+        Refusal::Corrupt
+    }
+}

@@ -1,0 +1,213 @@
+//! Holds the keys of a leaf with their versions, except the few newest puts.
+
+use super::history::History;
+use super::rows::Rows;
+use super::sweep::{Freed, Holds, Trim};
+use super::version::{Metadata, Version};
+use crate::record::{Position, Record, end_of};
+use std::hint::black_box;
+use triomphe::Arc;
+
+/// Memory of a history without its versions.
+const HISTORY_BYTES: usize = 80;
+
+/// Invariant: a key with an evicted newest version has no record in its history.
+#[derive(Clone, Default)]
+pub(super) struct Base {
+    pub(super) rows: Rows,
+    /// The newest record of each key. Where there is none, the row has its metadata.
+    newest: Column<Record>,
+    older: Column<Arc<History>>,
+}
+
+/// An optional item for each key. It ends with its last item, so it takes no memory without any.
+#[derive(Clone)]
+struct Column<T>(Vec<Option<T>>);
+
+impl Base {
+    #[inline]
+    pub(super) fn newest(&self, slot: usize) -> Version<'_> {
+        match self.newest.get(slot) {
+            Some(record) => Version::Resident(record),
+            None => Version::Evicted(self.rows.metadata(slot)),
+        }
+    }
+
+    /// The key's newest version before `end`.
+    pub(super) fn before(&self, slot: usize, end: Position) -> Option<Version<'_>> {
+        let newest = self.newest(slot);
+        if newest.position() < end {
+            return Some(newest);
+        }
+        self.older.get(slot)?.before(end)
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.newest.items()
+    }
+
+    /// Prefetches what an iteration over older versions needs, level by level: the reads of one level wait together.
+    pub(super) fn touch_history(&self) {
+        black_box(self.older.items().filter(|history| history.has_records()).count());
+        black_box(self.older.items().fold(0, |all, history| all ^ history.touch()));
+    }
+
+    /// Approximate memory, without records and the versions in histories. The allocator rounds up by about an eighth.
+    pub(super) fn bytes(&self) -> usize {
+        let columns = size_of::<usize>() * (self.newest.0.len() + self.older.0.len());
+        (self.rows.bytes() + columns) * 9 / 8 + HISTORY_BYTES * self.older.items().count()
+    }
+
+    /// `has_tombstone`: whether the newest version of any key is one.
+    pub(super) fn holds(&self, has_tombstone: bool) -> Holds {
+        let has_superseded = self.older.items().any(|history| history.has_records())
+            || has_tombstone && self.records().any(Record::is_tombstone);
+        Holds::HISTORY.when(has_tombstone || !self.older.0.is_empty())
+            | Holds::SUPERSEDED.when(has_superseded)
+            | Holds::VALUES.when(!self.newest.0.is_empty())
+    }
+
+    pub(super) fn supersede(&mut self, slot: usize, record: Record) {
+        let history = Arc::make_mut(self.older.place(slot).get_or_insert_default());
+        match self.newest.place(slot).replace(record) {
+            Some(previous) => history.push(previous),
+            None => history.push_evicted([self.rows.metadata(slot)]),
+        }
+    }
+
+    pub(super) fn insert(&mut self, slot: usize, record: Record) {
+        self.rows.insert(slot, record.key());
+        self.older.insert_gap(slot);
+        self.newest.insert_gap(slot);
+        *self.newest.place(slot) = Some(record);
+    }
+
+    pub(super) fn remove(&mut self, slot: usize) {
+        self.rows.remove(slot);
+        self.newest.remove(slot);
+        self.older.remove(slot);
+    }
+
+    pub(super) fn split_off(&mut self, slot: usize) -> Self {
+        Self {
+            rows: self.rows.split_off(slot),
+            newest: self.newest.split_off(slot),
+            older: self.older.split_off(slot),
+        }
+    }
+
+    pub(super) fn append(&mut self, right: &Self) {
+        self.newest.append(self.rows.len(), &right.newest);
+        self.older.append(self.rows.len(), &right.older);
+        self.rows.append(&right.rows);
+    }
+
+    /// Drops and evicts superseded versions.
+    pub(super) fn trim_histories(&mut self, trim: Trim, freed: &mut Freed) {
+        self.touch_history();
+        for slot in 0..self.older.0.len() {
+            if self.older.get(slot).is_none() {
+                continue;
+            }
+            // The version that a read at the compacted revision sees stays, unless it is a tombstone.
+            let dropped = self
+                .before(slot, end_of(trim.compacted))
+                .map(|seen| match seen.is_tombstone() {
+                    true => end_of(trim.compacted),
+                    false => seen.position(),
+                });
+            // A record stays as long as its successor is in the revision log: watchers ask for it as the previous version.
+            let evicted = self
+                .before(slot, end_of(trim.evictable))
+                .map(|seen| seen.position());
+            self.older.place(slot).take_if(|history| {
+                if let Some(end) = dropped.filter(|end| history.has_version_before(*end)) {
+                    Arc::make_mut(history).drop_before(end, freed);
+                }
+                if let Some(end) = evicted.filter(|end| history.has_record_before(*end)) {
+                    Arc::make_mut(history).evict_before(end, freed);
+                }
+                history.is_empty()
+            });
+        }
+        self.older.fit();
+    }
+
+    /// Evicts newest records. The histories must have been trimmed with the same `trim`.
+    pub(super) fn evict_newest(&mut self, trim: Trim, freed: &mut Freed) {
+        let goes = |record: &Record| {
+            record.mod_revision() <= trim.evictable && (trim.evicts_values() || record.is_tombstone())
+        };
+        if !self.records().any(goes) {
+            return;
+        }
+        self.rows.set_metadata(|slot| {
+            let record = self.newest.0.get_mut(slot)?.take_if(|record| goes(record))?;
+            freed.note_evicted(&record);
+            Some(Metadata::of(&record))
+        });
+        self.newest.fit();
+    }
+}
+
+impl<T> Default for Column<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: Clone> Column<T> {
+    fn get(&self, slot: usize) -> Option<&T> {
+        self.0.get(slot)?.as_ref()
+    }
+
+    fn items(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().flatten()
+    }
+
+    fn place(&mut self, slot: usize) -> &mut Option<T> {
+        if slot >= self.0.len() {
+            self.grow_to(slot + 1);
+            self.0.resize(slot + 1, None);
+        }
+        &mut self.0[slot]
+    }
+
+    fn insert_gap(&mut self, slot: usize) {
+        if slot < self.0.len() {
+            self.grow_to(self.0.len() + 1);
+            self.0.insert(slot, None);
+        }
+    }
+
+    fn remove(&mut self, slot: usize) {
+        if slot < self.0.len() {
+            self.0.remove(slot);
+            self.fit();
+        }
+    }
+
+    fn split_off(&mut self, slot: usize) -> Self {
+        let right = self.0.split_off(slot.min(self.0.len()));
+        self.fit();
+        Self(right)
+    }
+
+    fn append(&mut self, at: usize, right: &Self) {
+        if !right.0.is_empty() {
+            self.grow_to(at + right.0.len());
+            self.0.resize(at, None);
+            self.0.extend_from_slice(&right.0);
+        }
+    }
+
+    /// In small steps: doubling would leave much unused in a million leaves.
+    fn grow_to(&mut self, len: usize) {
+        self.0.reserve_exact(len.next_multiple_of(4) - self.0.len());
+    }
+
+    fn fit(&mut self) {
+        while self.0.pop_if(|item| item.is_none()).is_some() {}
+        self.0.shrink_to_fit();
+    }
+}

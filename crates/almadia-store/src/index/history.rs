@@ -1,0 +1,217 @@
+//! Holds the superseded versions of one key: old ones as packed metadata, others as records.
+
+use super::sweep::Freed;
+use super::version::{Metadata, Version};
+use crate::record::{Position, Record};
+use crate::sequence::Sequence;
+use triomphe::{Arc, ThinArc};
+
+/// Up to this many records, a copy is cheaper than a tree. A key with more older versions gets a shared sequence, so that a put to a
+/// frequently written key does not copy all of them.
+const FEW_MAX: usize = 16;
+
+/// A chunk ends at this length, about 60 versions: a search unpacks one chunk.
+const CHUNK_BYTES: usize = if cfg!(test) { 12 } else { 256 };
+
+/// The oldest versions are in `full`, then follow `open` and `resident`. Never empty while the index holds it.
+#[derive(Clone, Default)]
+pub(super) struct History {
+    full: Option<Arc<Vec<Chunk>>>,
+    open: Option<Chunk>,
+    resident: Resident,
+}
+
+/// Packed metadata of consecutive versions. Never empty.
+#[derive(Clone)]
+struct Chunk(ThinArc<(), u8>);
+
+#[derive(Clone)]
+enum Resident {
+    Few(Vec<Record>),
+    Many(Box<Sequence>),
+}
+
+impl History {
+    pub(super) fn is_empty(&self) -> bool {
+        self.full.is_none() && self.open.is_none() && !self.has_records()
+    }
+
+    pub(super) fn has_records(&self) -> bool {
+        self.resident.first().is_some()
+    }
+
+    /// Adds a record that is newer than all versions here.
+    pub(super) fn push(&mut self, record: Record) {
+        self.resident.push(record);
+    }
+
+    /// Adds versions that are newer than all evicted ones, and older than all records.
+    pub(super) fn push_evicted(&mut self, versions: impl IntoIterator<Item = Metadata>) {
+        let (mut bytes, mut before) = (Vec::with_capacity(2 * CHUNK_BYTES), Metadata::default());
+        if let Some(open) = &self.open {
+            bytes.extend_from_slice(&open.0.slice);
+            before = open.iter().last().unwrap_or_default();
+        }
+        for version in versions {
+            version.pack(&before, &mut bytes);
+            before = version;
+            if bytes.len() >= CHUNK_BYTES {
+                Arc::make_mut(self.full.get_or_insert_default()).extend(Chunk::of(&bytes));
+                bytes.clear();
+                before = Metadata::default();
+            }
+        }
+        self.open = Chunk::of(&bytes);
+    }
+
+    /// The newest version before `end`.
+    pub(super) fn before(&self, end: Position) -> Option<Version<'_>> {
+        if let Some(record) = self.resident.before(end) {
+            return Some(Version::Resident(record));
+        }
+        let chunk = self
+            .open
+            .as_ref()
+            .filter(|open| open.begins_before(end))
+            .or_else(|| {
+                let full = self.full.as_ref()?;
+                full[..full.partition_point(|chunk| chunk.begins_before(end))].last()
+            })?;
+        let earlier = chunk.iter().take_while(|version| version.position() < end);
+        earlier.last().map(Version::Evicted)
+    }
+
+    pub(super) fn has_version_before(&self, end: Position) -> bool {
+        match self.full.as_ref().map(|full| &full[0]).or(self.open.as_ref()) {
+            Some(oldest) => oldest.begins_before(end),
+            None => self.has_record_before(end),
+        }
+    }
+
+    pub(super) fn has_record_before(&self, end: Position) -> bool {
+        self.resident
+            .first()
+            .is_some_and(|record| record.position() < end)
+    }
+
+    /// Drops the versions before `end`.
+    pub(super) fn drop_before(&mut self, end: Position, freed: &mut Freed) {
+        if let Some(full) = self.full.take() {
+            let left: Vec<Chunk> = full.iter().filter_map(|chunk| chunk.rest(end, freed)).collect();
+            self.full = (!left.is_empty()).then(|| Arc::new(left));
+        }
+        self.open = self.open.take().and_then(|open| open.rest(end, freed));
+        for record in self.resident.take_before(end) {
+            freed.note_dropped(Version::Resident(&record));
+        }
+    }
+
+    /// Keeps only the metadata of the records before `end`.
+    pub(super) fn evict_before(&mut self, end: Position, freed: &mut Freed) {
+        let records = self.resident.take_before(end);
+        records.iter().for_each(|record| freed.note_evicted(record));
+        self.push_evicted(records.iter().map(Metadata::of));
+    }
+
+    /// Reads each record of a short history.
+    pub(super) fn touch(&self) -> i64 {
+        match &self.resident {
+            Resident::Few(records) => records
+                .iter()
+                .fold(0, |all, record| all ^ record.mod_revision().0),
+            Resident::Many(_) => 0,
+        }
+    }
+}
+
+impl Chunk {
+    fn of(bytes: &[u8]) -> Option<Self> {
+        (!bytes.is_empty()).then(|| Self(ThinArc::from_header_and_slice((), bytes)))
+    }
+
+    fn iter(&self) -> impl Iterator<Item = Metadata> {
+        let (mut bytes, mut last) = (&self.0.slice, Metadata::default());
+        std::iter::from_fn(move || {
+            bytes.first()?;
+            last = Metadata::unpack(&last, &mut bytes);
+            Some(last)
+        })
+    }
+
+    fn begins_before(&self, end: Position) -> bool {
+        self.iter().next().is_some_and(|first| first.position() < end)
+    }
+
+    /// The chunk without its versions before `end`.
+    fn rest(&self, end: Position, freed: &mut Freed) -> Option<Self> {
+        if !self.begins_before(end) {
+            return Some(self.clone());
+        }
+        let (mut bytes, mut before) = (Vec::new(), Metadata::default());
+        for version in self.iter() {
+            if version.position() < end {
+                freed.note_dropped(Version::Evicted(version));
+            } else {
+                version.pack(&before, &mut bytes);
+                before = version;
+            }
+        }
+        Self::of(&bytes)
+    }
+}
+
+impl Default for Resident {
+    fn default() -> Self {
+        Self::Few(Vec::new())
+    }
+}
+
+impl Resident {
+    fn push(&mut self, record: Record) {
+        match self {
+            Self::Few(records) if records.len() < FEW_MAX => records.push(record),
+            Self::Few(records) => {
+                let mut sequence = Sequence::default();
+                records
+                    .drain(..)
+                    .chain([record])
+                    .for_each(|record| sequence.push(record));
+                *self = Self::Many(Box::new(sequence));
+            }
+            Self::Many(sequence) => sequence.push(record),
+        }
+    }
+
+    fn first(&self) -> Option<&Record> {
+        match self {
+            Self::Few(records) => records.first(),
+            Self::Many(sequence) => sequence.get(sequence.start()),
+        }
+    }
+
+    fn before(&self, end: Position) -> Option<&Record> {
+        let is_before = |record: &Record| record.position() < end;
+        match self {
+            Self::Few(records) => records.iter().rfind(|record| is_before(record)),
+            Self::Many(sequence) => sequence.get(sequence.partition_point(is_before).checked_sub(1)?),
+        }
+    }
+
+    fn take_before(&mut self, end: Position) -> Vec<Record> {
+        let is_before = |record: &Record| record.position() < end;
+        match self {
+            Self::Few(records) => {
+                let left = records.split_off(records.partition_point(is_before));
+                std::mem::replace(records, left)
+            }
+            Self::Many(sequence) => {
+                let positions = sequence.start()..sequence.partition_point(is_before);
+                let taken = positions.filter_map(|_| sequence.pop_front()).collect();
+                if sequence.len() <= FEW_MAX as u64 / 2 {
+                    *self = Self::Few(sequence.iter_from(0).cloned().collect());
+                }
+                taken
+            }
+        }
+    }
+}

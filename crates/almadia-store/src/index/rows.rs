@@ -1,0 +1,218 @@
+//! Packs the keys of a leaf, and the metadata of evicted records, into one allocation.
+//!
+//! ```text
+//! prefix of all keys; for each key: suffix length (varint), suffix, metadata length (one byte), metadata
+//! ```
+
+use super::version::Metadata;
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
+use std::cmp::Ordering;
+
+/// Ascending keys. A row has no metadata until its record is evicted for the first time.
+#[derive(Clone, Default)]
+pub(super) struct Rows {
+    bytes: Vec<u8>,
+    prefix_len: u32,
+    len: u32,
+    /// The bytes of the last row. Keys often arrive in ascending order, and a search then reads only that row.
+    last_bytes: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Row<'a> {
+    suffix: &'a [u8],
+    metadata: &'a [u8],
+}
+
+/// The bytes of the rows that are still to come.
+struct Iter<'a>(&'a [u8]);
+
+impl<'a> Iterator for Iter<'a> {
+    type Item = Row<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Row<'a>> {
+        let (suffix, rest) = match self.0 {
+            [] => return None,
+            [len @ 0..0x80, rest @ ..] => rest.split_at(usize::from(*len)),
+            mut rest => {
+                let len = decode_varint(&mut rest).expect("rows never leave memory");
+                rest.split_at(len as usize)
+            }
+        };
+        let (metadata, rest) = rest[1..].split_at(usize::from(rest[0]));
+        self.0 = rest;
+        Some(Row { suffix, metadata })
+    }
+}
+
+impl Rows {
+    pub(super) fn len(&self) -> usize {
+        self.len as usize
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The slot of `key`, or the one at which to insert it.
+    pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
+        let Some(sought) = key.strip_prefix(self.prefix()) else {
+            return Err(if key < self.prefix() { 0 } else { self.len() });
+        };
+        if Iter(&self.bytes[self.bytes.len() - self.last_bytes..])
+            .next()
+            .is_none_or(|last| last.suffix.iter().lt(sought))
+        {
+            return Err(self.len());
+        }
+        for (slot, row) in self.iter().enumerate() {
+            // Byte by byte: suffixes differ early, sooner than a call of `memcmp` pays.
+            match row.suffix.iter().cmp(sought) {
+                Ordering::Less => {}
+                Ordering::Equal => return Ok(slot),
+                Ordering::Greater => return Err(slot),
+            }
+        }
+        Err(self.len())
+    }
+
+    pub(super) fn key(&self, slot: usize) -> Vec<u8> {
+        [self.prefix(), self.row(slot).suffix].concat()
+    }
+
+    /// The metadata that was set last for this slot.
+    pub(super) fn metadata(&self, slot: usize) -> Metadata {
+        Metadata::unpack(&Metadata::default(), &mut self.row(slot).metadata)
+    }
+
+    /// Sets the metadata of each slot for which `new` returns some.
+    pub(super) fn set_metadata(&mut self, mut new: impl FnMut(usize) -> Option<Metadata>) {
+        let (mut rows, mut packed) = (Self::with_prefix(self.prefix()), Vec::new());
+        for (slot, mut row) in self.iter().enumerate() {
+            if let Some(metadata) = new(slot) {
+                packed.clear();
+                metadata.pack(&Metadata::default(), &mut packed);
+                row.metadata = &packed;
+            }
+            rows.push(self.prefix(), row);
+        }
+        *self = rows.fitted();
+    }
+
+    pub(super) fn insert(&mut self, slot: usize, key: &[u8]) {
+        if self.len == 0 {
+            *self = Self::with_prefix(key).fitted();
+        } else if !key.starts_with(self.prefix()) {
+            let mut rows = Self::with_prefix(shared(key, self.prefix()));
+            self.iter().for_each(|row| rows.push(self.prefix(), row));
+            *self = rows.fitted();
+        }
+        let (start, end, last_bytes) = (self.offset(slot), self.bytes.len(), self.last_bytes);
+        let suffix_len = key.len() - self.prefix().len();
+        self.bytes
+            .reserve_exact(encoded_len_varint(suffix_len as u64) + suffix_len + 1);
+        self.push(
+            &[],
+            Row {
+                suffix: key,
+                metadata: &[],
+            },
+        );
+        if start < end {
+            self.bytes[start..].rotate_left(end - start);
+            self.last_bytes = last_bytes;
+        }
+    }
+
+    pub(super) fn remove(&mut self, slot: usize) {
+        self.bytes.drain(self.offset(slot)..self.offset(slot + 1));
+        self.len -= 1;
+        self.last_bytes = self.bytes.len() - self.offset(self.len().saturating_sub(1));
+    }
+
+    pub(super) fn split_off(&mut self, slot: usize) -> Self {
+        let right = self.part(slot, self.len());
+        *self = self.part(0, slot);
+        right
+    }
+
+    pub(super) fn append(&mut self, right: &Self) {
+        let mut rows = Self::with_prefix(shared(self.prefix(), right.prefix()));
+        for side in [&*self, right] {
+            side.iter().for_each(|row| rows.push(side.prefix(), row));
+        }
+        *self = rows.fitted();
+    }
+
+    fn part(&self, start: usize, end: usize) -> Self {
+        if start == end {
+            return Self::default();
+        }
+        // What the first and the last key share, those between share too.
+        let mut rows = Self::with_prefix(shared(&self.key(start), &self.key(end - 1)));
+        self.iter()
+            .take(end)
+            .skip(start)
+            .for_each(|row| rows.push(self.prefix(), row));
+        rows.fitted()
+    }
+
+    /// Rows to fill; [`Rows::fitted`] ends that.
+    fn with_prefix(prefix: &[u8]) -> Self {
+        const USUAL_BYTES: usize = 1024;
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        bytes.extend_from_slice(prefix);
+        Self {
+            bytes,
+            prefix_len: prefix.len() as u32,
+            len: 0,
+            last_bytes: 0,
+        }
+    }
+
+    /// A copy without spare capacity. Shrinking in place may keep twice the memory.
+    fn fitted(&self) -> Self {
+        self.clone()
+    }
+
+    /// Appends a row that has `prefix` where it comes from.
+    fn push(&mut self, prefix: &[u8], row: Row<'_>) {
+        let (own, start) = (self.prefix().len(), self.bytes.len());
+        let (head, tail) = (
+            &prefix[own.min(prefix.len())..],
+            &row.suffix[own.saturating_sub(prefix.len())..],
+        );
+        encode_varint((head.len() + tail.len()) as u64, &mut self.bytes);
+        for part in [head, tail, &[row.metadata.len() as u8], row.metadata] {
+            self.bytes.extend_from_slice(part);
+        }
+        self.len += 1;
+        self.last_bytes = self.bytes.len() - start;
+    }
+
+    fn prefix(&self) -> &[u8] {
+        &self.bytes[..self.prefix_len as usize]
+    }
+
+    fn iter(&self) -> Iter<'_> {
+        Iter(&self.bytes[self.prefix_len as usize..])
+    }
+
+    fn row(&self, slot: usize) -> Row<'_> {
+        self.iter().nth(slot).expect("a slot below the length has a row")
+    }
+
+    fn offset(&self, slot: usize) -> usize {
+        if slot == self.len() {
+            return self.bytes.len();
+        }
+        let mut rest = self.iter();
+        rest.by_ref().take(slot).for_each(drop);
+        self.bytes.len() - rest.0.len()
+    }
+}
+
+fn shared<'a>(a: &'a [u8], b: &[u8]) -> &'a [u8] {
+    &a[..a.iter().zip(b).take_while(|(a, b)| a == b).count()]
+}

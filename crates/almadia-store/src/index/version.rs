@@ -1,0 +1,149 @@
+//! Describes one version of a key, whether its record is in memory or evicted.
+
+use crate::record::{Position, Record, RecordParts};
+use almadia_command::{LeaseId, Revision};
+use prost::encoding::{decode_varint, encode_varint};
+
+const TOMBSTONE: u64 = 1;
+const HAS_SUB: u64 = 2;
+/// Version, create revision and lease do not follow from the version before, and are written out.
+const SPELLED_OUT: u64 = 4;
+const FLAG_BITS: u32 = 3;
+
+/// One version of a key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Version<'a> {
+    Resident(&'a Record),
+    Evicted(Metadata),
+}
+
+/// A record without its key and value: enough to compare, count and overwrite it, and to find it on disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Metadata {
+    main: i64,
+    create: i64,
+    version: i64,
+    lease: i64,
+    sub: u32,
+    encoded_len: u32,
+    is_tombstone: bool,
+}
+
+impl Version<'_> {
+    pub(crate) fn position(&self) -> Position {
+        match self {
+            Self::Resident(record) => record.position(),
+            Self::Evicted(metadata) => metadata.position(),
+        }
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        self.position().0
+    }
+
+    pub(crate) fn is_tombstone(&self) -> bool {
+        match self {
+            Self::Resident(record) => record.is_tombstone(),
+            Self::Evicted(metadata) => metadata.is_tombstone,
+        }
+    }
+
+    pub(crate) fn encoded_len(&self) -> u64 {
+        match self {
+            Self::Resident(record) => record.encoded().len() as u64,
+            Self::Evicted(metadata) => metadata.encoded_len.into(),
+        }
+    }
+}
+
+impl Metadata {
+    pub(super) fn of(record: &Record) -> Self {
+        let parts = record.parts();
+        Self {
+            main: parts.main.0,
+            create: parts.create_revision.0,
+            version: parts.version,
+            lease: parts.lease.0,
+            sub: parts.sub,
+            encoded_len: u32::try_from(record.encoded().len()).expect("a record fits into a block"),
+            is_tombstone: parts.tombstone,
+        }
+    }
+
+    pub(super) fn position(&self) -> Position {
+        (Revision(self.main), self.sub)
+    }
+
+    /// The stub for this version of `key`; for a tombstone the whole record, which has no value.
+    pub(super) fn record(&self, key: &[u8]) -> Record {
+        let parts = RecordParts {
+            main: Revision(self.main),
+            sub: self.sub,
+            create_revision: Revision(self.create),
+            version: self.version,
+            lease: LeaseId(self.lease),
+            tombstone: self.is_tombstone,
+            key,
+            value: &[],
+        };
+        match self.is_tombstone {
+            true => Record::from_parts(parts),
+            false => Record::stub(parts, self.encoded_len),
+        }
+    }
+
+    /// Appends the differences from `before`: usually four to six bytes.
+    pub(super) fn pack(&self, before: &Self, into: &mut Vec<u8>) {
+        let follows =
+            (self.create, self.version, self.lease) == before.successor(self.main, self.is_tombstone);
+        let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
+        let flags =
+            flag(self.is_tombstone, TOMBSTONE) | flag(self.sub > 0, HAS_SUB) | flag(!follows, SPELLED_OUT);
+        encode_varint(self.main.wrapping_sub(before.main).cast_unsigned(), into);
+        encode_varint(u64::from(self.encoded_len) << FLAG_BITS | flags, into);
+        if self.sub > 0 {
+            encode_varint(self.sub.into(), into);
+        }
+        if !follows {
+            for number in [self.create, self.version, self.lease] {
+                encode_varint(number.cast_unsigned(), into);
+            }
+        }
+    }
+
+    /// Takes what [`Metadata::pack`] appended off the front of `bytes`.
+    pub(super) fn unpack(before: &Self, bytes: &mut &[u8]) -> Self {
+        let mut next = || decode_varint(bytes).expect("packed metadata never leaves memory");
+        let main = before.main.wrapping_add(next().cast_signed());
+        let len_and_flags = next();
+        let is_tombstone = len_and_flags & TOMBSTONE != 0;
+        let sub = if len_and_flags & HAS_SUB != 0 {
+            next() as u32
+        } else {
+            0
+        };
+        let (create, version, lease) = match len_and_flags & SPELLED_OUT {
+            0 => before.successor(main, is_tombstone),
+            _ => (next().cast_signed(), next().cast_signed(), next().cast_signed()),
+        };
+        let encoded_len = (len_and_flags >> FLAG_BITS) as u32;
+        Self {
+            main,
+            create,
+            version,
+            lease,
+            sub,
+            encoded_len,
+            is_tombstone,
+        }
+    }
+
+    /// Create revision, version and lease of the next version, if that keeps the lease.
+    fn successor(&self, main: i64, is_tombstone: bool) -> (i64, i64, i64) {
+        match self.version {
+            _ if is_tombstone => (0, 0, 0),
+            0 => (main, 1, 0),
+            version => (self.create, version.wrapping_add(1), self.lease),
+        }
+    }
+}

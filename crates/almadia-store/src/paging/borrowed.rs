@@ -1,0 +1,73 @@
+//! Lends records for as long as their view lives, also those read from disk.
+//!
+//! These functions cannot return an error, and what they read from disk stays in memory with the view. So a server does not use them.
+
+use crate::outcome::Refusal;
+use crate::record::Record;
+use crate::view::View;
+use almadia_command::Revision;
+use std::borrow::Cow;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Records that were read from disk and lent out. A clone is empty.
+#[derive(Default)]
+pub(crate) struct Pinned {
+    count: AtomicU64,
+    root: Node,
+}
+
+/// A binary tree that only grows; the bits of a record's number are its path.
+#[derive(Default)]
+struct Node {
+    record: OnceLock<Record>,
+    children: OnceLock<Box<[Node; 2]>>,
+}
+
+impl Clone for Pinned {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl View {
+    /// The newest version of `key`, if the key exists.
+    ///
+    /// # Panics
+    /// When it is evicted and cannot be read. [`View::range`] returns an error instead.
+    pub fn get(&self, key: &[u8]) -> Option<&Record> {
+        Some(self.pin(self.load(self.newest(key)?)))
+    }
+
+    /// As [`View::changes_after`]. It also has the compacted records that no checkpoint holds yet.
+    ///
+    /// # Panics
+    /// When an evicted record cannot be read.
+    pub fn records_after(&self, revision: Revision) -> impl Iterator<Item = &Record> {
+        self.changes_after(revision).map(|record| self.pin(record))
+    }
+
+    /// As [`View::history`].
+    ///
+    /// # Panics
+    /// When an evicted record cannot be read.
+    pub fn versions(&self, key: &[u8], below: Option<Revision>) -> impl Iterator<Item = &Record> {
+        self.history(key, below).map(|record| self.pin(record))
+    }
+
+    fn pin<'a>(&'a self, record: Result<Cow<'a, Record>, Refusal>) -> &'a Record {
+        let record = match record.expect("an evicted record can be read") {
+            Cow::Borrowed(record) => return record,
+            Cow::Owned(record) => record,
+        };
+        let (mut node, mut path) = (
+            &self.pinned.root,
+            self.pinned.count.fetch_add(1, Ordering::Relaxed),
+        );
+        while path > 0 {
+            node = &node.children.get_or_init(Box::default)[(path % 2) as usize];
+            path /= 2;
+        }
+        node.record.get_or_init(|| record)
+    }
+}

@@ -1,0 +1,120 @@
+//! Reads evicted records: by their stubs, by position, or in the order of changes.
+//!
+//! A record that cannot be read gives [`Refusal::Corrupt`], never other data.
+
+use crate::disk::Cursor;
+use crate::outcome::{Answer, Refusal, TxnAnswer};
+use crate::record::{Position, Record, end_of};
+use crate::view::View;
+use almadia_command::Revision;
+use std::borrow::Cow;
+
+/// Loading more records than this takes long even from the page cache, so it counts as waiting for the disk.
+const QUICK_RECORDS_MAX: usize = 64;
+
+impl View {
+    /// Replaces the stubs in the answer to a command by their records. The view must include that command.
+    ///
+    /// # Errors
+    /// [`Refusal::Corrupt`] when a record cannot be read, or has been compacted and collected since.
+    pub fn load_answer(&self, answer: &mut Answer) -> Result<(), Refusal> {
+        match answer {
+            Answer::Put { prev } => self.load_all(prev),
+            Answer::DeleteRange { prev, .. } => self.load_all(prev),
+            Answer::Range(range) => self.load_all(&mut range.records),
+            Answer::Txn(txn) => self.load_txn(txn),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn load_txn(&self, txn: &mut TxnAnswer) -> Result<(), Refusal> {
+        txn.responses
+            .iter_mut()
+            .try_for_each(|operation| self.load_answer(&mut operation.answer))
+    }
+
+    pub(crate) fn load<'a>(&self, mut record: Cow<'a, Record>) -> Result<Cow<'a, Record>, Refusal> {
+        if record.is_stub() {
+            self.load_all([record.to_mut()])?;
+        }
+        Ok(record)
+    }
+
+    /// Replaces stubs by their records, in the order of the files: each block is read once, and the kernel reads ahead.
+    pub(crate) fn load_all<'a>(
+        &self,
+        records: impl IntoIterator<Item = &'a mut Record>,
+    ) -> Result<(), Refusal> {
+        let Some(paged) = &self.paged else { return Ok(()) };
+        let mut stubs = Vec::new();
+        for stub in records.into_iter().filter(|record| record.is_stub()) {
+            match paged.pager.cached(stub.position()) {
+                Some(record) => *stub = record,
+                None => stubs.push(stub),
+            }
+        }
+        let is_quick = stubs.len() <= QUICK_RECORDS_MAX;
+        let read = || {
+            stubs.sort_unstable_by_key(|stub| stub.position());
+            let mut cursor = Cursor::new(&paged.segments, &paged.pager);
+            for stub in stubs {
+                *stub = cursor
+                    .find(stub.position())
+                    .filter(|record| stub.is_stub_of(record))
+                    .ok_or(Refusal::Corrupt)?;
+                paged.pager.cache(stub);
+            }
+            Ok(())
+        };
+        if is_quick {
+            read()
+        } else {
+            paged.pager.paging.block_on(read)
+        }
+    }
+
+    /// The records at these positions, for a peer that repairs a segment. Leaves out those that this store cannot read.
+    pub fn records_at(&self, positions: impl IntoIterator<Item = Position>) -> impl Iterator<Item = Record> {
+        let mut cursor = self.cursor();
+        positions.into_iter().filter_map(move |position| {
+            let recent = self
+                .revlog
+                .get(self.revlog.partition_point(|record| record.position() < position));
+            let recent = recent.filter(|record| record.position() == position).cloned();
+            recent.or_else(|| cursor.as_mut()?.find(position))
+        })
+    }
+
+    /// Every record after `revision`, in the order of the changes, superseded ones and tombstones included. Complete from the compacted
+    /// revision on. Nothing after an error may be used.
+    pub fn changes_after(
+        &self,
+        revision: Revision,
+    ) -> impl Iterator<Item = Result<Cow<'_, Record>, Refusal>> {
+        let from = end_of(revision).max((self.compacted, 0));
+        let cursor = self.cursor().filter(|_| from.0 <= self.released);
+        // The revision log may still have a part of the revision that it released last.
+        let recent = self.recent_after(if cursor.is_some() { self.released } else { revision });
+        let evicted = cursor
+            .map(|cursor| cursor.scan(from, self.released))
+            .into_iter()
+            .flatten();
+        evicted
+            .map(|record| record.map(Cow::Owned))
+            .chain(recent.map(|record| Ok(Cow::Borrowed(record))))
+    }
+
+    /// Runs `work`, which may read all changes after `revision`.
+    pub(crate) fn scanning<T>(&self, revision: Revision, work: impl FnOnce() -> T) -> T {
+        match self.paging().filter(|_| revision < self.released) {
+            Some(paging) => paging.block_on(work),
+            None => work(),
+        }
+    }
+
+    fn cursor(&self) -> Option<Cursor<'_>> {
+        self.paged
+            .as_ref()
+            .map(|paged| Cursor::new(&paged.segments, &paged.pager))
+    }
+}

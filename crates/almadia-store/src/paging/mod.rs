@@ -1,0 +1,187 @@
+//! Keeps a store within a memory budget: evicted records are read from segments.
+//!
+//! The index always has every key and the metadata of every version. Eviction changes no result, so each member evicts at its own
+//! pace. `compaction.rs` evicts; this module divides the budget and reads back.
+
+mod borrowed;
+mod load;
+mod pager;
+
+pub(crate) use borrowed::Pinned;
+pub(crate) use pager::Pager;
+
+use crate::disk::Segments;
+use crate::view::View;
+use almadia_command::Revision;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Index, records and cache take this many fifths of the budget. The rest is for the log, requests and the allocator.
+const STORE_FIFTHS: u64 = 3;
+
+/// The revision log keeps this much in memory before its older records are evicted, or a sixteenth of the budget if that is less.
+const RECENT_BYTES_MAX: u64 = 16 << 20;
+
+/// Approximate memory of a superseded version in a history.
+const VERSION_BYTES: u64 = 6;
+
+/// Runs work that may wait for the disk, without delaying other tasks of the caller's thread.
+pub type Blocking = fn(&mut dyn FnMut());
+
+/// The memory budget of a store. It may change at any time.
+#[derive(Debug)]
+pub struct Paging {
+    budget_bytes: AtomicU64,
+    /// Taken from the values while the process is over the budget.
+    withheld_bytes: AtomicU64,
+    /// See [`Paging::eager`].
+    eager_bytes: Option<u64>,
+    blocking: Blocking,
+    blocks_read: AtomicU64,
+}
+
+/// The approximate memory of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Memory {
+    /// Keys and the metadata of their versions: this is never evicted.
+    pub index_bytes: u64,
+    /// Records that are not evicted.
+    pub record_bytes: u64,
+    /// Evicted records that were read again.
+    pub cache_bytes: u64,
+}
+
+/// A view's access to its evicted records.
+#[derive(Clone, Debug)]
+pub(crate) struct Paged {
+    pub(crate) pager: Arc<Pager>,
+    /// Has every record that this view has evicted, and keeps the files open after the keeper has replaced them.
+    pub(crate) segments: Arc<Segments>,
+    /// The revision log must give up its records up to here. Not above the revision of `segments`.
+    pub(crate) evict_to: Revision,
+    /// The newest record of some key may be evicted.
+    pub(crate) evicts_values: bool,
+}
+
+impl Paging {
+    /// With a budget of `u64::MAX` only superseded versions are evicted.
+    pub fn new(budget_bytes: u64, blocking: Blocking) -> Arc<Self> {
+        Arc::new(Self {
+            budget_bytes: budget_bytes.into(),
+            eager_bytes: None,
+            blocking,
+            blocks_read: 0.into(),
+            withheld_bytes: 0.into(),
+        })
+    }
+
+    /// Evicts everything except about `recent_bytes` of the newest changes, and has no budget for the index. For tools that only check or
+    /// copy a store, and for tests. Callers must be allowed to block.
+    pub fn eager(recent_bytes: u64) -> Arc<Self> {
+        Arc::new(Self {
+            budget_bytes: u64::MAX.into(),
+            eager_bytes: Some(recent_bytes),
+            blocking: |work| work(),
+            blocks_read: 0.into(),
+            withheld_bytes: 0.into(),
+        })
+    }
+
+    /// The current budget.
+    pub fn budget_bytes(&self) -> u64 {
+        self.budget_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Changes the budget; the store follows with its next slices.
+    pub fn set_budget_bytes(&self, bytes: u64) {
+        self.budget_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Reports the memory of the whole process, about once a second. Clients and the allocator's gaps may take more than the store leaves
+    /// them; then values give way. In small steps, because the allocator frees memory late.
+    pub fn note_process_bytes(&self, bytes: u64) {
+        let (budget, withheld) = (self.budget_bytes(), self.withheld_bytes.load(Ordering::Relaxed));
+        let (over, under) = (
+            bytes.saturating_sub(budget),
+            (budget / 10 * 9).saturating_sub(bytes),
+        );
+        let withheld = (withheld + over / 4).saturating_sub(under / 4).min(budget / 2);
+        self.withheld_bytes.store(withheld, Ordering::Relaxed);
+    }
+
+    /// Blocks that were read for evicted records.
+    pub fn blocks_read(&self) -> u64 {
+        self.blocks_read.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_block_read(&self) {
+        self.blocks_read.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn recent_bytes(&self) -> u64 {
+        self.eager_bytes
+            .unwrap_or(RECENT_BYTES_MAX.min(self.budget_bytes() / 16))
+    }
+
+    /// The memory for records and cache beside an index of this size.
+    fn value_bytes(&self, index_bytes: u64) -> u64 {
+        let budget = self.eager_bytes.map_or(self.budget_bytes(), |_| 0);
+        (budget / 5 * STORE_FIFTHS)
+            .saturating_sub(index_bytes + self.withheld_bytes.load(Ordering::Relaxed))
+            .max(budget / 8)
+    }
+
+    pub(crate) fn block_on<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (mut work, mut result) = (Some(work), None);
+        (self.blocking)(&mut || result = work.take().map(|work| work()));
+        result.expect("`Blocking` runs its work once")
+    }
+}
+
+impl View {
+    /// The budget; `None` for a store that keeps everything in memory.
+    pub fn paging(&self) -> Option<&Arc<Paging>> {
+        self.paged.as_ref().map(|paged| &paged.pager.paging)
+    }
+
+    /// The memory in use.
+    pub fn memory(&self) -> Memory {
+        let superseded = self.sizes.revisions - self.index.total().entries;
+        Memory {
+            index_bytes: self.index.bytes() + superseded * VERSION_BYTES,
+            record_bytes: self.index.record_bytes(),
+            cache_bytes: self.paged.as_ref().map_or(0, |paged| paged.pager.cache_bytes()),
+        }
+    }
+
+    /// Whether a segment is damaged and waits for [`Keeper::repair_damaged`](crate::disk::Keeper::repair_damaged).
+    pub fn has_damage(&self) -> bool {
+        self.paged
+            .as_ref()
+            .is_some_and(|paged| !paged.pager.repairs().damaged.is_empty())
+    }
+
+    /// Whether the newest records of keys must be evicted.
+    pub(crate) fn is_over_budget(&self) -> bool {
+        self.paging().is_some_and(|paging| {
+            let memory = self.memory();
+            memory.record_bytes + memory.cache_bytes > paging.value_bytes(memory.index_bytes)
+        })
+    }
+
+    /// Sizes the cache by the budget; call it now and then. While only history is on disk it stays small. Otherwise it may take most of the memory for values: as it fills
+    /// with records that clients read, it pushes those out of the index that they do not read.
+    pub fn fit_cache(&self) {
+        let Some(paged) = &self.paged else { return };
+        let paging = &paged.pager.paging;
+        let value_bytes = if paged.evicts_values {
+            paging.value_bytes(self.memory().index_bytes)
+        } else {
+            0
+        };
+        let recent_bytes = paging.recent_bytes();
+        paged
+            .pager
+            .resize_cache(value_bytes.saturating_sub(recent_bytes).max(recent_bytes / 2));
+    }
+}

@@ -1,0 +1,240 @@
+//! Tests that a store stays within its budget, and what its reads cost then.
+
+use crate::common::{TERM, compact, noise, put};
+use almadia_command::{Command, LogIndex, Range, Revision};
+use almadia_disk::{Disk, MemDisk};
+use almadia_store::disk::{Keeper, Options};
+use almadia_store::watch::{KeyRange, Told, Watch};
+use almadia_store::{Paging, Store, View};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+const BUDGET_BYTES: u64 = 1 << 20;
+
+struct Paged {
+    disk: MemDisk,
+    paging: Arc<Paging>,
+    keeper: Keeper,
+    store: Store,
+}
+
+impl Paged {
+    fn open(disk: MemDisk, budget_bytes: u64) -> Self {
+        let paging = Paging::new(budget_bytes, |work| work());
+        let options = Options {
+            segment_bytes: 256 << 10,
+            ..Options::deterministic()
+        };
+        let (keeper, store) = Keeper::open_paged(Arc::new(disk.clone()), options, Some(&paging)).unwrap();
+        Self {
+            disk,
+            paging,
+            keeper,
+            store,
+        }
+    }
+
+    /// Put `n` writes `value(n)` to `key(n % keys)` at revision `n + 2`.
+    fn filled(puts: u64, keys: u64) -> Self {
+        let mut paged = Self::open(MemDisk::new(), BUDGET_BYTES);
+        (0..puts).for_each(|number| paged.apply(&put(&key(number % keys), &value(number))));
+        paged
+    }
+
+    fn apply(&mut self, command: &Command) {
+        let index = LogIndex(self.store.publish().applied().0.0 + 1);
+        assert!(self.store.apply_unheard(index, TERM, command));
+        let view = self.store.publish();
+        if view.needs_checkpoint() {
+            // It fails on a full disk.
+            let _ = self.keeper.checkpoint(&view);
+        }
+        self.view();
+    }
+
+    fn view(&mut self) -> Arc<View> {
+        while self.store.compact_slice(64) {}
+        self.store.publish()
+    }
+
+    fn bytes(&mut self) -> u64 {
+        let memory = self.view().memory();
+        memory.index_bytes + memory.record_bytes + memory.cache_bytes
+    }
+
+    fn blocks_for(&mut self, range: &Range) -> u64 {
+        let before = self.paging.blocks_read();
+        assert!(self.view().range(range).unwrap().count > 0);
+        self.paging.blocks_read() - before
+    }
+}
+
+fn key(number: u64) -> String {
+    format!("/registry/pods/{number:06}")
+}
+
+fn value(number: u64) -> Vec<u8> {
+    noise(number, 1000)
+}
+
+fn one(number: u64) -> Range {
+    Range {
+        key: key(number).into(),
+        ..Range::default()
+    }
+}
+
+fn all() -> Range {
+    Range {
+        range_end: "\0".into(),
+        ..one(0)
+    }
+}
+
+#[test]
+fn ten_times_the_budget_fits_also_after_a_restart() {
+    let mut paged = Paged::filled(10_000, 10_000);
+    let view = paged.view();
+    paged.keeper.checkpoint(&view).unwrap();
+    let restarted = Paged::open(paged.disk.copy(), BUDGET_BYTES);
+    for mut paged in [paged, restarted] {
+        let records = paged.view().range(&all()).unwrap().records;
+        assert!(
+            records
+                .iter()
+                .map(|record| record.value())
+                .eq((0..10_000).map(value))
+        );
+        assert!(
+            paged.bytes() < BUDGET_BYTES * 2 / 3,
+            "{:?}",
+            paged.view().memory()
+        );
+    }
+}
+
+#[test]
+fn history_costs_a_few_bytes_and_the_present_no_read() {
+    let mut paged = Paged::filled(10_000, 50);
+    assert!(paged.bytes() < 300_000, "{:?}", paged.view().memory());
+    assert_eq!(paged.blocks_for(&all()), 0);
+    assert_eq!(
+        paged.view().hash_at(Revision(101)),
+        Paged::filled(100, 50).view().hash_at(Revision(101))
+    );
+}
+
+#[test]
+fn an_evicted_value_costs_one_read_once_and_keys_cost_none() {
+    let mut paged = Paged::filled(3000, 3000);
+    assert_eq!(
+        paged.blocks_for(&Range {
+            keys_only: true,
+            ..all()
+        }),
+        0
+    );
+    assert_eq!((paged.blocks_for(&one(7)), paged.blocks_for(&one(7))), (1, 0));
+    assert!(
+        paged.blocks_for(&all()) < 3000 / 10,
+        "a range reads each block once"
+    );
+    assert_eq!(
+        paged.blocks_for(&one(7)),
+        0,
+        "a scan does not push out what is in use"
+    );
+}
+
+#[test]
+fn the_store_follows_a_smaller_budget() {
+    let mut paged = Paged::filled(400, 400);
+    assert_eq!(paged.view().evicted_bytes(&all(), u64::MAX), 0);
+    paged.paging.set_budget_bytes(BUDGET_BYTES / 4);
+    assert!(paged.bytes() < BUDGET_BYTES / 4);
+    assert!(paged.view().evicted_bytes(&all(), u64::MAX) > 200_000);
+}
+
+#[test]
+fn a_watcher_receives_evicted_changes_and_previous_values() {
+    let mut paged = Paged::filled(4000, 2000);
+    let mut watches = paged.store.watches().watches();
+    watches.add(Watch {
+        from: Some(Revision(2)),
+        prev: true,
+        ..Watch::all(KeyRange::new(&all().key, &all().range_end))
+    });
+    let (mut received, mut context) = (0, Context::from_waker(Waker::noop()));
+    for turn in 0..1000 {
+        if turn == 900 {
+            // The watcher is live by now.
+            paged.apply(&put(&key(0), &value(4000)));
+            watches.ask_progress(None);
+        }
+        let Poll::Ready(Some(Told::Events { events, .. })) = watches.poll_next(&mut context) else {
+            continue;
+        };
+        for event in events.iter() {
+            assert_eq!(event.record.value(), value(received));
+            assert_eq!(
+                event.prev.as_ref().map(|prev| prev.value().to_vec()),
+                received.checked_sub(2000).map(value)
+            );
+            received += 1;
+        }
+    }
+    assert_eq!(received, 4001);
+}
+
+#[test]
+fn records_stay_in_memory_while_the_disk_is_full() {
+    let mut paged = Paged::filled(1000, 1000);
+    let space = paged.disk.space().unwrap();
+    paged
+        .disk
+        .set_capacity(space.total_bytes - space.free_bytes + 100);
+    (1000..2000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
+    assert_eq!(paged.view().range(&all()).unwrap().records.len(), 2000);
+    assert!(paged.bytes() > BUDGET_BYTES);
+    paged.disk.set_capacity(space.total_bytes);
+    paged.apply(&put("more", b"room"));
+    assert!(paged.bytes() < BUDGET_BYTES * 2 / 3);
+}
+
+#[test]
+fn an_idle_store_frees_its_files_and_an_old_view_still_reads() {
+    let mut paged = Paged::filled(5000, 10);
+    let old = paged.view();
+    paged.apply(&compact(5001));
+    let view = paged.view();
+    while paged.keeper.collect_garbage(&view).unwrap() {}
+    paged.keeper.remove_replaced().unwrap();
+    assert!(
+        paged.keeper.disk_bytes() < 400_000,
+        "{}",
+        paged.keeper.disk_bytes()
+    );
+    assert_eq!(
+        old.range(&Range {
+            revision: 2,
+            ..one(0)
+        })
+        .unwrap()
+        .records[0]
+            .value(),
+        value(0)
+    );
+}
+
+#[test]
+fn values_give_way_while_the_process_is_over_the_budget() {
+    let mut paged = Paged::filled(400, 400);
+    paged.paging.note_process_bytes(3 * BUDGET_BYTES);
+    assert!(paged.bytes() < BUDGET_BYTES / 4);
+    (0..10).for_each(|_| paged.paging.note_process_bytes(BUDGET_BYTES / 2));
+    paged.view().fit_cache();
+    assert!(
+        paged.blocks_for(&all()) > 0 && paged.bytes() > BUDGET_BYTES / 3,
+        "they come back"
+    );
+}

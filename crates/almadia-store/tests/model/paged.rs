@@ -1,0 +1,152 @@
+//! Compares a store that evicts all it can with the model, while its segments rot.
+
+use super::*;
+use almadia_disk::{Disk, MemDisk};
+use almadia_store::Paging;
+use almadia_store::disk::{Keeper, Options};
+
+/// What follows a command.
+#[derive(Clone, Copy, Debug)]
+enum Chore {
+    Nothing,
+    Checkpoint,
+    Garbage,
+    Restart,
+    Rot(usize),
+}
+
+fn chore() -> impl Strategy<Value = Chore> {
+    prop_oneof![
+        3 => Just(Chore::Nothing),
+        6 => Just(Chore::Checkpoint),
+        3 => Just(Chore::Garbage),
+        1 => Just(Chore::Restart),
+        2 => any::<usize>().prop_map(Chore::Rot),
+    ]
+}
+
+struct Member {
+    disk: MemDisk,
+    keeper: Keeper,
+    store: Store,
+    /// Every record that was ever made: what peers could send.
+    records: Vec<Record>,
+}
+
+impl Member {
+    fn open(disk: MemDisk, records: Vec<Record>) -> Self {
+        let options = Options {
+            segment_bytes: 200,
+            block_bytes: 40,
+            small_segments_max: 3,
+            ..Options::deterministic()
+        };
+        let (keeper, store) = Keeper::open_paged(Arc::new(disk.clone()), options, Some(&Paging::eager(1)))
+            .expect("the state opens");
+        assert_eq!(keeper.damages(), []);
+        Self {
+            disk,
+            keeper,
+            store,
+            records,
+        }
+    }
+
+    /// A command that meets damage has no effect, and has its usual one after the repair.
+    fn apply(&mut self, index: LogIndex, command: &Command) -> Result<Said, almadia_store::Refusal> {
+        let before = self.store.revision();
+        let outcome = self
+            .store
+            .try_apply(index, TERM, command, true)
+            .unwrap_or_else(|_| {
+                self.repair();
+                self.store.apply(index, TERM, command)
+            });
+        self.records
+            .extend(self.store.publish().records_after(before).cloned());
+        self.repair();
+        let mut answer = outcome.result?;
+        self.store.publish().load_answer(&mut answer)?;
+        Ok(Said::from(&answer))
+    }
+
+    fn repair(&mut self) {
+        let view = self.store.publish();
+        while self.keeper.scrub_all(&view).is_err() || view.has_damage() {
+            assert!(view.has_damage(), "a scrub reports what it cannot repair");
+            let missing = self
+                .keeper
+                .repair_damaged(&view, Vec::new())
+                .expect("the disk works");
+            let supplied = self
+                .records
+                .iter()
+                .filter(|record| missing.contains(&record.position()));
+            assert_eq!(
+                self.keeper
+                    .repair_damaged(&view, supplied.cloned().collect())
+                    .expect("the disk works"),
+                []
+            );
+        }
+        self.store.compact_slice(0);
+    }
+
+    fn after(mut self, chore: Chore) -> Self {
+        let view = self.store.publish();
+        if !matches!(chore, Chore::Nothing) {
+            self.keeper.checkpoint(&view).expect("the disk works");
+        }
+        match chore {
+            Chore::Nothing | Chore::Checkpoint => {}
+            Chore::Garbage => while self.keeper.collect_garbage(&view).expect("the disk works") {},
+            Chore::Restart => return Self::open(self.disk, self.records),
+            Chore::Rot(choice) => {
+                finish_compaction(&mut self.store);
+                let names = self.disk.list("seg").expect("the disk works");
+                if let Some(name) = names.get(choice % names.len().max(1)) {
+                    self.disk
+                        .flip_bit(&format!("seg/{name}"), (choice >> 8) as u64 % 80, 0);
+                }
+            }
+        }
+        self
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(200))]
+
+    /// Eviction changes no outcome and no read. Damage gives an error, never another answer, and a repair loses nothing.
+    #[test]
+    fn eviction_is_invisible(steps in steps(), chores in vec(chore(), 60), reads in reads()) {
+        let (mut member, mut model, mut kept) = (Member::open(MemDisk::new(), Vec::new()), Reference::new(), Vec::new());
+        for ((step, chore), index) in steps.iter().zip(chores).zip(1..) {
+            prop_assert_eq!(member.apply(LogIndex(index), &step.command), model.apply(&step.command));
+            member = member.after(chore);
+            member.store.compact_slice(step.slice);
+            let view = member.store.publish();
+            if let Chore::Rot(_) = chore {
+                kept.clear();
+                for range in &reads.ranges {
+                    let said = said_range(&view, range);
+                    prop_assert!(said == model.read(range) || said == Err(almadia_store::Refusal::Corrupt));
+                }
+            } else if step.keep {
+                kept.push((view, model.clone(), member.records.len()));
+            }
+        }
+        member.repair();
+        check_view(&member.store.publish(), &model, &member.records, &reads);
+        for (view, model, made) in &kept {
+            check_view(view, model, &member.records[..*made], &reads);
+        }
+        let mut member = member.after(Chore::Restart);
+        let view = member.store.publish();
+        prop_assert_eq!(view.memory().record_bytes, 0);
+        check_view(&view, &model, &member.records, &reads);
+        // A watch may start at the compacted revision.
+        let watched = member.records.iter().filter(|record| record.mod_revision() >= view.compacted());
+        prop_assert!(view.records_after(Revision(0)).eq(watched));
+    }
+}

@@ -1,0 +1,120 @@
+//! Runs a member with more data than its memory budget.
+
+use crate::deployment::{Deployment, refused, succeeded};
+use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
+use almadia_etcd::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+use std::time::Duration;
+
+fn value(number: usize) -> String {
+    format!("{number:04}").repeat(25_000)
+}
+
+/// A stopped member with 30 MB of values and a budget of 2 MiB.
+async fn filled() -> Deployment {
+    let mut deployment = Deployment::planned_with(1, &["--memory-budget-bytes=2MiB"]);
+    deployment.cluster.start_all().unwrap();
+    deployment.leader_above(0).await;
+
+    let client = deployment.client(0).await;
+    for number in 0..300 {
+        client
+            .put(&format!("key/{number:04}"), &value(number))
+            .await
+            .unwrap();
+    }
+    // The backup makes a checkpoint, so that the next start has evicted what does not fit.
+    let backup = deployment.directory().join("backup");
+    succeeded(&deployment.almadia(&["snapshot", "save", backup.to_str().unwrap()]));
+    deployment.cluster.kill_all();
+    deployment
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_serves_many_times_its_budget_and_names_its_limits() {
+    let mut deployment = filled().await;
+    let mut too_small = deployment.cluster.command(0);
+    too_small.arg("--memory-budget-bytes=1000");
+    let said = refused(too_small).await;
+    assert!(
+        said.contains("the memory budget is 1000 bytes, but the keys alone take"),
+        "{said}"
+    );
+
+    deployment.cluster.start_all().unwrap();
+    deployment.leader_above(0).await;
+    let mut kv = KvClient::new(deployment.client(0).await.channel());
+    let all = RangeRequest {
+        key: "key/".into(),
+        range_end: "key0".into(),
+        ..RangeRequest::default()
+    };
+    let delete = DeleteRangeRequest {
+        key: all.key.clone(),
+        range_end: all.range_end.clone(),
+        prev_kv: true,
+    };
+    for refusal in [
+        kv.range(all.clone()).await.unwrap_err(),
+        kv.delete_range(delete).await.unwrap_err(),
+    ] {
+        assert!(refusal.message().contains("read in parts"), "{refusal}");
+    }
+    let keys = kv
+        .range(RangeRequest {
+            keys_only: true,
+            ..all.clone()
+        })
+        .await
+        .unwrap();
+    assert_eq!(keys.into_inner().kvs.len(), 300);
+    let (mut stream, mut pairs) = (kv.range_stream(all).await.unwrap().into_inner(), Vec::new());
+    while let Some(chunk) = stream.message().await.unwrap() {
+        pairs.extend(chunk.range_response.unwrap().kvs);
+    }
+    assert!(pairs.into_iter().map(|pair| pair.value).eq((0..300).map(value)));
+
+    succeeded(&deployment.almadia(&[
+        "bench",
+        "get",
+        "--keys=7000",
+        "--clients=1",
+        "--rounds=1",
+        "--duration=1s",
+    ]));
+    let everything = DeleteRangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        prev_kv: false,
+    };
+    let refusal = kv.delete_range(everything).await.unwrap_err();
+    assert!(
+        refusal.message().contains("more than 6553 keys; delete in parts"),
+        "{refusal}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_that_fills_the_budget_is_compacted_and_writes_go_on() {
+    let mut deployment = Deployment::planned_with(1, &["--memory-budget-bytes=2000"]);
+    deployment.cluster.start_all().unwrap();
+    deployment.leader_above(0).await;
+    let client = deployment.client(0).await;
+    // The index of so many versions takes twice the budget. Puts are refused while they outrun the compactor.
+    let written = async {
+        for _ in 0..600 {
+            while client.put("key", "value").await.is_err() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(90), written)
+        .await
+        .unwrap();
+    deployment.says(0, "compacted the history automatically").await;
+    assert!(
+        client
+            .contents_at("key", 2)
+            .await
+            .is_err_and(|error| error.contains("compacted"))
+    );
+}
