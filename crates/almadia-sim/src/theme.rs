@@ -1,12 +1,15 @@
 //! Gives some seeds a theme: faults and clients that fit together.
 //!
-//! Three of twenty seeds have one; all others draw at random.
+//! Four of twenty seeds have one; all others draw at random.
 
 /// Seeds come in rounds of this size.
 const ROUND: u64 = 20;
 
 /// These of each round have a theme.
 const THEMED: std::ops::RangeInclusive<u64> = 9..=11;
+
+/// This one of each round has [`Theme::Eviction`].
+const EVICTING: u64 = 8;
 
 /// The focus of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,10 +26,12 @@ pub enum Theme {
     Watches,
     /// Clients read from a member that restarts and receives messages late.
     Restarts,
+    /// Members keep hardly a record in memory, while blocks rot, reads fail and disks fill.
+    Eviction,
 }
 
 impl Theme {
-    /// All of them.
+    /// Those that take turns.
     pub const ALL: [Theme; 6] = [
         Theme::Votes,
         Theme::LogRot,
@@ -38,6 +43,9 @@ impl Theme {
 
     /// A seed's theme.
     pub fn of(seed: u64) -> Option<Self> {
+        if seed % ROUND == EVICTING {
+            return Some(Self::Eviction);
+        }
         let place = THEMED
             .contains(&(seed % ROUND))
             .then(|| seed % ROUND - THEMED.start())?;
@@ -51,8 +59,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_of_twenty_seeds_have_a_theme_and_forty_have_all() {
-        let themes: Vec<Theme> = (0..40).filter_map(Theme::of).collect();
-        assert_eq!(themes, Theme::ALL);
+    fn four_of_twenty_seeds_have_a_theme_and_forty_have_all() {
+        let (evicting, others): (Vec<_>, Vec<_>) = (0..40)
+            .filter_map(Theme::of)
+            .partition(|theme| *theme == Theme::Eviction);
+        assert_eq!((evicting.len(), others), (2, Theme::ALL.to_vec()));
     }
 }

@@ -57,6 +57,8 @@ pub struct Manner {
     pub large_per_mille: u64,
     /// Whether watchers ask for progress at any time, and often begin at the oldest revision.
     pub watchers_ask: bool,
+    /// Whether transactions compare values, and compactions leave a long history.
+    pub reads_back: bool,
 }
 
 impl Manner {
@@ -76,6 +78,7 @@ impl Manner {
             retries_per_mille: *chance.pick(&[0, 300, 800]),
             large_per_mille: *chance.pick(&[0, 0, 100]),
             watchers_ask: false,
+            reads_back: false,
         }
     }
 
@@ -94,6 +97,12 @@ impl Manner {
                 self.think_ms_max = 200;
                 self.watchers = 6;
                 self.watchers_ask = true;
+            }
+            Theme::Eviction => {
+                self.think_ms_max = 300;
+                self.watchers = 8;
+                self.watchers_ask = true;
+                self.reads_back = true;
             }
             Theme::Restarts => {
                 self.think_ms_max = 200;

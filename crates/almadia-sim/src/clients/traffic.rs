@@ -149,7 +149,7 @@ impl Caller {
             60..=67 => self.delete().into(),
             68..=82 => self.txn().into(),
             83..=86 => CompactionRequest {
-                revision: self.old_revision(40),
+                revision: (self.old_revision(40) - 150 * i64::from(self.common.manner.reads_back)).max(1),
                 physical: false,
             }
             .into(),
@@ -205,9 +205,12 @@ impl Caller {
         };
         let operand = match self.chance.below(4) {
             0 => TargetUnion::Version(i64::from(revision > 0)),
+            // No value is empty, but a member must read the value to know.
+            1 | 2 if self.common.manner.reads_back => TargetUnion::Value(Bytes::new()),
             _ => TargetUnion::ModRevision(revision),
         };
         let result = match self.chance.below(4) {
+            _ if matches!(operand, TargetUnion::Value(_)) => CompareResult::Greater,
             3 => CompareResult::NotEqual,
             _ => CompareResult::Equal,
         };

@@ -380,7 +380,11 @@ impl Applier {
             Fault::FullDisk { host, for_ms } => {
                 let disk = &world.hosts[host].disk;
                 let Ok(space) = disk.space() else { return false };
-                disk.set_capacity(space.total_bytes - space.free_bytes + self.chance.below(64 * 1024));
+                // A member that evicts early writes small segments, and those must fail too.
+                let left = self
+                    .chance
+                    .below(world.hosts[host].flags.recent_bytes.unwrap_or(64 * 1024));
+                disk.set_capacity(space.total_bytes - space.free_bytes + left);
                 self.later(world, for_ms, Undo::Capacity(host));
             }
             Fault::WriteError { host, skip } => return fail(world, host, Operation::Write, skip),
@@ -389,6 +393,7 @@ impl Applier {
             Fault::MisdirectedWrite { .. }
             | Fault::BitFlip { .. }
             | Fault::Rot { .. }
+            | Fault::BlocksRot { .. }
             | Fault::LoseLog { .. } => {
                 return self.damage(fault, world, net);
             }
@@ -435,6 +440,7 @@ impl Applier {
         let (Fault::MisdirectedWrite { host: machine }
         | Fault::BitFlip { host: machine, .. }
         | Fault::Rot { host: machine, .. }
+        | Fault::BlocksRot { host: machine, .. }
         | Fault::LoseLog { host: machine }) = *fault
         else {
             return false;
@@ -454,6 +460,9 @@ impl Applier {
             world.hosts[machine].kill(net);
             lose_log(&world.hosts[machine].disk);
             self.inspect(machine, world);
+        } else if let Fault::BlocksRot { choice, .. } = *fault {
+            rot_blocks(disk, choice);
+            self.later(world, ASTRAY_MS, Undo::Inspection(machine));
         } else if let Some(bit) = bit {
             let Some((name, offset, bit)) = bit else {
                 return false;
@@ -556,6 +565,14 @@ fn fail(world: &World, machine: usize, operation: Operation, skip: u64) -> bool 
     let host = &world.hosts[machine];
     host.disk.inject(DiskFault::once(operation, skip, Failure::Io));
     host.is_up()
+}
+
+fn rot_blocks(disk: &almadia_disk::MemDisk, choice: u64) {
+    for name in disk.list("seg").unwrap_or_default() {
+        let name = format!("seg/{name}");
+        let len = disk.contents(&name).map_or(0, |bytes| bytes.len() as u64);
+        disk.flip_bit(&name, (choice >> 3) % len.max(1), (choice & 7) as u8);
+    }
 }
 
 fn purge(world: &World, machine: usize) -> bool {

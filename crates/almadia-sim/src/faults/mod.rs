@@ -82,6 +82,8 @@ pub enum Fault {
     BitFlip { host: usize, choice: u64 },
     /// A bit flips in the older half of the newest log file, or in the segments of the store.
     Rot { host: usize, in_log: bool, choice: u64 },
+    /// A bit flips in each segment, under a process that goes on for a while and reads them.
+    BlocksRot { host: usize, choice: u64 },
     /// A clock runs fast or slow.
     ClockRate { host: usize, ppm: i64, for_ms: u64 },
     /// A clock jumps ahead.
@@ -154,6 +156,7 @@ pub const KINDS: &[&str] = &[
     "bit flip",
     "bit flip in the newest log",
     "bit flip in a segment",
+    "rotten blocks under reads",
     "clock rate",
     crate::checks::CLOCK_LEAP,
     "snapshot needed",
@@ -228,6 +231,7 @@ impl Fault {
             Fault::MisdirectedWrite { .. } => "misdirected write",
             Fault::BitFlip { .. } => "bit flip",
             Fault::Rot { in_log: true, .. } => "bit flip in the newest log",
+            Fault::BlocksRot { .. } => "rotten blocks under reads",
             Fault::Rot { .. } => "bit flip in a segment",
             Fault::ClockRate { .. } => "clock rate",
             Fault::ClockLeap { .. } => crate::checks::CLOCK_LEAP,

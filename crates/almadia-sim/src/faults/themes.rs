@@ -20,7 +20,7 @@ pub fn draw(theme: Theme, seed: u64, size: usize, from_ms: u64, until_ms: u64) -
     let (shortest_ms, longest_ms) = match theme {
         Theme::Votes | Theme::Restarts => (5_000, 8_000),
         Theme::Leases | Theme::Watches => (9_000, 12_000),
-        Theme::LogRot | Theme::SegmentRot => ROT_PAUSE_MS,
+        Theme::LogRot | Theme::SegmentRot | Theme::Eviction => ROT_PAUSE_MS,
     };
     let mut at_ms = from_ms + plan.chance.between(1_000, 4_000);
     while at_ms < until_ms {
@@ -28,6 +28,7 @@ pub fn draw(theme: Theme, seed: u64, size: usize, from_ms: u64, until_ms: u64) -
             Theme::Votes => plan.power_goes_at_a_vote(at_ms),
             Theme::LogRot => plan.rot(at_ms + 2_000, true),
             Theme::SegmentRot => plan.rot(at_ms, false),
+            Theme::Eviction => plan.disks_fail_under_reads(at_ms),
             Theme::Leases => plan.leader_is_cut_off(at_ms),
             Theme::Watches => plan.follower_misses_much(at_ms),
             Theme::Restarts => plan.follower_comes_back_slowly(at_ms),
@@ -87,6 +88,21 @@ impl Plan {
         }
         let choice = self.chance.draw();
         self.at(at_ms, Fault::Rot { host, in_log, choice });
+    }
+
+    fn disks_fail_under_reads(&mut self, at_ms: u64) {
+        let [rots, fails, fills] = [(); 3].map(|()| self.chance.below(self.size as u64) as usize);
+        let choice = self.chance.draw();
+        self.at(at_ms + 1_000, Fault::BlocksRot { host: rots, choice });
+        self.at(at_ms + 3_000, Fault::ReadError { host: fails, skip: 0 });
+        self.at(
+            at_ms + 6_000,
+            Fault::FullDisk {
+                host: fills,
+                for_ms: 2_000,
+            },
+        );
+        self.at(at_ms + 7_500, Fault::Purge { host: fills });
     }
 
     /// The cut lasts longer than the shortest leases. Responses from before it are always in flight, and in half of the cases they

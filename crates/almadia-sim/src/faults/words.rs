@@ -103,6 +103,7 @@ impl Fault {
                 write!(f, "a write of {} goes to another place", machine(*host))
             }
             Fault::BitFlip { host, .. } => write!(f, "a bit of {} turns over", machine(*host)),
+            Fault::BlocksRot { host, .. } => write!(f, "a bit flips in each segment of {}", machine(*host)),
             Fault::Rot { host, in_log, .. } => {
                 let place = if *in_log { "newest log" } else { "segments" };
                 write!(f, "a bit of the {place} of {} turns over", machine(*host))

@@ -261,6 +261,7 @@ impl Host {
             && self.pace == DiskPace::default()
             && self.disk.is_free_of_faults()
             && self.disk.capacity() >= PLENTY_BYTES
+            && !self.member().is_some_and(|member| member.view().has_damage())
     }
 
     /// The member, when the process has come that far.

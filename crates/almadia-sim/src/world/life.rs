@@ -14,6 +14,7 @@ use almadia_member::node::{
     Ending, LogEnd, Node, NodeError, NodeOptions, PeerIdentity, Random, StorageDriver, TargetSize,
 };
 use almadia_member::{Member, Settings};
+use almadia_store::Paging;
 use almadia_store::disk::Keeper;
 use almadia_wal::{Options, Wal, Writer};
 use std::io;
@@ -23,6 +24,9 @@ use tokio::sync::{oneshot, watch};
 
 /// Small log files, so that short runs have many.
 const LOG_FILE_BYTES: (u64, u64) = (64 * 1024, 256 * 1024);
+
+/// Small blocks, for the same reason.
+const BLOCK_BYTES: usize = 512;
 
 /// How a member is started: its flags.
 #[derive(Clone, Debug)]
@@ -43,6 +47,8 @@ pub struct Flags {
     pub request_limit: Duration,
     /// For a member of a set: such members join and leave by themselves.
     pub set: Option<SetFlags>,
+    /// The store evicts all records except so many bytes of the newest. `None`: as in the product, where a run is too small for eviction.
+    pub recent_bytes: Option<u64>,
 }
 
 /// What the world sees of a life. Shared with the tasks inside.
@@ -142,6 +148,7 @@ async fn start(
         },
     );
     let machine = Machine {
+        recent_bytes: flags.recent_bytes,
         signs: Arc::clone(signs),
         random,
     };
@@ -152,6 +159,7 @@ async fn start(
 
 /// Does the file work: the log's is driven by [`super::host::Host`], the store's is a task.
 struct Machine {
+    recent_bytes: Option<u64>,
     signs: SharedSigns,
     random: Random,
 }
@@ -164,6 +172,20 @@ impl StorageDriver for Machine {
             segment_bytes_max,
             ..Options::new(life, Box::new(|_| {}))
         }
+    }
+
+    fn store_options(&self) -> almadia_store::disk::Options {
+        almadia_store::disk::Options {
+            block_bytes: BLOCK_BYTES,
+            ..almadia_store::disk::Options::deterministic()
+        }
+    }
+
+    fn paging(&self) -> Option<Arc<Paging>> {
+        Some(
+            self.recent_bytes
+                .map_or_else(|| Paging::new(u64::MAX, |work| work()), Paging::eager),
+        )
     }
 
     fn drive_log(&mut self, wal: &Wal, writer: Writer) -> io::Result<()> {

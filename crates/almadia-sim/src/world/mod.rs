@@ -11,6 +11,7 @@ pub mod net;
 pub mod set;
 
 use crate::chance::Chance;
+use crate::theme::Theme;
 use crate::trace::Trace;
 use almadia_command::GroupId;
 use almadia_member::Settings;
@@ -108,6 +109,7 @@ impl World {
         let initial: Vec<InitialPeer> = (0..size).map(peer).collect();
         let hosts = (0..size + beginning.spare).map(|index| {
             let flags = Flags {
+                recent_bytes: recent_bytes(seed),
                 host: index,
                 name: peer(index).name,
                 group: GroupId([7; 16]),
@@ -222,5 +224,13 @@ fn words(event: &Event) -> String {
         Event::Panicked(text) => format!("PANICKED: {text}"),
         Event::Forgot(text) => format!("FORGOT: {text}"),
         Event::Started => "starts".to_owned(),
+    }
+}
+
+/// Members evict in a third of all runs, and most eagerly in those with that theme.
+fn recent_bytes(seed: u64) -> Option<u64> {
+    match Theme::of(seed) {
+        Some(Theme::Eviction) => Some(512),
+        _ => (seed % 3 == 2).then_some(2048),
     }
 }

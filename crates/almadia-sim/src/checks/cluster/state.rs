@@ -10,7 +10,7 @@ use crate::history::{Change, Event, EventType, KeyValue};
 use almadia_command::{Command, Kind, LogIndex, Proposal, Range, Revision, Term};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{Archive, Options};
-use almadia_store::{Record, Store, View};
+use almadia_store::{Record, Refusal, Store, View};
 use almadia_wal::{Entry, EntryKind};
 use bytes::Bytes;
 use prost::Message;
@@ -130,20 +130,29 @@ impl Reference {
             return Ok(());
         }
         let oldest = own.compacted().max(view.compacted());
-        let records = |view: &View| -> Vec<KeyValue> {
-            let since = view.records_after(oldest);
-            let seen = since.take_while(|record| record.mod_revision() <= newest);
-            seen.map(key_value).collect()
-        };
-        same("changes", records(view), records(&own))?;
-        for revision in [oldest.max(Revision(1)), newest] {
-            let there = |view: &View| match view.range(&everything_at(revision)) {
-                Ok(answer) => Ok(answer.records.iter().map(key_value).collect::<Vec<_>>()),
-                Err(refusal) => Err(format!("revision {revision} cannot be read: {refusal}")),
+        let content = |view: &View| -> Result<[Vec<KeyValue>; 3], Refusal> {
+            let changes = view.changes_after(oldest).collect::<Result<Vec<_>, _>>()?;
+            let changes = changes
+                .iter()
+                .take_while(|record| record.mod_revision() <= newest)
+                .map(|record| key_value(record));
+            let keys = |revision| {
+                view.range(&everything_at(revision))
+                    .map(|answer| answer.records.iter().map(key_value).collect())
             };
-            same("keys", there(view)?, there(&own)?)?;
+            Ok([changes.collect(), keys(oldest.max(Revision(1)))?, keys(newest)?])
+        };
+        match (content(view), content(&own)) {
+            (Ok(found), Ok(wanted)) => {
+                let mut parts = ["changes", "keys", "keys"].into_iter().zip(found).zip(wanted);
+                parts.try_for_each(|((what, found), wanted)| same(what, found, wanted))
+            }
+            // Only the disk is an excuse: a record that is in no segment is lost.
+            (Err(Refusal::Corrupt), _) if view.has_damage() => Ok(()),
+            (Err(refusal), _) | (_, Err(refusal)) => Err(format!(
+                "revisions {oldest} to {newest} cannot be read: {refusal}"
+            )),
         }
-        Ok(())
     }
 
     /// Unpacks a backup onto an empty disk: it must be the state at the position that it names.
