@@ -54,7 +54,7 @@ raft:
 logLevel: info
 # -- console, json (with etcd's fields) or json-nested
 logFormat: console
-# -- `--auto-compaction-mode`: periodic or revision; empty leaves compaction to the clients (as kube-apiserver does it)
+# -- `--auto-compaction-mode`: periodic or revision; empty leaves compaction to the clients (as kube-apiserver does it) until history nearly fills the volume
 autoCompactionMode: ""
 # -- `--auto-compaction-retention`, as `1h` or `1000`
 autoCompactionRetention: ""

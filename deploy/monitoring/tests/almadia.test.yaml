@@ -237,14 +237,25 @@ tests:
         eval_time: 18m
         exp_samples:
           - { labels: 'ALERTS{alertname="AlmadiaQuotaReached", alertstate="firing", instance="a", job="almadia", severity="critical"}', value: 1 }
+  - name: damage that is repaired, then damage that stays
+    interval: 1m
+    input_series:
+      - series: almadia_store_damaged{job="almadia", instance="a"}
+        values: "1x2 0x5 1x20"
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="AlmadiaSegmentDamaged", alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: ALERTS{alertname="AlmadiaSegmentDamaged", alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaSegmentDamaged", alertstate="firing", instance="a", job="almadia", severity="critical"}', value: 1 }
   - name: memory fills up; without a budget nothing is said
     interval: 1m
     input_series:
-      - series: process_resident_memory_bytes{job="almadia", instance="a"}
+      - series: almadia_store_index_bytes{job="almadia", instance="a"}
         values: "70x10 80x30"
       - series: almadia_memory_budget_bytes{job="almadia", instance="a"}
         values: "100x40"
-      - series: process_resident_memory_bytes{job="almadia", instance="b"}
+      - series: almadia_store_index_bytes{job="almadia", instance="b"}
         values: "80x40"
       - series: almadia_memory_budget_bytes{job="almadia", instance="b"}
         values: "0x40"
