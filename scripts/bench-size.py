@@ -1,0 +1,199 @@
+#!/usr/bin/env python3
+"""Measures memory, files and start of one member, in turn with a real etcd.
+
+    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage restart large
+
+history   10,000 keys of 1 KiB, overwritten and never compacted
+garbage   the same at full speed, compacted every 30 s, then idle
+restart   keys of 100 B: time to the first answer after a kill; Almadia also restores a backup and adds a member
+large     values of 1 KiB far beyond the memory budget, beside a small store; Almadia only
+
+Without ETCD_BIN only Almadia is measured. ALMADIA names the program, DATA_DIR a directory on a real disk.
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+ALMADIA = os.environ.get("ALMADIA", str(Path(__file__).parent.parent / "target/release/almadia"))
+SERVERS = {"almadia": [ALMADIA, "server"]}
+if "ETCD_BIN" in os.environ:
+    SERVERS["etcd"] = [os.environ["ETCD_BIN"] + "/etcd", f"--quota-backend-bytes={16 << 30}"]
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+
+
+def free_url():
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return f"http://127.0.0.1:{listener.getsockname()[1]}"
+
+
+class Member(contextlib.AbstractContextManager):
+    def __init__(self, server, *flags, name="first"):
+        self.scratch = tempfile.TemporaryDirectory(dir=os.environ.get("DATA_DIR", "/var/tmp"))
+        self.root, self.url, self.peer, self.process = Path(self.scratch.name), free_url(), free_url(), None
+        self.cluster = f"{name}={self.peer}"
+        self.command = [*SERVERS[server], *flags, f"--name={name}", f"--data-dir={self.root}/data"]
+        self.command += [f"--listen-client-urls={self.url}", f"--advertise-client-urls={self.url}"]
+        self.command += [f"--listen-peer-urls={self.peer}", f"--initial-advertise-peer-urls={self.peer}"]
+
+    def __exit__(self, *_):
+        self.kill()
+        self.scratch.cleanup()
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def start(self):
+        """Kills the process if it runs; returns the seconds to the first linearizable answer of the next."""
+        self.kill()
+        begun = time.monotonic()
+        with open(self.root / "log", "w") as log:
+            self.process = subprocess.Popen([*self.command, f"--initial-cluster={self.cluster}"], stdout=log, stderr=log)
+        while self.process.poll() is None:
+            with contextlib.suppress(OSError):
+                self.revision()
+                return time.monotonic() - begun
+            time.sleep(0.01)
+        sys.exit((self.root / "log").read_text())
+
+    def call(self, path, **request):
+        with HTTP.open(f"{self.url}/v3/{path}", json.dumps(request).encode(), timeout=120) as response:
+            return json.load(response)
+
+    def revision(self):
+        return int(self.call("kv/range", key="AA==")["header"]["revision"])
+
+    def memory(self, field="VmRSS"):
+        return int(Path(f"/proc/{self.process.pid}/status").read_text().split(field + ":")[1].split()[0]) >> 10
+
+    def files(self):
+        return int(subprocess.run(["du", "-sm", self.root / "data"], capture_output=True).stdout.split()[0])
+
+    def sizes(self):
+        return f"memory {self.memory()} MiB (at most {self.memory('VmHWM')}), files {self.files()} MiB"
+
+    def load(self, load, keys, value_bytes, seconds, *flags):
+        flags = [*flags, f"--keys={keys}", f"--value-bytes={value_bytes}", f"--duration={seconds}s", "--clients=64", "--rounds=1"]
+        return [ALMADIA, "bench", load, f"--endpoints={self.url}", f"--pids={self.process.pid}", "--timeout=2m", "-o", "json", *flags]
+
+    def bench(self, *load):
+        side = json.loads(subprocess.check_output(self.load(*load)))["loads"][0]["sides"][0]
+        if side["failures"]:
+            sys.exit(f"calls failed: {side['failures']}")
+        return "{ops_per_second:.0f} a second, p99 {p99_ms:.1f} ms, CPU {server_cpu_us_per_op:.1f} us".format(**side["figures"])
+
+    def overwrite_until(self, is_done):
+        writer = subprocess.Popen(self.load("put", 10_000, 1024, 3600), **QUIET)
+        try:
+            while not is_done():
+                if writer.poll() is not None:
+                    sys.exit("the load has ended early")
+                time.sleep(0.2)
+        finally:
+            writer.kill()
+            writer.wait()
+
+
+def history(server, options):
+    with Member(server) as member:
+        member.start()
+        for revisions in options.revisions:
+            member.overwrite_until(lambda: member.revision() >= revisions)
+            yield f"{revisions} revisions: {member.sizes()}"
+        member.start()
+        yield f"restarted: {member.sizes()}"
+
+
+def garbage(server, options):
+    with Member(server) as member:
+        member.start()
+        for period in range(1, options.seconds // 30 + 1):
+            end, files, before = time.monotonic() + 30, [], member.revision()
+            member.overwrite_until(lambda: files.append(member.files()) or time.monotonic() > end)
+            revision = member.revision()
+            member.call("kv/compaction", revision=revision)
+            yield f"{30 * period} s: {(revision - before) >> 10} MiB written, files {min(files)} to {max(files)} MiB"
+        time.sleep(20)
+        yield f"idle for 20 s: {member.sizes()}"
+
+
+def restart(server, options):
+    for keys in options.keys:
+        with Member(server) as member:
+            member.start()
+            member.bench("get", keys, 100, 1)
+            yield f"{keys} keys: {member.sizes()}"
+            seconds = min(member.start() for _ in range(2))
+            yield f"{keys} keys: first answer after {seconds:.2f} s, {member.sizes()}"
+            if server == "almadia":
+                yield from restore_and_join(member)
+
+
+def restore_and_join(member):
+    backup = member.root / "backup"
+    subprocess.run([ALMADIA, "snapshot", "save", backup, f"--endpoints={member.url}"], check=True, **QUIET)
+    restore = subprocess.Popen([ALMADIA, "snapshot", "restore", backup, f"--data-dir={member.root}/restored"], **QUIET)
+    _, status, usage = os.wait4(restore.pid, 0)
+    if status:
+        sys.exit("the restore has failed")
+    yield f"restore: memory at most {usage.ru_maxrss >> 10} MiB"
+    with Member("almadia", "--initial-cluster-state=existing", name="second") as second:
+        member.call("cluster/member/add", peerURLs=[second.peer])
+        second.cluster += "," + member.cluster
+        seconds = second.start()
+        time.sleep(3)
+        yield f"new member: first answer after {seconds:.1f} s, {second.sizes()}"
+
+
+def large(server, options):
+    if server != "almadia":
+        return
+    budget = f"--memory-budget-bytes={options.budget_mib << 20}"
+    keys, working_set = options.gigabytes * 10**9 // 1024, options.budget_mib * 50
+    with Member(server, budget) as small, Member(server, budget) as member:
+        small.start()
+        member.start()
+        yield f"{keys} keys, random gets: {member.bench('get', keys, 1024, 5)}; {member.sizes()}"
+        small.bench("get", working_set, 1024, 1)
+        for load in ["get", "get", "put", "put"]:
+            for name, side in [("small", small), ("large", member)]:
+                yield f"{name} store, {load} of {working_set} keys: {side.bench(load, working_set, 1024, 4, '--no-preload', '--warm-up=2s')}"
+        for path in (member.root / "data/seg").iterdir():
+            with contextlib.suppress(FileNotFoundError), open(path) as segment:
+                os.posix_fadvise(segment.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        yield f"random gets, page cache emptied: {member.bench('get', keys, 1024, 5, '--no-preload')}"
+        yield f"random puts: {member.bench('put', keys, 1024, 5, '--no-preload')}; {member.sizes()}"
+        yield f"first answer after {member.start():.1f} s, {member.sizes()}"
+
+
+def main():
+    parts = {part.__name__: part for part in [history, garbage, restart, large]}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="+", choices=parts)
+    parser.add_argument("--revisions", type=int, nargs="+", default=[300_000, 1_000_000, 3_000_000], help="history")
+    parser.add_argument("--seconds", type=int, default=120, help="garbage")
+    parser.add_argument("--keys", type=int, nargs="+", default=[1_000_000, 10_000_000], help="restart")
+    parser.add_argument("--gigabytes", type=int, default=20, help="large")
+    parser.add_argument("--budget-mib", type=int, default=1024, help="large")
+    options = parser.parse_args()
+    if "etcd" not in SERVERS:
+        print("etcd SKIPPED: ETCD_BIN is not set", file=sys.stderr)
+    for part in options.parts:
+        for server in SERVERS:
+            for line in parts[part](server, options):
+                print(f"{part}, {server}: {line}", flush=True)
+
+
+main()
