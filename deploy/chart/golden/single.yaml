@@ -293,12 +293,12 @@ spec:
             description: Deletions and compaction go on and make room. Nothing that was acknowledged is lost.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiamemorygateclosed
         - alert: AlmadiaMemoryFillingUp
-          expr: (process_resident_memory_bytes{job="almadia-etcd", namespace="default"} / (almadia_memory_budget_bytes{job="almadia-etcd", namespace="default"} > 0)) > 0.75
+          expr: (almadia_store_index_bytes{job="almadia-etcd", namespace="default"} / (almadia_memory_budget_bytes{job="almadia-etcd", namespace="default"} > 0)) > 0.75
           for: 15m
           labels:
             severity: warning
           annotations:
-            summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget."
+            summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget for keys."
             description: At 85 % it refuses what stores data.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiamemoryfillingup
         - alert: AlmadiaDiskGateClosed
@@ -334,6 +334,15 @@ spec:
             summary: "{{ $labels.instance }} of {{ $labels.job }} does not hold what the others hold."
             description: It serves nobody until it has taken the state of the majority; with the alarm CORRUPT no majority agrees, and a person must decide.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiadiverged
+        - alert: AlmadiaSegmentDamaged
+          expr: max by (job, namespace, instance) (almadia_store_damaged{job="almadia-etcd", namespace="default"}) == 1
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $labels.instance }} cannot read a part of its data."
+            description: No peer has sent the damaged records. Reads that need them fail on this member.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiasegmentdamaged
         - alert: AlmadiaBackupOld
           expr: (time() - max by (job, namespace) (max_over_time(almadia_last_backup_timestamp_seconds{job="almadia-etcd", namespace="default"}[7d])) > 129600) and on (job, namespace) (time() - min by (job, namespace) (process_start_time_seconds{job="almadia-etcd", namespace="default"}) > 129600)
           for: 1h
