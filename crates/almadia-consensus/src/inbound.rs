@@ -90,7 +90,14 @@ async fn answer(raft: &Raft, ask: RequestKind) -> ResponseKind {
         RequestKind::Vote(ask) => {
             let mut request = VoteRequest::new(ask.vote.into(), ask.last.into());
             request.leadership_transfer = ask.leadership_transfer;
-            vote_answer(raft.vote(request).await)
+            let (asked, mut result) = (request.vote, raft.vote(request).await);
+            if planted(Bug::VoteAlwaysGranted)
+                && let Ok(response) = &mut result
+            {
+                // The candidate counts only an answer that repeats its vote.
+                response.vote = asked;
+            }
+            vote_answer(result)
         }
         RequestKind::PreVote(ask) => {
             let request = VoteRequest::new(ask.vote.into(), ask.last.into());

@@ -7,6 +7,7 @@ use crate::outcome::{Answer, Refusal, TxnAnswer};
 use crate::record::{Position, Record, end_of};
 use crate::view::View;
 use almadia_command::Revision;
+use almadia_command::planted::{Bug, planted};
 use std::borrow::Cow;
 
 /// Loading more records than this takes long even from the page cache, so it counts as waiting for the disk.
@@ -91,7 +92,8 @@ impl View {
         &self,
         revision: Revision,
     ) -> impl Iterator<Item = Result<Cow<'_, Record>, Refusal>> {
-        let from = end_of(revision).max((self.compacted, 0));
+        let oldest = Revision(self.compacted.0 + i64::from(planted(Bug::TombstoneDropped)));
+        let from = end_of(revision).max((oldest, 0));
         let cursor = self.cursor().filter(|_| from.0 <= self.released);
         // The revision log may still have a part of the revision that it released last.
         let recent = self.recent_after(if cursor.is_some() { self.released } else { revision });
