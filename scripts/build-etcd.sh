@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds a real etcd and etcdctl 3.7 from their released Go modules and puts them into DIR/bin.
+# Builds a real etcd, etcdctl and etcdutl 3.7 from their released Go modules and puts them into DIR/bin.
 #
-#   scripts/build-etcd.sh DIR        afterwards DIR/bin/etcd and DIR/bin/etcdctl run
+#   scripts/build-etcd.sh DIR        afterwards DIR/bin/etcd, etcdctl and etcdutl run
 #
 # Needs Go, and the module proxy that its settings name. scripts/fetch-etcd.sh gets Debian's older release without Go. Exit code 3:
 # it cannot be built here.
@@ -18,6 +18,7 @@ go mod download || unavailable "etcd's modules cannot be had here"
 
 go build -trimpath -ldflags '-s -w' -o "$dir/bin/etcd" .
 ln -sf etcd "$dir/bin/etcdctl"
+ln -sf etcd "$dir/bin/etcdutl"
 head -n 1 <<<"$("$dir/bin/etcd" --version)"
 head -n 1 <<<"$("$dir/bin/etcdctl" version)"
 echo "in $dir/bin"
