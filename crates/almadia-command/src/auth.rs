@@ -34,7 +34,7 @@ impl Actor {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AuthChange {
     /// The change. Absent only in bytes of a newer format.
-    #[prost(oneof = "AuthChangeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "AuthChangeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: Option<AuthChangeKind>,
 }
 
@@ -74,6 +74,9 @@ pub enum AuthChangeKind {
     /// Takes the permission for exactly these keys from a role.
     #[prost(message, tag = "11")]
     RoleRevokePermission(RoleRevokePermission),
+    /// Set the token secret, unless there is one. Users imported from etcd have none.
+    #[prost(message, tag = "12")]
+    FirstSecret(AuthEnable),
 }
 
 /// See [`AuthChangeKind::Enable`].

@@ -3,15 +3,19 @@
 //! A command contains the client's request after validation, and everything needed to apply it: the result depends only on the log.
 
 use crate::auth::{Actor, AuthChange};
+use crate::import::Import;
 use crate::lease::{LeaseCheckpoint, LeaseGrant, LeaseRevoke};
 use bytes::Bytes;
 use prost::Message;
+
+/// Grows when a release adds kinds of commands. Version 2 adds those of an import.
+pub const COMMANDS_VERSION: u32 = 2;
 
 /// The content of one log entry.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
     /// The kind of command. Absent only in bytes of a newer format, which [`Command::decode_bytes`] rejects.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<Kind>,
     /// The user that sent it; absent for a client without a name. Permissions are checked when the command is applied, the same way on
     /// every member.
@@ -52,6 +56,9 @@ pub enum Kind {
     /// Prepare or cancel a downgrade.
     #[prost(message, tag = "10")]
     Downgrade(DowngradeChange),
+    /// Add data of another cluster.
+    #[prost(message, tag = "11")]
+    Import(Import),
 }
 
 /// Why bytes are not a command that this release knows.

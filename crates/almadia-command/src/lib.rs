@@ -9,6 +9,7 @@
 mod auth;
 mod command;
 mod ids;
+mod import;
 mod lease;
 pub mod planted;
 mod proposal;
@@ -18,9 +19,13 @@ pub use auth::{
     RoleRevokePermission, UserAdd, UserChangePassword, UserName, UserRole,
 };
 pub use command::{
-    AlarmChange, AlarmKind, Command, Compact, Compare, CompareResult, CompareTarget, DecodeError,
-    DeleteRange, DowngradeChange, Kind, Operation, OperationKind, Put, Range, SortOrder, SortTarget, Txn,
+    AlarmChange, AlarmKind, COMMANDS_VERSION, Command, Compact, Compare, CompareResult, CompareTarget,
+    DecodeError, DeleteRange, DowngradeChange, Kind, Operation, OperationKind, Put, Range, SortOrder,
+    SortTarget, Txn,
 };
 pub use ids::{ClusterId, GroupId, LeaseId, LogIndex, MemberId, Revision, Term};
+pub use import::{
+    Import, ImportBatch, ImportedAuth, ImportedLease, ImportedRecord, ImportedRole, ImportedUser,
+};
 pub use lease::{LeaseCheckpoint, LeaseGrant, LeaseRemaining, LeaseRevoke};
 pub use proposal::{Proposal, ProposalError, Ticket};

@@ -213,6 +213,11 @@ pub trait ClusterBackend {
 
     /// Whether this member is a learner; asked at every request, so it must be cheap.
     fn is_learner(&self) -> bool;
+
+    /// A peer that runs a release with fewer commands than this one, or does not answer.
+    fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {
+        async { None }
+    }
 }
 
 impl ClusterBackend for Member {
@@ -249,6 +254,10 @@ impl ClusterBackend for Member {
 
     fn is_learner(&self) -> bool {
         Self::is_learner(self)
+    }
+
+    fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {
+        Self::older_peer(self)
     }
 }
 

@@ -4,7 +4,7 @@
 
 use crate::backend::{ProposeError, ReadError};
 use almadia_member::{MemberChangeError, MembershipRefusal, MoveLeaderError};
-use almadia_store::{AuthRefusal, Refusal};
+use almadia_store::{AuthRefusal, ImportRefusal, Refusal};
 use tonic::{Code, Status};
 
 #[doc(hidden)]
@@ -63,6 +63,8 @@ pub enum ApiError {
     Corrupt,
     /// Users, roles or permissions forbid it.
     Auth(AuthRefusal),
+    /// An error around a migration; etcd has none of them.
+    Import(ImportRefusal),
     /// A wrong password, or an unknown user.
     AuthenticationFailed,
     /// A user without a password logs in with one, or the given hash is invalid.
@@ -218,6 +220,7 @@ impl ApiError {
             Self::LeaseTtlTooLarge => (Code::OutOfRange, "etcdserver: too large lease TTL"),
             Self::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
             Self::Auth(refusal) => auth_code_and_text(refusal),
+            Self::Import(refusal) => (Code::FailedPrecondition, refusal.text()),
             Self::AuthenticationFailed
             | Self::NoPasswordUser
             | Self::PasswordTooLong
@@ -492,6 +495,7 @@ impl From<Refusal> for ApiError {
             Refusal::DowngradeInProgress => Self::DowngradeInProgress,
             Refusal::NoDowngrade => Self::NoDowngrade,
             Refusal::Auth(refusal) => Self::Auth(refusal),
+            Refusal::Import(refusal) => Self::Import(refusal),
         }
     }
 }

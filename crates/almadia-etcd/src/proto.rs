@@ -54,7 +54,9 @@ pub mod almadia_v1 {
 pub(crate) const METHODS: [(&str, &[&str]); 12] = [
     (
         "almadia.v1.Admin",
-        &["Log", "Cluster", "Slow", "Isolate", "Heal", "Faults", "Crash"],
+        &[
+            "Log", "Cluster", "Slow", "Isolate", "Heal", "Faults", "Crash", "Import",
+        ],
     ),
     ("grpc.health.v1.Health", &["Check", "Watch"]),
     ("grpc.reflection.v1.ServerReflection", &["ServerReflectionInfo"]),

@@ -99,7 +99,7 @@ pub enum IdentityError {
     },
     /// The directory has etcd's data.
     #[error(
-        "the data directory is etcd's ({directory} is there), which Almadia cannot read: give it one of its own (--data-dir), and bring the keys over with \"etcdctl make-mirror\""
+        "the data directory is etcd's ({directory} is there), which Almadia cannot start from: give it one of its own (--data-dir), and bring the data over with \"almadia migrate\" or \"almadia snapshot restore\""
     )]
     Etcd {
         /// Where its files were found.

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(10);
 /// A question to the leader.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaderRequest {
-    #[prost(oneof = "LeaderRequestKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31")]
+    #[prost(oneof = "LeaderRequestKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32")]
     pub kind: Option<LeaderRequestKind>,
 }
 
@@ -58,6 +58,9 @@ pub enum LeaderRequestKind {
     /// The records at these positions, to repair a segment. Any member answers; releases before this request answer nothing.
     #[prost(message, tag = "31")]
     ReadRecords(Records),
+    /// The [`almadia_command::COMMANDS_VERSION`] of the asked member. Releases with version 1 answer nothing.
+    #[prost(bool, tag = "32")]
+    CommandsVersion(bool),
 }
 
 /// The hash of a member's state at a compaction.
@@ -106,7 +109,7 @@ pub struct LeaseLeft {
 /// The leader's answer.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaderResponse {
-    #[prost(oneof = "LeaderResponseKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31")]
+    #[prost(oneof = "LeaderResponseKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32")]
     pub kind: Option<LeaderResponseKind>,
 }
 
@@ -140,6 +143,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::ReadRecords`]: the first of those that the member has.
     #[prost(message, tag = "31")]
     Records(Records),
+    /// See [`LeaderRequestKind::CommandsVersion`].
+    #[prost(uint32, tag = "32")]
+    CommandsVersion(u32),
 }
 
 impl From<LeaderRequestKind> for LeaderRequest {
@@ -223,7 +229,9 @@ impl LeaderService {
                 LeaderResponseKind::ClusterStatus(self.change_service.reconciler().cluster_status())
             }
             // The member itself answers these, before the question gets here.
-            LeaderRequestKind::StatusQuery(_) | LeaderRequestKind::ReadRecords(_) => return None,
+            LeaderRequestKind::StatusQuery(_)
+            | LeaderRequestKind::ReadRecords(_)
+            | LeaderRequestKind::CommandsVersion(_) => return None,
             LeaderRequestKind::Membership(question) => {
                 LeaderResponseKind::Membership(self.change_service.answer(&question).await?)
             }

@@ -31,6 +31,7 @@ mod released;
 pub mod restoring;
 mod start;
 mod storage;
+mod versions;
 mod vitals;
 mod waiters;
 

@@ -121,6 +121,7 @@ fn describe_command(command: &Command) -> String {
         Some(Kind::Auth(change)) => describe_auth(change).to_owned(),
         Some(Kind::Downgrade(change)) if change.target.is_empty() => "give up the downgrade".to_owned(),
         Some(Kind::Downgrade(change)) => format!("prepare a downgrade to {}", change.target),
+        Some(Kind::Import(import)) => format!("import, step {}", import.step),
         Some(Kind::Alarm(change)) if change.raise => format!("raise alarm {}", change.kind),
         Some(Kind::Alarm(change)) => format!("clear alarm {}", change.kind),
         None => "nothing this release knows".to_owned(),
@@ -141,6 +142,7 @@ fn describe_auth(change: &AuthChange) -> &'static str {
         Some(AuthChangeKind::RoleDelete(_)) => "delete a role",
         Some(AuthChangeKind::RoleGrantPermission(_)) => "grant a permission",
         Some(AuthChangeKind::RoleRevokePermission(_)) => "revoke a permission",
+        Some(AuthChangeKind::FirstSecret(_)) => "set the secret of tokens",
         None => "nothing this release knows",
     }
 }

@@ -5,7 +5,7 @@
 //! token and list. A backup restored twice with the same token gives the same cluster: a new cluster needs a new token.
 
 use crate::identity::{ETCD_DIRECTORIES, Identity, IdentityError, InitialMember};
-use almadia_command::{ClusterId, GroupId, MemberId};
+use almadia_command::{ClusterId, GroupId, MemberId, Revision};
 use almadia_consensus::{BOOTSTRAP_POSITION, MemberInfo, bootstrap_membership};
 use almadia_disk::{Disk, DiskError};
 use almadia_store::Store;
@@ -80,8 +80,23 @@ pub fn restore<R: Read>(
     wishes: Wishes<'_>,
     progress: impl FnMut(u64),
 ) -> Result<Restored, RestoringError> {
-    refuse_used(&*disk)?;
-    let identity = identity_of(&wishes, archive.revision().get())?;
+    restore_with(&disk, archive.revision(), wishes, |beginning| {
+        archive.unpack(disk.clone(), Options::default(), Some(beginning), progress)
+    })
+}
+
+/// The same for any snapshot at `revision`, which `unpack` writes to the directory.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_with(
+    disk: &Arc<dyn Disk>,
+    revision: Revision,
+    wishes: Wishes<'_>,
+    unpack: impl FnOnce(Beginning) -> Result<Store, KeeperError>,
+) -> Result<Restored, RestoringError> {
+    refuse_used(disk.as_ref())?;
+    let identity = identity_of(&wishes, revision.get())?;
     let members: Vec<(MemberId, MemberInfo)> = identity
         .initial
         .iter()
@@ -94,15 +109,15 @@ pub fn restore<R: Read>(
             (member.id, info)
         })
         .collect();
-    begin_log(&disk, wishes.life)?;
+    begin_log(disk, wishes.life)?;
     let beginning = Beginning {
         applied: BOOTSTRAP_POSITION,
         membership: bootstrap_membership(&members),
         revisions_more: wishes.revisions_more,
         mark_compacted: wishes.mark_compacted,
     };
-    let store = archive.unpack(Arc::clone(&disk), Options::default(), Some(beginning), progress)?;
-    identity.save(&*disk)?;
+    let store = unpack(beginning)?;
+    identity.save(disk.as_ref())?;
     Ok(Restored { identity, store })
 }
 

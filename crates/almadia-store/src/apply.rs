@@ -5,6 +5,7 @@
 use crate::auth;
 use crate::bounds::Bounds;
 use crate::hash::{Sealed, SealedTables};
+use crate::import;
 use crate::lease;
 use crate::outcome::{Answer, RangeAnswer, Refusal};
 use crate::read;
@@ -35,6 +36,7 @@ pub(crate) fn apply(
     let kind = command.kind.as_ref().ok_or(Refusal::EmptyOperation)?;
     check_alarms(state, kind)?;
     auth::check(state, command)?;
+    import::check(state, kind)?;
     match kind {
         Kind::Put(put) => apply_put(state, put),
         Kind::DeleteRange(delete) => apply_delete(state, delete),
@@ -46,6 +48,7 @@ pub(crate) fn apply(
         Kind::Auth(change) => auth::apply_change(state, change),
         Kind::Alarm(change) => Ok(Answer::Alarm(state.alarms.change(change))),
         Kind::Downgrade(change) => state.downgrade.change(change),
+        Kind::Import(step) => import::apply(state, step),
     }
 }
 
@@ -63,7 +66,7 @@ fn check_alarms(state: &View, kind: &Kind) -> Result<(), Refusal> {
 /// Whether a command takes space that a compaction cannot free.
 pub fn stores(kind: &Kind) -> bool {
     match kind {
-        Kind::Put(_) | Kind::LeaseGrant(_) => true,
+        Kind::Put(_) | Kind::LeaseGrant(_) | Kind::Import(_) => true,
         Kind::Txn(txn) => txn.success.iter().chain(&txn.failure).any(operation_stores),
         Kind::DeleteRange(_)
         | Kind::Compact(_)

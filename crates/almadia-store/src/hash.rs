@@ -13,7 +13,7 @@ const OF_NOTHING: u32 = 1_084_519_789;
 
 /// The sum over all changes up to some revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HistoryHash(u64);
+pub struct HistoryHash(pub(crate) u64);
 
 impl HistoryHash {
     /// The plain number.

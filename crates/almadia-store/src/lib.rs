@@ -14,7 +14,7 @@ mod compaction;
 pub mod disk;
 mod downgrade;
 mod hash;
-
+mod import;
 mod index;
 mod lease;
 mod outcome;
@@ -36,7 +36,7 @@ pub use auth::{AuthTable, Need, Role, User};
 pub use downgrade::Downgrade;
 pub use hash::{HistoryHash, Sealed};
 pub use lease::{HeldKey, Lease, LeaseChange, LeaseTable};
-pub use outcome::{Answer, AuthRefusal, OpAnswer, Outcome, RangeAnswer, Refusal, TxnAnswer};
+pub use outcome::{Answer, AuthRefusal, ImportRefusal, OpAnswer, Outcome, RangeAnswer, Refusal, TxnAnswer};
 pub use paging::{Blocking, Memory, Paging};
 pub use record::{KEY_BYTES_MAX, Position, Record, RecordError, RecordParts};
 pub use restore::{RestoreError, RestoredState};

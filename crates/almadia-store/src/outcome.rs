@@ -54,6 +54,11 @@ pub enum Answer {
     Alarm(Vec<Alarm>),
     /// A downgrade was prepared or cancelled.
     Downgrade,
+    /// A step of an import was applied, now or earlier.
+    Import {
+        /// The store takes writes.
+        is_finished: bool,
+    },
 }
 
 /// The answer to a transaction.
@@ -140,6 +145,45 @@ pub enum Refusal {
     /// Users, roles or permissions forbid it.
     #[error(transparent)]
     Auth(#[from] AuthRefusal),
+    /// An import forbids it, or a step does not fit the import.
+    #[error(transparent)]
+    Import(#[from] ImportRefusal),
+}
+
+/// Errors around an import.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.text())]
+pub enum ImportRefusal {
+    /// A write before the final batch.
+    InProgress,
+    /// The store has data of its own.
+    NotEmpty,
+    /// The store has data of a third cluster.
+    OtherSource,
+    /// The step is not the next one of the newest importer.
+    Superseded,
+    /// A batch is over its limit.
+    TooLarge,
+    /// A batch does not continue the store's history.
+    Inconsistent,
+}
+
+impl ImportRefusal {
+    /// For clients: what happened, and what to do.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::InProgress => {
+                "a migration is filling this cluster; finish it with 'almadia migrate --cut-over'"
+            }
+            Self::NotEmpty => "this cluster has keys, history, leases or users; migrate into a new one",
+            Self::OtherSource => "this cluster has data of another etcd; migrate into a new one",
+            Self::Superseded => "another 'almadia migrate' has taken over",
+            Self::TooLarge => "one revision has more than 256 MiB of changes; restore a snapshot instead",
+            Self::Inconsistent => {
+                "the changes do not continue this cluster's history; migrate into a new one"
+            }
+        }
+    }
 }
 
 /// Errors of permission checks and of changes to users and roles.

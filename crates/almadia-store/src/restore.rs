@@ -107,6 +107,7 @@ impl Restorer {
             auth: load_unless(Bug::RestoreForgetsUsers, sections)?,
             alarms: table::load(sections)?,
             downgrade: table::load(sections)?,
+            import: table::load(sections)?,
             hash: load_unless(Bug::RestoreForgetsHash, sections)?,
             ..View::empty()
         };
@@ -184,7 +185,7 @@ fn load_unless<T: Table + Default>(bug: Bug, sections: &BTreeMap<String, Bytes>)
     }
 }
 
-fn follows(live: Option<&Record>, record: &Record) -> bool {
+pub(crate) fn follows(live: Option<&Record>, record: &Record) -> bool {
     match (live, record.is_tombstone()) {
         (live, true) => live.is_some(),
         (None, false) => record.version() == 1 && record.create_revision() == record.mod_revision(),

@@ -9,7 +9,7 @@ use crate::paging::Pager;
 use crate::restore::{self, RestoreError, RestoredState};
 use crate::view::View;
 use crate::watch::{Publisher, WatchHub};
-use almadia_command::{AlarmKind, Command, LogIndex, Revision, Term};
+use almadia_command::{AlarmKind, Command, Kind, LogIndex, Revision, Term};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -124,8 +124,8 @@ impl Store {
         let result = apply::apply(&mut self.state, term, command, heard);
         let revision = self.state.revision;
         assert!(
-            revision == before || revision.0 == before.0 + 1,
-            "a command makes one revision at most"
+            revision == before || revision.0 == before.0 + 1 || matches!(command.kind, Some(Kind::Import(_))),
+            "only an import makes more than one revision"
         );
         assert!(
             result.is_ok() || revision == before,

@@ -6,6 +6,7 @@ use crate::bounds::Bounds;
 use crate::compaction::{self, Swept};
 use crate::downgrade::Downgrade;
 use crate::hash::{HistoryHash, Sealed};
+use crate::import::ImportTable;
 use crate::index::Index;
 use crate::lease::LeaseTable;
 use crate::outcome::{RangeAnswer, Refusal, TxnAnswer};
@@ -51,6 +52,7 @@ pub struct View {
     pub(crate) auth: AuthTable,
     pub(crate) alarms: AlarmTable,
     pub(crate) downgrade: Downgrade,
+    pub(crate) import: ImportTable,
     pub(crate) hash: HistoryHash,
     /// The state at the last compaction that this store itself has applied.
     pub(crate) sealed: Option<Arc<Sealed>>,
@@ -95,6 +97,7 @@ impl View {
             auth: AuthTable::default(),
             alarms: AlarmTable::default(),
             downgrade: Downgrade::default(),
+            import: ImportTable::default(),
             hash: HistoryHash::default(),
             sealed: None,
             checkpointed: Arc::new(AtomicI64::new(i64::MAX)),
@@ -173,6 +176,7 @@ impl View {
         table::save(&self.auth, &mut sections);
         table::save(&self.alarms, &mut sections);
         table::save(&self.downgrade, &mut sections);
+        table::save(&self.import, &mut sections);
         table::save(&self.hash, &mut sections);
         sections
     }

@@ -203,6 +203,7 @@ fn etcd_name(kind: &Kind) -> &'static str {
         Kind::LeaseCheckpoint(_) => "LeaseCheckpoint",
         Kind::Alarm(_) => "Alarm",
         Kind::Downgrade(_) => "DowngradeInfoSet",
+        Kind::Import(_) => "Import",
         Kind::Auth(change) => match &change.kind {
             Some(AuthChangeKind::Enable(_)) => "AuthEnable",
             Some(AuthChangeKind::Disable(_)) => "AuthDisable",
@@ -215,6 +216,7 @@ fn etcd_name(kind: &Kind) -> &'static str {
             Some(AuthChangeKind::RoleDelete(_)) => "AuthRoleDelete",
             Some(AuthChangeKind::RoleGrantPermission(_)) => "AuthRoleGrantPermission",
             Some(AuthChangeKind::RoleRevokePermission(_)) => "AuthRoleRevokePermission",
+            Some(AuthChangeKind::FirstSecret(_)) => "Authenticate",
             None => "Auth",
         },
     }

@@ -1,6 +1,6 @@
-//! Serves Almadia's Admin service: log, slow requests, cluster state, fault injection.
+//! Serves Almadia's Admin service: log, slow requests, cluster state, imports, fault injection.
 //!
-//! Used by `almadia log`, `slow`, `status` and `fault`.
+//! Used by `almadia log`, `slow`, `status`, `migrate` and `fault`.
 
 use crate::backend::Backend;
 use crate::context::{Call, Caller, Replied, Shared};
@@ -8,10 +8,10 @@ use crate::proto::almadia_v1 as pb;
 use crate::services::faults;
 use crate::slow::{SlowRequest, in_words};
 use crate::transport::wire::Plain;
-use almadia_command::LogIndex;
+use almadia_command::{Import, Kind, LogIndex};
 use almadia_member::log::LogRow;
 use almadia_member::membership::reconcile::MemberStatus;
-use almadia_store::Need;
+use almadia_store::{Answer, Need};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::Status;
@@ -29,6 +29,7 @@ pub(crate) async fn serve<B: Backend>(
         "Log" => call.unary(shared, log).await,
         "Cluster" => call.unary(shared, cluster).await,
         "Slow" => call.unary(shared, slow).await,
+        "Import" => call.unary(shared, import).await,
         "Isolate" => call.unary(shared, faults::isolate).await,
         "Heal" => call.unary(shared, faults::heal).await,
         "Faults" => call.unary(shared, faults::faults).await,
@@ -107,6 +108,49 @@ pub(crate) async fn slow<B: Backend>(
         counts: counts.into(),
         recent: shared.slow.recent().into_iter().map(slow_call).collect(),
     })))
+}
+
+/// Proposes a step of an import.
+async fn import<B: Backend>(
+    shared: &Shared<B>,
+    caller: Caller,
+    request: pb::ImportRequest,
+) -> Result<Replied<Plain<pb::ImportResponse>>, Status> {
+    shared.permitted(&caller, Need::Root).await?;
+    if !shared.readable_view(false).await?.has_import()
+        && let Some(peer) = shared.backend.older_peer().await
+    {
+        let reason = "does not answer or runs an older release; a migration begins with all members";
+        return Err(Status::failed_precondition(format!("member {peer} {reason}")));
+    }
+    let pb::ImportRequest {
+        source,
+        importer,
+        step,
+        part,
+        is_last_part,
+    } = request;
+    let bytes = part.len();
+    let written = shared
+        .write(
+            &caller,
+            Kind::Import(Import {
+                source,
+                importer,
+                step,
+                part,
+                is_last_part,
+            }),
+            bytes,
+        )
+        .await?;
+    Ok(Replied {
+        answer: Plain(pb::ImportResponse {
+            revision: written.header.revision,
+            is_finished: written.answer == Answer::Import { is_finished: true },
+        }),
+        position: Some(written.position),
+    })
 }
 
 fn slow_call(request: SlowRequest) -> pb::SlowCall {

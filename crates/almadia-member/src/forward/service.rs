@@ -5,11 +5,11 @@
 
 use super::wire::{self, Asked, Propose, ReadIndex, Reply, Request, Tickets, ToFollower, ToLeader};
 use crate::gate::SpaceGate;
-use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderService};
+use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind, LeaderService};
 use crate::maintenance::send_records;
 use crate::member::Inner;
 use crate::overview;
-use almadia_command::{MemberId, Proposal, Term, Ticket};
+use almadia_command::{COMMANDS_VERSION, MemberId, Proposal, Term, Ticket};
 use almadia_consensus::{Consensus, Pipe, RejectionSink};
 use bytes::Bytes;
 use prost::Message;
@@ -225,6 +225,11 @@ impl Session {
                         Ok(LeaderRequest {
                             kind: Some(LeaderRequestKind::ReadRecords(asked)),
                         }) => send_records(&member, &asked),
+                        Ok(LeaderRequest {
+                            kind: Some(LeaderRequestKind::CommandsVersion(_)),
+                        }) => Some(LeaderResponse {
+                            kind: Some(LeaderResponseKind::CommandsVersion(COMMANDS_VERSION)),
+                        }),
                         Ok(question) => leader_service.answer(question).await,
                         Err(_) => None,
                     };

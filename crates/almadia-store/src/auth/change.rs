@@ -35,6 +35,14 @@ fn carry_out(table: &mut AuthTable, kind: &AuthChangeKind) -> Result<(), AuthRef
         AuthChangeKind::RoleDelete(role) => role_delete(table, &role.name),
         AuthChangeKind::RoleGrantPermission(grant) => role_grant_permission(table, grant),
         AuthChangeKind::RoleRevokePermission(revoke) => role_revoke_permission(table, revoke),
+        AuthChangeKind::FirstSecret(secret) => {
+            if table.lacks_secret() {
+                let content = table.content_mut();
+                (content.token_secret, content.tokens_since) =
+                    (secret.token_secret.clone(), content.revision);
+            }
+            Ok(())
+        }
     }
 }
 

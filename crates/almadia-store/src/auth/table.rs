@@ -2,7 +2,7 @@
 
 use super::ranges::Ranges;
 use crate::table::{Table, TableError};
-use almadia_command::Permission;
+use almadia_command::{ImportedAuth, Permission};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +14,9 @@ pub(super) const ROOT_ROLE: &str = "root";
 
 /// The user that must exist before auth can be enabled.
 pub(super) const ROOT_USER: &str = "root";
+
+/// An auth revision that no table reaches.
+const NEVER: u64 = u64::MAX;
 
 /// Reading, by etcd's numbers.
 const READ: i32 = 0;
@@ -105,6 +108,39 @@ impl Default for AuthTable {
 }
 
 impl AuthTable {
+    /// The users of another cluster. There is no token secret, so no token is valid until the first login has set one.
+    pub(crate) fn imported(auth: &ImportedAuth) -> Self {
+        let users = auth.users.iter().map(|imported| {
+            let user = User {
+                password_hash: Bytes::copy_from_slice(&imported.user.password_hash),
+                no_password: imported.user.no_password,
+                roles: imported.roles.iter().cloned().collect(),
+                tokens_since: 0,
+            };
+            (imported.user.name.clone(), user)
+        });
+        let roles = auth
+            .roles
+            .iter()
+            .map(|role| (role.name.clone(), Role::with(role.permissions.clone())));
+        let content = Content {
+            enabled: auth.enabled,
+            revision: auth.revision.clamp(1, u64::MAX / 2),
+            tokens_since: if auth.enabled { NEVER } else { 0 },
+            token_secret: Bytes::new(),
+            users: users.collect(),
+            roles: roles.collect(),
+        };
+        Self {
+            content: Arc::new(content),
+        }
+    }
+
+    /// Whether tokens can be issued only after [`AuthChangeKind::FirstSecret`](almadia_command::AuthChangeKind::FirstSecret).
+    pub fn lacks_secret(&self) -> bool {
+        self.content.tokens_since == NEVER
+    }
+
     /// Whether auth is enabled.
     pub fn is_enabled(&self) -> bool {
         self.content.enabled
@@ -188,6 +224,16 @@ impl User {
 }
 
 impl Role {
+    fn with(mut permissions: Vec<Permission>) -> Self {
+        permissions.sort_by(|one, other| one.key.cmp(&other.key));
+        let mut role = Self {
+            permissions,
+            ..Self::default()
+        };
+        role.derive();
+        role
+    }
+
     /// Its permissions, by key.
     pub fn permissions(&self) -> &[Permission] {
         &self.permissions
@@ -331,13 +377,10 @@ impl Table for AuthTable {
             };
             (name, user)
         });
-        let roles = wire.roles.into_iter().map(|role| {
-            let mut granted = Role::default();
-            role.permissions
-                .into_iter()
-                .for_each(|permission| granted.grant(permission));
-            (role.name, granted)
-        });
+        let roles = wire
+            .roles
+            .into_iter()
+            .map(|role| (role.name, Role::with(role.permissions)));
         let content = Content {
             enabled: wire.enabled,
             revision: wire.revision,

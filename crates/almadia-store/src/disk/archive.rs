@@ -172,14 +172,9 @@ impl<R: Read> Archive<R> {
         mut progress: impl FnMut(u64),
     ) -> Result<Store, KeeperError> {
         if let Some(beginning) = beginning {
-            self.begin(beginning)?;
+            beginning.change(&mut self.manifest)?;
         }
-        let (mut keeper, _) = Keeper::open_paged(Arc::clone(&disk), options, self.paging.as_ref())?;
-        if keeper.checkpointed().0 != LogIndex(0) || keeper.segment_count() > 0 {
-            return Err(KeeperError::Transfer(
-                "the directory holds a store already".to_owned(),
-            ));
-        }
+        let mut keeper = Keeper::open_empty(&disk, options, self.paging.as_ref())?;
         let mut sink = SnapshotSink::begin(disk, &self.manifest.encode())?;
         let mut piece = vec![0; PIECE_BYTES];
         while let Some((file, offset)) = sink.next() {
@@ -197,18 +192,35 @@ impl<R: Read> Archive<R> {
         check_end(&mut self.rest)?;
         sink.finish(&mut keeper)
     }
+}
 
-    fn begin(&mut self, beginning: Beginning) -> Result<(), KeeperError> {
-        let manifest = &mut self.manifest;
-        let more = i64::try_from(beginning.revisions_more).ok();
+impl Keeper {
+    pub(super) fn open_empty(
+        disk: &Arc<dyn Disk>,
+        options: super::Options,
+        paging: Option<&Arc<Paging>>,
+    ) -> Result<Self, KeeperError> {
+        let (keeper, _) = Self::open_paged(Arc::clone(disk), options, paging)?;
+        if keeper.checkpointed().0 != LogIndex(0) || keeper.segment_count() > 0 {
+            return Err(KeeperError::Transfer(
+                "the directory holds a store already".to_owned(),
+            ));
+        }
+        Ok(keeper)
+    }
+}
+
+impl Beginning {
+    pub(super) fn change(self, manifest: &mut Manifest) -> Result<(), KeeperError> {
+        let more = i64::try_from(self.revisions_more).ok();
         manifest.revision = more
             .and_then(|more| manifest.revision.checked_add(more))
             .ok_or_else(|| KeeperError::Transfer("the revision cannot be raised that far".to_owned()))?;
-        if beginning.mark_compacted {
+        if self.mark_compacted {
             manifest.compacted = manifest.revision;
         }
-        manifest.applied = beginning.applied;
-        manifest.membership = beginning.membership;
+        manifest.applied = self.applied;
+        manifest.membership = self.membership;
         Ok(())
     }
 }

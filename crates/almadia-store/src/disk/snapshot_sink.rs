@@ -178,15 +178,15 @@ impl Keeper {
             next_generation: self.next_generation,
             ..sent.clone()
         };
-        let loaded = self.move_in(&manifest.segments).and_then(|()| {
-            let disk = self.disk.as_ref();
-            load(
-                disk,
-                &manifest,
-                self.options.load_threads,
-                self.pager.as_ref().map(|pager| &pager.paging),
-            )
-        });
+        self.move_in(&manifest.segments)
+            .inspect_err(|_| self.give_up_segments(&manifest.segments, false))?;
+        self.replace_state(manifest)
+    }
+
+    /// Verifies a state and makes it the only one. Its segments must be synced and in place.
+    pub(super) fn replace_state(&mut self, manifest: Manifest) -> Result<Store, KeeperError> {
+        let paging = self.pager.as_ref().map(|pager| &pager.paging);
+        let loaded = load(self.disk.as_ref(), &manifest, self.options.load_threads, paging);
         let mut store = loaded.inspect_err(|_| self.give_up_segments(&manifest.segments, false))?;
         let new = manifest.segments.clone();
         self.abandon_rewrite();

@@ -12,13 +12,16 @@ use crate::outcome::{Answer, Refusal};
 
 use crate::table::{Table, TableError};
 use crate::view::View;
-use almadia_command::{LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRevoke, LogIndex, Term};
+use almadia_command::{ImportedLease, LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRevoke, LogIndex, Term};
 use bytes::Bytes;
 pub use held::HeldKey;
 use held::{Held, HeldKeys};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use prost::Message;
+
+/// etcd's longest TTL in seconds: 285 years.
+const TTL_MAX: i64 = 9_000_000_000;
 
 /// One lease, as in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +128,45 @@ impl LeaseTable {
             self.held.detach(key, before);
         }
         self.attach(key, after);
+    }
+
+    /// Adds a lease that holds keys during an import. It does not expire: until the import ends, the source decides that.
+    pub(crate) fn add_placeholder(&mut self, lease: LeaseId, granted: LogIndex) {
+        if lease != LeaseId(0) && !self.contains(lease) {
+            self.leases.insert(
+                lease,
+                Lease {
+                    ttl: TTL_MAX,
+                    remaining_ms: 0,
+                    granted,
+                },
+            );
+        }
+    }
+
+    pub(crate) fn remove_if_unused(&mut self, lease: LeaseId) {
+        if self.contains(lease) && self.keys_len(lease) == 0 {
+            self.end(lease);
+        }
+    }
+
+    /// Makes these the only leases. Keys of other leases stay, attached to none, as in etcd.
+    pub(crate) fn replace(&mut self, leases: &[ImportedLease], granted: LogIndex) {
+        let before = std::mem::take(&mut self.leases);
+        for lease in leases.iter().filter(|lease| lease.id != 0) {
+            let ttl = lease.ttl.clamp(1, TTL_MAX);
+            self.leases.insert(
+                LeaseId(lease.id),
+                Lease {
+                    ttl,
+                    remaining_ms: lease.remaining_ttl.clamp(0, ttl) * 1000,
+                    granted,
+                },
+            );
+        }
+        for gone in before.keys().filter(|id| !self.leases.contains_key(*id)) {
+            self.held.take(*gone);
+        }
     }
 
     fn attach(&mut self, key: &[u8], lease: LeaseId) {

@@ -2,6 +2,7 @@
 //!
 //! A record that cannot be read gives [`Refusal::Corrupt`], never other data.
 
+use crate::bounds::Bounds;
 use crate::disk::Cursor;
 use crate::outcome::{Answer, Refusal, TxnAnswer};
 use crate::record::{Position, Record, end_of};
@@ -104,6 +105,35 @@ impl View {
         evicted
             .map(|record| record.map(Cow::Owned))
             .chain(recent.map(|record| Ok(Cow::Borrowed(record))))
+    }
+
+    /// Every record that a read or a watch can see, in the order of the changes. Nothing after an error may be used. Blocks.
+    pub fn kept_records(&self) -> impl Iterator<Item = Result<Cow<'_, Record>, Refusal>> {
+        let last = Revision((self.compacted.0 - 1).max(0));
+        let (mut resident, mut evicted) = (Vec::new(), None);
+        if let Some(cursor) = self.cursor() {
+            evicted = Some(cursor.scan(Position::default(), last.min(self.released)));
+            resident.extend(
+                self.recent_after(self.released)
+                    .take_while(|record| record.mod_revision() <= last)
+                    .map(Cow::Borrowed),
+            );
+        } else {
+            resident.extend(
+                self.index
+                    .seen(Bounds::new(&[0], &[0]), Some(self.compacted))
+                    .filter(|record| record.mod_revision() <= last),
+            );
+            resident.sort_unstable_by_key(|record| record.position());
+        }
+        let older = evicted
+            .into_iter()
+            .flatten()
+            .map(|record| record.map(Cow::Owned))
+            .chain(resident.into_iter().map(Ok));
+        older
+            .filter(|record| record.as_ref().map_or(true, |record| self.is_live(record)))
+            .chain(self.changes_after(last))
     }
 
     /// Runs `work`, which may read all changes after `revision`.

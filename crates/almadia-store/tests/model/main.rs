@@ -4,6 +4,7 @@
 //! records, and views kept for later.
 
 mod commands;
+mod import;
 mod paged;
 mod reference;
 
@@ -63,7 +64,7 @@ fn said_range(view: &View, range: &Range) -> Result<Said, almadia_store::Refusal
 }
 
 /// Everything a view can be asked, against the model as it was then.
-fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads) {
+fn check_reads(view: &View, model: &Reference, reads: &Reads) {
     assert_eq!(
         (view.revision().0, view.compacted().0),
         (model.revision, model.compacted)
@@ -88,6 +89,17 @@ fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads)
         let found: Vec<KeyValue> = view.records_after(Revision(revision)).map(key_value).collect();
         assert_eq!(found, model.changes_after(revision), "changes after {revision}");
     }
+}
+
+fn kept_records(view: &View) -> Vec<Record> {
+    view.kept_records()
+        .map(|record| record.expect("no block is damaged").into_owned())
+        .collect()
+}
+
+/// The same for all else that a view shows; `records` are all that were ever made.
+fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads) {
+    check_reads(view, model, reads);
     for pair in records.windows(2) {
         let (before, after) = (pair[0].position(), pair[1].position());
         let expected = if before.0 == after.0 { before.1 + 1 } else { 0 };
@@ -101,6 +113,16 @@ fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads)
             "{record:?}"
         );
     }
+    let is_kept = |record: &&Record| {
+        needed.contains(&record.position())
+            || view
+                .records_after(Revision(model.compacted - 1))
+                .any(|watched| watched == *record)
+    };
+    assert_eq!(
+        kept_records(view),
+        records.iter().filter(is_kept).cloned().collect::<Vec<_>>()
+    );
     check_sizes(view.sizes(), model, records, view.compaction_pending());
     check_leases(view, model);
 }

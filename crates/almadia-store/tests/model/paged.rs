@@ -7,7 +7,7 @@ use almadia_store::disk::{Keeper, Options};
 
 /// What follows a command.
 #[derive(Clone, Copy, Debug)]
-enum Chore {
+pub(super) enum Chore {
     Nothing,
     Checkpoint,
     Garbage,
@@ -15,7 +15,7 @@ enum Chore {
     Rot(usize),
 }
 
-fn chore() -> impl Strategy<Value = Chore> {
+pub(super) fn chore() -> impl Strategy<Value = Chore> {
     prop_oneof![
         3 => Just(Chore::Nothing),
         6 => Just(Chore::Checkpoint),
@@ -25,16 +25,16 @@ fn chore() -> impl Strategy<Value = Chore> {
     ]
 }
 
-struct Member {
+pub(super) struct Member {
     disk: MemDisk,
     keeper: Keeper,
-    store: Store,
+    pub(super) store: Store,
     /// Every record that was ever made: what peers could send.
     records: Vec<Record>,
 }
 
 impl Member {
-    fn open(disk: MemDisk, records: Vec<Record>) -> Self {
+    pub(super) fn open(disk: MemDisk, records: Vec<Record>) -> Self {
         let options = Options {
             segment_bytes: 200,
             block_bytes: 40,
@@ -92,7 +92,7 @@ impl Member {
         self.store.compact_slice(0);
     }
 
-    fn after(mut self, chore: Chore) -> Self {
+    pub(super) fn after(mut self, chore: Chore) -> Self {
         let view = self.store.publish();
         if !matches!(chore, Chore::Nothing) {
             self.keeper.checkpoint(&view).expect("the disk works");

@@ -81,7 +81,7 @@ async fn etcd_s_data_are_refused() {
         std::fs::write(kept.join("0"), "etcd's").unwrap();
         let line = refused(deployment.cluster.command(0)).await;
         assert!(
-            line.contains("make-mirror") && line.contains("--data-dir"),
+            line.contains("almadia migrate") && line.contains("--data-dir"),
             "{line}"
         );
         std::fs::remove_dir_all(kept).unwrap();

@@ -9,7 +9,7 @@ use crate::context::{Call, Caller, Replied, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::Plain;
-use almadia_command::{AuthChange, AuthChangeKind, AuthDisable, AuthEnable, Kind};
+use almadia_command::{Actor, AuthChange, AuthChangeKind, AuthDisable, AuthEnable, Command, Kind};
 use almadia_store::AuthRefusal;
 use std::sync::Arc;
 use std::time::Instant;
@@ -70,14 +70,17 @@ async fn enable<B: Backend>(
     caller: Caller,
     _request: pb::AuthEnableRequest,
 ) -> Result<Replied<Plain<pb::AuthEnableResponse>>, Status> {
-    let mut secret = vec![0; TOKEN_SECRET_BYTES];
-    aws_lc_rs::rand::fill(&mut secret).map_err(|_| Status::internal("the system has no randomness"))?;
-    let enable = AuthEnable {
-        token_secret: secret.into(),
-    };
-    let kind = AuthChangeKind::Enable(enable);
+    let kind = AuthChangeKind::Enable(draw_secret()?);
     let answer = |header| pb::AuthEnableResponse { header };
     Ok(shared.change(&caller, kind, 0, answer).await?)
+}
+
+fn draw_secret() -> Result<AuthEnable, Status> {
+    let mut secret = vec![0; TOKEN_SECRET_BYTES];
+    aws_lc_rs::rand::fill(&mut secret).map_err(|_| Status::internal("the system has no randomness"))?;
+    Ok(AuthEnable {
+        token_secret: secret.into(),
+    })
 }
 
 async fn disable<B: Backend>(
@@ -131,7 +134,26 @@ async fn authenticate<B: Backend>(
     caller: Caller,
     request: pb::AuthenticateRequest,
 ) -> Result<Replied<Plain<pb::AuthenticateResponse>>, Status> {
-    let view = shared.readable_view(false).await?;
+    let mut view = shared.readable_view(false).await?;
+    // Members that restore a snapshot of etcd cannot agree on a random secret before they have a log.
+    while view.auth().lacks_secret() {
+        let change = AuthChange {
+            kind: Some(AuthChangeKind::FirstSecret(draw_secret()?)),
+        };
+        let command = Command {
+            kind: Some(Kind::Auth(change)),
+            actor: Some(Actor::internal()),
+        };
+        shared
+            .backend
+            .propose(command)
+            .await
+            .map_err(ApiError::from)?
+            .outcome
+            .result
+            .map_err(ApiError::from)?;
+        view = shared.backend.view();
+    }
     let auth = view.auth();
     if !auth.is_enabled() {
         return Err(ApiError::Auth(AuthRefusal::NotEnabled).into());

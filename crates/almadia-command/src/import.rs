@@ -1,0 +1,124 @@
+//! Defines the command that fills a cluster with the data of another, at its revisions.
+
+use crate::auth::{Permission, UserAdd};
+use bytes::Bytes;
+use prost::Message;
+use std::fmt;
+
+/// One step of an import. Repeating a step has no effect.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
+pub struct Import {
+    /// The id of the cluster that the data comes from.
+    #[prost(fixed64, tag = "1")]
+    pub source: u64,
+    /// Drawn by the client each time it starts.
+    #[prost(fixed64, tag = "2")]
+    pub importer: u64,
+    /// Counts this importer's steps. Step 0 has no data; from then on the steps of earlier importers are rejected.
+    #[prost(uint64, tag = "3")]
+    pub step: u64,
+    /// The next bytes of an [`ImportBatch`]: one revision may be larger than a log entry.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub part: Bytes,
+    /// The batch is complete, and is applied.
+    #[prost(bool, tag = "5")]
+    pub is_last_part: bool,
+}
+
+/// Written by hand: a part may contain password hashes.
+impl fmt::Debug for Import {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Import")
+            .field("step", &self.step)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Whole revisions of the source, applied together or not at all.
+#[derive(Clone, PartialEq, Message)]
+pub struct ImportBatch {
+    /// In the order of the changes, all after the store's revision.
+    #[prost(message, repeated, tag = "1")]
+    pub records: Vec<ImportedRecord>,
+    /// The store's revision afterwards.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// The source's compacted revision: up to it, records may be missing.
+    #[prost(int64, tag = "3")]
+    pub compacted: i64,
+    /// Replaces all users and roles.
+    #[prost(message, optional, tag = "4")]
+    pub auth: Option<ImportedAuth>,
+    /// Ends the import: the store takes writes, and `leases` begin.
+    #[prost(bool, tag = "5")]
+    pub is_final: bool,
+    /// All leases, in the final batch.
+    #[prost(message, repeated, tag = "6")]
+    pub leases: Vec<ImportedLease>,
+}
+
+/// A version of a key, or a tombstone.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportedRecord {
+    /// Its position among the changes of its revision.
+    #[prost(uint32, tag = "1")]
+    pub sub: u32,
+    /// The `mvccpb.KeyValue` of its watch event.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub encoded: Bytes,
+}
+
+/// A lease, with the fields of etcd's `leasepb.Lease`.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ImportedLease {
+    /// Never 0.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// Seconds.
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    /// Seconds at its last checkpoint; 0 for the whole TTL.
+    #[prost(int64, tag = "3")]
+    pub remaining_ttl: i64,
+}
+
+/// Users and roles.
+#[derive(Clone, PartialEq, Message)]
+pub struct ImportedAuth {
+    /// Access control is on.
+    #[prost(bool, tag = "1")]
+    pub enabled: bool,
+    /// The auth revision.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// In any order.
+    #[prost(message, repeated, tag = "3")]
+    pub users: Vec<ImportedUser>,
+    /// In any order.
+    #[prost(message, repeated, tag = "4")]
+    pub roles: Vec<ImportedRole>,
+}
+
+/// A user with its roles.
+#[derive(Clone, PartialEq, Message)]
+pub struct ImportedUser {
+    /// Name and password.
+    #[prost(message, required, tag = "1")]
+    pub user: UserAdd,
+    /// By name.
+    #[prost(string, repeated, tag = "2")]
+    pub roles: Vec<String>,
+}
+
+/// A role with its permissions.
+#[derive(Clone, PartialEq, Message)]
+pub struct ImportedRole {
+    /// Never empty.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// In the order in which etcd lists them.
+    #[prost(message, repeated, tag = "2")]
+    pub permissions: Vec<Permission>,
+}

@@ -1,0 +1,162 @@
+//! Applies the revisions of another cluster, and rejects other writes until the last has arrived.
+
+use crate::auth::AuthTable;
+use crate::outcome::{Answer, ImportRefusal, Refusal};
+use crate::record::{Record, end_of};
+use crate::restore::follows;
+use crate::table::{Table, TableError};
+use crate::view::View;
+use almadia_command::{AuthChangeKind, Import, ImportBatch, Kind, Revision};
+use bytes::Bytes;
+use prost::Message;
+
+/// A larger batch is rejected: its parts wait in memory and in the manifest.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// Revisions and versions from outside stay below this, so counting on never overflows.
+pub(crate) const NUMBER_MAX: i64 = i64::MAX / 2;
+
+/// The progress of an import; empty if there never was one. No `Debug`: parts may contain password hashes.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
+pub(crate) struct ImportTable {
+    #[prost(fixed64, tag = "1")]
+    source: u64,
+    #[prost(fixed64, tag = "2")]
+    importer: u64,
+    #[prost(uint64, tag = "3")]
+    next_step: u64,
+    /// The beginning of the next batch.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    parts: Vec<Bytes>,
+    #[prost(bool, tag = "5")]
+    is_finished: bool,
+}
+
+impl Table for ImportTable {
+    const SECTION: &'static str = "import";
+
+    fn encode(&self) -> Bytes {
+        self.encode_to_vec().into()
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, TableError> {
+        Message::decode(bytes).map_err(|error| TableError::new(Self::SECTION, error))
+    }
+}
+
+impl View {
+    /// Whether an import has begun and is not finished: the data may be incomplete.
+    pub fn is_importing(&self) -> bool {
+        self.has_import() && !self.import.is_finished
+    }
+
+    /// Whether an import has ever begun.
+    pub fn has_import(&self) -> bool {
+        self.import.next_step > 0
+    }
+}
+
+/// Rejects the commands that would make the store differ from the source of its import.
+pub(crate) fn check(state: &View, kind: &Kind) -> Result<(), Refusal> {
+    match kind {
+        _ if !state.is_importing() => Ok(()),
+        Kind::Import(_) | Kind::Alarm(_) | Kind::Compact(_) | Kind::LeaseCheckpoint(_) => Ok(()),
+        Kind::Auth(change) if matches!(change.kind, Some(AuthChangeKind::FirstSecret(_))) => Ok(()),
+        _ => Err(ImportRefusal::InProgress.into()),
+    }
+}
+
+pub(crate) fn apply(state: &mut View, import: &Import) -> Result<Answer, Refusal> {
+    let table = &state.import;
+    let is_current = state.has_import() && (table.source, table.importer) == (import.source, import.importer);
+    match import.step {
+        step if is_current && step < table.next_step => {}
+        step if is_current && step == table.next_step && !table.is_finished => {
+            let before = state.clone();
+            add_part(state, import).inspect_err(|_| *state = before)?;
+        }
+        0 => begin(state, import)?,
+        _ => return Err(ImportRefusal::Superseded.into()),
+    }
+    Ok(Answer::Import {
+        is_finished: state.import.is_finished,
+    })
+}
+
+fn begin(state: &mut View, import: &Import) -> Result<(), ImportRefusal> {
+    let has_users = state.auth.users().count() + state.auth.roles().count() > 0;
+    if !state.has_import() {
+        if state.revision > Revision(1) || !state.leases.is_empty() || has_users {
+            return Err(ImportRefusal::NotEmpty);
+        }
+    } else if state.import.source != import.source {
+        return Err(ImportRefusal::OtherSource);
+    }
+    if !state.import.is_finished {
+        state.import = ImportTable {
+            source: import.source,
+            importer: import.importer,
+            next_step: 1,
+            ..ImportTable::default()
+        };
+    }
+    Ok(())
+}
+
+fn add_part(state: &mut View, import: &Import) -> Result<(), ImportRefusal> {
+    let table = &mut state.import;
+    table.next_step += 1;
+    table.parts.push(import.part.clone());
+    if table.parts.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {
+        return Err(ImportRefusal::TooLarge);
+    }
+    if !import.is_last_part {
+        return Ok(());
+    }
+    let batch = ImportBatch::decode(Bytes::from(std::mem::take(&mut table.parts).concat()));
+    batch
+        .ok()
+        .and_then(|batch| add_batch(state, &batch))
+        .ok_or(ImportRefusal::Inconsistent)
+}
+
+/// `None` for a batch that would leave a state which the next start rejects.
+fn add_batch(state: &mut View, batch: &ImportBatch) -> Option<()> {
+    (state.revision.0..NUMBER_MAX)
+        .contains(&batch.revision)
+        .then_some(())?;
+    let mut next = end_of(state.revision);
+    state.revision = Revision(batch.revision);
+    state.compacted = state.compacted.max(state.revision.min(Revision(batch.compacted)));
+    for record in &batch.records {
+        let record = Record::decode(record.sub, &record.encoded).filter(is_possible)?;
+        (next..end_of(state.revision))
+            .contains(&record.position())
+            .then_some(())?;
+        next = (record.mod_revision(), record.sub().checked_add(1)?);
+        state.leases.add_placeholder(record.lease(), state.applied.0);
+        let (record, previous) = state.insert(record.key(), |_| record.clone());
+        (record.mod_revision() <= state.compacted || follows(previous.as_ref(), &record)).then_some(())?;
+        if let Some(previous) = previous {
+            state.leases.remove_if_unused(previous.lease());
+        }
+        state.hash.add(&record);
+        state.log(record);
+    }
+    if let Some(auth) = &batch.auth {
+        state.auth = AuthTable::imported(auth);
+    }
+    if batch.is_final {
+        state.leases.replace(&batch.leases, state.applied.0);
+        state.import.is_finished = true;
+    }
+    Some(())
+}
+
+/// Whether a put or a delete could have made the record.
+pub(crate) fn is_possible(record: &Record) -> bool {
+    let is_put = (1..NUMBER_MAX).contains(&record.version())
+        && (Revision(2)..=record.mod_revision()).contains(&record.create_revision());
+    record.mod_revision() > Revision(1) && (is_put || record.is_tombstone())
+}
