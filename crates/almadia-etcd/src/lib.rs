@@ -26,6 +26,7 @@ mod router;
 mod serve;
 mod services;
 pub mod slow;
+pub mod snapshot;
 mod transport;
 
 pub use almadia_metrics::{IntoNumber, Labels, Source};

@@ -75,6 +75,7 @@ const GRANTED: &[(&str, &[&str])] = &[
     (
         "almadia-client",
         &[
+            "almadia-command",
             "almadia-disk",
             "almadia-store",
             "almadia-member",

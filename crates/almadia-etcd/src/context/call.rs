@@ -42,6 +42,11 @@ impl Call {
         self.headers.get("hasleader").is_some_and(|value| value == "true")
     }
 
+    /// Whether the client is `almadia`: every release of it asks for log positions, and no client of etcd does.
+    pub(crate) fn is_from_almadia(&self) -> bool {
+        position::is_asked_for(&self.headers)
+    }
+
     /// The identity that the request claims.
     pub(crate) fn caller(&self) -> Caller {
         Caller::of(&self.headers, &self.extensions)

@@ -27,7 +27,10 @@ use almadia_store::View;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
+
+/// Snapshots in etcd's format that are written at the same time; further ones wait.
+const EXPORTS_MAX: usize = 4;
 
 /// The state behind every request.
 pub(crate) struct Shared<B> {
@@ -41,6 +44,7 @@ pub(crate) struct Shared<B> {
     pub(crate) message_bounds: Arc<MessageBounds>,
     pub(crate) budget: Arc<ResponseBudget>,
     pub(crate) watch_slots: Slots,
+    pub(crate) exports: Arc<Semaphore>,
     /// Feeds the open consoles.
     pub(crate) console: Broadcaster,
     pub(crate) slow: Arc<SlowLog>,
@@ -83,6 +87,7 @@ impl<B: Backend> Shared<B> {
             message_bounds,
             budget,
             watch_slots,
+            exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             console: Broadcaster::default(),
             slow,
         }

@@ -302,16 +302,28 @@ async fn b5_2_a_snapshot_ends_with_the_hash_of_all_of_it() {
             .await
             .unwrap();
     }
-    let mut stream = scene
-        .maintenance
-        .snapshot(pb::SnapshotRequest {})
-        .await
-        .unwrap()
-        .into_inner();
+    let saved = snapshot(&mut scene, tonic::Request::new(pb::SnapshotRequest {})).await;
+    let (_, state) = almadia_etcd::snapshot::EtcdSnapshot::open(std::io::Cursor::new(saved)).unwrap();
+    assert_eq!(state.revision.get(), 201);
+
+    // As `almadia snapshot save` of 0.1.0 asks.
+    let mut request = tonic::Request::new(pb::SnapshotRequest {});
+    request.metadata_mut().insert("almadia-position", 1.into());
+    let saved = snapshot(&mut scene, request).await;
+    let archive = almadia_store::disk::Archive::open(&saved[..]).unwrap();
+    assert_eq!(archive.revision().get(), 201);
+}
+
+/// Checks the framing and the SHA-256, and returns the rest.
+async fn snapshot(scene: &mut Scene, request: tonic::Request<pb::SnapshotRequest>) -> Vec<u8> {
+    let mut stream = scene.maintenance.snapshot(request).await.unwrap().into_inner();
     let (mut pieces, mut left) = (Vec::new(), u64::MAX);
     while let Some(piece) = stream.message().await.unwrap() {
         assert!(piece.header.is_none() && piece.blob.len() <= 32 * 1024);
         assert!(!piece.version.is_empty());
+        if piece.blob.is_empty() {
+            continue;
+        }
         assert!(piece.remaining_bytes < left || piece.remaining_bytes == 0);
         left = piece.remaining_bytes;
         pieces.push(piece.blob);
@@ -320,8 +332,7 @@ async fn b5_2_a_snapshot_ends_with_the_hash_of_all_of_it() {
     let all = pieces.concat();
     assert_eq!(left, 0);
     assert_eq!(sum.as_ref(), digest(&SHA256, &all).as_ref());
-    let archive = almadia_store::disk::Archive::open(&all[..]).unwrap();
-    assert_eq!(archive.revision().get(), 201);
+    all
 }
 
 #[tokio::test]

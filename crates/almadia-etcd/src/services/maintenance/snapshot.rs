@@ -1,17 +1,19 @@
-//! Streams a backup of the whole store, followed by its SHA-256.
-//!
-//! The framing is etcd's, the content Almadia's own.
+//! Streams the whole store in etcd's format or Almadia's, followed by its SHA-256.
 
 use crate::backend::{Backend, Backup};
 use crate::context::{Call, Shared};
+use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
+use crate::snapshot::Export;
 use crate::transport::stream;
 use crate::transport::wire::Plain;
+use almadia_store::{ImportRefusal, View};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
+use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
@@ -20,25 +22,32 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 /// Bytes of one piece, as etcd sends them.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// Read from the files at once.
+/// Read from the source at once.
 const READ_BYTES: usize = 4 * PIECE_BYTES;
 
 /// Pieces that may wait for a slow client.
 const PIECES_WAITING_MAX: usize = 1;
 
+/// An export holds a view and a thread. It ends when its client reads nothing for this long.
+const EXPORT_STALL_MAX: Duration = Duration::from_secs(300);
+
+/// While an export is measured, an empty piece at this interval shows the client that the member works.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+
 type Pieces = mpsc::Sender<Result<Plain<pb::SnapshotResponse>, Status>>;
 
-/// Opens a backup and streams it.
+/// The next bytes of a file, and how many follow them.
+type Chunk = Result<(Bytes, u64), String>;
+
+enum Source {
+    Backup { backup: Backup, offset: u64 },
+    Export(mpsc::Receiver<Chunk>),
+}
+
+/// Opens a snapshot and streams it.
 pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
-    let caller = call.caller();
-    let opened = async {
-        let _: pb::SnapshotRequest = call.message(shared.as_ref()).await?;
-        shared.root_only(&caller).await?;
-        let backup = shared.backend.backup().await;
-        backup.map_err(|reason| Status::unavailable(format!("etcdserver: no backup can be made: {reason}")))
-    };
-    let backup = match opened.await {
-        Ok(backup) => backup,
+    let source = match open(shared, call).await {
+        Ok(source) => source,
         Err(status) => return status.into_http(),
     };
     let (pieces, receive) = mpsc::channel(PIECES_WAITING_MAX);
@@ -46,52 +55,122 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
     let probes = shared.metrics.probes.clone();
     let begun = Instant::now();
     tokio::spawn(async move {
-        match send(backup, &version, &pieces).await {
+        match send(source, &version, &pieces).await {
             Ok(()) => probes.note_backup(begun.elapsed()),
-            Err(Some(status)) => {
-                let _ = pieces.send(Err(status)).await;
-            }
-            // A client that is gone ends it; nothing to report.
-            Err(None) => {}
+            Err(status) => drop(pieces.send(Err(status)).await),
         }
     });
     stream::respond(ReceiverStream::new(receive))
 }
 
-/// `Err(None)`: the client is gone.
-async fn send(backup: Backup, version: &str, pieces: &Pieces) -> Result<(), Option<Status>> {
-    let total = backup.bytes();
-    let (mut sent, mut digest) = (0, Context::new(&SHA256));
-    while sent < total {
-        let mut read = backup
-            .read(sent, READ_BYTES)
-            .await
-            .map_err(|reason| Some(Status::data_loss(reason)))?;
-        if read.is_empty() {
-            return Err(Some(Status::data_loss("the backup is shorter than it was to be")));
-        }
-        while !read.is_empty() {
-            let blob = read.split_to(read.len().min(PIECE_BYTES));
-            digest.update(&blob);
-            sent += blob.len() as u64;
-            piece(pieces, blob, total - sent, version).await?;
-        }
+async fn open<B: Backend>(shared: &Shared<B>, call: Call) -> Result<Source, Status> {
+    let cannot = |reason: String| Status::unavailable(format!("etcdserver: no backup can be made: {reason}"));
+    let (caller, is_own_client) = (call.caller(), call.is_from_almadia());
+    let _: pb::SnapshotRequest = call.message(shared).await?;
+    shared.root_only(&caller).await?;
+    if is_own_client {
+        return Ok(Source::Backup {
+            backup: shared.backend.backup().await.map_err(cannot)?,
+            offset: 0,
+        });
     }
-    let digest = Bytes::copy_from_slice(digest.finish().as_ref());
-    piece(pieces, digest, 0, version).await
+    let permit = shared.exports.clone().acquire_owned().await;
+    let view = shared.backend.view();
+    if view.is_importing() {
+        return Err(ApiError::Import(ImportRefusal::InProgress).into());
+    }
+    let (chunks, receive) = mpsc::channel(PIECES_WAITING_MAX);
+    // Not the runtime's blocking threads: reads of evicted values need those.
+    let thread = std::thread::Builder::new()
+        .name("export".to_owned())
+        .spawn(move || {
+            if let Err(error) = export(&view, &chunks) {
+                let _ = chunks.blocking_send(Err(error.to_string()));
+            }
+            drop(permit);
+        });
+    thread.map_err(|error| cannot(error.to_string()))?;
+    Ok(Source::Export(receive))
 }
 
-async fn piece(
-    pieces: &Pieces,
-    blob: Bytes,
-    remaining_bytes: u64,
-    version: &str,
-) -> Result<(), Option<Status>> {
-    let response = pb::SnapshotResponse {
-        header: None,
-        remaining_bytes,
-        blob,
-        version: version.to_owned(),
+fn export(view: &View, chunks: &mpsc::Sender<Chunk>) -> io::Result<()> {
+    let send = |bytes: &[u8], remaining| {
+        chunks
+            .blocking_send(Ok((Bytes::copy_from_slice(bytes), remaining)))
+            .map_err(io::Error::other)
     };
-    pieces.send(Ok(Plain(response))).await.map_err(|_| None)
+    let mut sent_at = Instant::now();
+    let mut discard = WriteWith(|_: &[u8]| {
+        if sent_at.elapsed() < HEARTBEAT {
+            return Ok(());
+        }
+        sent_at = Instant::now();
+        send(&[], view.sizes().bytes.max(1))
+    });
+    let export = Export::measure(view, &mut discard)?;
+    let mut remaining = export.bytes();
+    let out = WriteWith(|bytes: &[u8]| {
+        send(bytes, remaining - bytes.len() as u64)?;
+        remaining -= bytes.len() as u64;
+        Ok(())
+    });
+    let mut out = BufWriter::with_capacity(READ_BYTES, out);
+    export.write(&mut out)?;
+    out.flush()
+}
+
+async fn send(mut source: Source, version: &str, pieces: &Pieces) -> Result<(), Status> {
+    let stall_max = if matches!(source, Source::Export(_)) {
+        EXPORT_STALL_MAX
+    } else {
+        Duration::MAX
+    };
+    let send = |blob, remaining_bytes| async move {
+        let response = pb::SnapshotResponse {
+            header: None,
+            remaining_bytes,
+            blob,
+            version: version.to_owned(),
+        };
+        let sent = pieces.send_timeout(Ok(Plain(response)), stall_max).await;
+        sent.map_err(|_| Status::deadline_exceeded("the client has stopped reading the snapshot"))
+    };
+    let mut digest = Context::new(&SHA256);
+    loop {
+        let (mut chunk, remaining) = source.next().await.map_err(Status::data_loss)?;
+        digest.update(&chunk);
+        while chunk.len() > PIECE_BYTES {
+            send(chunk.split_to(PIECE_BYTES), remaining + chunk.len() as u64).await?;
+        }
+        send(chunk, remaining).await?;
+        if remaining == 0 {
+            return send(Bytes::copy_from_slice(digest.finish().as_ref()), 0).await;
+        }
+    }
+}
+
+impl Source {
+    async fn next(&mut self) -> Chunk {
+        let chunk = match self {
+            Self::Export(chunks) => chunks.recv().await.transpose()?,
+            Self::Backup { backup, offset } => {
+                let read = backup.read(*offset, READ_BYTES).await?;
+                *offset += read.len() as u64;
+                (!read.is_empty()).then(|| (read, backup.bytes() - *offset))
+            }
+        };
+        chunk.ok_or_else(|| "the backup is shorter than announced".to_owned())
+    }
+}
+
+struct WriteWith<F>(F);
+
+impl<F: FnMut(&[u8]) -> io::Result<()>> Write for WriteWith<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        (self.0)(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

@@ -1,0 +1,230 @@
+//! Builds a bbolt file from sorted entries, children before parents, without seeking.
+
+use super::{
+    BRANCH_PAGE, BUCKET_ELEMENT, ELEMENT_BYTES, FREELIST_PAGE, HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE,
+    VERSION, meta_checksum,
+};
+use bytes::BufMut;
+use std::io::{self, Write};
+
+const PAGE_BYTES: usize = 4096;
+
+/// The empty freelist follows the two meta pages; the trees follow it.
+const FREELIST_ID: u64 = 2;
+
+/// Writes all pages after the front.
+pub(crate) struct Writer<'a> {
+    out: &'a mut dyn Write,
+    next_id: u64,
+    page: Vec<u8>,
+}
+
+/// The facts for the front of a file, which are known only when its last page is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Layout {
+    root: u64,
+    pages: u64,
+}
+
+/// The unfinished nodes of a bucket: its last leaf, then that leaf's ancestors.
+#[derive(Default)]
+pub(crate) struct Tree(Vec<Node>);
+
+#[derive(Default)]
+struct Node {
+    elements: Vec<Element>,
+    data: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+struct Element {
+    key_len: usize,
+    target: Target,
+}
+
+#[derive(Clone, Copy)]
+enum Target {
+    Value { flags: u32, len: usize },
+    Child(u64),
+}
+
+impl<'a> Writer<'a> {
+    pub(crate) fn new(out: &'a mut dyn Write) -> Self {
+        Self {
+            out,
+            next_id: FREELIST_ID + 1,
+            page: Vec::new(),
+        }
+    }
+
+    /// Keys must ascend.
+    pub(crate) fn put(&mut self, tree: &mut Tree, key: &[u8], value: &[u8]) -> io::Result<()> {
+        self.add(
+            tree,
+            0,
+            key,
+            value,
+            Target::Value {
+                flags: 0,
+                len: value.len(),
+            },
+        )
+    }
+
+    /// Names must ascend.
+    pub(crate) fn put_bucket(&mut self, parent: &mut Tree, name: &str, bucket: Tree) -> io::Result<()> {
+        let value = [self.close(bucket)?, 0].map(u64::to_le_bytes).concat();
+        self.add(
+            parent,
+            0,
+            name.as_bytes(),
+            &value,
+            Target::Value {
+                flags: BUCKET_ELEMENT,
+                len: value.len(),
+            },
+        )
+    }
+
+    pub(crate) fn finish(mut self, buckets: Tree) -> io::Result<Layout> {
+        Ok(Layout {
+            root: self.close(buckets)?,
+            pages: self.next_id,
+        })
+    }
+
+    fn add(
+        &mut self,
+        tree: &mut Tree,
+        level: usize,
+        key: &[u8],
+        value: &[u8],
+        target: Target,
+    ) -> io::Result<()> {
+        if level == tree.0.len() {
+            tree.0.push(Node::default());
+        }
+        let node = &mut tree.0[level];
+        let room = node.bytes().next_multiple_of(PAGE_BYTES) - node.bytes();
+        if node.elements.len() > 2 && ELEMENT_BYTES + key.len() + value.len() > room {
+            let mut next = Node::default();
+            // bbolt panics when it rebalances below a branch with one child, so a new branch begins with two.
+            if let Some(last) = node.elements.pop_if(|_| level > 0) {
+                next = Node {
+                    elements: vec![last],
+                    data: node.data.split_off(node.data.len() - last.key_len),
+                };
+            }
+            self.flush(tree, level, next)?;
+        }
+        let node = &mut tree.0[level];
+        node.elements.push(Element {
+            key_len: key.len(),
+            target,
+        });
+        node.data.reserve(PAGE_BYTES.saturating_sub(node.data.len()));
+        node.data.extend_from_slice(key);
+        node.data.extend_from_slice(value);
+        Ok(())
+    }
+
+    fn flush(&mut self, tree: &mut Tree, level: usize, next: Node) -> io::Result<()> {
+        let node = std::mem::replace(&mut tree.0[level], next);
+        let id = self.write(&node, level)?;
+        self.add(
+            tree,
+            level + 1,
+            &node.data[..node.elements[0].key_len],
+            &[],
+            Target::Child(id),
+        )
+    }
+
+    /// Returns the root page.
+    fn close(&mut self, mut tree: Tree) -> io::Result<u64> {
+        let mut level = 0;
+        while level + 1 < tree.0.len() {
+            self.flush(&mut tree, level, Node::default())?;
+            level += 1;
+        }
+        self.write(&tree.0.pop().unwrap_or_default(), level)
+    }
+
+    fn write(&mut self, node: &Node, level: usize) -> io::Result<u64> {
+        let narrow = |len: usize| u32::try_from(len).expect("a node holds three requests' values at most");
+        let (id, pages, page) = (self.next_id, node.bytes().div_ceil(PAGE_BYTES), &mut self.page);
+        page.clear();
+        put_header(
+            page,
+            id,
+            if level == 0 { LEAF_PAGE } else { BRANCH_PAGE },
+            node.elements.len(),
+            narrow(pages - 1),
+        );
+        let mut data_at = node.bytes() - node.data.len();
+        for Element { key_len, target } in &node.elements {
+            let place = [data_at - page.len(), *key_len].map(|number| narrow(number).to_le_bytes());
+            data_at += key_len;
+            match *target {
+                Target::Value { flags, len } => {
+                    page.put_u32_le(flags);
+                    page.put_slice(place.as_flattened());
+                    page.put_u32_le(narrow(len));
+                    data_at += len;
+                }
+                Target::Child(child) => {
+                    page.put_slice(place.as_flattened());
+                    page.put_u64_le(child);
+                }
+            }
+        }
+        page.put_slice(&node.data);
+        page.resize(pages * PAGE_BYTES, 0);
+        self.out.write_all(page)?;
+        self.next_id += pages as u64;
+        Ok(id)
+    }
+}
+
+impl Node {
+    fn bytes(&self) -> usize {
+        HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data.len()
+    }
+}
+
+impl Layout {
+    pub(crate) fn file_bytes(self) -> u64 {
+        self.pages * PAGE_BYTES as u64
+    }
+
+    /// The meta pages and the freelist.
+    pub(crate) fn front(self) -> Vec<u8> {
+        let mut front = Vec::new();
+        for id in 0..FREELIST_ID {
+            put_header(&mut front, id, META_PAGE, 0, 0);
+            let meta_at = front.len();
+            front.put_slice(
+                [MAGIC, VERSION, PAGE_BYTES as u32, 0]
+                    .map(u32::to_le_bytes)
+                    .as_flattened(),
+            );
+            front.put_slice(
+                [self.root, 0, FREELIST_ID, self.pages, id]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
+            front.put_u64_le(meta_checksum(&front[meta_at..]));
+            front.resize(front.len().next_multiple_of(PAGE_BYTES), 0);
+        }
+        put_header(&mut front, FREELIST_ID, FREELIST_PAGE, 0, 0);
+        front.resize(front.len().next_multiple_of(PAGE_BYTES), 0);
+        front
+    }
+}
+
+fn put_header(page: &mut Vec<u8>, id: u64, flags: u16, count: usize, further_pages: u32) {
+    page.put_u64_le(id);
+    page.put_u16_le(flags);
+    page.put_u16_le(u16::try_from(count).expect("only the first three elements add pages to a node"));
+    page.put_u32_le(further_pages);
+}

@@ -1,0 +1,115 @@
+//! Converts between a store and etcd's snapshot, which is etcd's database file.
+//!
+//! `docs/internals/migration.md` lists the buckets. The SHA-256 that may follow the file is left to the caller.
+
+mod bbolt;
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use read::{EtcdSnapshot, record_of};
+pub(crate) use write::Export;
+
+use almadia_command::{AlarmKind, MemberId, Revision};
+use almadia_store::{Alarm, Position};
+use bytes::Buf;
+use std::io;
+
+const KEYS: &str = "key";
+const META: &str = "meta";
+const LEASES: &str = "lease";
+const ALARMS: &str = "alarm";
+const AUTH: &str = "auth";
+const USERS: &str = "authUsers";
+const ROLES: &str = "authRoles";
+
+const AUTH_ENABLED: &[u8] = b"authEnabled";
+const AUTH_REVISION: &[u8] = b"authRevision";
+const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
+const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+const STORAGE_VERSION: &[u8] = b"storageVersion";
+/// Almadia's own, which etcd ignores: a revision, and the hash of the history up to it.
+const HISTORY_HASH: &[u8] = b"almadiaHash";
+
+/// The upper half of the member id in a [`cut_over_alarm`].
+const CUT_OVER_MARK: u64 = 0xa13a_d1a0;
+
+/// Why a file cannot be read as a snapshot of etcd.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// The file ends before its last page.
+    #[error("it is a snapshot of etcd, but its end is missing; save or copy it again")]
+    Cut,
+    /// Pages or entries contradict each other.
+    #[error("it is a damaged snapshot of etcd: {0}")]
+    Damaged(String),
+    /// The database of another program.
+    #[error("it is a bbolt database, but not etcd's: it has no bucket \"{0}\"")]
+    NotEtcd(&'static str),
+    /// A version of the format that this release does not know.
+    #[error("it has {0}; this release reads the snapshots of etcd 3.4 to 3.7")]
+    Unsupported(String),
+    /// The disk failed.
+    #[error("it cannot be read: {0}")]
+    Io(io::Error),
+}
+
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => Self::Cut,
+            _ => Self::Io(error),
+        }
+    }
+}
+
+/// Whether a file that begins with these bytes is a bbolt database.
+pub fn is_bbolt(beginning: &[u8]) -> bool {
+    beginning
+        .get(bbolt::HEADER_BYTES..)
+        .is_some_and(|meta| meta.starts_with(&bbolt::MAGIC.to_le_bytes()))
+}
+
+/// The alarm with which an importer stops the writes to its source. NOSPACE would let deletes pass, and leases expire.
+pub fn cut_over_alarm(importer: u64) -> Alarm {
+    Alarm {
+        kind: AlarmKind::Corrupt as i32,
+        member: MemberId(CUT_OVER_MARK << 32 | importer & u64::from(u32::MAX)),
+    }
+}
+
+/// Whether an importer has raised this alarm. It says nothing about the data.
+pub fn is_cut_over(alarm: Alarm) -> bool {
+    alarm == cut_over_alarm(alarm.member.0)
+}
+
+fn damaged(why: impl Into<String>) -> ReadError {
+    ReadError::Damaged(why.into())
+}
+
+fn encode_position((revision, sub): Position, is_tombstone: bool) -> Vec<u8> {
+    let mark: &[u8] = if is_tombstone { b"t" } else { b"" };
+    [
+        &revision.0.to_be_bytes()[..],
+        b"_",
+        &u64::from(sub).to_be_bytes(),
+        mark,
+    ]
+    .concat()
+}
+
+fn decode_position(mut bytes: &[u8]) -> Result<(Position, bool), ReadError> {
+    match (
+        bytes.try_get_i64(),
+        bytes.try_get_u8(),
+        bytes.try_get_u32(),
+        bytes.try_get_u32(),
+        bytes,
+    ) {
+        (Ok(revision @ 0..), Ok(b'_'), Ok(0), Ok(sub), mark @ (b"" | b"t")) => {
+            Ok(((Revision(revision), sub), mark == b"t"))
+        }
+        _ => Err(damaged("a revision is invalid")),
+    }
+}

@@ -1,0 +1,184 @@
+//! Reads history, leases, users and alarms from etcd's buckets.
+
+use super::bbolt::Reader;
+use super::{
+    ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, HISTORY_HASH, KEYS, LEASES, META, ROLES,
+    ReadError, SCHEDULED_COMPACTION, STORAGE_VERSION, USERS, damaged, decode_position, is_cut_over,
+};
+use crate::proto::etcdserverpb::AlarmMember;
+use crate::proto::{authpb, mvccpb};
+use almadia_command::{
+    ImportedAuth, ImportedRole, ImportedUser, LeaseId, MemberId, Permission, Revision, UserAdd,
+};
+use almadia_store::disk::ForeignState;
+use almadia_store::{Alarm, Position, Record, RecordParts};
+use bytes::{Buf, Bytes};
+use prost::Message;
+use std::collections::BTreeMap;
+use std::io::{Read, Seek};
+
+/// Releases before 3.6 write no storage version.
+const STORAGE_VERSIONS: [&[u8]; 4] = [b"", b"3.5.0", b"3.6.0", b"3.7.0"];
+
+/// An open snapshot of etcd.
+pub struct EtcdSnapshot<F> {
+    reader: Reader<F>,
+    changes: u64,
+}
+
+impl<F: Read + Seek> EtcdSnapshot<F> {
+    /// Checks every page in use, and returns all contents except the records.
+    ///
+    /// # Errors
+    /// [`ReadError`]; never panics, whatever the bytes.
+    pub fn open(file: F) -> Result<(Self, ForeignState), ReadError> {
+        let mut snapshot = Self {
+            reader: Reader::open(file)?,
+            changes: 0,
+        };
+        snapshot.reader.bucket(META)?.ok_or(ReadError::NotEtcd(META))?;
+        let meta: BTreeMap<_, _> = snapshot.table(META, |key, value| Ok((key, value)))?;
+        if let Some(version) = meta
+            .get(STORAGE_VERSION)
+            .filter(|version| !STORAGE_VERSIONS.contains(&&version[..]))
+        {
+            return Err(ReadError::Unsupported(format!(
+                "storage version {:.20}",
+                version.escape_ascii().to_string()
+            )));
+        }
+        let revision_in = |bytes: &Bytes| decode_position(bytes).map(|((revision, _), _)| revision);
+        // etcd finishes a scheduled compaction when it starts.
+        let compaction = meta.get(SCHEDULED_COMPACTION).max(meta.get(FINISHED_COMPACTION));
+        let compacted = compaction.map_or(Ok(Revision(0)), revision_in)?;
+        let mut revision = compacted.max(Revision(1));
+        for entry in snapshot.reader.bucket(KEYS)?.ok_or(ReadError::NotEtcd(KEYS))? {
+            revision = revision.max(revision_in(&entry?.key)?);
+            snapshot.changes += 1;
+        }
+        let mut alarms: Vec<Alarm> = snapshot.table(ALARMS, |key, _| {
+            let alarm: AlarmMember = decode(key, "an alarm")?;
+            Ok(Alarm {
+                kind: alarm.alarm,
+                member: MemberId(alarm.member_id),
+            })
+        })?;
+        alarms.retain(|alarm| !is_cut_over(*alarm));
+        let state = ForeignState {
+            revision,
+            compacted,
+            leases: snapshot.table(LEASES, |_, value| decode(value, "a lease"))?,
+            auth: snapshot.auth()?,
+            alarms,
+            hash: meta
+                .get(HISTORY_HASH)
+                .and_then(|noted| noted.strip_prefix(&revision.0.to_be_bytes())?.try_get_u64().ok()),
+        };
+        Ok((snapshot, state))
+    }
+
+    /// The number of records at most.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// All versions and tombstones, in the order of the changes.
+    ///
+    /// # Errors
+    /// As [`EtcdSnapshot::open`].
+    pub fn records(&mut self) -> Result<impl Iterator<Item = Result<Record, ReadError>>, ReadError> {
+        let entries = self.reader.bucket(KEYS)?.ok_or(ReadError::NotEtcd(KEYS))?;
+        // `etcdutl snapshot restore --bump-revision` leaves an empty entry.
+        let changes = entries.filter(|entry| !entry.as_ref().is_ok_and(|entry| entry.value.is_empty()));
+        Ok(changes.map(|entry| {
+            let entry = entry?;
+            let (position, is_tombstone) = decode_position(&entry.key)?;
+            record_of(position, is_tombstone, &decode(entry.value, "a key")?)
+                .ok_or_else(|| damaged(format!("the change at revision {} is invalid", position.0)))
+        }))
+    }
+
+    fn auth(&mut self) -> Result<ImportedAuth, ReadError> {
+        let settings: BTreeMap<_, _> = self.table(AUTH, |key, value| Ok((key, value)))?;
+        let enabled = match settings.get(AUTH_ENABLED).map(|value| &value[..]) {
+            None | Some([0]) => false,
+            Some([1]) => true,
+            Some(_) => return Err(damaged("access control is neither on nor off")),
+        };
+        let revision = settings
+            .get(AUTH_REVISION)
+            .map_or(Ok(1), |value| value.clone().try_get_u64());
+        Ok(ImportedAuth {
+            enabled,
+            revision: revision.map_err(|_| damaged("the auth revision is invalid"))?,
+            users: self.table(USERS, |_, value| user(decode(value, "a user")?))?,
+            roles: self.table(ROLES, |_, value| role(decode(value, "a role")?))?,
+        })
+    }
+
+    /// A whole bucket; an absent one is empty.
+    fn table<T, C: FromIterator<T>>(
+        &mut self,
+        name: &str,
+        convert: impl Fn(Bytes, Bytes) -> Result<T, ReadError>,
+    ) -> Result<C, ReadError> {
+        let entries = self.reader.bucket(name)?.into_iter().flatten();
+        entries
+            .map(|entry| entry.and_then(|entry| convert(entry.key, entry.value)))
+            .collect()
+    }
+}
+
+/// The record of a change in etcd's history; `None` if it has no key, or belongs to another revision.
+pub fn record_of((main, sub): Position, tombstone: bool, pair: &mvccpb::KeyValue) -> Option<Record> {
+    let is_valid = !pair.key.is_empty() && (tombstone || pair.mod_revision == main.0 && pair.version > 0);
+    is_valid.then(|| {
+        Record::from_parts(RecordParts {
+            main,
+            sub,
+            create_revision: Revision(pair.create_revision),
+            version: pair.version,
+            lease: LeaseId(pair.lease),
+            tombstone,
+            key: &pair.key,
+            value: &pair.value,
+        })
+    })
+}
+
+fn user(user: authpb::User) -> Result<ImportedUser, ReadError> {
+    let no_password = user.options.is_some_and(|options| options.no_password);
+    Ok(ImportedUser {
+        user: UserAdd {
+            name: name(&user.name)?,
+            password_hash: user.password,
+            no_password,
+        },
+        roles: user.roles,
+    })
+}
+
+fn role(role: authpb::Role) -> Result<ImportedRole, ReadError> {
+    let permission = |granted: authpb::Permission| Permission {
+        kind: granted.perm_type,
+        key: granted.key,
+        range_end: granted.range_end,
+    };
+    Ok(ImportedRole {
+        name: name(&role.name)?,
+        permissions: role.key_permission.into_iter().map(permission).collect(),
+    })
+}
+
+fn name(bytes: &[u8]) -> Result<String, ReadError> {
+    String::from_utf8(bytes.to_vec()).map_err(|_| {
+        damaged(format!(
+            "the user or role \"{:.64}\" is not named in UTF-8",
+            bytes.escape_ascii().to_string()
+        ))
+    })
+}
+
+fn decode<M: Message + Default>(bytes: Bytes, what: &str) -> Result<M, ReadError> {
+    M::decode(bytes).map_err(|_| damaged(format!("{what} cannot be decoded")))
+}

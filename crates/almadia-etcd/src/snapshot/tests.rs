@@ -1,0 +1,211 @@
+//! Reads what was written, also after damage. `scripts/interop/move.sh` asks a real etcd.
+
+use super::bbolt::{Reader, Tree, Writer};
+use super::*;
+use almadia_command::{
+    AlarmChange, AuthChange, AuthChangeKind, AuthEnable, Compact, DeleteRange, Kind, LeaseGrant, LogIndex,
+    Permission, Put, RoleGrantPermission, RoleName, Term, UserAdd, UserRole,
+};
+use almadia_disk::{Disk, MemDisk};
+use almadia_store::disk::Options;
+use almadia_store::{Paging, Store, View};
+use proptest::collection::{btree_map, vec};
+use proptest::prelude::*;
+use proptest::sample::Index;
+use std::io::Cursor;
+use std::sync::{Arc, LazyLock};
+
+static SAMPLE: LazyLock<Arc<View>> = LazyLock::new(|| {
+    let root = || "root".to_owned();
+    let alarm = |Alarm { kind, member }| {
+        Kind::Alarm(AlarmChange {
+            raise: true,
+            member: member.0,
+            kind,
+        })
+    };
+    let mut kinds = Vec::from([-1, 1].map(|id| Kind::LeaseGrant(LeaseGrant { id, ttl: 60 })));
+    for number in 0..300_usize {
+        let key = vec![(number % 61) as u8].into();
+        kinds.push(match number % 7 {
+            0 => Kind::DeleteRange(DeleteRange {
+                key,
+                ..DeleteRange::default()
+            }),
+            len => Kind::Put(Put {
+                key,
+                value: vec![0xff; len - 1].into(),
+                lease: number as i64 % 3 - 1,
+                ..Put::default()
+            }),
+        });
+    }
+    kinds.extend([
+        Kind::Compact(Compact {
+            revision: 150,
+            physical: false,
+        }),
+        alarm(Alarm {
+            kind: 1,
+            member: MemberId(5),
+        }),
+        alarm(cut_over_alarm(5)),
+    ]);
+    let permission = Some(Permission {
+        kind: 2,
+        key: "a".into(),
+        range_end: "b".into(),
+    });
+    let changes = [
+        AuthChangeKind::UserAdd(UserAdd {
+            name: root(),
+            password_hash: "hash".into(),
+            no_password: false,
+        }),
+        AuthChangeKind::RoleAdd(RoleName { name: root() }),
+        AuthChangeKind::RoleGrantPermission(RoleGrantPermission {
+            role: root(),
+            permission,
+        }),
+        AuthChangeKind::UserGrantRole(UserRole {
+            user: root(),
+            role: root(),
+        }),
+        AuthChangeKind::Enable(AuthEnable {
+            token_secret: "secret".into(),
+        }),
+    ];
+    kinds.extend(changes.map(|kind| Kind::Auth(AuthChange { kind: Some(kind) })));
+    let mut store = Store::empty();
+    for (index, kind) in (1..).zip(kinds) {
+        assert!(store.apply_unheard(LogIndex(index), Term(1), &kind.into()));
+    }
+    store.publish()
+});
+
+fn exported(view: &View) -> Vec<u8> {
+    let (export, mut file) = (Export::measure(view, &mut io::sink()).unwrap(), Vec::new());
+    export.write(&mut file).unwrap();
+    assert_eq!(file.len() as u64, export.bytes());
+    file
+}
+
+fn restored(file: &[u8]) -> Result<Arc<View>, Box<dyn std::error::Error>> {
+    let (mut snapshot, state) = EtcdSnapshot::open(Cursor::new(file))?;
+    let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+    Ok(state
+        .unpack(
+            &disk,
+            Options::deterministic(),
+            &Paging::eager(4096),
+            None,
+            snapshot.records()?,
+        )?
+        .publish())
+}
+
+fn with_bucket<'a>(name: &str, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8> {
+    let (mut pages, mut tree, mut root) = (Vec::new(), Tree::default(), Tree::default());
+    let mut writer = Writer::new(&mut pages);
+    entries
+        .into_iter()
+        .for_each(|(key, value)| writer.put(&mut tree, key, value).unwrap());
+    writer.put_bucket(&mut root, name, tree).unwrap();
+    [writer.finish(root).unwrap().front(), pages].concat()
+}
+
+#[test]
+fn a_store_comes_back_with_its_history_and_hash() {
+    for view in [Store::empty().publish(), SAMPLE.clone()] {
+        let back = restored(&exported(&view)).unwrap();
+        let facts = |view: &View| {
+            (
+                view.revision(),
+                view.compacted(),
+                view.hash_at(view.compacted()),
+                view.leases().len(),
+                view.auth().revision(),
+            )
+        };
+        assert_eq!(facts(&back), facts(&view));
+        assert!(back.kept_records().eq(view.kept_records()));
+        assert!(
+            view.leases()
+                .iter()
+                .all(|(id, _)| back.leases().keys(id).eq(view.leases().keys(id)))
+        );
+        assert!(back.auth().roles().eq(view.auth().roles()));
+        assert!(
+            back.alarms().raised().eq(view.alarms().raised().take(1)),
+            "without that of the cut-over"
+        );
+    }
+}
+
+/// Any client could sign a token with the empty secret.
+#[test]
+fn restored_users_have_their_password_and_no_valid_token() {
+    let back = restored(&exported(&SAMPLE)).unwrap();
+    let auth = back.auth();
+    assert!(auth.is_enabled() && auth.lacks_secret() && !auth.honours("root", auth.revision()));
+    assert!(
+        auth.user("root")
+            .is_some_and(|user| user.is_root() && user.password_hash() == "hash")
+    );
+}
+
+#[test]
+fn a_wrong_file_is_called_what_it_is() {
+    let whole = exported(&SAMPLE);
+    let branch = whole.chunks(4096).position(|page| page[8] == 1).unwrap() * 4096;
+    let (mut cycle, mut meta) = (whole.clone(), whole.clone());
+    cycle.copy_within(branch..branch + 8, branch + 24);
+    meta[4096 + 40] ^= 1;
+    for (file, words) in [
+        (whole[..whole.len() - 1].to_vec(), "its end is missing"),
+        (whole[..100].to_vec(), "its end is missing"),
+        (cycle, "used twice"),
+        (meta, "a meta page is invalid"),
+        (with_bucket("v1", []), "not etcd's"),
+        (with_bucket(META, []), "not etcd's"),
+        (
+            with_bucket(META, [(STORAGE_VERSION, &b"3.8.0"[..])]),
+            "storage version 3.8.0",
+        ),
+    ] {
+        let error = restored(&file).unwrap_err().to_string();
+        assert!(error.contains(words), "{words}: {error}");
+    }
+}
+
+proptest! {
+    /// Long keys make deep trees.
+    #[test]
+    fn entries_of_any_size_come_back(sizes in btree_map((any::<u8>(), 1..2500_usize), prop_oneof![0..9_usize, 0..9000_usize], 0..150)) {
+        let entries: Vec<_> = sizes.into_iter().map(|((byte, key), value)| (vec![byte; key], vec![!byte; value])).collect();
+        let file = with_bucket(KEYS, entries.iter().map(|(key, value)| (&key[..], &value[..])));
+        let mut reader = Reader::open(Cursor::new(&file))?;
+        let read = reader.bucket(KEYS)?.unwrap().map(Result::unwrap);
+        prop_assert!(read.map(|entry| (entry.key.to_vec(), entry.value.to_vec())).eq(entries));
+        let mut rest = &file[..];
+        while !rest.is_empty() {
+            prop_assert_ne!(&rest[8..12], [1, 0, 1, 0], "a branch has one child");
+            rest.advance(4096 * (1 + usize::from(rest[12])));
+        }
+    }
+
+    /// A file without a SHA-256 may have any bytes. It is rejected, or gives a store that can be saved again.
+    #[test]
+    fn damage_causes_no_panic(files in vec(vec((any::<Index>(), prop_oneof![0..64_usize, 0..4096_usize], any::<u8>()), 1..5), 8)) {
+        let whole = exported(&SAMPLE);
+        for changes in files {
+            let mut file = whole.clone();
+            for (page, offset, byte) in changes {
+                file[page.index(whole.len() / 4096) * 4096 + offset] = byte;
+            }
+            if let Ok(view) = restored(&file) {
+                prop_assert!(is_bbolt(&exported(&view)));
+            }
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Writes a view as etcd's buckets, in the schema of 3.5, which later releases upgrade.
+
+use super::bbolt::{Layout, Tree, Writer};
+use super::{
+    ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, HISTORY_HASH, KEYS, LEASES, META, ROLES,
+    SCHEDULED_COMPACTION, USERS, encode_position,
+};
+use crate::proto::etcdserverpb::AlarmMember;
+use crate::proto::{authpb, mvccpb};
+use almadia_command::{ImportedLease, Revision};
+use almadia_store::{Role, User, View};
+use bytes::Bytes;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+type Table = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// A view as a snapshot of etcd. A file begins with its length, so the view is read twice; that needs no room on the disk.
+pub(crate) struct Export<'a> {
+    view: &'a View,
+    layout: Layout,
+}
+
+impl<'a> Export<'a> {
+    /// The first pass. `discard` receives its pages, and may cancel it with an error. Blocks.
+    pub(crate) fn measure(view: &'a View, discard: &mut dyn Write) -> io::Result<Self> {
+        Ok(Self {
+            view,
+            layout: write_buckets(view, discard)?,
+        })
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.layout.file_bytes()
+    }
+
+    /// The second pass. Blocks.
+    pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&self.layout.front())?;
+        assert_eq!(
+            write_buckets(self.view, out)?,
+            self.layout,
+            "a view never changes"
+        );
+        Ok(())
+    }
+}
+
+fn write_buckets(view: &View, out: &mut dyn Write) -> io::Result<Layout> {
+    let mut writer = Writer::new(out);
+    let mut buckets = BTreeMap::from([(KEYS, write_history(view, &mut writer)?)]);
+    for (name, table) in tables(view) {
+        let tree = buckets.entry(name).or_default();
+        table
+            .iter()
+            .try_for_each(|(key, value)| writer.put(tree, key, value))?;
+    }
+    let mut root = Tree::default();
+    buckets
+        .into_iter()
+        .try_for_each(|(name, tree)| writer.put_bucket(&mut root, name, tree))?;
+    writer.finish(root)
+}
+
+fn write_history(view: &View, writer: &mut Writer<'_>) -> io::Result<Tree> {
+    let (mut tree, mut last) = (Tree::default(), Revision(1));
+    for record in view.kept_records() {
+        let record = record.map_err(|_| io::Error::other("a segment of this member is damaged"))?;
+        let position = encode_position(record.position(), record.is_tombstone());
+        if record.is_tombstone() {
+            let pair = mvccpb::KeyValue {
+                key: Bytes::copy_from_slice(record.key()),
+                ..mvccpb::KeyValue::default()
+            };
+            writer.put(&mut tree, &position, &pair.encode_to_vec())?;
+        } else {
+            writer.put(&mut tree, &position, record.encoded())?;
+        }
+        last = record.mod_revision();
+    }
+    // A restore has raised the revision. etcdutl marks that in the same way.
+    if last < view.revision() {
+        writer.put(&mut tree, &encode_position((view.revision(), 0), false), &[])?;
+    }
+    Ok(tree)
+}
+
+fn tables(view: &View) -> [(&'static str, Table); 9] {
+    let auth = view.auth();
+    let alarms = view.alarms().raised().map(|alarm| AlarmMember {
+        member_id: alarm.member.0,
+        alarm: alarm.kind,
+    });
+    // Without lease checkpoints etcd never clears a remaining time, and would renew the lease by that instead of its TTL.
+    let leases = view.leases().iter().map(|(id, lease)| ImportedLease {
+        id: id.0,
+        ttl: lease.ttl,
+        remaining_ttl: 0,
+    });
+    let settings = [
+        (AUTH_ENABLED.into(), vec![auth.is_enabled().into()]),
+        (AUTH_REVISION.into(), auth.revision().to_be_bytes().into()),
+    ];
+    [
+        (META, meta(view)),
+        (
+            ALARMS,
+            alarms.map(|alarm| (alarm.encode_to_vec(), Vec::new())).collect(),
+        ),
+        (
+            LEASES,
+            leases
+                .map(|lease| (lease.id.to_be_bytes().into(), lease.encode_to_vec()))
+                .collect(),
+        ),
+        (AUTH, settings.into()),
+        (
+            USERS,
+            auth.users()
+                .map(|(name, user)| (name.into(), encode_user(name, user)))
+                .collect(),
+        ),
+        (
+            ROLES,
+            auth.roles()
+                .map(|(name, role)| (name.into(), encode_role(name, role)))
+                .collect(),
+        ),
+        // A restore fills these.
+        ("cluster", Table::new()),
+        ("members", Table::new()),
+        ("members_removed", Table::new()),
+    ]
+}
+
+fn meta(view: &View) -> Table {
+    let (index, term) = view.applied();
+    let mut meta = Table::from([
+        ("consistent_index".into(), index.0.to_be_bytes().into()),
+        ("term".into(), term.0.to_be_bytes().into()),
+    ]);
+    if let Ok(hash) = view.hash_at(view.revision()) {
+        meta.insert(
+            HISTORY_HASH.into(),
+            [view.revision().0.to_be_bytes(), hash.get().to_be_bytes()].concat(),
+        );
+    }
+    if view.compacted() > Revision(0) {
+        meta.extend(
+            [SCHEDULED_COMPACTION, FINISHED_COMPACTION]
+                .map(|key| (key.into(), encode_position((view.compacted(), 0), false))),
+        );
+    }
+    meta
+}
+
+fn encode_user(name: &str, user: &User) -> Vec<u8> {
+    let user = authpb::User {
+        name: name.to_owned().into(),
+        password: user.password_hash().clone(),
+        roles: user.roles().map(str::to_owned).collect(),
+        options: Some(authpb::UserAddOptions {
+            no_password: user.has_no_password(),
+        }),
+    };
+    user.encode_to_vec()
+}
+
+fn encode_role(name: &str, role: &Role) -> Vec<u8> {
+    let permissions = role.permissions().iter().map(|granted| authpb::Permission {
+        perm_type: granted.kind,
+        key: granted.key.clone(),
+        range_end: granted.range_end.clone(),
+    });
+    authpb::Role {
+        name: name.to_owned().into(),
+        key_permission: permissions.collect(),
+    }
+    .encode_to_vec()
+}
