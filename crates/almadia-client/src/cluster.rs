@@ -8,6 +8,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use almadia_etcd::proto::almadia_v1::admin_client::AdminClient;
 use almadia_etcd::proto::etcdserverpb::auth_client::AuthClient;
 use almadia_etcd::proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
@@ -374,6 +375,7 @@ macro_rules! services {
 }
 
 services!(
+    AdminClient,
     AuthClient,
     ClusterClient,
     ElectionClient,

@@ -98,6 +98,15 @@ impl Login {
         }))
     }
 
+    /// The same user for another cluster.
+    pub(crate) fn without_token(&self) -> Self {
+        Self {
+            user: self.user.clone(),
+            password: self.password.clone(),
+            token: Mutex::new(None),
+        }
+    }
+
     /// Makes the next call log in again.
     pub fn forget(&self) {
         *self.token.lock().expect("no panic holds it") = None;

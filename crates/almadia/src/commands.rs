@@ -57,6 +57,8 @@ pub enum ClientCommand {
     /// Save everything to a file.
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Move the data of a running etcd here, with its revisions.
+    Migrate(migrate::MigrateArguments),
     /// Copy keys to another cluster, and then each change.
     MakeMirror(make_mirror::MakeMirrorArguments),
     /// Prepare the cluster for an older release.
@@ -121,6 +123,7 @@ async fn execute(
         ClientCommand::Defrag(arguments) => defrag::run(arguments, cluster).await?,
         ClientCommand::Hashkv(arguments) => hashkv::run(arguments, output, cluster).await?,
         ClientCommand::Snapshot(command) => snapshot::run(command, cluster).await?,
+        ClientCommand::Migrate(arguments) => migrate::run(arguments, cluster, global).await?,
         ClientCommand::MakeMirror(arguments) => make_mirror::run(arguments, output, cluster, global).await?,
         ClientCommand::Downgrade(command) => downgrade::run(command, cluster).await?,
         ClientCommand::User(command) => user::run(command, cluster).await?,

@@ -1,102 +1,168 @@
-//! Reads a snapshot file to its end and checks the SHA-256 there.
-//!
-//! It does not interpret the content.
+//! Opens a snapshot file of either format, checks its SHA-256, and unpacks it.
 
+use std::fmt::Display;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Seek, Take};
 use std::path::Path;
+use std::sync::Arc;
 
+use almadia_command::Revision;
+use almadia_disk::Disk;
+use almadia_etcd::snapshot::{EtcdSnapshot, is_bbolt};
+use almadia_store::disk::{Archive, Beginning, ForeignState, KeeperError, Options};
+use almadia_store::{Paging, Store};
 use aws_lc_rs::digest::{Context, SHA256, digest};
-
-use almadia_store::Paging;
-use almadia_store::disk::{Archive, KeeperError};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::error::CommandError;
+use crate::output::size;
+use crate::progress::Progress;
 
 /// The length of the SHA-256 at the end.
 const DIGEST_BYTES: u64 = 32;
 
-/// etcd's snapshot is its database file, with a magic number at byte 16.
-const ETCD_MARK_AT: std::ops::Range<usize> = 16..20;
-const ETCD_MARK: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
+/// Without its SHA-256, the length of a snapshot is a multiple of this.
+const SECTOR_BYTES: u64 = 512;
+
+/// Read at once, and the values that unpacking keeps in memory.
+const BUFFER_BYTES: usize = 8 << 20;
 
 /// A snapshot file that is open for reading.
 pub struct SnapshotFile {
-    content: std::io::Take<BufReader<File>>,
-    sum: Context,
     /// Its length without the SHA-256.
-    bytes: u64,
+    pub bytes: u64,
+    /// In hexadecimal, if it has one and that was checked.
+    pub digest: Option<String>,
+    content: Content,
+}
+
+enum Content {
+    Almadia(Archive<Take<File>>),
+    Etcd(EtcdSnapshot<File>, ForeignState),
 }
 
 impl SnapshotFile {
-    /// Begins to read the backup. Unpacking it keeps only the keys in memory.
-    pub fn archive(&mut self) -> Result<Archive<&mut Self>, KeeperError> {
-        const RUN_BYTES: u64 = 8 << 20;
+    /// Opens a file from `almadia snapshot save`, from `etcdctl snapshot save`, or from etcd's data directory.
+    pub fn open(path: &Path, checks_digest: bool) -> Result<Self, CommandError> {
+        let unusable = |why: &dyn Display| CommandError::failed(format!("{}: {why}", path.display()));
+        let cannot =
+            |error: io::Error| CommandError::failed(format!("cannot read {}: {error}", path.display()));
+        if path.is_dir() {
+            return Err(unusable(
+                &"it is a directory; name a snapshot, or member/snap/db of a stopped etcd",
+            ));
+        }
+        let mut file = File::open(path).map_err(cannot)?;
+        let len = file.metadata().map_err(cannot)?.len();
+        let is_etcd = match BufReader::new(&file).fill_buf().map_err(cannot)? {
+            _ if len < DIGEST_BYTES => {
+                return Err(unusable(&format!(
+                    "it is {len} bytes long, too short for a snapshot"
+                )));
+            }
+            [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+                return Err(unusable(&"it is compressed; unpack it first"));
+            }
+            beginning => is_bbolt(beginning),
+        };
+        let bytes = if len.is_multiple_of(SECTOR_BYTES) {
+            len
+        } else {
+            len - DIGEST_BYTES
+        };
+        file.rewind().map_err(cannot)?;
+        let content = if is_etcd {
+            let (snapshot, state) = EtcdSnapshot::open(file).map_err(|error| unusable(&error))?;
+            Content::Etcd(snapshot, state)
+        } else {
+            Content::Almadia(Archive::open(file.take(bytes)).map_err(|error| unusable(&error))?)
+        };
+        let mut digest = None;
+        // Only the database in etcd's data directory has none.
+        if checks_digest && (bytes < len || !is_etcd) {
+            let wrong = "its SHA-256 does not match: it was cut or changed after it was saved";
+            digest = Some(
+                matching_digest(path, bytes)
+                    .map_err(cannot)?
+                    .ok_or_else(|| unusable(&wrong))?,
+            );
+        }
+        Ok(Self {
+            bytes,
+            digest,
+            content,
+        })
+    }
+
+    /// As `--format` names it.
+    pub fn format(&self) -> &'static str {
+        match self.content {
+            Content::Almadia(_) => "almadia",
+            Content::Etcd(..) => "etcd",
+        }
+    }
+
+    /// The revision of its data.
+    pub fn revision(&self) -> Revision {
+        match &self.content {
+            Content::Almadia(archive) => archive.revision(),
+            Content::Etcd(_, state) => state.revision,
+        }
+    }
+
+    /// Makes it the state of an empty directory. Keeps only the keys in memory.
+    pub fn unpack(
+        self,
+        disk: &Arc<dyn Disk>,
+        options: Options,
+        beginning: Option<Beginning>,
+    ) -> Result<Store, KeeperError> {
         // Each segment is an open file. If the limit stays too low, opening one reports that.
         let mut files = getrlimit(Resource::Nofile);
         files.current = files.maximum;
         let _ = setrlimit(Resource::Nofile, files);
-        Ok(Archive::open(self)?.paged(Paging::eager(RUN_BYTES)))
-    }
-
-    /// Opens a file from `almadia snapshot save` or `etcdctl snapshot save`.
-    pub fn open(path: &Path) -> Result<Self, CommandError> {
-        let cannot =
-            |error: std::io::Error| CommandError::failed(format!("cannot read {}: {error}", path.display()));
-        let file = File::open(path).map_err(cannot)?;
-        let len = file.metadata().map_err(cannot)?.len();
-        let bytes = len.checked_sub(DIGEST_BYTES).ok_or_else(|| {
-            CommandError::failed(format!(
-                "{} is {len} bytes long, too short for a snapshot",
-                path.display()
-            ))
-        })?;
-        let mut content = BufReader::new(file);
-        if content.fill_buf().map_err(cannot)?.get(ETCD_MARK_AT) == Some(&ETCD_MARK) {
-            return Err(CommandError::failed(format!(
-                "{} is a snapshot of etcd, which Almadia cannot read; bring the keys over from a running etcd: \
-                 etcdctl make-mirror",
-                path.display()
-            )));
+        let (paging, mut progress, mut done) = (Paging::eager(BUFFER_BYTES as u64), Progress::new(), 0);
+        match self.content {
+            Content::Almadia(archive) => {
+                archive
+                    .paged(paging)
+                    .unpack(disk.clone(), options, beginning, |bytes| {
+                        done += bytes;
+                        progress.show_share(done, self.bytes, || {
+                            format!(
+                                "{} of {} unpacked",
+                                size(done.cast_signed()),
+                                size(self.bytes.cast_signed())
+                            )
+                        });
+                    })
+            }
+            Content::Etcd(mut snapshot, state) => {
+                let total = snapshot.changes();
+                let records = snapshot
+                    .records()
+                    .map_err(|error| KeeperError::Transfer(error.to_string()))?
+                    .inspect(|_| {
+                        done += 1;
+                        progress.show_share(done, total, || format!("{done} of {total} changes unpacked"));
+                    });
+                state.unpack(disk, options, &paging, beginning, records)
+            }
         }
-        Ok(Self {
-            content: content.take(bytes),
-            sum: Context::new(&SHA256),
-            bytes,
-        })
-    }
-
-    /// Its length without the SHA-256.
-    pub fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Reads the rest and compares the SHA-256; returns it in hexadecimal.
-    pub fn check(mut self) -> Result<String, CommandError> {
-        let failed = |why: String| CommandError::failed(format!("the snapshot cannot be used: {why}"));
-        std::io::copy(&mut self, &mut std::io::sink()).map_err(|error| failed(error.to_string()))?;
-        let mut wanted = [0; DIGEST_BYTES as usize];
-        let read = self.content.get_mut().read_exact(&mut wanted);
-        read.map_err(|error| failed(error.to_string()))?;
-        let sum = self.sum.finish();
-        if *sum.as_ref() != wanted {
-            return Err(failed(
-                "its SHA-256 does not match: it was cut or changed after it was saved \
-                 (--skip-hash-check for a file without one)"
-                    .to_owned(),
-            ));
-        }
-        Ok(sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
     }
 }
 
-impl Read for SnapshotFile {
-    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        let read = self.content.read(into)?;
-        self.sum.update(&into[..read]);
-        Ok(read)
+/// The SHA-256 of a file's first `bytes`, if the file ends with it.
+fn matching_digest(path: &Path, bytes: u64) -> io::Result<Option<String>> {
+    let mut content = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?.take(bytes));
+    let (mut sum, mut wanted) = (Context::new(&SHA256), Vec::new());
+    while !content.fill_buf()?.is_empty() {
+        sum.update(content.buffer());
+        content.consume(content.buffer().len());
     }
+    content.get_mut().set_limit(DIGEST_BYTES);
+    content.read_to_end(&mut wanted)?;
+    Ok((sum.finish().as_ref() == wanted).then(|| wanted.iter().map(|byte| format!("{byte:02x}")).collect()))
 }
 
 /// The first eight bytes of the SHA-256 as a number: the source of the IDs of a restored cluster.

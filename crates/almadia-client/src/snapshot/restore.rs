@@ -1,27 +1,25 @@
 //! Makes a member's data directory from a snapshot file: `almadia snapshot restore`.
 
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
 
-use almadia_disk::RealDisk;
-use almadia_member::restoring::{Wishes, restore};
+use almadia_disk::{Disk, RealDisk};
+use almadia_member::restoring::{RestoringError, Wishes, restore_with};
 use almadia_server::chance::Chance;
 use almadia_server::config::{group_from_token, parse_group, parse_initial_cluster};
-
+use almadia_store::disk::Options;
 use serde_json::json;
 
 use super::file::{SnapshotFile, short_digest};
 use crate::error::CommandError;
-use crate::output::{Report, size, tell, tell_part};
+use crate::output::{Report, tell};
 
 /// The arguments of `almadia snapshot restore`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Run it once for each member of the new cluster, with the same file, the same --initial-cluster and the same token; then start the
 members with the same --name, --initial-cluster and --initial-cluster-token. The file's SHA-256 is checked before anything
-starts from it. The new cluster has new ids, so members of the old one are refused. A snapshot of etcd cannot be restored.
+starts from it. The new cluster has new ids, so members of the old one are refused.
 
 Clients that watch or cache (kube-apiserver) must not meet old revisions with new data: for them use --bump-revision, above
 what may have been written after the snapshot, with --mark-compacted.
@@ -32,7 +30,7 @@ Examples:
       --initial-cluster a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=http://10.0.0.3:2380
   almadia snapshot restore backup.db --data-dir new.almadia --bump-revision 1000000000 --mark-compacted")]
 pub struct RestoreArguments {
-    /// A file from `almadia snapshot save` or `etcdctl snapshot save`, saved from an Almadia cluster.
+    /// A file from `almadia snapshot save` or `etcdctl snapshot save`, of Almadia or of etcd 3.4 to 3.7.
     pub file: PathBuf,
     /// The new member's data directory; created if missing, must be empty.
     #[arg(long, value_name = "DIR")]
@@ -58,7 +56,7 @@ pub struct RestoreArguments {
     /// Mark all revisions of the snapshot as compacted, so that old watches must start again.
     #[arg(long, requires = "bump_revision")]
     pub mark_compacted: bool,
-    /// Accept a file without a SHA-256 at its end (copied from a data directory).
+    /// Accept a file without a SHA-256 at its end (member/snap/db of a stopped etcd).
     #[arg(long)]
     pub skip_hash_check: bool,
 }
@@ -72,15 +70,17 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
     };
     let mut chance =
         Chance::open().map_err(|error| CommandError::failed(format!("no random numbers: {error}")))?;
-    if !arguments.skip_hash_check {
-        SnapshotFile::open(&arguments.file)?.check()?;
-    }
     let cannot =
         |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", arguments.file.display()));
-    let mut file = SnapshotFile::open(&arguments.file)?;
-    let mut progress = Progress::new(file.bytes());
-    let archive = file.archive().map_err(|error| cannot(&error))?;
-    let disk = RealDisk::open(&arguments.data_dir).map_err(|error| cannot(&error))?;
+    let file = SnapshotFile::open(&arguments.file, !arguments.skip_hash_check)?;
+    if file.digest.is_none() && !arguments.skip_hash_check {
+        return Err(cannot(
+            &"it has no SHA-256 at its end; if it is from the data directory of a stopped etcd, add --skip-hash-check",
+        ));
+    }
+    let is_new = std::fs::symlink_metadata(&arguments.data_dir)
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&arguments.data_dir).map_err(|error| cannot(&error))?);
     let wishes = Wishes {
         group,
         name: arguments.name.clone(),
@@ -90,10 +90,18 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
         digest: &short_digest,
         life: Box::new(move || chance.draw()),
     };
-    let mut restored = restore(Arc::new(disk), archive, wishes, |bytes| progress.add(bytes))
-        .map_err(|error| cannot(&error))?;
-    progress.end();
+    let restored = restore_with(&disk, file.revision(), wishes, |beginning| {
+        file.unpack(&disk, Options::default(), Some(beginning))
+    });
+    if is_new && matches!(restored, Err(RestoringError::Backup(_))) {
+        // Only the first error matters.
+        let _ = std::fs::remove_dir_all(&arguments.data_dir);
+    }
+    let mut restored = restored.map_err(|error| cannot(&error))?;
     let view = restored.store.publish();
+    if view.alarms().raised().next().is_some() {
+        tell("almadia: the snapshot has alarms, which refuse writes until 'almadia alarm disarm'");
+    }
     let identity = &restored.identity;
     let (revision, keys) = (view.revision().get(), view.sizes().keys);
     let directory = Path::display(&arguments.data_dir).to_string();
@@ -137,38 +145,4 @@ fn members_of(arguments: &RestoreArguments) -> Result<Vec<(String, Vec<String>)>
         }
     }
     Ok(members)
-}
-
-/// Shows the progress on standard error, if that is a terminal.
-struct Progress {
-    total: u64,
-    done: u64,
-    shown_at: Instant,
-    is_terminal: bool,
-}
-
-impl Progress {
-    fn new(total: u64) -> Self {
-        Self {
-            total,
-            done: 0,
-            shown_at: Instant::now(),
-            is_terminal: std::io::stderr().is_terminal(),
-        }
-    }
-
-    fn add(&mut self, bytes: u64) {
-        self.done += bytes;
-        if self.is_terminal && self.shown_at.elapsed().as_millis() >= 200 {
-            self.shown_at = Instant::now();
-            let (done, total) = (size(self.done.cast_signed()), size(self.total.cast_signed()));
-            tell_part(format_args!("almadia: {done} of {total} restored    \r"));
-        }
-    }
-
-    fn end(&self) {
-        if self.is_terminal {
-            tell("");
-        }
-    }
 }

@@ -5,30 +5,29 @@
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use almadia_etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_etcd::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use almadia_etcd::snapshot::is_bbolt;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use serde_json::json;
-use tonic::Streaming;
+use tonic::{Request, Streaming};
 
 use crate::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, patient_request};
 use crate::error::CommandError;
 use crate::error_class::without_origin;
-use crate::etcdctl::Answer;
+use crate::etcdctl::{Answer, is_called_etcdctl};
 use crate::interrupt::Interrupt;
-use crate::output::{Report, size, tell, tell_part};
+use crate::output::{Report, size};
+use crate::progress::Progress;
 
 /// The length of the SHA-256 at the end.
 const DIGEST_BYTES: usize = 32;
-/// The interval of progress lines when there is no terminal, where one line would overwrite itself.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-const PROGRESS_INTERVAL_TERMINAL: Duration = Duration::from_millis(200);
 
 /// The arguments of `almadia snapshot save`.
 #[derive(Clone, Debug, clap::Args)]
@@ -38,10 +37,23 @@ complete and its SHA-256 was checked; a file of that name is then replaced. --ti
 
 Examples:
   almadia snapshot save backup.db
+  almadia snapshot save for-etcd.db --format etcd
   almadia snapshot save /backup/$(date +%F).db --endpoints almadia-1.almadia-peers:2379")]
 pub struct SaveArguments {
     /// The file to write.
     pub file: PathBuf,
+    /// The format; by default almadia, or etcd when this program is called etcdctl. etcd itself sends only its own.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub format: Option<Format>,
+}
+
+/// The format of a snapshot. `almadia snapshot restore` takes both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// Compressed, and quicker to save and restore.
+    Almadia,
+    /// For etcdutl 3.5 and later.
+    Etcd,
 }
 
 /// Runs the command.
@@ -49,7 +61,7 @@ pub async fn run(arguments: &SaveArguments, cluster: &Cluster) -> Result<Report,
     let part = part_of(&arguments.file)?;
     let mut interrupt = Interrupt::new()?;
     let outcome = tokio::select! {
-        outcome = receive(&part, cluster) => outcome,
+        outcome = receive(&part, arguments.format, cluster) => outcome,
         _ = interrupt.wait() => Err(CommandError::failed("given up; nothing was saved")),
     };
     let saved = match outcome.and_then(|saved| rename(&part, &arguments.file).map(|()| saved)) {
@@ -76,7 +88,8 @@ pub async fn run(arguments: &SaveArguments, cluster: &Cluster) -> Result<Report,
 }
 
 /// The saved file.
-struct Saved {
+pub(crate) struct Saved {
+    is_etcd: bool,
     bytes: u64,
     digest: String,
     version: String,
@@ -107,13 +120,41 @@ fn create(part: &Path) -> std::io::Result<File> {
         .open(part)
 }
 
-async fn receive(part: &Path, cluster: &Cluster) -> Result<Saved, CommandError> {
-    let cannot =
-        |error: std::io::Error| CommandError::failed(format!("cannot write {}: {error}", part.display()));
-    let mut file = create(part).map_err(cannot)?;
+fn cannot_write(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
+    move |error| CommandError::failed(format!("cannot write {}: {error}", path.display()))
+}
+
+async fn receive(part: &Path, format: Option<Format>, cluster: &Cluster) -> Result<Saved, CommandError> {
+    let mut file = create(part).map_err(cannot_write(part))?;
+    let usual = if is_called_etcdctl() {
+        Format::Etcd
+    } else {
+        Format::Almadia
+    };
+    let saved = download(&mut file, part, format.unwrap_or(usual), cluster).await?;
+    if format.is_some_and(|format| saved.is_etcd != (format == Format::Etcd)) {
+        return Err(CommandError::failed(
+            "the member cannot send that format: it is etcd, or an older Almadia; nothing was saved",
+        ));
+    }
+    file.sync_all().map_err(cannot_write(part))?;
+    Ok(saved)
+}
+
+/// Writes a member's snapshot to `file`, and checks its SHA-256. `path` is for errors.
+pub(crate) async fn download(
+    file: &mut File,
+    path: &Path,
+    format: Format,
+    cluster: &Cluster,
+) -> Result<Saved, CommandError> {
     let answer = cluster
         .call(Repeat::Freely, |channel| {
-            let message = patient_request(SnapshotRequest {});
+            // A member sends etcd's format to a request without Almadia's metadata.
+            let message = match format {
+                Format::Almadia => patient_request(SnapshotRequest {}),
+                Format::Etcd => Request::new(SnapshotRequest {}),
+            };
             async move {
                 MaintenanceClient::new(channel)
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -125,17 +166,27 @@ async fn receive(part: &Path, cluster: &Cluster) -> Result<Saved, CommandError> 
     let mut pieces = answer.into_inner();
     let mut received = Received::new();
     let mut progress = Progress::new();
-    let mut version = String::new();
+    let (mut version, mut is_etcd) = (String::new(), false);
     while let Some(piece) = next(&mut pieces, cluster.timeout()).await? {
+        is_etcd |= received.bytes == 0 && is_bbolt(&piece.blob);
         received.take(&piece.blob);
-        file.write_all(&piece.blob).map_err(cannot)?;
-        progress.show(received.bytes, piece.remaining_bytes);
+        file.write_all(&piece.blob).map_err(cannot_write(path))?;
+        let (done, total) = (
+            received.bytes,
+            received.bytes.saturating_add(piece.remaining_bytes),
+        );
+        progress.show_share(done, total, || {
+            format!(
+                "{} of {} saved",
+                size(done.cast_signed()),
+                size(total.cast_signed())
+            )
+        });
         version = piece.version;
     }
-    progress.end();
     let digest = received.check()?;
-    file.sync_all().map_err(cannot)?;
     Ok(Saved {
+        is_etcd,
         bytes: received.bytes,
         digest,
         version,
@@ -160,8 +211,7 @@ async fn next(
 
 /// Renames the file and syncs its directory, so that the name survives a crash.
 fn rename(part: &Path, file: &Path) -> Result<(), CommandError> {
-    let cannot =
-        |error: std::io::Error| CommandError::failed(format!("cannot write {}: {error}", file.display()));
+    let cannot = &cannot_write(file);
     std::fs::rename(part, file).map_err(cannot)?;
     let directory = file
         .parent()
@@ -207,45 +257,6 @@ impl Received {
             )));
         }
         Ok(hexadecimal(sum.as_ref()))
-    }
-}
-
-/// Shows the progress on standard error.
-struct Progress {
-    is_terminal: bool,
-    shown_at: Instant,
-    is_shown: bool,
-}
-
-impl Progress {
-    fn new() -> Self {
-        Self {
-            is_terminal: std::io::stderr().is_terminal(),
-            shown_at: Instant::now(),
-            is_shown: false,
-        }
-    }
-
-    fn show(&mut self, bytes: u64, remaining: u64) {
-        let interval = if self.is_terminal {
-            PROGRESS_INTERVAL_TERMINAL
-        } else {
-            PROGRESS_INTERVAL
-        };
-        if self.shown_at.elapsed() < interval {
-            return;
-        }
-        (self.shown_at, self.is_shown) = (Instant::now(), true);
-        let done = size(bytes.cast_signed());
-        let all = size((bytes + remaining).cast_signed());
-        let end = if self.is_terminal { "\r" } else { "\n" };
-        tell_part(format_args!("almadia: {done} of {all} saved    {end}"));
-    }
-
-    fn end(&self) {
-        if self.is_terminal && self.is_shown {
-            tell("");
-        }
     }
 }
 

@@ -2,10 +2,12 @@
 //!
 //! It unpacks every byte of the file into a temporary directory, as a restore would, and removes it again.
 
-use std::path::{Path, PathBuf};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use almadia_disk::RealDisk;
+use almadia_disk::{Disk, RealDisk};
 use almadia_store::disk::Options;
 use serde_json::json;
 
@@ -17,7 +19,7 @@ use crate::output::{Report, size, table};
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Checks the SHA-256 and unpacks everything into a temporary directory (TMPDIR), so it takes room there and about as long as
-a restore. The hash is the one that `almadia hashkv` showed at that revision.
+a restore. The hash is the one that `almadia hashkv` showed at that revision, or shows after a restore.
 
 Examples:
   almadia snapshot status backup.db
@@ -29,21 +31,24 @@ pub struct StatusArguments {
 
 /// Runs the command.
 pub fn run(arguments: &StatusArguments) -> Result<Report, CommandError> {
-    let mut file = SnapshotFile::open(&arguments.file)?;
-    let bytes = file.bytes();
-    let scratch = Scratch::new()?;
+    let file = SnapshotFile::open(&arguments.file, true)?;
+    let (bytes, digest, format) = (file.bytes, file.digest.clone(), file.format());
+    let scratch = tempfile::Builder::new()
+        .prefix("almadia-snapshot-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    let scratch = scratch
+        .map_err(|error| CommandError::failed(format!("cannot make a temporary directory: {error}")))?;
     let cannot =
         |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", arguments.file.display()));
-    let disk = RealDisk::open(&scratch.directory).map_err(|error| cannot(&error))?;
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(scratch.path()).map_err(|error| cannot(&error))?);
     let options = Options {
         reserve_bytes_max: 0,
         ..Options::default()
     };
-    let unpacked = file
-        .archive()
-        .and_then(|archive| archive.unpack(Arc::new(disk), options, None, |_| {}));
-    let mut store = unpacked.map_err(|error| cannot(&error))?;
-    let digest = file.check()?;
+    let mut store = file
+        .unpack(&disk, options, None)
+        .map_err(|error| cannot(&error))?;
     let view = store.publish();
     let hash = view
         .hash_at(view.revision())
@@ -57,9 +62,20 @@ pub fn run(arguments: &StatusArguments) -> Result<Report, CommandError> {
         keys.to_string(),
         view.leases().len().to_string(),
         size(bytes.cast_signed()),
+        format.to_owned(),
+        view.auth().users().count().to_string(),
     ];
     let text = table(
-        &["HASH", "REVISION", "COMPACTED", "KEYS", "LEASES", "SIZE"],
+        &[
+            "HASH",
+            "REVISION",
+            "COMPACTED",
+            "KEYS",
+            "LEASES",
+            "SIZE",
+            "FORMAT",
+            "USERS",
+        ],
         &[row],
     );
     let json = json!({
@@ -71,29 +87,11 @@ pub fn run(arguments: &StatusArguments) -> Result<Report, CommandError> {
         "leases": view.leases().len(),
         "bytes": bytes,
         "sha256": digest,
+        "format": format,
+        "users": view.auth().users().count(),
+        "roles": view.auth().roles().count(),
+        "auth_enabled": view.auth().is_enabled(),
+        "alarms": view.alarms().raised().count(),
     });
     Ok(Report::new(text, json))
-}
-
-/// A temporary directory.
-struct Scratch {
-    directory: PathBuf,
-}
-
-impl Scratch {
-    fn new() -> Result<Self, CommandError> {
-        let name = format!("almadia-snapshot-{}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        std::fs::create_dir(&directory).map_err(|error| {
-            CommandError::failed(format!("cannot make {}: {error}", Path::display(&directory)))
-        })?;
-        Ok(Self { directory })
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // If this fails, the system cleans up its temporary files.
-        let _ = std::fs::remove_dir_all(&self.directory);
-    }
 }

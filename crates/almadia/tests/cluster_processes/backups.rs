@@ -2,7 +2,7 @@
 //!
 //! A file with one wrong byte is rejected. The new cluster has all data and none of the old IDs.
 
-use crate::deployment::{Deployment, PATIENCE, PROGRAM, almadia_at, succeeded};
+use crate::deployment::{Deployment, PATIENCE, PROGRAM, almadia_at, failed, succeeded};
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::proto::mvccpb::KeyValue;
 use pb::watch_client::WatchClient;
@@ -20,19 +20,6 @@ const BUMP: i64 = 1_000_000;
 /// Runs a command that needs no cluster.
 fn almadia(words: &[&str]) -> Output {
     Command::new(PROGRAM).args(words).output().unwrap()
-}
-
-/// The one line that explains a failure; the command must have printed nothing else.
-#[track_caller]
-fn failed(output: &Output) -> String {
-    let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(1), "{text}");
-    assert_eq!(
-        (output.stdout.as_slice(), text.lines().count()),
-        (&b""[..], 1),
-        "{text}"
-    );
-    text
 }
 
 #[track_caller]

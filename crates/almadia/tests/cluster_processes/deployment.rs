@@ -206,3 +206,16 @@ pub async fn refused(mut command: Command) -> String {
     assert_eq!(complaints.len(), 1, "one clear line, not: {text}");
     complaints[0].to_owned()
 }
+
+/// The one line that explains a failure; the command must have printed nothing else.
+#[track_caller]
+pub fn failed(output: &Output) -> String {
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert_eq!(
+        (output.stdout.as_slice(), text.lines().count()),
+        (&b""[..], 1),
+        "{text}"
+    );
+    text
+}

@@ -21,6 +21,7 @@ mod listed;
 mod logs;
 mod membership;
 mod metrics;
+mod migration;
 mod recovery;
 mod revocation;
 mod serving;

@@ -1,0 +1,126 @@
+//! Brings the target from any revision to that of a new snapshot of the source.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+
+use almadia_command::{ImportedAuth, Revision};
+use almadia_etcd::snapshot::{EtcdSnapshot, ReadError, record_of};
+use almadia_store::Record;
+
+use super::source::Source;
+use super::target::Target;
+use super::{RETRY_PAUSE, Stop};
+use crate::error::CommandError;
+use crate::output::tell;
+use crate::progress::Progress;
+use crate::snapshot::save::{Format, download};
+
+const DOWNLOADS_MAX: usize = 3;
+
+impl From<ReadError> for Stop {
+    fn from(error: ReadError) -> Self {
+        CommandError::failed(format!("the source's snapshot cannot be used: {error}")).into()
+    }
+}
+
+/// Returns the snapshot's users and roles.
+pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Result<ImportedAuth, Stop> {
+    let (current, copied) = (source.revision().await?, Revision(target.revision()));
+    if current < copied.0 {
+        return Err(CommandError::failed(format!("etcd is at revision {current}, but {copied} were copied from it: it was restored or replaced; migrate into a new cluster")).into());
+    }
+    let (mut snapshot, state) = EtcdSnapshot::open(save(source).await?)?;
+    if state.revision.0 < current {
+        return Err(Stop::Outdated(
+            "the snapshot came from a member that lags".to_owned(),
+        ));
+    }
+    target.restart(state.compacted.0, state.auth.clone());
+    let mut sent = copied;
+    if copied < state.compacted {
+        sent.0 += 1;
+        bridge_compaction(&mut snapshot, sent, target).await?;
+    }
+    let (mut progress, mut total) = (Progress::new(), snapshot.changes());
+    let mut done = 0;
+    for record in snapshot.records()? {
+        let record = record?;
+        if record.mod_revision() <= sent {
+            total -= 1;
+            continue;
+        }
+        target.push(&record).await?;
+        done += 1;
+        progress.show_share(done, total, || {
+            format!(
+                "{done} of {total} changes copied, revision {} of {}",
+                target.revision(),
+                state.revision
+            )
+        });
+    }
+    target.flush(state.revision.0).await?;
+    Ok(state.auth)
+}
+
+/// The file has no name, so it is gone however the process ends.
+async fn save(source: &Source) -> Result<File, CommandError> {
+    let directory = std::env::temp_dir();
+    let attempt = async || {
+        let cannot = |error| {
+            CommandError::failed(format!(
+                "cannot write {}: {error}; set TMPDIR",
+                directory.display()
+            ))
+        };
+        let mut file = tempfile::tempfile_in(&directory).map_err(cannot)?;
+        download(&mut file, &directory, Format::Etcd, source.cluster())
+            .await
+            .map(|_| file)
+    };
+    for _ in 1..DOWNLOADS_MAX {
+        match attempt().await {
+            Err(CommandError::Failed(reason)) => tell(format_args!("almadia: {reason}")),
+            done => return done,
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    attempt().await
+}
+
+/// Sends the target's `next` revision, with a tombstone for each key that the source may have deleted and compacted.
+///
+/// Such a key has no record up to `next` in the snapshot. `next` is compacted, so no read sees when the key really went.
+async fn bridge_compaction(
+    snapshot: &mut EtcdSnapshot<File>,
+    next: Revision,
+    target: &mut Target,
+) -> Result<(), Stop> {
+    // Hashes take less memory than keys. The comparison before the cut-over would find a collision.
+    let (hasher, mut kept, mut sub) = (RandomState::new(), HashSet::new(), 0);
+    for record in snapshot
+        .records()?
+        .take_while(|record| record.as_ref().map_or(next, Record::mod_revision) <= next)
+    {
+        let record = record?;
+        kept.insert(hasher.hash_one(record.key()));
+        if record.mod_revision() == next {
+            sub = record.sub().saturating_add(1);
+            target.push(&record).await?;
+        }
+    }
+    let mut pages = target.pages(true).await?;
+    while let Some(page) = pages.next().await? {
+        for pair in page
+            .iter()
+            .filter(|pair| !kept.contains(&hasher.hash_one(&pair.key[..])))
+        {
+            if let Some(tombstone) = record_of((next, sub), true, pair) {
+                target.push(&tombstone).await?;
+                sub = sub.saturating_add(1);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! Stops the source's writes and opens the target, so that never both take writes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use almadia_command::{ImportedAuth, ImportedLease};
+use futures_util::future::try_join_all;
+
+use super::mirror::Mirror;
+use super::target::Target;
+use super::{Stop, interruptible};
+use crate::error::CommandError;
+use crate::interrupt::Interrupt;
+use crate::output::{escaped, tell};
+
+/// If the two sides are not shown equal in this time, the source takes writes again.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Each round before the pause handles what has changed during the one before.
+const ROUNDS: usize = 5;
+
+const LEASES_AT_ONCE: usize = 64;
+
+/// Granted seconds by lease id.
+type Leases = BTreeMap<i64, i64>;
+
+/// `auth` is what the target has. Returns how long neither side took writes.
+pub(super) async fn cut_over(
+    mut mirror: Mirror<'_>,
+    auth: &ImportedAuth,
+    interrupt: &mut Interrupt,
+) -> Result<Duration, Stop> {
+    let (source, alarm) = (mirror.source, mirror.target.alarm());
+    let leases = interruptible(interrupt, prepare(&mut mirror, auth)).await?;
+    let paused_at = Instant::now();
+    let verified = async {
+        // Never abandoned: the alarm could then arrive after the request that clears it.
+        source.refuse_writes(alarm).await?;
+        let late =
+            |_| CommandError::failed("the last comparison took too long; etcd serves as before. Try again");
+        let verifying = interruptible(interrupt, verify(&mut mirror, auth, leases));
+        tokio::time::timeout(PAUSE_MAX, verifying).await.map_err(late)?
+    };
+    let outcome = match verified.await {
+        Ok(leases) => open(mirror.target, source.id(), leases).await?,
+        Err(stop) => Err(stop),
+    };
+    if outcome.is_err() {
+        source.allow_writes(alarm).await?;
+    }
+    outcome.map(|()| paused_at.elapsed())
+}
+
+/// Does all that is possible while the source takes writes.
+async fn prepare(mirror: &mut Mirror<'_>, auth: &ImportedAuth) -> Result<Leases, Stop> {
+    if mirror.source.auth_status().await?.is_none() {
+        tell(
+            "almadia: etcd 3.4 does not report changes of users and roles; they are copied as they were when this command began",
+        );
+    }
+    mirror.compare_all().await?;
+    let mut leases = Leases::new();
+    for _ in 0..ROUNDS {
+        leases = round(mirror, auth, leases).await?;
+    }
+    Ok(leases)
+}
+
+async fn verify(mirror: &mut Mirror<'_>, auth: &ImportedAuth, leases: Leases) -> Result<Leases, Stop> {
+    let (source, alarm) = (mirror.source, mirror.target.alarm());
+    let leases = round(mirror, auth, leases).await?;
+    let reason = match mirror.unverified().first() {
+        _ if !source.cut_over_alarms().await?.contains(&alarm) => {
+            "another client has cleared etcd's alarm. Try again".to_owned()
+        }
+        Some(key) => format!(
+            "{} keys differ, first {:.200}. Migrate into a new cluster",
+            mirror.unverified().len(),
+            escaped(key)
+        ),
+        None => return Ok(leases),
+    };
+    Err(CommandError::failed(format!(
+        "there was no cut-over, and etcd serves as before: {reason}"
+    ))
+    .into())
+}
+
+/// Brings users, leases and the comparison up to date.
+async fn round(mirror: &mut Mirror<'_>, auth: &ImportedAuth, known: Leases) -> Result<Leases, Stop> {
+    let source = mirror.source;
+    if source
+        .auth_status()
+        .await?
+        .is_some_and(|now| (now.enabled, now.auth_revision) != (auth.enabled, auth.revision))
+    {
+        return Err(Stop::Outdated("etcd's users or roles have changed".to_owned()));
+    }
+    let (old, new): (Vec<i64>, _) = source
+        .leases()
+        .await?
+        .into_iter()
+        .partition(|id| known.contains_key(id));
+    let mut leases: Leases = old.into_iter().map(|id| (id, known[&id])).collect();
+    for ids in new.chunks(LEASES_AT_ONCE) {
+        leases.extend(
+            ids.iter()
+                .copied()
+                .zip(try_join_all(ids.iter().map(|id| source.granted_ttl(*id))).await?),
+        );
+        mirror.keep_up().await?;
+    }
+    mirror.recheck().await?;
+    Ok(leases)
+}
+
+/// The inner error means that the target stays closed for certain. After the outer one, the source must go on refusing writes.
+async fn open(target: &mut Target, source: u64, leases: Leases) -> Result<Result<(), Stop>, CommandError> {
+    // Each lease begins anew, as after a change of etcd's leader: its client needs time to move.
+    let leases = leases.into_iter().map(|(id, ttl)| ImportedLease {
+        id,
+        ttl,
+        remaining_ttl: 0,
+    });
+    let Err(error) = target.finish(leases.collect()).await else {
+        return Ok(Ok(()));
+    };
+    match Target::begin(target.cluster(), source).await {
+        Ok(settled) if settled.is_finished() => Ok(Ok(())),
+        Ok(_) => Ok(Err(error.into())),
+        Err(_) => Err(CommandError::Unknown {
+            reason: format!(
+                "the new cluster may be open, so etcd goes on refusing writes; the same command settles it: {error}"
+            ),
+        }),
+    }
+}

@@ -1,0 +1,212 @@
+//! Moves a running etcd's data into an empty cluster at the same revisions: `almadia migrate`.
+//!
+//! The command keeps no state: the target's revision says where to continue. `docs/internals/migration.md` has the reasons.
+
+mod copy;
+mod cut_over;
+mod mirror;
+mod source;
+mod target;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
+use almadia_etcd::proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use bytes::Bytes;
+use serde_json::json;
+
+use self::mirror::Mirror;
+use self::source::Source;
+use self::target::Target;
+use crate::cluster::{Cluster, Repeat};
+use crate::error::CommandError;
+use crate::global::Global;
+use crate::interrupt::Interrupt;
+use crate::output::{Report, tell};
+
+/// Once both clusters have answered, a call outlasts an outage of this length, and waits this long for one member.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+const ATTEMPT_MAX: Duration = Duration::from_secs(15);
+
+/// The pause before another snapshot.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// As a key, the first of all; as the end of a range, none.
+const UNBOUNDED: Bytes = Bytes::from_static(b"\0");
+
+/// The arguments of `almadia migrate`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Copies keys with their revisions and history, leases, users and roles into the empty cluster at --endpoints, then follows etcd's
+changes. That cluster refuses other writes until the cut-over. Stop the command at any time; run it again to continue.
+--user is for both sides, and needs the role root. A snapshot of etcd must fit into TMPDIR.
+
+The way back is a snapshot: almadia snapshot save --format etcd FILE, then etcdutl snapshot restore FILE.
+
+Examples:
+  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379
+  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379 --cut-over")]
+pub struct MigrateArguments {
+    /// etcd's client addresses.
+    #[arg(long, value_name = "URL,…", value_delimiter = ',', required = true)]
+    pub from: Vec<String>,
+    /// Finish: compare all keys, make etcd refuse writes, and open this cluster for them.
+    #[arg(long)]
+    pub cut_over: bool,
+    /// --cacert for etcd, if it differs.
+    #[arg(long, value_name = "FILE")]
+    pub from_cacert: Option<PathBuf>,
+    /// --cert for etcd, if it differs.
+    #[arg(long, value_name = "FILE", requires = "from_key")]
+    pub from_cert: Option<PathBuf>,
+    /// --key for etcd, if it differs.
+    #[arg(long, value_name = "FILE", requires = "from_cert")]
+    pub from_key: Option<PathBuf>,
+}
+
+/// Why an attempt has ended without a cut-over.
+enum Stop {
+    /// A newer snapshot helps, for this reason.
+    Outdated(String),
+    Interrupted,
+    Failed(CommandError),
+}
+
+impl From<CommandError> for Stop {
+    fn from(error: CommandError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// Runs the command.
+pub async fn run(
+    arguments: &MigrateArguments,
+    cluster: &Cluster,
+    global: &Global,
+) -> Result<Report, CommandError> {
+    let source = Source::connect(arguments, cluster, global).await?;
+    // Listed before this importer begins: each belongs to an importer that can no longer finish afterwards.
+    let mut alarms = source.cut_over_alarms().await?;
+    let mut target = Target::begin(cluster, source.id()).await?;
+    alarms.retain(|alarm| target.owns(*alarm));
+    if target.is_finished() && alarms.is_empty() {
+        return Err(CommandError::failed(
+            "this cluster was cut over to, but etcd takes writes again, so the two may differ; migrate into a new cluster",
+        ));
+    }
+    if target.is_finished() {
+        return finished(&target, None).await;
+    }
+    for alarm in alarms {
+        source.allow_writes(alarm).await?;
+        tell("almadia: an earlier cut-over did not finish; etcd takes writes again");
+    }
+    let mut interrupt = Interrupt::new()?;
+    loop {
+        match attempt(&source, &mut target, arguments.cut_over, &mut interrupt).await {
+            Ok(pause) => return finished(&target, Some(pause)).await,
+            Err(Stop::Failed(error)) => return Err(error),
+            Err(Stop::Outdated(reason)) => tell(format_args!(
+                "almadia: {reason}; continuing from a newer snapshot"
+            )),
+            Err(Stop::Interrupted) => {
+                let revision = target.revision();
+                let text = format!(
+                    "stopped at revision {revision}; etcd serves as before. Run the command again to continue"
+                );
+                return match arguments.cut_over {
+                    true => Err(CommandError::failed(text)),
+                    false => Ok(Report::new(
+                        text + "\n",
+                        json!({ "cut_over": false, "revision": revision }),
+                    )),
+                };
+            }
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Returns how long neither side took writes.
+async fn attempt(
+    source: &Source,
+    target: &mut Target,
+    cuts_over: bool,
+    interrupt: &mut Interrupt,
+) -> Result<Duration, Stop> {
+    let auth = interruptible(interrupt, copy::copy_snapshot(source, target)).await?;
+    let mut mirror = Mirror::new(source, target);
+    if !cuts_over {
+        match interruptible(interrupt, mirror.follow()).await? {}
+    }
+    cut_over::cut_over(mirror, &auth, interrupt).await
+}
+
+async fn interruptible<T>(
+    interrupt: &mut Interrupt,
+    work: impl Future<Output = Result<T, Stop>>,
+) -> Result<T, Stop> {
+    tokio::select! {
+        done = work => done,
+        _ = interrupt.wait() => Err(Stop::Interrupted),
+    }
+}
+
+async fn finished(target: &Target, pause: Option<Duration>) -> Result<Report, CommandError> {
+    let (revision, keys) = (target.revision(), target.count().await?);
+    let urls: Vec<&str> = target
+        .cluster()
+        .addresses()
+        .iter()
+        .map(|address| address.url.as_str())
+        .collect();
+    let outcome = match pause {
+        Some(pause) => format!(
+            "cut over at revision {revision}: {keys} keys, equal on both sides; writes paused for {:.2} s",
+            pause.as_secs_f64()
+        ),
+        None => format!("cut over earlier; now at revision {revision} with {keys} keys"),
+    };
+    let text = format!(
+        "{outcome}\npoint every client at {} now (kube-apiserver: --etcd-servers), and stop etcd:\n\
+         it refuses writes with the alarm CORRUPT, but still answers reads and renews leases\n",
+        urls.join(",")
+    );
+    let pause_seconds = pause.map(|pause| pause.as_secs_f64());
+    Ok(Report::new(
+        text,
+        json!({ "cut_over": true, "revision": revision, "keys": keys, "pause_seconds": pause_seconds, "endpoints": urls }),
+    ))
+}
+
+fn patient(cluster: &Cluster) -> Cluster {
+    cluster.again().with_attempt_max(
+        ATTEMPT_MAX.max(cluster.timeout()),
+        OUTAGE_MAX.max(cluster.timeout()),
+    )
+}
+
+fn between(key: Bytes, range_end: Bytes) -> RangeRequest {
+    RangeRequest {
+        key,
+        range_end,
+        ..RangeRequest::default()
+    }
+}
+
+async fn range(cluster: &Cluster, request: RangeRequest) -> Result<RangeResponse, CommandError> {
+    Ok(cluster
+        .ask(Repeat::Freely, request, KvClient::range)
+        .await?
+        .into_inner())
+}
+
+/// The header of a linearizable read. The next call goes to the same member, which has applied everything up to it.
+async fn current_header(cluster: &Cluster) -> Result<ResponseHeader, CommandError> {
+    let request = RangeRequest {
+        count_only: true,
+        ..between(UNBOUNDED, Bytes::new())
+    };
+    Ok(range(cluster, request).await?.header.unwrap_or_default())
+}

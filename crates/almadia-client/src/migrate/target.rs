@@ -1,0 +1,198 @@
+//! Sends records to the new cluster in batches of whole revisions.
+
+use almadia_command::{ImportBatch, ImportedAuth, ImportedLease, ImportedRecord};
+use almadia_etcd::proto::almadia_v1::admin_client::AdminClient;
+use almadia_etcd::proto::almadia_v1::{ImportRequest, ImportResponse};
+use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
+use almadia_etcd::proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
+use almadia_etcd::proto::mvccpb::KeyValue;
+use almadia_etcd::snapshot::cut_over_alarm;
+use almadia_server::chance::Chance;
+use almadia_store::{Alarm, Record};
+use bytes::Bytes;
+use prost::Message;
+use tonic::{Code, Streaming};
+
+use super::{Stop, UNBOUNDED, between, current_header, patient, range};
+use crate::cluster::{Cluster, Repeat};
+use crate::error::CommandError;
+
+/// A batch ends with the revision that brings it to this size. Applying one delays a member's heartbeats.
+const BATCH_BYTES: usize = 384 << 10;
+
+/// Members accept requests of 1.5 MiB by default.
+const PART_BYTES_MAX: usize = 512 << 10;
+
+pub(super) struct Target {
+    cluster: Cluster,
+    id: u64,
+    /// Without its part.
+    next: ImportRequest,
+    applied: ImportResponse,
+    batch: ImportBatch,
+    batch_bytes: usize,
+}
+
+/// All keys of the target at one revision, in order.
+pub(super) struct Pages(Streaming<RangeStreamResponse>);
+
+impl Target {
+    /// Begins or resumes the import. No earlier importer changes the target afterwards.
+    pub(super) async fn begin(cluster: &Cluster, source: u64) -> Result<Self, CommandError> {
+        let id = current_header(cluster).await?.cluster_id;
+        if id == source {
+            return Err(CommandError::usage(
+                "--from and --endpoints name the same cluster; --endpoints must name the new one",
+            ));
+        }
+        let importer = Chance::open()
+            .map_err(|error| CommandError::failed(format!("no random numbers: {error}")))?
+            .draw();
+        let next = ImportRequest {
+            source,
+            importer,
+            ..ImportRequest::default()
+        };
+        let mut target = Self {
+            cluster: patient(cluster),
+            id,
+            next,
+            applied: ImportResponse::default(),
+            batch: ImportBatch::default(),
+            batch_bytes: 0,
+        };
+        match target.send(Bytes::new(), false).await {
+            Err(CommandError::Refused {
+                code: Code::Unimplemented,
+                ..
+            }) => Err(CommandError::usage(
+                "--endpoints names etcd or an older Almadia; the way back to etcd is 'almadia snapshot save --format etcd'",
+            )),
+            begun => begun.map(|()| target),
+        }
+    }
+
+    pub(super) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// The last revision that the target has acknowledged.
+    pub(super) fn revision(&self) -> i64 {
+        self.applied.revision
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.applied.is_finished
+    }
+
+    /// This importer's alarm. Each has its own, so one that gives up never clears the alarm of one that has finished.
+    pub(super) fn alarm(&self) -> Alarm {
+        self.alarm_of(self.next.importer)
+    }
+
+    /// Whether the alarm is of any importer of this target.
+    pub(super) fn owns(&self, alarm: Alarm) -> bool {
+        alarm == self.alarm_of(alarm.member.0)
+    }
+
+    fn alarm_of(&self, importer: u64) -> Alarm {
+        cut_over_alarm(self.id << u16::BITS | importer & u64::from(u16::MAX))
+    }
+
+    /// Drops the records that were not sent. Users go with the first batch, so no key is ever readable without a login.
+    pub(super) fn restart(&mut self, compacted: i64, auth: ImportedAuth) {
+        (self.batch, self.batch_bytes) = (
+            ImportBatch {
+                compacted,
+                auth: Some(auth),
+                ..ImportBatch::default()
+            },
+            0,
+        );
+    }
+
+    pub(super) async fn push(&mut self, record: &Record) -> Result<(), CommandError> {
+        if self.batch_bytes >= BATCH_BYTES && record.mod_revision().0 > self.batch.revision {
+            self.flush(self.batch.revision).await?;
+        }
+        self.batch.revision = record.mod_revision().0;
+        self.batch_bytes += record.encoded().len();
+        self.batch.records.push(ImportedRecord {
+            sub: record.sub(),
+            encoded: Bytes::copy_from_slice(record.encoded()),
+        });
+        Ok(())
+    }
+
+    /// Sends the batch, which must have everything up to `revision`.
+    pub(super) async fn flush(&mut self, revision: i64) -> Result<(), CommandError> {
+        let batch = ImportBatch {
+            revision,
+            ..std::mem::take(&mut self.batch)
+        };
+        (self.batch.compacted, self.batch_bytes) = (batch.compacted, 0);
+        let mut rest = Bytes::from(batch.encode_to_vec());
+        while !rest.is_empty() {
+            self.send(rest.split_to(rest.len().min(PART_BYTES_MAX)), rest.is_empty())
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Opens the target for writes.
+    pub(super) async fn finish(&mut self, leases: Vec<ImportedLease>) -> Result<(), CommandError> {
+        (self.batch.is_final, self.batch.leases) = (true, leases);
+        self.flush(self.revision()).await
+    }
+
+    async fn send(&mut self, part: Bytes, is_last_part: bool) -> Result<(), CommandError> {
+        let request = ImportRequest {
+            part,
+            is_last_part,
+            ..self.next
+        };
+        self.applied = self
+            .cluster
+            .ask(Repeat::Freely, request, AdminClient::import)
+            .await?
+            .into_inner();
+        self.next.step += 1;
+        Ok(())
+    }
+
+    pub(super) async fn count(&self) -> Result<i64, CommandError> {
+        Ok(range(
+            &self.cluster,
+            RangeRequest {
+                count_only: true,
+                ..between(UNBOUNDED, UNBOUNDED)
+            },
+        )
+        .await?
+        .count)
+    }
+
+    pub(super) async fn pages(&self, keys_only: bool) -> Result<Pages, CommandError> {
+        let request = RangeRequest {
+            keys_only,
+            ..between(UNBOUNDED, UNBOUNDED)
+        };
+        // On a connection of its own: a stream that waits to be read must not hold up other responses.
+        Ok(Pages(
+            self.cluster
+                .again()
+                .ask(Repeat::Freely, request, KvClient::range_stream)
+                .await?
+                .into_inner(),
+        ))
+    }
+}
+
+impl Pages {
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Stop> {
+        let page = self.0.message().await.map_err(|status| {
+            Stop::Outdated(format!("reading the copied keys broke off: {}", status.message()))
+        })?;
+        Ok(page.map(|page| page.range_response.unwrap_or_default().kvs))
+    }
+}

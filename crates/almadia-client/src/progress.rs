@@ -1,0 +1,60 @@
+//! Shows the progress of long work on standard error.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use crate::output::{tell, tell_part};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// On a terminal each line overwrites the one before.
+const INTERVAL_TERMINAL: Duration = Duration::from_millis(200);
+
+pub(crate) struct Progress {
+    is_terminal: bool,
+    begun: Instant,
+    shown_at: Option<Instant>,
+}
+
+impl Progress {
+    pub(crate) fn new() -> Self {
+        Self {
+            is_terminal: std::io::stderr().is_terminal(),
+            begun: Instant::now(),
+            shown_at: None,
+        }
+    }
+
+    /// Shows the line if one is due.
+    pub(crate) fn show(&mut self, line: impl FnOnce() -> String) {
+        let (interval, end) = if self.is_terminal {
+            (INTERVAL_TERMINAL, "      \r")
+        } else {
+            (INTERVAL, "\n")
+        };
+        if self.shown_at.unwrap_or(self.begun).elapsed() >= interval {
+            self.shown_at = Some(Instant::now());
+            tell_part(format_args!("almadia: {}{end}", line()));
+        }
+    }
+
+    /// The same with the time left, at the pace so far.
+    pub(crate) fn show_share(&mut self, done: u64, total: u64, line: impl FnOnce() -> String) {
+        let begun = self.begun;
+        self.show(|| {
+            match (begun.elapsed().as_millis() * u128::from(total.saturating_sub(done)))
+                .checked_div(done.into())
+            {
+                Some(left_ms) => format!("{}, {} s left", line(), left_ms.div_ceil(1000)),
+                None => line(),
+            }
+        });
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_terminal && self.shown_at.is_some() {
+            tell("");
+        }
+    }
+}

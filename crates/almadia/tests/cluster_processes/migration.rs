@@ -1,0 +1,46 @@
+//! Migrates between two clusters, one of them in etcd's place.
+//!
+//! `scripts/interop/move.sh` has a real etcd, and faults.
+
+use crate::deployment::{Deployment, failed, succeeded};
+
+async fn started(members: usize) -> Deployment {
+    let mut deployment = Deployment::planned_with(members, &[]);
+    deployment.cluster.start_all().unwrap();
+    deployment.leader_above(0).await;
+    deployment
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cut_over_moves_history_users_and_writes() {
+    let (old, new) = (started(1).await, started(1).await);
+    let as_root = |side: &Deployment, line: &str| {
+        side.almadia(
+            &line
+                .split(' ')
+                .chain(["--user=root:pw", "--timeout=30s"])
+                .collect::<Vec<_>>(),
+        )
+    };
+    for line in [
+        "put k first",
+        "put k second",
+        "user add root:pw",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        succeeded(&as_root(&old, line));
+    }
+    let migrate = format!(
+        "migrate --cut-over --from {}",
+        old.cluster.client_urls().join(",")
+    );
+    assert_eq!(as_root(&old, &migrate).status.code(), Some(2), "into itself");
+    assert!(succeeded(&as_root(&new, &migrate)).contains("cut over at revision 3"));
+    assert!(succeeded(&as_root(&new, &migrate)).contains("cut over earlier"));
+
+    assert!(succeeded(&as_root(&new, "get k --rev 2")).contains("first"));
+    assert!(failed(&new.almadia(&["get", "k"])).contains("user name is empty"));
+    assert!(failed(&as_root(&old, "del k")).contains("corrupt cluster"));
+    succeeded(&as_root(&new, "del k"));
+}
