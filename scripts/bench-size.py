@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Measures memory, files and start of one member, in turn with a real etcd.
 
-    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage restart large
+    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage restart large move
 
 history   10,000 keys of 1 KiB, overwritten and never compacted
 garbage   the same at full speed, compacted every 30 s, then idle
 restart   keys of 100 B: time to the first answer after a kill; Almadia also restores a backup and adds a member
 large     values of 1 KiB far beyond the memory budget, beside a small store; Almadia only
+move      keys of 256 B: etcd's snapshot saved and restored by both; a live move under 500 puts a second
 
 Without ETCD_BIN only Almadia is measured. ALMADIA names the program, DATA_DIR a directory on a real disk.
 """
@@ -15,65 +16,23 @@ import argparse
 import contextlib
 import json
 import os
-import socket
 import subprocess
 import sys
-import tempfile
 import time
-import urllib.request
 from pathlib import Path
 
-ALMADIA = os.environ.get("ALMADIA", str(Path(__file__).parent.parent / "target/release/almadia"))
+import lib.member
+from lib.member import ALMADIA
+
 SERVERS = {"almadia": [ALMADIA, "server"]}
 if "ETCD_BIN" in os.environ:
     SERVERS["etcd"] = [os.environ["ETCD_BIN"] + "/etcd", f"--quota-backend-bytes={16 << 30}"]
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
-def free_url():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return f"http://127.0.0.1:{listener.getsockname()[1]}"
-
-
-class Member(contextlib.AbstractContextManager):
+class Member(lib.member.Member):
     def __init__(self, server, *flags, name="first"):
-        self.scratch = tempfile.TemporaryDirectory(dir=os.environ.get("DATA_DIR", "/var/tmp"))
-        self.root, self.url, self.peer, self.process = Path(self.scratch.name), free_url(), free_url(), None
-        self.cluster = f"{name}={self.peer}"
-        self.command = [*SERVERS[server], *flags, f"--name={name}", f"--data-dir={self.root}/data"]
-        self.command += [f"--listen-client-urls={self.url}", f"--advertise-client-urls={self.url}"]
-        self.command += [f"--listen-peer-urls={self.peer}", f"--initial-advertise-peer-urls={self.peer}"]
-
-    def __exit__(self, *_):
-        self.kill()
-        self.scratch.cleanup()
-
-    def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-
-    def start(self):
-        """Kills the process if it runs; returns the seconds to the first linearizable answer of the next."""
-        self.kill()
-        begun = time.monotonic()
-        with open(self.root / "log", "w") as log:
-            self.process = subprocess.Popen([*self.command, f"--initial-cluster={self.cluster}"], stdout=log, stderr=log)
-        while self.process.poll() is None:
-            with contextlib.suppress(OSError):
-                self.revision()
-                return time.monotonic() - begun
-            time.sleep(0.01)
-        sys.exit((self.root / "log").read_text())
-
-    def call(self, path, **request):
-        with HTTP.open(f"{self.url}/v3/{path}", json.dumps(request).encode(), timeout=120) as response:
-            return json.load(response)
-
-    def revision(self):
-        return int(self.call("kv/range", key="AA==")["header"]["revision"])
+        super().__init__(*SERVERS[server], *flags, name=name)
 
     def memory(self, field="VmRSS"):
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split(field + ":")[1].split()[0]) >> 10
@@ -143,12 +102,9 @@ def restart(server, options):
 
 def restore_and_join(member):
     backup = member.root / "backup"
-    subprocess.run([ALMADIA, "snapshot", "save", backup, f"--endpoints={member.url}"], check=True, **QUIET)
-    restore = subprocess.Popen([ALMADIA, "snapshot", "restore", backup, f"--data-dir={member.root}/restored"], **QUIET)
-    _, status, usage = os.wait4(restore.pid, 0)
-    if status:
-        sys.exit("the restore has failed")
-    yield f"restore: memory at most {usage.ru_maxrss >> 10} MiB"
+    timed(ALMADIA, "snapshot", "save", backup, f"--endpoints={member.url}")
+    _, memory = timed(ALMADIA, "snapshot", "restore", backup, f"--data-dir={member.root}/restored")
+    yield f"restore: memory at most {memory} MiB"
     with Member("almadia", "--initial-cluster-state=existing", name="second") as second:
         member.call("cluster/member/add", peerURLs=[second.peer])
         second.cluster += "," + member.cluster
@@ -178,13 +134,44 @@ def large(server, options):
         yield f"first answer after {member.start():.1f} s, {member.sizes()}"
 
 
+def timed(*command):
+    begun = time.monotonic()
+    _, status, usage = os.wait4(subprocess.Popen(command, **QUIET).pid, 0)
+    if status:
+        sys.exit(f"{command[:3]} has failed")
+    return time.monotonic() - begun, usage.ru_maxrss >> 10
+
+
+def move(server, options):
+    if server != "etcd":
+        return
+    etcdctl, etcdutl = (f"{os.environ['ETCD_BIN']}/{name}" for name in ["etcdctl", "etcdutl"])
+    for keys in options.keys:
+        with Member("etcd") as source:
+            source.start()
+            source.bench("get", keys, 256, 1)
+            timed(etcdctl, "snapshot", "save", source.root / "saved", f"--endpoints={source.url}")
+            for side, tool in [("almadia", ALMADIA), ("etcd", etcdutl)]:
+                with Member(side) as member:
+                    seconds, memory = timed(tool, "snapshot", "restore", source.root / "saved", *member.identity())
+                    yield f"{keys} keys, {side} restores in {memory} MiB and answers after {seconds + member.start():.1f} s, {member.sizes()}"
+                    seconds, _ = timed(etcdctl, "snapshot", "save", member.root / "saved", f"--endpoints={member.url}")
+                    yield f"{keys} keys, {side} saves {(member.root / 'saved').stat().st_size >> 20} MiB in {seconds:.1f} s, {member.sizes()}"
+            with Member("almadia") as target, contextlib.ExitStack() as stack:
+                target.start()
+                stack.callback(subprocess.Popen(source.load("put", keys, 256, 3600, "--no-preload", "--rate=500"), **QUIET).kill)
+                begun, before = time.monotonic(), source.revision()
+                said = subprocess.check_output([ALMADIA, "migrate", "--cut-over", f"--from={source.url}", f"--endpoints={target.url}"], text=True)
+                yield f"{said.splitlines()[0]}; {source.revision() - before} puts in {time.monotonic() - begun:.0f} s, {target.sizes()}"
+
+
 def main():
-    parts = {part.__name__: part for part in [history, garbage, restart, large]}
+    parts = {part.__name__: part for part in [history, garbage, restart, large, move]}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="+", choices=parts)
     parser.add_argument("--revisions", type=int, nargs="+", default=[300_000, 1_000_000, 3_000_000], help="history")
     parser.add_argument("--seconds", type=int, default=120, help="garbage")
-    parser.add_argument("--keys", type=int, nargs="+", default=[1_000_000, 10_000_000], help="restart")
+    parser.add_argument("--keys", type=int, nargs="+", default=[1_000_000, 10_000_000], help="restart, move")
     parser.add_argument("--gigabytes", type=int, default=20, help="large")
     parser.add_argument("--budget-mib", type=int, default=1024, help="large")
     options = parser.parse_args()

@@ -43,6 +43,16 @@ start() {
     echo $! >"$work/$name.pid"
 }
 
+# stop NAME…: kills what `start` has started.
+stop() {
+    local name
+    for name in "$@"; do
+        kill -9 "$(cat "$work/$name.pid")"
+        wait "$(cat "$work/$name.pid")" 2>/dev/null || true
+        rm "$work/$name.pid"
+    done
+}
+
 # Sets `programs` up with all of Kubernetes', and with a containerd that it takes.
 find_programs() {
     local built=$tools_cache/kubernetes-$kubernetes_version name flags
@@ -153,6 +163,16 @@ start_store_member() {
         --listen-peer-urls "http://127.0.0.1:238$1" --listen-client-urls "http://127.0.0.1:237$1" --listen-metrics-urls "http://127.0.0.1:236$1"
 }
 
+# start_api_server URLS: on this store.
+start_api_server() {
+    start kube-apiserver "$programs/kube-apiserver" --etcd-servers "$1" --advertise-address "$control" --secure-port 6443 \
+        --tls-cert-file "$settings/apiserver.crt" --tls-private-key-file "$settings/apiserver.key" --client-ca-file "$settings/ca.crt" \
+        --kubelet-client-certificate "$settings/admin.crt" --kubelet-client-key "$settings/admin.key" --kubelet-preferred-address-types InternalIP \
+        --service-account-issuer https://kubernetes.default.svc --service-account-key-file "$settings/accounts.key" --service-account-signing-key-file "$settings/accounts.key" \
+        --service-cluster-ip-range 10.88.200.0/24 --authorization-mode RBAC --allow-privileged=false --etcd-compaction-interval 1m
+    wait_for 90 "the API server" kubectl get --raw /readyz
+}
+
 start_control_plane() {
     ip netns add "$lab"
     in_control ip link set lo up
@@ -160,12 +180,7 @@ start_control_plane() {
     in_control ip address add "$control/24" dev bridge
     in_control ip link set bridge up
     start_store
-    start kube-apiserver "$programs/kube-apiserver" --etcd-servers "$store" --advertise-address "$control" --secure-port 6443 \
-        --tls-cert-file "$settings/apiserver.crt" --tls-private-key-file "$settings/apiserver.key" --client-ca-file "$settings/ca.crt" \
-        --kubelet-client-certificate "$settings/admin.crt" --kubelet-client-key "$settings/admin.key" --kubelet-preferred-address-types InternalIP \
-        --service-account-issuer https://kubernetes.default.svc --service-account-key-file "$settings/accounts.key" --service-account-signing-key-file "$settings/accounts.key" \
-        --service-cluster-ip-range 10.88.200.0/24 --authorization-mode RBAC --allow-privileged=false --etcd-compaction-interval 1m
-    wait_for 90 "the API server" kubectl get --raw /readyz
+    start_api_server "$store"
     start kube-controller-manager "$programs/kube-controller-manager" --kubeconfig "$settings/admin.conf" --root-ca-file "$settings/ca.crt" \
         --service-account-private-key-file "$settings/accounts.key" --leader-elect=false --bind-address 127.0.0.1
     start kube-scheduler "$programs/kube-scheduler" --kubeconfig "$settings/admin.conf" --leader-elect=false --bind-address 127.0.0.1

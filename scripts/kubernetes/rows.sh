@@ -36,6 +36,50 @@ row_store_leader_killed() {
     say "$leader was killed under the API server: $(wc -l <"$work/created") of 300 objects acknowledged and there, $(wc -l <"$work/refused") refused"
 }
 
+# The control plane moves to etcd, from there to Almadia, and both again, by the steps of docs/migration.md. Meanwhile a Deployment
+# rolls, which ends only if the watches of controllers, scheduler and kubelets go on.
+row_store_moved() {
+    local etcd=$tools_cache/etcd/bin old=http://127.0.0.1:2375 move count=0 writer before
+    scripts/build-etcd.sh "${etcd%/bin}" >/dev/null || unavailable "there is no etcd to move to"
+    kubectl create deployment rolling --image localhost/pause:1 --replicas 4 >/dev/null
+    kubectl patch deployment rolling -p '{"spec":{"minReadySeconds":3,"template":{"spec":{"terminationGracePeriodSeconds":1}}}}' >/dev/null
+    version() { kubectl get --raw '/api/v1/namespaces?limit=1' | grep -o -m 1 '"resourceVersion":"[0-9]*' | sed -n '1s/.*"//p'; }
+    for move in to_etcd to_almadia to_etcd to_almadia; do
+        count=$((count + 1))
+        kubectl set env deployment/rolling "MOVE=$count" >/dev/null
+        objects "${count}000" "${count}299" | kubectl create -f - >"$work/moved-$count" 2>/dev/null &
+        writer=$!
+        wait_for 30 "the first objects" test -s "$work/moved-$count"
+        before=$(version)
+        "move_$move"
+        [ "$(version)" -gt "$before" ] || fail "$move: the resource version went back"
+        wait "$writer" || true
+        kubectl get configmaps -l load=yes -o name | sort >"$work/there"
+        [ -z "$(sed 's# created##' "$work"/moved-* | sort | comm -23 - "$work/there")" ] || fail "$move: acknowledged objects are missing"
+        kubectl rollout status deployment/rolling --timeout 180s >/dev/null || fail "$move: the Deployment does not roll on"
+        say "$move: $(wc -l <"$work/moved-$count") acknowledged objects are there, the Deployment has rolled"
+    done
+    kubectl delete deployment rolling >/dev/null
+}
+
+move_to_etcd() {
+    local member=(--data-dir "$work/etcd-$count" --initial-cluster default=http://127.0.0.1:2385 --initial-advertise-peer-urls http://127.0.0.1:2385)
+    stop kube-apiserver
+    in_control "$almadia" snapshot save --format etcd "$work/back.db" --endpoints "$store" >/dev/null
+    stop store-{0,1,2}
+    rm -r "$work"/store-{0,1,2}
+    "$etcd/etcdutl" snapshot restore "$work/back.db" "${member[@]}" >>"$work/etcd.log" 2>&1
+    start etcd "$etcd/etcd" "${member[@]}" --listen-peer-urls http://127.0.0.1:2385 --listen-client-urls "$old" --advertise-client-urls "$old"
+    start_api_server "$old"
+}
+
+move_to_almadia() {
+    start_store
+    in_control "$almadia" migrate --from "$old" --endpoints "$store" --cut-over | sed -n 1p
+    stop kube-apiserver etcd
+    start_api_server "$store"
+}
+
 # With no values but the images' place, where pods must keep to the strictest rules.
 row_install() {
     kubectl label namespace default pod-security.kubernetes.io/enforce=restricted >/dev/null

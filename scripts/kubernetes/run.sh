@@ -29,7 +29,7 @@ add_machines 5
 make_volumes
 say "$machines machines are ready"
 
-rows=(store_leader_killed install helm_test validate scale lost_disk upgrade plain_manifests)
+rows=(store_leader_killed store_moved install helm_test validate scale lost_disk upgrade plain_manifests)
 if [ -n "${ROWS:-}" ]; then read -r -a rows <<<"$ROWS"; fi
 for row in "${rows[@]}"; do
     begin=$SECONDS
