@@ -100,9 +100,9 @@ kind: Service
 metadata:
   name: almadia-peers
   labels:
+    app.kubernetes.io/component: peers
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
-    app.kubernetes.io/component: peers
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -125,9 +125,9 @@ kind: Service
 metadata:
   name: almadia
   labels:
+    app.kubernetes.io/component: client
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
-    app.kubernetes.io/component: client
 spec:
   type: ClusterIP
   selector:
@@ -143,9 +143,9 @@ kind: StatefulSet
 metadata:
   name: almadia
   labels:
+    app.kubernetes.io/component: member
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
-    app.kubernetes.io/component: member
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -273,7 +273,9 @@ spec:
         - name: data
           mountPath: /var/lib/almadia
   volumeClaimTemplates:
-  - metadata:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
       name: data
     spec:
       accessModes:

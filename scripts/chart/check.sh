@@ -42,6 +42,17 @@ for values in "$chart"/golden/*.values.yaml; do
 done
 [ "$count" -gt 0 ] || fail "no value sets in $chart/golden"
 
+# As a dependency with a condition, in a version with build metadata, and with labels that the chart has too.
+"$helm" package "$chart" --version "1.0.0+$(printf '%048d' 0).1" --app-version 1.0.0+1 --destination "$work/parent/charts" >/dev/null
+printf 'apiVersion: v2\nname: parent\nversion: 1.0.0\ndependencies: [{ name: almadia, version: "*", condition: almadia.enabled }]\n' >"$work/parent/Chart.yaml"
+cat >"$work/parent/values.yaml" <<'YAML'
+almadia:
+  enabled: true
+  commonLabels: { app.kubernetes.io/managed-by: flux, app.kubernetes.io/component: store, team: a }
+  monitoring: { serviceMonitor: { enabled: true, labels: { team: b } } }
+YAML
+chart=$work/parent render | "$python" scripts/chart/objects.py validate parent "${releases[@]}"
+
 # helm renders the notes for a cluster only; in a copy of the chart they are an object like the others.
 cp -r "$chart" "$work/noted"
 cp "$chart/templates/NOTES.txt" "$work/noted/notes"

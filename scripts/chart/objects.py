@@ -7,6 +7,7 @@ It never talks to a cluster.
 """
 
 import pathlib
+import re
 import sys
 
 import kubernetes_validate
@@ -18,12 +19,21 @@ MONITORING = "monitoring.coreos.com/v1"
 RELABELING = {"sourceLabels", "separator", "targetLabel", "regex", "modulus", "replacement", "action"}
 ENDPOINT = {"port", "path", "scheme", "tlsConfig", "interval", "scrapeTimeout", "honorLabels", "relabelings", "metricRelabelings"}
 HELM_LABELS = ("helm.sh/chart", "app.kubernetes.io/managed-by", "app.kubernetes.io/instance")
+LABEL_VALUE = re.compile(r"([A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?)?")
 HEAD = """# Written by `UPDATE=1 scripts/chart/check.sh` from deploy/chart with its default values; change it there.
 """
 
 
+class UniqueKeys(yaml.SafeLoader):
+    def construct_mapping(self, node, deep=False):
+        keys = [key.value for key, _ in node.value]
+        if twice := {key for key in keys if keys.count(key) > 1}:
+            sys.exit(f"line {node.start_mark.line}: {sorted(twice)} are rendered twice")
+        return super().construct_mapping(node, deep)
+
+
 def objects(stream):
-    return [document for document in yaml.safe_load_all(stream) if document]
+    return [document for document in yaml.load_all(stream, UniqueKeys) if document]
 
 
 def monitoring_fault(document):
@@ -61,6 +71,9 @@ def validate(name, releases):
         if label in seen:
             sys.exit(f"{name}: {label} is rendered twice")
         seen.add(label)
+        for value in document["metadata"].get("labels", {}).values():
+            if not LABEL_VALUE.fullmatch(value):
+                sys.exit(f"{name}: {label}: {value} cannot be the value of a label")
         if document["apiVersion"] == MONITORING:
             if fault := monitoring_fault(document):
                 sys.exit(f"{name}: {label}: {fault}")

@@ -5,10 +5,10 @@ kind: NetworkPolicy
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   podSelector:
@@ -54,10 +54,10 @@ kind: PodDisruptionBudget
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   maxUnavailable: 1
@@ -73,10 +73,10 @@ kind: ServiceAccount
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
     team: store
 # The pods ask for the token themselves where they need it.
@@ -89,10 +89,10 @@ kind: ConfigMap
 metadata:
   name: almadia-etcd-size
   labels:
-    app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 data:
   # How many members, ordinals from 0, found the cluster: read at a start with an empty disk.
@@ -107,10 +107,10 @@ kind: Role
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 rules:
   - apiGroups: [apps]
@@ -124,10 +124,10 @@ kind: RoleBinding
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -144,12 +144,12 @@ kind: Service
 metadata:
   name: almadia-etcd-peers
   labels:
-    app.kubernetes.io/name: etcd
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: peers
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -168,12 +168,12 @@ kind: Service
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   type: LoadBalancer
   externalTrafficPolicy: "Local"
@@ -194,12 +194,12 @@ kind: StatefulSet
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: member
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   replicas: 3
   serviceName: almadia-etcd-peers
@@ -342,7 +342,9 @@ spec:
         - name: peer-tls
           secret: { secretName: etcd-peer-certs }
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes:
@@ -362,10 +364,10 @@ kind: ServiceMonitor
 metadata:
   name: almadia-etcd
   labels:
-    app.kubernetes.io/name: etcd
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
     release: prometheus
 spec:
@@ -385,12 +387,12 @@ kind: Pod
 metadata:
   name: almadia-etcd-check
   labels:
-    app.kubernetes.io/name: etcd
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-etcd-client: "true"
   annotations:
     helm.sh/hook: test
@@ -486,12 +488,12 @@ kind: Pod
 metadata:
   name: almadia-etcd-verify
   labels:
-    app.kubernetes.io/name: etcd
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: etcd
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-etcd-client: "true"
   annotations:
     helm.sh/hook: test

@@ -5,10 +5,10 @@ kind: NetworkPolicy
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   podSelector:
@@ -40,10 +40,10 @@ kind: PodDisruptionBudget
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   maxUnavailable: 1
@@ -59,10 +59,10 @@ kind: ServiceAccount
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 # The pods ask for the token themselves where they need it.
 automountServiceAccountToken: false
@@ -74,10 +74,10 @@ kind: ConfigMap
 metadata:
   name: store-size
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 data:
   # How many members, ordinals from 0, found the cluster: read at a start with an empty disk.
@@ -92,12 +92,12 @@ kind: Service
 metadata:
   name: store-peers
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: peers
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -120,12 +120,12 @@ kind: Service
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
   
   annotations:
     example.com/internal: "true"
@@ -150,12 +150,12 @@ kind: StatefulSet
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: member
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   replicas: 5
   serviceName: store-peers
@@ -277,7 +277,9 @@ spec:
         - name: size
           configMap: { name: store-size }
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
         labels:
           tier: store
@@ -295,12 +297,12 @@ kind: Pod
 metadata:
   name: store-check
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -371,12 +373,12 @@ kind: Pod
 metadata:
   name: store-verify
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     store-client: "true"
   annotations:
     helm.sh/hook: test

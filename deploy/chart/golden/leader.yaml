@@ -5,10 +5,10 @@ kind: NetworkPolicy
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   podSelector:
@@ -40,10 +40,10 @@ kind: PodDisruptionBudget
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   maxUnavailable: 1
@@ -59,10 +59,10 @@ kind: ServiceAccount
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 # The pods ask for the token themselves where they need it.
 automountServiceAccountToken: false
@@ -74,10 +74,10 @@ kind: ConfigMap
 metadata:
   name: almadia-size
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 data:
   # How many members, ordinals from 0, found the cluster: read at a start with an empty disk.
@@ -92,10 +92,10 @@ kind: Role
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 rules:
   # No rule can say "its own": these are all pods that the set can have.
@@ -119,10 +119,10 @@ kind: RoleBinding
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -139,12 +139,12 @@ kind: Service
 metadata:
   name: almadia-leader
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: leader
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   selector:
     app.kubernetes.io/name: almadia
@@ -161,12 +161,12 @@ kind: Service
 metadata:
   name: almadia-peers
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: peers
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -185,12 +185,12 @@ kind: Service
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   type: ClusterIP
   selector:
@@ -208,12 +208,12 @@ kind: StatefulSet
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: member
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -333,7 +333,9 @@ spec:
         - name: size
           configMap: { name: almadia-size }
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes:
@@ -348,12 +350,12 @@ kind: Pod
 metadata:
   name: almadia-check
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -424,12 +426,12 @@ kind: Pod
 metadata:
   name: almadia-verify
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test

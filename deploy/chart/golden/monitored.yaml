@@ -5,10 +5,10 @@ kind: NetworkPolicy
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   podSelector:
@@ -40,10 +40,10 @@ kind: PodDisruptionBudget
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   maxUnavailable: 1
@@ -59,10 +59,10 @@ kind: ServiceAccount
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 # The pods ask for the token themselves where they need it.
 automountServiceAccountToken: false
@@ -74,12 +74,12 @@ kind: ConfigMap
 metadata:
   name: store-dashboard
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     grafana_dashboard: "1"
+    helm.sh/chart: almadia-0.1.0
   
   annotations:
     grafana_folder: Stores
@@ -2104,10 +2104,10 @@ kind: ConfigMap
 metadata:
   name: store-size
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 data:
   # How many members, ordinals from 0, found the cluster: read at a start with an empty disk.
@@ -2122,10 +2122,10 @@ kind: Role
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 rules:
   - apiGroups: [apps]
@@ -2139,10 +2139,10 @@ kind: RoleBinding
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2159,12 +2159,12 @@ kind: Service
 metadata:
   name: store-peers
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: peers
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -2183,12 +2183,12 @@ kind: Service
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   type: ClusterIP
   selector:
@@ -2206,12 +2206,12 @@ kind: StatefulSet
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: member
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   replicas: 3
   serviceName: store-peers
@@ -2326,7 +2326,9 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/almadia }
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes:
@@ -2341,10 +2343,10 @@ kind: PrometheusRule
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
     release: prometheus
 spec:
@@ -2553,10 +2555,10 @@ kind: ServiceMonitor
 metadata:
   name: store
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
     release: prometheus
 spec:
@@ -2579,12 +2581,12 @@ kind: Pod
 metadata:
   name: store-check
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -2655,12 +2657,12 @@ kind: Pod
 metadata:
   name: store-verify
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     store-client: "true"
   annotations:
     helm.sh/hook: test

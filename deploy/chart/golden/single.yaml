@@ -6,10 +6,10 @@ kind: ConfigMap
 metadata:
   name: almadia-size
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 data:
   # How many members, ordinals from 0, found the cluster: read at a start with an empty disk.
@@ -24,12 +24,12 @@ kind: Service
 metadata:
   name: almadia-peers
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: peers
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -48,12 +48,12 @@ kind: Service
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   type: ClusterIP
   selector:
@@ -71,12 +71,12 @@ kind: StatefulSet
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: member
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   replicas: 1
   serviceName: almadia-peers
@@ -176,10 +176,10 @@ kind: PrometheusRule
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   groups:
@@ -387,10 +387,10 @@ kind: ServiceMonitor
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   selector:
@@ -412,12 +412,12 @@ kind: Pod
 metadata:
   name: almadia-check
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -482,12 +482,12 @@ kind: Pod
 metadata:
   name: almadia-verify
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test

@@ -5,10 +5,10 @@ kind: NetworkPolicy
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   podSelector:
@@ -51,10 +51,10 @@ kind: PodDisruptionBudget
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 spec:
   maxUnavailable: 1
@@ -70,10 +70,10 @@ kind: ServiceAccount
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 # The pods ask for the token themselves where they need it.
 automountServiceAccountToken: false
@@ -85,10 +85,10 @@ kind: ConfigMap
 metadata:
   name: almadia-size
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 data:
   # How many members, ordinals from 0, found the cluster: read at a start with an empty disk.
@@ -103,10 +103,10 @@ kind: Role
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 rules:
   - apiGroups: [apps]
@@ -120,10 +120,10 @@ kind: RoleBinding
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
     app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -140,12 +140,12 @@ kind: Service
 metadata:
   name: almadia-peers
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: peers
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -164,12 +164,12 @@ kind: Service
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: client
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   type: ClusterIP
   selector:
@@ -187,12 +187,12 @@ kind: Deployment
 metadata:
   name: almadia-toolbox
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: toolbox
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   replicas: 1
   selector:
@@ -259,12 +259,12 @@ kind: StatefulSet
 metadata:
   name: almadia
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: member
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -396,7 +396,9 @@ spec:
         - name: peer-tls
           secret: { secretName: store-peer }
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes:
@@ -411,12 +413,12 @@ kind: Pod
 metadata:
   name: almadia-check
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -508,12 +510,12 @@ kind: Pod
 metadata:
   name: almadia-verify
   labels:
-    app.kubernetes.io/name: almadia
-    app.kubernetes.io/instance: almadia
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: almadia-0.1.0
     app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test

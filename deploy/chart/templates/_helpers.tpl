@@ -25,16 +25,29 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: member
 {{- end -}}
 
-{{/* Labels of every object; the component is the object's own. */}}
+{{/* Labels of every object. */}}
 {{- define "almadia.labels" -}}
-app.kubernetes.io/name: {{ include "almadia.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
-{{- with .Values.commonLabels }}
-{{ toYaml . }}
-{{- end }}
+{{- include "almadia.labelsWith" (dict "root" .) -}}
+{{- end -}}
+
+{{/* The same with an object's own, which replace commonLabels, as those replace the chart's. (dict "root" $ "own" map) */}}
+{{- define "almadia.labelsWith" -}}
+{{- $root := .root -}}
+{{- $labels := dict
+  "app.kubernetes.io/name" (include "almadia.name" $root)
+  "app.kubernetes.io/instance" $root.Release.Name
+  "app.kubernetes.io/version" (include "almadia.labelValue" $root.Chart.AppVersion)
+  "app.kubernetes.io/managed-by" $root.Release.Service
+  "helm.sh/chart" (include "almadia.labelValue" (printf "%s-%s" $root.Chart.Name $root.Chart.Version)) -}}
+{{- range list $root.Values.commonLabels .own -}}
+{{- range $name, $value := . }}{{ $_ := set $labels $name $value }}{{ end -}}
+{{- end -}}
+{{- toYaml $labels -}}
+{{- end -}}
+
+{{/* A version as the value of a label, which has at most 63 characters and no "+". */}}
+{{- define "almadia.labelValue" -}}
+{{- replace "+" "_" . | trunc 63 | trimAll "-_." -}}
 {{- end -}}
 
 {{/* annotations: of the values merged with the given one, or nothing. (dict "root" $ "own" map) */}}

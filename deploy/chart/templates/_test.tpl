@@ -7,8 +7,7 @@ kind: Pod
 metadata:
   name: {{ include "almadia.fullname" $root }}-{{ .name }}
   labels:
-    {{- include "almadia.labels" $root | nindent 4 }}
-    app.kubernetes.io/component: test
+    {{- include "almadia.labelsWith" (dict "root" $root "own" (dict "app.kubernetes.io/component" "test")) | nindent 4 }}
     {{ include "almadia.fullname" $root }}-client: "true"
   annotations:
     helm.sh/hook: test

@@ -6,10 +6,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "almadia.fullname" . }}-dashboard
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.dashboard.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "almadia.labelsWith" (dict "root" . "own" .Values.monitoring.dashboard.labels) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" . "own" .Values.monitoring.dashboard.annotations) }}
   {{- . | nindent 2 }}
   {{- end }}

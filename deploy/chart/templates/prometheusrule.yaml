@@ -5,10 +5,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "almadia.fullname" . }}
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.prometheusRule.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "almadia.labelsWith" (dict "root" . "own" .Values.monitoring.prometheusRule.labels) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" .) }}
   {{- . | nindent 2 }}
   {{- end }}

@@ -6,8 +6,7 @@ kind: Service
 metadata:
   name: {{ include "almadia.fullname" . }}-leader
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    app.kubernetes.io/component: leader
+    {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "leader")) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" .) }}
   {{- . | nindent 2 }}
   {{- end }}

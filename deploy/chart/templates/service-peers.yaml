@@ -6,8 +6,7 @@ kind: Service
 metadata:
   name: {{ include "almadia.peers" . }}
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    app.kubernetes.io/component: peers
+    {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "peers")) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" . "own" .Values.service.headless.annotations) }}
   {{- . | nindent 2 }}
   {{- end }}

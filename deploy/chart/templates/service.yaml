@@ -5,8 +5,7 @@ kind: Service
 metadata:
   name: {{ include "almadia.fullname" . }}
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    app.kubernetes.io/component: client
+    {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "client")) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" . "own" .Values.service.annotations) }}
   {{- . | nindent 2 }}
   {{- end }}

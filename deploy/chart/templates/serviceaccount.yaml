@@ -5,10 +5,7 @@ kind: ServiceAccount
 metadata:
   name: {{ include "almadia.serviceAccountName" . }}
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    {{- with .Values.serviceAccount.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "almadia.labelsWith" (dict "root" . "own" .Values.serviceAccount.labels) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" . "own" .Values.serviceAccount.annotations) }}
   {{- . | nindent 2 }}
   {{- end }}

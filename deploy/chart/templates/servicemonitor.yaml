@@ -6,10 +6,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "almadia.fullname" . }}
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "almadia.labelsWith" (dict "root" . "own" .Values.monitoring.serviceMonitor.labels) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" .) }}
   {{- . | nindent 2 }}
   {{- end }}

@@ -9,8 +9,7 @@ kind: StatefulSet
 metadata:
   name: {{ include "almadia.fullname" . }}
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    app.kubernetes.io/component: member
+    {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "member")) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" .) }}
   {{- . | nindent 2 }}
   {{- end }}
@@ -179,7 +178,9 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
     {{- if .Values.persistence.enabled }}
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
         {{- with .Values.persistence.labels }}
         labels:

@@ -5,8 +5,7 @@ kind: Deployment
 metadata:
   name: {{ include "almadia.fullname" . }}-toolbox
   labels:
-    {{- include "almadia.labels" . | nindent 4 }}
-    app.kubernetes.io/component: toolbox
+    {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "toolbox")) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" .) }}
   {{- . | nindent 2 }}
   {{- end }}
