@@ -14,12 +14,13 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
 /// Commands with processes and tests of their own.
-const ELSEWHERE: [(&str, &str); 5] = [
+const ELSEWHERE: [(&str, &str); 6] = [
     ("verify", "verify.rs"),
     ("fault isolate", "faults.rs"),
     ("fault heal", "faults.rs"),
     ("fault status", "faults.rs"),
     ("fault crash", "faults.rs"),
+    ("migrate", "migration.rs"),
 ];
 
 /// Collects the commands without subcommands, as a user types them.

@@ -36,7 +36,13 @@ async fn a_cut_over_moves_history_users_and_writes() {
         old.cluster.client_urls().join(",")
     );
     assert_eq!(as_root(&old, &migrate).status.code(), Some(2), "into itself");
-    assert!(succeeded(&as_root(&new, &migrate)).contains("cut over at revision 3"));
+    let report: serde_json::Value = succeeded(&as_root(&new, &format!("{migrate} -o json")))
+        .parse()
+        .unwrap();
+    assert!(
+        report["cut_over"] == true && report["revision"] == 3 && report["keys"] == 1,
+        "{report}"
+    );
     assert!(succeeded(&as_root(&new, &migrate)).contains("cut over earlier"));
 
     assert!(succeeded(&as_root(&new, "get k --rev 2")).contains("first"));
