@@ -44,14 +44,27 @@ need_any_helm() {
     if [ -z "$helm" ]; then need_helm; fi
 }
 
-# Sets `python`: one with the Kubernetes schemas of kubernetes-validate.
-need_schemas() {
-    local environment=$tools_cache/schemas-$kubernetes_validate_version log
+# need_python_packages NAME PACKAGE==VERSION…: sets `python` to one that has them.
+need_python_packages() {
+    local environment=$tools_cache/$1
     python=$environment/bin/python
-    if "$python" -c "import kubernetes_validate" 2>/dev/null; then return 0; fi
     command -v python3 >/dev/null || unavailable "there is no python3"
-    log=$(mktemp)
-    { python3 -m venv "$environment" && "$python" -m pip install --quiet "kubernetes-validate==$kubernetes_validate_version"; } >"$log" 2>&1 ||
-        { tail -n 5 "$log" >&2; unavailable "kubernetes-validate $kubernetes_validate_version cannot be installed"; }
-    rm -f "$log"
+    { [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"; } &&
+        "$python" -m pip install --quiet --disable-pip-version-check "${@:2}" || unavailable "${*:2} cannot be installed"
 }
+
+need_schemas() { need_python_packages "schemas-$kubernetes_validate_version" "kubernetes-validate==$kubernetes_validate_version"; }
+
+# go_module PATH@VERSION: prints the directory of its sources.
+go_module() { (cd / && go mod download -json "$1") | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p' | grep . || unavailable "$1 cannot be had"; }
+
+# need_conda PROGRAM PACKAGE=VERSION: sets `program` to conda-forge's build.
+need_conda() {
+    program=$tools_cache/${2/=/-}/bin/$1
+    if [ -x "$program" ]; then return 0; fi
+    command -v micromamba >/dev/null || unavailable "$2 needs micromamba to be installed, and there is none"
+    micromamba create --quiet --yes --prefix "${program%/bin/*}" --channel conda-forge "$2" >/dev/null || unavailable "$2 cannot be installed"
+}
+
+need_helm4() { need_conda helm kubernetes-helm=4.2.0; }
+need_minio() { need_conda minio minio-server=2025.01.20.14.49.07; }

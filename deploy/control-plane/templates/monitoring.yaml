@@ -1,0 +1,3 @@
+# Values for the chart in deploy/control-plane/chart.
+masters:
+  "@each_name": "@each_address"
