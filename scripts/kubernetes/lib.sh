@@ -9,13 +9,13 @@ source scripts/lib/engine.sh
 source scripts/lib/images.sh
 
 kubernetes_version=$(sed -n 's#^\tk8s.io/kubernetes v##p' scripts/kubernetes/programs/go.mod)
-lab=alk$$
+lab=alk-${work##*.}
 control=10.88.0.1
 settings=$work/settings
 programs=$work/programs
 machines=0
 tag=$(sed -n 's/^appVersion: //p' deploy/chart/Chart.yaml | tr -d '"')
-client_image=localhost:5001/almadia/client:$tag
+client_image=localhost/almadia/client:$tag
 
 fail() { echo "kubernetes: FAILED: $*" >&2; exit 1; }
 say() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
@@ -33,6 +33,15 @@ wait_for() {
 # In the network of the control plane, from which every machine and pod can be reached.
 in_control() { nsenter --net="/run/netns/$lab" "$@"; }
 kubectl() { in_control "$programs/kubectl" --kubeconfig "$settings/admin.conf" "$@"; }
+
+helm() { in_control "$helm" --kubeconfig "$settings/admin.conf" "$@"; }
+
+# write_kubectl: $work/bin/kubectl, for other scripts and for people.
+write_kubectl() {
+    mkdir -p "$work/bin"
+    printf '#!/bin/sh\nexec nsenter --net=%s %s --kubeconfig %s "$@"\n' "/run/netns/$lab" "$programs/kubectl" "$settings/admin.conf" >"$work/bin/kubectl"
+    chmod +x "$work/bin/kubectl"
+}
 
 # start NAME PROGRAM ARGUMENTS…: in the control plane's network, to the end of the run; its output goes to NAME.log.
 start() {
@@ -55,7 +64,8 @@ stop() {
 
 # Sets `programs` up with all of Kubernetes', and with a containerd that it takes.
 find_programs() {
-    local built=$tools_cache/kubernetes-$kubernetes_version name flags
+    local built name flags
+    built=$tools_cache/kubernetes-$kubernetes_version-$(cat scripts/kubernetes/programs/{main.go,go.sum} | sha256sum | cut -c1-8)
     need_packages runc=runc iptables=iptables ip=iproute2 conntrack=conntrack openssl=openssl gcc=gcc
     if [ ! -x "$built/kubernetes" ]; then
         command -v go >/dev/null || unavailable "Kubernetes $kubernetes_version needs Go to be built, and there is none"
@@ -69,7 +79,7 @@ find_programs() {
             { tail -n 5 "$work/build.log" >&2; unavailable "Kubernetes $kubernetes_version cannot be built"; }
     fi
     mkdir -p "$programs"
-    for name in coredns kube-apiserver kube-controller-manager kube-proxy kube-scheduler kubectl kubelet; do
+    for name in coredns kube-apiserver kube-controller-manager kube-proxy kube-scheduler kubeadm kubectl kubelet; do
         ln -s "$built/kubernetes" "$programs/$name"
     done
     find_containerd
@@ -112,39 +122,47 @@ clusters: [{ name: lab, cluster: { server: "https://$control:6443", certificate-
 users: [{ name: admin, user: { client-certificate: $settings/admin.crt, client-key: $settings/admin.key } }]
 contexts: [{ name: lab, context: { cluster: lab, user: admin } }]
 YAML
-    echo "nameserver $control" >"$settings/resolv.conf"
-    # Several machines share this one's control groups, so none of them may make its own there.
+    write_kubelet_settings
     cat >"$settings/kubelet.yaml" <<YAML
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 authentication: { anonymous: { enabled: false }, webhook: { enabled: false }, x509: { clientCAFile: $settings/ca.crt } }
 authorization: { mode: AlwaysAllow }
-cgroupDriver: cgroupfs
-cgroupsPerQOS: false
-enforceNodeAllocatable: []
-failCgroupV1: false
-failSwapOn: false
-containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
 clusterDNS: [$control]
 clusterDomain: cluster.local
-resolvConf: $settings/resolv.conf
-evictionHard: { memory.available: 1Mi, nodefs.available: 0%, imagefs.available: 0%, nodefs.inodesFree: 0% }
-imageGCHighThresholdPercent: 100
 YAML
     printf '.:53 {\n    errors\n    kubernetes cluster.local {\n        kubeconfig %s\n        ttl 1\n    }\n}\n' "$settings/admin.conf" >"$settings/Corefile"
 }
 
-# The images of the product, and the empty container that holds a pod's namespaces.
+# The machines share this one's kernel, memory and disk, so their kubelets must not ration them.
+write_kubelet_settings() {
+    mkdir -p "$settings/kubelet.d"
+    echo "nameserver $control" >"$settings/resolv.conf"
+    cat >"$settings/kubelet.d/shared-machine.conf" <<YAML
+apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+cgroupDriver: cgroupfs
+cgroupsPerQOS: false
+enforceNodeAllocatable: [none]
+failCgroupV1: false
+failSwapOn: false
+containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
+resolvConf: $settings/resolv.conf
+evictionHard: { memory.available: 1Mi, nodefs.available: 0%, imagefs.available: 0%, nodefs.inodesFree: 0% }
+imageGCHighThresholdPercent: 100
+YAML
+}
+
+# The images of the product, and the empty container that holds a pod's namespaces. The engine keeps running.
 make_images() {
     need_engine
-    build_images_here "$almadia" localhost:5001/almadia "$tag"
+    build_images_here "$almadia" localhost/almadia "$tag"
     mkdir -p "$work/pause"
     echo '#include <unistd.h>
 int main(void) { for (;;) pause(); }' | gcc -static -O1 -x c - -o "$work/pause/pause"
     printf 'FROM scratch\nADD pause /pause\nENTRYPOINT ["/pause"]\n' >"$work/pause/Dockerfile"
     DOCKER_BUILDKIT=0 docker build --quiet -t localhost/pause:1 "$work/pause" >/dev/null 2>&1
-    docker save -o "$settings/images.tar" localhost/pause:1 "localhost:5001/almadia/server:$tag" "$client_image"
-    stop_engine
+    docker save -o "$settings/images.tar" localhost/pause:1 "localhost/almadia/server:$tag" "$client_image"
 }
 
 start_store() {
@@ -173,12 +191,17 @@ start_api_server() {
     wait_for 90 "the API server" kubectl get --raw /readyz
 }
 
-start_control_plane() {
+make_network() {
     ip netns add "$lab"
     in_control ip link set lo up
-    in_control ip link add bridge type bridge
+    # Else the bridge takes the address of one of its ports, and changes it when a machine stops.
+    in_control ip link add bridge address 02:00:00:00:01:00 type bridge
     in_control ip address add "$control/24" dev bridge
     in_control ip link set bridge up
+}
+
+start_control_plane() {
+    make_network
     start_store
     start_api_server "$store"
     start kube-controller-manager "$programs/kube-controller-manager" --kubeconfig "$settings/admin.conf" --root-ca-file "$settings/ca.crt" \
@@ -187,22 +210,11 @@ start_control_plane() {
     start coredns "$programs/coredns" -conf "$settings/Corefile"
 }
 
-# add_machines COUNT: each with a road to the pods of the others.
+# add_machines COUNT
 add_machines() {
-    local count=$1 number other
-    machines=$count
-    for ((number = 1; number <= count; number++)); do
-        ip netns add "$lab-$number"
-        in_control ip link add "m$number" type veth peer name eth0 netns "$lab-$number"
-        in_control ip link set "m$number" master bridge up
-        in_control ip route add "10.88.$((100 + number)).0/24" via "10.88.0.$((10 + number))"
-        nsenter --net="/run/netns/$lab-$number" ip address add "10.88.0.$((10 + number))/24" dev eth0
-        nsenter --net="/run/netns/$lab-$number" ip link set eth0 up
-        nsenter --net="/run/netns/$lab-$number" ip route add default via "$control"
-        for ((other = 1; other <= count; other++)); do
-            if [ "$other" = "$number" ]; then continue; fi
-            nsenter --net="/run/netns/$lab-$number" ip route add "10.88.$((100 + other)).0/24" via "10.88.0.$((10 + other))"
-        done
+    local number
+    machines=$1
+    for ((number = 1; number <= machines; number++)); do
         write_machine "$number"
         start_machine "machine-$number"
     done
@@ -231,25 +243,55 @@ conf_dir = '$dir/cni'
 TOML
 }
 
-# start_machine NAME and stop_machine NAME: the second as if its plug were pulled.
+# connect_machine NUMBER: a new network namespace, with routes to the pods of the others.
+connect_machine() {
+    local number=$1 other
+    ip netns add "$lab-$number"
+    ip -n "$lab" link add "m$number" type veth peer name eth0 address "02:00:00:00:00:0$number" netns "$lab-$number"
+    ip -n "$lab" link set "m$number" master bridge up
+    ip -n "$lab" route replace "10.88.$((100 + number)).0/24" via "10.88.0.$((10 + number))"
+    ip -n "$lab-$number" address add "10.88.0.$((10 + number))/24" dev eth0
+    ip -n "$lab-$number" link set eth0 up
+    ip -n "$lab-$number" route add default via "$control"
+    for ((other = 1; other <= machines; other++)); do
+        if [ "$other" != "$number" ]; then ip -n "$lab-$number" route add "10.88.$((100 + other)).0/24" via "10.88.0.$((10 + other))"; fi
+    done
+}
+
+# start_machine NAME
 start_machine() {
     local number=${1##*-}
-    nsenter --net="/run/netns/$lab-$number" unshare --mount --uts --ipc --pid --fork --kill-child --mount-proc \
-        scripts/kubernetes/machine.sh "$1" "$work/$1" "10.88.0.$((10 + number))" "$programs" "$settings" >>"$work/$1.log" 2>&1 &
+    connect_machine "$number"
+    setsid nsenter --net="/run/netns/$lab-$number" unshare --mount --uts --ipc --pid --fork --kill-child --mount-proc \
+        scripts/kubernetes/machine.sh "$1" "$work/$1" "10.88.0.$((10 + number))" "$programs" "$settings" "$lab-$number" >>"$work/$1.log" 2>&1 &
     echo $! >"$work/$1.pid"
+    disown
 }
-stop_machine() { kill -9 "$(cat "$work/$1.pid")"; }
+
+# first_process NAME: of a machine.
+first_process() { pgrep --parent "$(cat "$work/$1.pid")"; }
+
+# stop_machine NAME: as if its plug were pulled. The link goes first, or the kernel would close the machine's connections in order.
+stop_machine() {
+    local first
+    first=$(first_process "$1")
+    ip -n "$lab" link delete "m${1##*-}"
+    kill -9 "$first"
+    tail --pid "$first" --sleep-interval 0.1 -f /dev/null
+    rm "$work/$1.pid"
+    ip netns delete "$lab-${1##*-}"
+    find /sys/fs/cgroup -depth -type d -path "*/$lab-${1##*-}*" -delete 2>/dev/null || true
+}
 
 clean_up() {
     local code=$? file number
     trap - EXIT INT TERM
     set +e
-    for file in "$work"/*.pid; do kill -9 "$(cat "$file")" 2>/dev/null; done
-    { wait; } 2>/dev/null
     stop_engine
+    for file in "$work"/machine-*.pid; do stop_machine "$(basename "$file" .pid)"; done 2>/dev/null
+    for file in "$work"/*.pid; do kill -9 "$(cat "$file")"; done 2>/dev/null
+    { wait; } 2>/dev/null
     for number in "" $(seq -f -%g "$machines"); do ip netns delete "$lab$number" 2>/dev/null; done
-    # Control groups of containers that were not given the time to go; those in use stay.
-    find /sys/fs/cgroup -depth -type d -path '*/k8s.io*' -exec rmdir {} + 2>/dev/null
     if [ "${KEEP:-0}" = 1 ]; then echo "kept $work"; else rm -rf "$work"; fi
     exit "$code"
 }

@@ -1,14 +1,54 @@
 #!/usr/bin/env bash
-# One machine of the cluster in lib.sh, as the first process of its own process, mount and network namespaces: whoever ends it stops
-# the machine. Its containers, images and volumes stay in DIR, and are there when it starts again.
+# One machine of the cluster in lib.sh, as the first process of its own process, mount and network namespaces. Its containers, images and
+# changes to /etc stay in DIR, and are there when it starts again. In place of systemd, it restarts the services that end.
 #
-#   machine.sh NAME DIR ADDRESS PROGRAMS SETTINGS
+#   machine.sh NAME DIR ADDRESS PROGRAMS SETTINGS CGROUP
 set -euo pipefail
-name=$1 dir=$2 address=$3 programs=$4 settings=$5
+shopt -s nullglob
+name=$1 dir=$2 address=$3 programs=$4 settings=$5 cgroup=${6:-}
 export PATH=$programs:$PATH
 
+# supervise NAME COMMAND…
+supervise() {
+    while :; do "${@:2}" || true; sleep 1; done >>"$dir/$1.log" 2>&1 &
+}
+
+# With the files of kubeadm, as its unit starts it.
+kubeadm_kubelet() {
+    until [ -e /var/lib/kubelet/config.yaml ] && compgen -G '/etc/kubernetes/*kubelet.conf'; do sleep 0.3; done
+    source /var/lib/kubelet/kubeadm-flags.env
+    # shellcheck disable=SC2086
+    kubelet --bootstrap-kubeconfig /etc/kubernetes/bootstrap-kubelet.conf --kubeconfig /etc/kubernetes/kubelet.conf \
+        --config /var/lib/kubelet/config.yaml --config-dir "$settings/kubelet.d" $KUBELET_KUBEADM_ARGS
+}
+
+# As the package's unit starts it.
+member() (
+    set -a
+    source /etc/default/almadia
+    exec setpriv --reuid almadia --regid almadia --clear-groups almadia server
+)
+
+# Control groups of its own: a kubelet spends 3 s on each group of a container that it does not know.
+hierarchies=$(findmnt --raw --noheadings --types cgroup,cgroup2 --output TARGET,FSTYPE,FS-OPTIONS)
+if [ -n "$cgroup" ]; then
+    while read -r place type _; do
+        mkdir "$place/$cgroup"
+        if [ "$type" = cgroup ] && [ -e "$place/cpuset.cpus" ]; then cp "$place"/cpuset.{cpus,mems} "$place/$cgroup/"; fi
+        echo $$ >"$place/$cgroup/cgroup.procs"
+    done <<<"$hierarchies"
+    exec unshare --cgroup "$0" "${@:1:5}"
+fi
+while read -r place type options; do
+    umount "$place"
+    mount -t "$type" -o "$options" "$type" "$place"
+    # In version 2 only leaves may have processes.
+    if [ "$type" = cgroup2 ]; then mkdir "$place/services" && echo $$ >"$place/services/cgroup.procs"; fi
+done <<<"$hierarchies"
+
 hostname "$name"
-mkdir -p "$dir"/{lib,log,run} "$dir/lib/kubelet"
+mkdir -p "$dir"/{etc,overlay,log,lib/kubelet}
+mount -t overlay overlay -o "lowerdir=/etc,upperdir=$dir/etc,workdir=$dir/overlay" /etc
 mount --bind "$dir/lib" /var/lib
 mount --bind "$dir/log" /var/log
 mount -t tmpfs tmpfs /run
@@ -17,15 +57,30 @@ mount --make-rshared /
 sysctl -qw net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1
 ip link set lo up
 
-containerd --config "$dir/containerd.toml" >>"$dir/containerd.log" 2>&1 &
+if [ -e "$dir/etc/default/almadia" ]; then
+    id almadia || useradd --system --create-home --home-dir /var/lib/almadia almadia
+    supervise almadia member
+fi
+if [ -e "$dir/etc/haproxy" ]; then
+    supervise haproxy haproxy -db -f /etc/haproxy/haproxy.cfg
+    supervise keepalived keepalived --dont-fork --log-console --no-syslog
+else
+    # Its pod would be privileged.
+    supervise kube-proxy kube-proxy --kubeconfig "$settings/admin.conf" --hostname-override "$name" --proxy-mode iptables \
+        --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
+fi
+supervise containerd containerd --config "$dir/containerd.toml"
 until ctr version >/dev/null 2>&1; do sleep 0.2; done
-for image in "$settings"/*.tar; do
+for image in "$settings"/*.tar "$dir"/*.tar; do
     [ -e "$dir/lib/$(basename "$image").there" ] && continue
     ctr --namespace k8s.io images import "$image" >/dev/null
     touch "$dir/lib/$(basename "$image").there"
 done
-kube-proxy --kubeconfig "$settings/admin.conf" --hostname-override "$name" --proxy-mode iptables --conntrack-max-per-core 0 \
-    --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 >>"$dir/kube-proxy.log" 2>&1 &
-kubelet --kubeconfig "$settings/admin.conf" --config "$settings/kubelet.yaml" --hostname-override "$name" --node-ip "$address" \
-    --node-labels "topology.kubernetes.io/zone=zone-$((${name##*-} % 3))" >>"$dir/kubelet.log" 2>&1 &
+if [ -e "$settings/kubelet.yaml" ]; then
+    supervise kubelet kubelet --kubeconfig "$settings/admin.conf" --config "$settings/kubelet.yaml" --config-dir "$settings/kubelet.d" \
+        --hostname-override "$name" --node-ip "$address" --node-labels "topology.kubernetes.io/zone=zone-$((${name##*-} % 3))"
+else
+    supervise kubelet kubeadm_kubelet
+fi
+touch /run/booted
 wait

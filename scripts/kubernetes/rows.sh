@@ -1,8 +1,6 @@
 # What is shown on the cluster of lib.sh, a function a row. Sourced by run.sh, never run.
 # shellcheck shell=bash
 
-helm() { in_control "$helm" --kubeconfig "$settings/admin.conf" "$@"; }
-
 # Volumes as a cloud would give them: they follow the pod to any machine.
 make_volumes() {
     local number
@@ -39,7 +37,7 @@ row_store_leader_killed() {
 # The control plane moves to etcd, from there to Almadia, and both again, by the steps of docs/migration.md. Meanwhile a Deployment
 # rolls, which ends only if the watches of controllers, scheduler and kubelets go on.
 row_store_moved() {
-    local etcd=$tools_cache/etcd/bin old=http://127.0.0.1:2375 move count=0 writer before
+    local etcd=$tools_cache/etcd37/bin old=http://127.0.0.1:2375 move count=0 writer before
     scripts/build-etcd.sh "${etcd%/bin}" >/dev/null || unavailable "there is no etcd to move to"
     kubectl create deployment rolling --image localhost/pause:1 --replicas 4 >/dev/null
     kubectl patch deployment rolling -p '{"spec":{"minReadySeconds":3,"template":{"spec":{"terminationGracePeriodSeconds":1}}}}' >/dev/null
@@ -94,11 +92,9 @@ row_helm_test() {
 
 # The script for any cluster: all pods deleted, the leader's pod killed, its machine stopped and started.
 row_validate() {
-    mkdir -p "$work/bin"
-    printf '#!/bin/sh\nexec nsenter --net=%s %s --kubeconfig %s "$@"\n' "/run/netns/$lab" "$programs/kubectl" "$settings/admin.conf" >"$work/bin/kubectl"
-    chmod +x "$work/bin/kubectl"
-    export -f start_machine stop_machine
-    export lab work programs settings
+    write_kubectl
+    export -f start_machine stop_machine connect_machine first_process
+    export lab work programs settings control machines
     PATH=$work/bin:$PATH scripts/validate-kubernetes.sh --stop-machine 'stop_machine "$MACHINE"' --start-machine 'start_machine "$MACHINE"' | tee "$work/validated"
     [ "$(grep -c '^-> OK' "$work/validated")" = 5 ] || fail "not all five steps hold"
 }

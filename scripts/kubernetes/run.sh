@@ -22,6 +22,7 @@ find_programs
 need_helm
 write_settings
 make_images
+stop_engine
 say "images made"
 start_control_plane
 say "Kubernetes $kubernetes_version runs on $("$almadia" --version | head -n 1)"

@@ -19,6 +19,8 @@ import (
 	controllers "k8s.io/kubernetes/cmd/kube-controller-manager/app"
 	proxy "k8s.io/kubernetes/cmd/kube-proxy/app"
 	scheduler "k8s.io/kubernetes/cmd/kube-scheduler/app"
+	kubeadm "k8s.io/kubernetes/cmd/kubeadm/app"
+	kubeadmerrors "k8s.io/kubernetes/cmd/kubeadm/app/util/errors"
 	kubelet "k8s.io/kubernetes/cmd/kubelet/app"
 )
 
@@ -36,6 +38,9 @@ func main() {
 		command = proxy.NewProxyCommand()
 	case "kube-scheduler":
 		command = scheduler.NewSchedulerCommand()
+	case "kubeadm":
+		kubeadmerrors.HandleError(kubeadm.Run())
+		return
 	case "kubectl":
 		command = kubectl.NewDefaultKubectlCommand()
 	case "kubelet":
