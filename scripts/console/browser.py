@@ -4,6 +4,7 @@
 import contextlib
 import json
 import os
+import re
 import statistics
 import sys
 import tempfile
@@ -243,12 +244,12 @@ def keys_and_their_history(page, cluster, asked):
     page.shot("keys")
     a_deleted_key(page, cluster, asked)
     scripts = page.run("return document.scripts.length")
-    page.run("document.getElementById('finder-prefix').value = '<'")
+    page.run("document.getElementById('finder-prefix').value = arguments[0]", SCRIPT_KEY)
     page.all("#finder-prefix")[0].send_keys(Keys.ENTER)
     wait("the key that looks like markup", lambda: [row.text for row in page.all("#keys-list button.row")] == [SCRIPT_KEY])
     page.all("#keys-list button.row")[0].click()
     wait("its value as text", lambda: values() == [SCRIPT_VALUE])
-    assert page.run("return document.scripts.length") == scripts and not page.all("#key-details img, #key-details b")
+    assert page.run("return document.scripts.length") == scripts and not page.all("#view-keys img, #view-keys b")
 
 
 def a_deleted_key(page, cluster, asked):
@@ -323,12 +324,13 @@ def the_membership_changes(page, cluster, asked):
     step("a member is added as a learner and removed again: both stand in the timeline, and the picture follows")
     (port,) = free_ports(1)
     added = cluster.post(asked, "cluster/member/add", peerURLs=[f"http://127.0.0.1:{port}"], isLearner=True)["member"]["ID"]
-    changes = lambda: len(page.all('#events li[data-kind="membership"]'))
+    lines = lambda change: page.text("#events").count(f"{int(added):x} {change}")
     wait("a fourth in the picture", lambda: len(page.nodes()) == 4)
-    before = wait("the change in the list", changes)
+    wait("the change in the list", lambda: lines("was added without a vote"))
     cluster.post(asked, "cluster/member/remove", ID=added)
     wait("three in the picture", lambda: len(page.nodes()) == 3)
-    wait("the second change in the list", lambda: changes() > before)
+    wait("the second change in the list", lambda: lines("was removed"))
+    assert lines("") == 2, page.text("#events")
     wait("all to be well", lambda: page.mood() == "well")
 
 
@@ -431,19 +433,79 @@ def what_it_costs(page, cluster, asked):
     assert statistics.median(with_page) - statistics.median(without) < 2, "one who looks costs less than 2 % of a core"
 
 
+def sign_in(page, user, password):
+    for field, value in (("user", user), ("password", password)):
+        box = page.all(f"#sign-in-{field}")[0]
+        box.clear()
+        box.send_keys(value)
+    page.keys(Keys.ENTER)
+
+
+def rows(page, host):
+    return page.run("return [...document.querySelectorAll(`#${arguments[0]} tbody tr`)].map((row) => [...row.cells].map((cell) => cell.textContent))", host)
+
+
+def listed(page):
+    return [row[:2] for row in rows(page, "keys-list")]
+
+
+def the_resources(page):
+    step("each member has memory, disk, CPU, uptime, version and alarms")
+    whole = lambda row: re.fullmatch(r"\S+ [\d.]+ MiB [\d.]+ .iB \d+ % [\d.]+ s \d+\.\d+\.\d+ none –", " ".join(row))
+    wait("three whole rows", lambda: len(list(filter(whole, rows(page, "resources")))) == 3)
+
+
+def folders(page, cluster, asked):
+    step("keys are folders, with a column for the value")
+    for key in [f"/tree/a/{number:02}" for number in range(75)] + ["/tree/b/ñ/deep", "/tree/leaf"]:
+        cluster.put(asked, key, key[-2:])
+    finder = page.all("#finder-prefix")[0]
+    finder.clear()
+    finder.send_keys("/tree/", Keys.ENTER)
+    top = [["/tree/a/", "folder"], ["/tree/b/", "folder"], ["/tree/leaf", "af"]]
+    wait("two folders and a key", lambda: listed(page) == top)
+    page.shot("folders", "#view-keys")
+    page.all("#keys-list .folder button")[0].click()
+    wait("a first page", lambda: page.all('[data-key="more"]'))[0].click()
+    wait("all keys once", lambda: [value for _, value in listed(page)] == [f"{number:02}" for number in range(75)])
+    page.run("document.querySelector('[data-key=up]').click()")
+    wait("the folder above", lambda: listed(page) == top)
+
+
+def the_asked_member_dies(page, cluster, asked):
+    step("the page's own member dies: the picture greys, and the page goes on with another, still signed in")
+    page.run("const view = document.getElementById('view-cluster');"
+             "new MutationObserver(() => { window.greyed ||= getComputedStyle(view).filter !== 'none'; }).observe(view, { attributes: true })")
+    cluster.kill(asked)
+    wait("another member's picture", lambda: page.nodes()[asked][0] == "gone" and page.text("#connection").startswith("live, through"))
+    assert page.run("return window.greyed") and not page.all(".stale")
+
+
+def a_user_without_root(page):
+    step("a user without the role root lands on the keys that she may read")
+    page.all("#sign-out")[0].click()
+    wait("the form", lambda: page.run("return document.getElementById('sign-in').open"))
+    sign_in(page, "ana", "hers")
+    wait("her folders", lambda: listed(page) == [["/tree/", "folder"], ["console/", "folder"]])
+    assert not page.all("#tab-cluster")[0].is_displayed()
+    page.all("#keys-list .folder button")[0].click()
+    wait("only her part of it", lambda: listed(page) == [["/tree/b/", "folder"]])
+
+
 def signing_in(page, cluster, asked):
     step("where permissions count: a form, wrong and right passwords, and the page goes on")
     cluster.post(asked, "auth/user/add", name="root", password="secret")
     cluster.post(asked, "auth/user/grant", user="root", role="root")
+    cluster.post(asked, "auth/user/add", name="ana", password="hers")
+    cluster.post(asked, "auth/role/add", name="reader")
+    for permission in ({"key": text("/tree/b/"), "range_end": text("/tree/b0")}, {"key": text("console/history")}):
+        cluster.post(asked, "auth/role/grant", name="reader", perm=permission)
+    cluster.post(asked, "auth/user/grant", user="ana", role="reader")
     cluster.post(asked, "auth/enable")
     dialog = lambda: page.run("return document.getElementById('sign-in').open")
     wait("to be asked who one is", dialog)
     for password in ("wrong", "secret"):
-        for field, value in (("user", "root"), ("password", password)):
-            box = page.all(f"#sign-in-{field}")[0]
-            box.clear()
-            box.send_keys(value)
-        page.keys(Keys.ENTER)
+        sign_in(page, "root", password)
         if password == "wrong":
             wait("the refusal in words", lambda: "authentication failed" in page.text("#sign-in-error"))
     wait("to be let in", lambda: not dialog())
@@ -475,11 +537,13 @@ def main():
             leader = wait("a leader", cluster.leader)
             asked = next(name for name in cluster.names if name != leader)
             page = Page(artefacts)
-            writer = Writer(cluster, asked)
+            # The page's member serves no client: its charts must show the others' work.
+            writer = Writer(cluster, next(name for name in cluster.names if name not in (leader, asked)))
             term = the_cluster_is_shown(page, cluster, leader, asked)
             the_positions_move(page, cluster, asked)
             the_throughput_charts_have_data(page)
             the_latency_chart_has_data(page)
+            the_resources(page)
             threading.Event().wait(float(os.environ.get("ALMADIA_CONSOLE_LINGER", "0")))
             page.shot("cluster-light")
             newer = the_leader_dies(page, cluster, leader, term)
@@ -496,12 +560,15 @@ def main():
             a_slow_request(page, cluster, asked)
             writer.stop()
             keys_and_their_history(page, cluster, asked)
+            folders(page, cluster, asked)
             page.run("location.hash = 'cluster'")
             complaints = page.complaints()
             assert not complaints, complaints
             assert page.run("return window.breaches") == []
             what_it_costs(page, cluster, asked)
             signing_in(page, cluster, asked)
+            the_asked_member_dies(page, cluster, asked)
+            a_user_without_root(page)
             the_policy_bites(page)
         except BaseException:
             if page:

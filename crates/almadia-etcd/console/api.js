@@ -1,13 +1,18 @@
 // etcd's JSON API as this page uses it, and who is signed in. Only ever reads.
 
 const TOKEN = "almadia-token";
+const USER = "almadia-user";
 let token = sessionStorage.getItem(TOKEN);
 const asking = new Set();
+let base = document.baseURI;
 
 export const isSignedIn = () => token !== null;
+export const userName = () => isSignedIn() ? sessionStorage.getItem(USER) : null;
 export const onRefused = (listener) => asking.add(listener);
 
-export const address = (path) => new URL(path, document.baseURI);
+export const address = (path) => new URL(path, base);
+// From now on all requests go to the member at this URL.
+export const turnTo = (url) => { base = url; };
 export const headers = () => token === null ? {} : { Authorization: token };
 
 // Nobody is known, or not any more.
@@ -54,6 +59,7 @@ export async function signIn(name, password) {
   if (!response.ok) throw new Refusal(response.status, json.message ?? "not signed in");
   token = json.token;
   sessionStorage.setItem(TOKEN, token);
+  sessionStorage.setItem(USER, name);
 }
 
 export const encode = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));

@@ -15,18 +15,29 @@ const rate = (samples, value) => samples.map((sample, index) => {
   return now === null || then === null || now < then || seconds <= 0 ? null : (now - then) / seconds;
 });
 
+// Member by member, so that one that restarts or is silent leaves no dent and no spike.
+function rateOfAll(samples, name) {
+  const rates = [...state.names.keys()].map((id) => rate(samples, (sample) => sample.members[id]?.[name] ?? null));
+  return samples.map((_, index) => rates.reduce((sum, values) => values[index] === null ? sum : sum + values[index], null));
+}
+
+function slowest(sample, kind, which) {
+  const known = Object.values(sample.members).flatMap((member) => member.latency?.[kind]?.[which] ?? []);
+  return known.length > 0 ? Math.max(...known) / 1000 : null;
+}
+
 const CHARTS = [
   { id: "chart-commits", series: () => [["committed", "--term-0", (samples) => rate(samples, (sample) => sample.committed)]] },
   { id: "chart-calls", series: () => [
-    ["reads", "--term-5", (samples) => rate(samples, (sample) => sample.reads)],
-    ["writes", "--term-1", (samples) => rate(samples, (sample) => sample.writes)]] },
+    ["reads", "--term-5", (samples) => rateOfAll(samples, "reads")],
+    ["writes", "--term-1", (samples) => rateOfAll(samples, "writes")]] },
   { id: "chart-latency", series: () => [["read", "half of the reads", "--term-5"], ["read", "99 of 100 reads", "--term-2", "p99_us"], ["write", "half of the writes", "--term-1"], ["write", "99 of 100 writes", "--term-3", "p99_us"]]
-    .map(([kind, label, colour, which = "p50_us"]) => [label, colour, (samples) => samples.map((sample) => { const known = sample.latency?.[kind]; return known ? known[which] / 1000 : null; })]) },
+    .map(([kind, label, colour, which = "p50_us"]) => [label, colour, (samples) => samples.map((sample) => slowest(sample, kind, which))]) },
   { id: "chart-waits", series: () => [
     ["a read's confirmation", "--term-2", (samples) => samples.map((sample) => sample.read)],
     ...others().map((id, index) => [nameOf(id), ["--term-1", "--term-4", "--term-5", "--term-3", "--term-0"][index % 5], (samples) => samples.map((sample) => sample.waits[id] ?? null)])] },
   { id: "chart-groups", series: () => [["entries", "--term-3", (samples) => {
-    const [entries, syncs] = [rate(samples, (sample) => sample.entries), rate(samples, (sample) => sample.syncs)];
+    const [entries, syncs] = [rateOfAll(samples, "entries"), rateOfAll(samples, "syncs")];
     return entries.map((value, index) => value === null || !syncs[index] ? null : value / syncs[index]);
   }]] },
 ];

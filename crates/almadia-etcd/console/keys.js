@@ -1,67 +1,71 @@
 // The keys, a page at a time, and one key with its history: puts, deletions and creations, as far as compaction has left them,
 // and the lease that holds it. By etcd's public API, the history by the console's, with the rights of whoever is signed in.
 
-import { decode, decodeFromAddress, encode, encodeForAddress, get, post, prefixEnd, readable, toBytes } from "./api.js";
+import { decode, decodeFromAddress, encode, encodeForAddress, get, post, readable, toBytes } from "./api.js";
 import { byId, facts, h, show, table } from "./dom.js";
+import { list } from "./folders.js";
 import { bytes, count, duration } from "./words.js";
 
-const PAGE = 50;
 const VALUE_SHOWN = 4000;
+const PREVIEW_SHOWN = 80;
 
-let found = { kvs: [], more: false, count: 0, gone: null };
-let asked = { from: new Uint8Array([0]), end: new Uint8Array([0]), revision: 0 };
+let found = { entries: [], next: null, gone: null };
+let asked = { prefix: "", revision: 0 };
 let chosen = null;
 
 const whole = (text) => text.length > VALUE_SHOWN ? `${text.slice(0, VALUE_SHOWN)}…` : text;
+const named = (key) => readable(decode(btoa(key)));
+const link = (key, words, onclick) => h("button", { class: "row", type: "button", "data-key": key, onclick }, words);
 
-async function fetchPage(from) {
-  const answer = await post("kv/range", { key: encode(from), range_end: encode(asked.end), limit: PAGE, revision: asked.revision, keys_only: true });
-  return { kvs: answer.kvs ?? [], more: Boolean(answer.more), count: Number(answer.count ?? 0) };
+function enter(folder) {
+  byId("finder-prefix").value = named(folder);
+  find(folder);
+}
+
+function row(entry) {
+  if (entry.folder) return h("tr", { class: "folder" }, h("td", {}, link(`folder-${entry.folder}`, named(entry.folder), () => enter(entry.folder))), h("td", { class: "faint", colspan: 4 }, "folder"));
+  entry.preview ??= readable(decode(entry.value)).slice(0, PREVIEW_SHOWN);
+  return h("tr", { "aria-current": String(entry.key === chosen) },
+    h("td", {}, link(`key-${entry.key}`, readable(decode(entry.key)), () => choose(entry.key))), h("td", { class: "preview mono" }, entry.preview),
+    h("td", { class: "number" }, count(entry.version)), h("td", { class: "number" }, count(entry.mod_revision)), h("td", { class: "number" }, entry.lease ? "yes" : ""));
 }
 
 function drawList(error) {
   const host = byId("keys-list");
   if (error) return show(host, h("p", { class: "error", role: "alert" }, error));
-  const gone = found.gone ? h("p", { class: "gone-key" }, h("button", { class: "row", type: "button", "data-key": "gone", onclick: () => choose(found.gone) }, readable(decode(found.gone))), " is not there, but has a history.") : null;
-  if (found.kvs.length === 0) return show(host, gone ?? h("p", { class: "faint" }, "No such keys."));
-  const rows = found.kvs.map((kv) => h("tr", { "aria-current": String(kv.key === chosen) },
-    h("td", {}, h("button", { class: "row", type: "button", "data-key": `key-${kv.key}`, onclick: () => choose(kv.key) }, readable(decode(kv.key)))),
-    h("td", { class: "number" }, count(kv.version)), h("td", { class: "number" }, count(kv.mod_revision)), h("td", { class: "number" }, kv.lease ? "yes" : "")));
-  show(host, gone, table([["key"], ["version", "number"], ["revision", "number"], ["lease", "number"]], rows),
-    h("p", { class: "faint" }, `${count(found.kvs.length)} shown${found.more ? ", there are more" : ""}.`),
-    found.more ? h("button", { type: "button", "data-key": "more", onclick: more }, "More") : null);
-}
-
-async function more() {
-  const last = decode(found.kvs.at(-1).key);
-  const from = new Uint8Array(last.length + 1); // the least key behind it
-  from.set(last);
-  try {
-    const next = await fetchPage(from);
-    found = { ...found, ...next, kvs: [...found.kvs, ...next.kvs] };
-    drawList();
-  } catch (error) { drawList(error.message); }
+  const up = asked.prefix ? h("button", { type: "button", "data-key": "up", onclick: () => enter(asked.prefix.replace(/(^\/)?[^/]*\/?$/, "")) }, "Up") : null;
+  const gone = found.gone ? h("p", { class: "gone-key" }, link("gone", readable(decode(found.gone)), () => choose(found.gone)), " is not there, but has a history.") : null;
+  if (found.entries.length === 0) return show(host, up, gone ?? h("p", { class: "faint" }, "No such keys, or none that you may read."));
+  show(host, up, gone, table([["key"], ["value"], ["version", "number"], ["revision", "number"], ["lease", "number"]], found.entries.map(row)),
+    h("p", { class: "faint" }, `${count(found.entries.length)} shown${found.next ? ", there are more" : ""}.`),
+    found.next ? h("button", { type: "button", "data-key": "more", onclick: () => load(found.next, found.entries) }, "More") : null);
 }
 
 // The very key that was asked for, if it is not there and was once: a range does not show it.
-async function goneKey(prefix, page) {
-  const key = encode(prefix);
-  if (prefix.length === 0 || page.kvs[0]?.key === key) return null;
+async function goneKey(key, entries) {
+  if (key === "" || entries[0]?.key === key) return null;
   try {
     return (await changesOf(key, null)).changes.length > 0 ? key : null;
   } catch { return null; }
 }
 
-export async function find() {
-  const prefix = toBytes(byId("finder-prefix").value);
-  const revision = byId("finder-revision").value.replaceAll(/[\s,]/g, "");
-  if (!/^\d*$/.test(revision)) return drawList("A revision is a number.");
-  asked = { from: prefix.length > 0 ? prefix : new Uint8Array([0]), end: prefix.length > 0 ? prefixEnd(prefix) : new Uint8Array([0]), revision: revision || 0 };
+async function load(from, earlier) {
+  const question = asked;
   try {
-    const page = await fetchPage(asked.from);
-    found = { ...page, gone: await goneKey(prefix, page) };
+    const page = await list(question.prefix, from, question.revision);
+    const entries = [...earlier, ...page.entries];
+    const gone = await goneKey(btoa(question.prefix), entries);
+    if (question !== asked) return;
+    found = { entries, next: page.next, gone };
     drawList();
   } catch (error) { drawList(error.message); }
+}
+
+export function find(prefix = atob(encode(toBytes(byId("finder-prefix").value)))) {
+  const revision = byId("finder-revision").value.replaceAll(/[\s,]/g, "");
+  if (!/^\d*$/.test(revision)) return drawList("A revision is a number.");
+  asked = { prefix, revision: revision || 0 };
+  load(prefix, []);
 }
 
 async function leaseOf(kv) {

@@ -1,7 +1,7 @@
-// The stream of looks, by fetch, since an EventSource cannot say who is signed in. Comes again when it ends.
+// The stream of looks, by fetch, since an EventSource cannot say who is signed in. When it ends, the next member is asked.
 
-import { address, headers, refused } from "./api.js";
-import { look, welcome } from "./state.js";
+import { address, headers, refused, turnTo } from "./api.js";
+import { look, nameOf, state, welcome } from "./state.js";
 
 const AGAIN_MIN = 500;
 const AGAIN_MAX = 5000;
@@ -43,14 +43,32 @@ async function listen(tell) {
       text += value;
       const blocks = text.split("\n\n");
       text = blocks.pop();
-      if (blocks.length > 0) tell("live", "live");
       blocks.forEach(take);
+      if (blocks.length > 0) tell("live", address("").origin === location.origin ? "live" : `live, through ${nameOf(state.own)}`);
     }
   } catch {
     return "lost";
   } finally {
     clearTimeout(silence);
   }
+}
+
+// The page's own address, which may be a balancer's, and those of the members. A member's loopback address means nothing to a
+// browser on another machine.
+function addresses() {
+  const isLoopback = (url) => /^https?:\/\/(localhost|127\.|0\.0\.0\.0|\[::)/.test(url);
+  const members = (state.look?.members ?? []).filter((member) => member.id !== state.own).flatMap((member) => member.client_urls);
+  return [document.baseURI, ...members.filter((url) => url.startsWith(location.protocol) && (!isLoopback(url) || isLoopback(location.href)))];
+}
+
+// All are asked at once, and without the token: some may never answer.
+async function findMember() {
+  const answers = async (url) => {
+    const response = await fetch(new URL("console/icon.svg", url), { cache: "no-store", signal: AbortSignal.timeout(AGAIN_MAX) });
+    if (!response.ok) throw new Error(response.statusText);
+    return url;
+  };
+  await Promise.any(addresses().map(answers)).then(turnTo, () => {});
 }
 
 // Listens for ever; `tell` hears how the connection is.
@@ -60,12 +78,13 @@ export async function begin(tell) {
     const began = Date.now();
     const how = await listen(tell);
     if (how === "refused") tell("lost", "signed out");
-    else if (how === "forbidden") tell("lost", "not allowed: needs the role root");
-    else tell("lost", "this member does not answer; trying again");
+    else if (how === "forbidden") tell("limited", "keys only; the rest needs the role root");
+    else tell("lost", "the member does not answer; trying all");
     if (Date.now() - began > AGAIN_MAX) pause = AGAIN_MIN;
     const waiting = how === "refused" || how === "forbidden" ? 3_600_000 : pause;
     await new Promise((resolve) => { wake = resolve; setTimeout(resolve, waiting); });
     pause = Math.min(pause * 2, AGAIN_MAX);
+    if (how === "lost" || how === "ended") await findMember();
   }
 }
 

@@ -7,6 +7,7 @@ import * as live from "./live.js";
 import * as log from "./log.js";
 import * as members from "./members.js";
 import * as requests from "./requests.js";
+import * as resources from "./resources.js";
 import * as timeline from "./timeline.js";
 import { isSignedIn, onRefused, signIn, signOut } from "./api.js";
 import { byId } from "./dom.js";
@@ -14,10 +15,12 @@ import { headline } from "./headline.js";
 import { onChange, state } from "./state.js";
 
 const VIEWS = ["cluster", "keys", "requests", "learn"];
+const OPEN_TO_ALL = ["keys", "learn"];
+let views = VIEWS;
 let view = null;
 
 function open(name) {
-  const next = VIEWS.includes(name) ? name : "cluster";
+  const next = views.includes(name) ? name : views[0];
   if (next === view) return;
   view = next;
   for (const one of VIEWS) {
@@ -48,6 +51,7 @@ function draw() {
   members.draw();
   log.draw();
   timeline.draw();
+  resources.draw();
   charts.draw();
 }
 
@@ -57,7 +61,7 @@ function tabs() {
   list.addEventListener("keydown", (event) => {
     const step = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
     if (!step) return;
-    const next = VIEWS[(VIEWS.indexOf(view) + step + VIEWS.length) % VIEWS.length];
+    const next = views[(views.indexOf(view) + step + views.length) % views.length];
     go(next);
     byId(`tab-${next}`).focus();
   });
@@ -103,6 +107,11 @@ function tell(how, words) {
   const connection = byId("connection");
   connection.dataset.state = how;
   if (connection.textContent !== words) connection.textContent = words;
+  byId("view-cluster").classList.toggle("stale", how !== "live");
+  if (how === "lost") return;
+  views = how === "limited" ? OPEN_TO_ALL : VIEWS;
+  for (const one of VIEWS) byId(`tab-${one}`).hidden = !views.includes(one);
+  open(view);
 }
 
 help.begin();

@@ -56,7 +56,7 @@ function addEvents(events) {
 }
 
 export function welcome(data) {
-  if (state.own !== data.member || state.cluster !== data.cluster) {
+  if (state.cluster !== data.cluster) {
     Object.assign(state, { samples: [], events: [], look: null });
     state.roles.clear();
     state.lastReports.clear();
@@ -70,13 +70,15 @@ export function welcome(data) {
 export function look(data) {
   const previous = state.samples.at(-1);
   let committed = previous?.committed ?? 0;
-  let waits = {};
+  const [waits, members] = [{}, {}];
   for (const member of data.members) {
     state.names.set(member.id, member.name || member.id);
     const { report } = member;
     if (report) {
       committed = Math.max(committed, report.committed);
       state.lastReports.set(member.id, report);
+      const { reads, writes, latency } = report.figures?.served ?? {};
+      members[member.id] = { reads, writes, latency, cpu: report.figures?.cpu_seconds, entries: report.entries_written, syncs: report.syncs };
     }
     point(member.id, data.now_ms, report ? report.role : "gone", report ? report.term : null);
     if (member.round_trip_us !== null) waits[member.id] = member.round_trip_us / 1000;
@@ -84,12 +86,7 @@ export function look(data) {
   for (const id of [...state.roles.keys()]) {
     if (!data.members.some((member) => member.id === id)) state.roles.delete(id);
   }
-  const own = data.members.find((member) => member.id === state.own)?.report;
-  state.samples.push({
-    at: data.now_ms, committed, read: data.read_us === null ? null : data.read_us / 1000, waits,
-    reads: data.served.reads, writes: data.served.writes, latency: data.served.latency ?? null,
-    entries: own?.entries_written ?? null, syncs: own?.syncs ?? null,
-  });
+  state.samples.push({ at: data.now_ms, committed, read: data.read_us === null ? null : data.read_us / 1000, waits, members });
   if (state.samples.length > SAMPLES_MAX) state.samples.shift();
   state.look = data;
   addEvents(data.events);

@@ -18,7 +18,9 @@ export function duration(ms) {
   if (ms < 10) return `${ms.toFixed(1)} ms`;
   if (ms < 1000) return `${Math.round(ms)} ms`;
   if (ms < 120_000) return `${(ms / 1000).toFixed(ms < 10_000 ? 1 : 0)} s`;
-  return `${Math.round(ms / 60_000)} min`;
+  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`;
+  if (ms < 172_800_000) return `${Math.round(ms / 3_600_000)} h`;
+  return `${Math.round(ms / 86_400_000)} days`;
 }
 
 export const list = (names) => names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
@@ -33,7 +35,7 @@ const EVENTS = {
   term: (who, event) => [`${who} heard of term ${event.term}`, "Whoever hears of a higher term goes over to it: old leaders step down that way."],
   follows: (who, event, subject) => [`${who} hears from ${subject} as leader of term ${event.term}`, null],
   leaderless: (who) => [`${who} knows of no leader`, "Until there is one, nothing can be committed; clients wait."],
-  membership: (who, event) => [`The membership is: ${event.words}`, "Who belongs is an entry in the log like any other, and counts from the moment it is written."],
+  membership: (who, event) => [event.words.startsWith("voters: ") ? `The membership is: ${event.words}` : event.words, "Who belongs is an entry in the log like any other, and counts from the moment it is written."],
   "snapshot-sent": (who, event, subject) => [`${who} sent a snapshot to ${subject}`, "The entries it needs are no longer in the log, so it got the whole state instead."],
   "snapshot-installed": (who) => [`${who} installed a snapshot`, "It took the leader's whole state in the place of its own."],
   differs: (who) => [`${who} found that its state differs from the others'`, "It serves nobody until it has the right state."],

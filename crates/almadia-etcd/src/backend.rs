@@ -384,6 +384,9 @@ pub type Looking<'a> = Pin<Box<dyn Future<Output = Vec<MemberObservation>> + Sen
 pub trait OverviewBackend {
     /// Asks the other members for their state; costs nothing until it is asked.
     fn cluster_monitor(&self) -> Box<dyn ClusterMonitor>;
+
+    /// Adds the edge's figures to this member's reports.
+    fn add_to_reports(&self, _figures: almadia_member::overview::Figures) {}
 }
 
 /// Asks all members for their state, again and again.
@@ -401,6 +404,10 @@ impl ClusterMonitor for almadia_member::overview::ClusterMonitor {
 impl OverviewBackend for Member {
     fn cluster_monitor(&self) -> Box<dyn ClusterMonitor> {
         Box::new(Self::cluster_monitor(self))
+    }
+
+    fn add_to_reports(&self, figures: almadia_member::overview::Figures) {
+        Self::add_to_reports(self, figures);
     }
 }
 

@@ -84,8 +84,9 @@ impl<B: Backend> Edge<B> {
     /// Serves this member from now on. Only the first call counts.
     pub fn start(&self, backend: Arc<B>, config: Config) {
         let (metrics, connections) = (Arc::clone(&self.state.metrics), self.state.connections.clone());
-        let shared = Shared::new(backend, config, metrics, connections);
-        let _ = self.state.shared.set(Arc::new(shared));
+        let shared = Arc::new(Shared::new(backend, config, metrics, connections));
+        crate::http::console::figures::offer(&shared);
+        let _ = self.state.shared.set(shared);
     }
 
     /// Returns once the member has started.

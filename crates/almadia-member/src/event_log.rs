@@ -30,7 +30,7 @@ pub enum MemberEvent {
     Follows(MemberId),
     /// It knows of no leader any more.
     Leaderless,
-    /// A membership entry entered its log; the members from then on, as text.
+    /// A membership entry entered its log; the change, as text.
     Membership(String),
     /// It has sent a snapshot whole.
     SnapshotSent(MemberId),
@@ -140,7 +140,7 @@ pub(crate) async fn observe(member: Member, mut installed: watch::Receiver<u64>)
             .event_log()
             .note(what, term, consensus.progress().committed);
     };
-    let mut seen = RaftStatus::default();
+    let (mut seen, mut members) = (RaftStatus::default(), Vec::new());
     note(MemberEvent::Started);
     loop {
         let now = *raft_status.borrow_and_update();
@@ -148,7 +148,11 @@ pub(crate) async fn observe(member: Member, mut installed: watch::Receiver<u64>)
             note(what);
         }
         if now.membership != seen.membership {
-            note(MemberEvent::Membership(in_words(&consensus.members())));
+            let before = std::mem::replace(&mut members, consensus.members());
+            changes(&before, &members)
+                .into_iter()
+                .map(MemberEvent::Membership)
+                .for_each(&note);
         }
         seen = now;
         tokio::select! {
@@ -185,6 +189,34 @@ fn between(seen: RaftStatus, now: RaftStatus, own: MemberId) -> Vec<MemberEvent>
     happened
 }
 
+/// One line for each member that has changed. An entry that only publishes names or ends a joint configuration has none.
+fn changes(before: &[ClusterMember], now: &[ClusterMember]) -> Vec<String> {
+    if before.is_empty() {
+        return vec![in_words(now)];
+    }
+    let removed = before
+        .iter()
+        .filter(|old| now.iter().all(|new| new.id != old.id))
+        .map(|old| (old, "was removed"));
+    let changed = now
+        .iter()
+        .filter_map(|new| match before.iter().find(|old| old.id == new.id) {
+            None if new.votes => Some((new, "was added as a voter")),
+            None => Some((new, "was added without a vote")),
+            Some(old) if new.votes && !old.votes => Some((new, "became a voter")),
+            Some(old) if old.votes && !new.votes => Some((new, "lost its vote")),
+            Some(old) if old.info.peer_urls != new.info.peer_urls => Some((new, "has another peer URL")),
+            Some(_) => None,
+        });
+    removed
+        .chain(changed)
+        .map(|(member, change)| match member.info.name.as_str() {
+            "" => format!("member {} {change}", member.id),
+            name => format!("{name} {change}"),
+        })
+        .collect()
+}
+
 fn in_words(members: &[ClusterMember]) -> String {
     let names = |wanted: &dyn Fn(&ClusterMember) -> bool| {
         let mut names: Vec<&str> = members
@@ -212,6 +244,27 @@ fn in_words(members: &[ClusterMember]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_change_of_members_has_one_line() {
+        let member = |id, name: &str, votes: bool| ClusterMember {
+            id: MemberId(id),
+            info: almadia_consensus::MemberInfo {
+                name: name.to_owned(),
+                ..Default::default()
+            },
+            is_learner: !votes,
+            votes,
+        };
+        let before = [member(1, "a", true), member(2, "b", true), member(3, "c", false)];
+        assert_eq!(changes(&[], &before), ["voters: a, b; without a vote: c"]);
+        assert!(changes(&before, &before).is_empty());
+        let now = [member(1, "a", true), member(3, "c", true), member(4, "b", false)];
+        assert_eq!(
+            changes(&before, &now),
+            ["b was removed", "c became a voter", "b was added without a vote"]
+        );
+    }
 
     const OWN: MemberId = MemberId(1);
 

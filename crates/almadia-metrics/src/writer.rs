@@ -91,6 +91,14 @@ impl MetricsWriter {
         })
     }
 
+    /// The least value that was written for this counter or gauge.
+    pub fn least(&self, name: &str) -> Option<f64> {
+        let samples = self.0.get(name)?.lines().filter(|line| !line.starts_with('#'));
+        samples
+            .filter_map(|line| line.rsplit_once(' ')?.1.parse().ok())
+            .reduce(f64::min)
+    }
+
     /// All that was written, sorted by name.
     pub fn into_text(self) -> String {
         self.0.into_values().collect()

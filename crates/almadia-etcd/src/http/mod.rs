@@ -58,7 +58,7 @@ pub(crate) async fn serve<B: Backend>(
         return misdirected;
     }
     if let Some(page) = console::Page::of(parts.uri.path()).filter(|_| shared.config.console) {
-        // No page of another origin needs it, so none may read it.
+        // `--cors` does not apply: only the pages of members may read it.
         return page.serve(&shared, &parts).await;
     }
     let origin = access::origin(&parts.headers, &shared.config.cors);

@@ -18,7 +18,10 @@ use crate::event_log::{EventLog, Isolation};
 use crate::leader::{LeaderResponse, LeaderResponseKind};
 use crate::member::{Inner, Member};
 use almadia_consensus::PeerNetwork;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+/// Returns figures of the process around a member, as text that the member only passes on.
+pub type Figures = Box<dyn Fn() -> String + Send + Sync>;
 
 /// The state behind a member's reports and its questions to the others.
 pub(crate) struct OverviewState {
@@ -28,6 +31,7 @@ pub(crate) struct OverviewState {
     network: Arc<dyn PeerNetwork>,
     /// The number drawn for this start of the process.
     drawn: u32,
+    figures: OnceLock<Figures>,
 }
 
 impl OverviewState {
@@ -37,6 +41,7 @@ impl OverviewState {
             isolation: Mutex::new(Isolation::Over),
             network,
             drawn,
+            figures: OnceLock::new(),
         }
     }
 

@@ -100,6 +100,9 @@ pub struct Report {
     /// members of older releases.
     #[prost(bool, optional, tag = "25")]
     pub hears_leader: Option<bool>,
+    /// From [`Member::add_to_reports`], in reports with a tail. Empty from members of older releases.
+    #[prost(string, tag = "26")]
+    pub figures: String,
 }
 
 /// Another member's progress, as its leader knows it.
@@ -181,6 +184,11 @@ pub enum EventKind {
 }
 
 impl Member {
+    /// Adds figures to the reports for people. The first call counts.
+    pub fn add_to_reports(&self, figures: super::Figures) {
+        self.inner.overview.figures.get_or_init(|| figures);
+    }
+
     /// Reports this member's status and its events.
     pub fn report(&self, options: ReportOptions) -> Report {
         let inner = &self.inner;
@@ -224,6 +232,13 @@ impl Member {
             isolated: cut_from.as_ref().is_some_and(Vec::is_empty),
             cut_from: cut_from.unwrap_or_default(),
             hears_leader: Some(inner.consensus.has_leader()),
+            figures: inner
+                .overview
+                .figures
+                .get()
+                .filter(|_| options.tail > 0)
+                .map(|figures| figures())
+                .unwrap_or_default(),
         }
     }
 

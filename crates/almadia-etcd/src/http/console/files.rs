@@ -26,7 +26,7 @@ macro_rules! files {
     };
 }
 
-static LAID_IN: [(&str, &str, &[u8]); 24] = files! {
+static LAID_IN: [(&str, &str, &[u8]); 26] = files! {
     "index.html": HTML,
     "icon.svg": SVG,
     "style/base.css": CSS,
@@ -46,6 +46,8 @@ static LAID_IN: [(&str, &str, &[u8]); 24] = files! {
     "timeline.js": SCRIPT,
     "charts.js": SCRIPT,
     "keys.js": SCRIPT,
+    "folders.js": SCRIPT,
+    "resources.js": SCRIPT,
     "requests.js": SCRIPT,
     "slow.js": SCRIPT,
     "vendor/uplot.js": SCRIPT,

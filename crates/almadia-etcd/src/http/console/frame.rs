@@ -119,6 +119,7 @@ fn said(report: &Report) -> Value {
         "cut_from": cut_from,
         "isolated": report.isolated,
         "hears_leader": report.hears_leader,
+        "figures": serde_json::from_str::<Value>(&report.figures).ok(),
     })
 }
 
@@ -172,7 +173,7 @@ fn kind(number: i32) -> &'static str {
 }
 
 /// Requests that this member has served since its start, and what it holds.
-fn served<B: Backend>(shared: &Shared<B>, latencies: &Latencies) -> Value {
+pub(super) fn served<B: Backend>(shared: &Shared<B>, latencies: &Latencies) -> Value {
     let handled = |paths: &[&str]| -> u64 { paths.iter().map(|path| shared.metrics.handled(path).0).sum() };
     let failed: u64 = READS
         .iter()

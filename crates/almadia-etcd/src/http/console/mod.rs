@@ -4,14 +4,16 @@
 //! auth is enabled. Pages of other sites may read none of it, whatever `--cors` allows.
 
 pub(crate) mod broadcaster;
+pub(crate) mod figures;
 mod files;
 mod frame;
 mod history;
 mod latency;
+mod origins;
 mod reports;
 mod stream;
 
-use super::{json_response, only_get, refusal};
+use super::{access, json_response, only_get, refusal};
 use crate::backend::Backend;
 use crate::context::{Caller, Shared};
 use almadia_store::Need;
@@ -22,10 +24,8 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 
 /// Only what this member serves is loaded, run or shown, never inside a frame, and no text can become markup.
-const POLICY: HeaderValue = HeaderValue::from_static(
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
-);
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// The files and the data of the console.
 pub(super) enum Page {
@@ -51,12 +51,17 @@ impl Page {
 
     /// Answers a request for it.
     pub(super) async fn serve<B: Backend>(self, shared: &Arc<Shared<B>>, parts: &Parts) -> Response<Body> {
-        let mut response = if parts.method != Method::GET {
-            only_get()
-        } else {
-            self.show(shared, parts).await
+        let members = origins::of_members(&*shared.backend);
+        let origin = origins::allowed(&parts.headers, &members);
+        let mut response = match parts.method {
+            Method::GET => self.show(shared, parts).await,
+            Method::OPTIONS if origin.is_some() => Response::new(Body::empty()),
+            _ => only_get(),
         };
-        guard(response.headers_mut());
+        guard(response.headers_mut(), &members);
+        if let Some(origin) = origin {
+            access::allow(response.headers_mut(), origin);
+        }
         response
     }
 
@@ -91,9 +96,13 @@ async fn history_of<B: Backend>(shared: &Shared<B>, caller: &Caller, query: &str
     )
 }
 
-fn guard(headers: &mut HeaderMap) {
+fn guard(headers: &mut HeaderMap, members: &[String]) {
+    let policy = format!("{POLICY}; connect-src 'self' {}", members.join(" "));
     let mut set = |name, value| headers.insert(name, value);
-    set(header::CONTENT_SECURITY_POLICY, POLICY);
+    set(
+        header::CONTENT_SECURITY_POLICY,
+        HeaderValue::from_str(policy.trim_end()).expect("origins are plain ASCII"),
+    );
     set(
         header::X_CONTENT_TYPE_OPTIONS,
         HeaderValue::from_static("nosniff"),

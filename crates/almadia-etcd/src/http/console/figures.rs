@@ -1,0 +1,45 @@
+//! Adds this member's requests and resources to the reports that all consoles collect.
+
+use super::frame;
+use super::latency::Recent;
+use crate::backend::{Backend, active_alarms};
+use crate::context::Shared;
+use crate::proto::etcdserverpb::AlarmType;
+use almadia_metrics::MetricsWriter;
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// From now on; it costs nothing while no console is open.
+pub(crate) fn offer<B: Backend>(shared: &Arc<Shared<B>>) {
+    let (edge, recent) = (Arc::downgrade(shared), Mutex::new(Recent::default()));
+    shared.backend.add_to_reports(Box::new(move || {
+        let recent = &mut recent.lock().unwrap_or_else(PoisonError::into_inner);
+        edge.upgrade()
+            .map(|shared| figures(&shared, recent).to_string())
+            .unwrap_or_default()
+    }));
+}
+
+fn figures<B: Backend>(shared: &Shared<B>, recent: &mut Recent) -> Value {
+    let mut metrics = MetricsWriter::default();
+    shared.backend.write_metrics(&mut metrics);
+    for source in &shared.config.sources.0 {
+        source.write(&mut metrics);
+    }
+    let status = shared.backend.status();
+    let alarms: Vec<&str> = active_alarms(&status, &shared.backend.view())
+        .iter()
+        .filter(|alarm| alarm.member == status.member)
+        .map(|alarm| AlarmType::try_from(alarm.kind).map_or("UNKNOWN", |kind| kind.as_str_name()))
+        .collect();
+    json!({
+        "release": env!("CARGO_PKG_VERSION"),
+        "alarms": alarms,
+        "served": frame::served(shared, &recent.note(shared.metrics.latency())),
+        "memory_bytes": metrics.least("process_resident_memory_bytes"),
+        "disk_free_bytes": metrics.least("almadia_disk_free_bytes"),
+        "cpu_seconds": metrics.least("process_cpu_seconds_total"),
+        "started_at": metrics.least("process_start_time_seconds"),
+        "certificate_ends_at": metrics.least("almadia_certificate_expiry_timestamp_seconds"),
+    })
+}
