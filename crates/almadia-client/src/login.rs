@@ -74,6 +74,17 @@ pub struct Login {
     token: Mutex<Option<ShowToken>>,
 }
 
+/// Names a file with the password, such as a mounted Secret.
+const PASSWORD_FILE: &str = "ALMADIA_PASSWORD_FILE";
+
+fn read_password(path: &std::path::Path) -> Result<String, CommandError> {
+    let unusable = |reason| CommandError::usage(format!("{PASSWORD_FILE}: {reason}"));
+    let content = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
+    almadia_etcd::password_in(&content)
+        .map(str::to_owned)
+        .map_err(unusable)
+}
+
 impl Login {
     /// The user in the arguments; asks for the password on the terminal when none is given.
     pub fn new(arguments: &LoginArguments) -> Result<Option<Self>, CommandError> {
@@ -89,7 +100,10 @@ impl Login {
             // With --password a colon is part of the name, as in etcdctl.
             (Some(password), _) => (given, password.clone()),
             (None, Some((user, password))) => (user, password.to_owned()),
-            (None, None) => (given, ask(given)?),
+            (None, None) => match std::env::var_os(PASSWORD_FILE) {
+                Some(path) => (given, read_password(path.as_ref())?),
+                None => (given, ask(given)?),
+            },
         };
         Ok(Some(Self {
             user: user.to_owned(),

@@ -30,7 +30,7 @@ pub mod snapshot;
 mod transport;
 
 pub use almadia_metrics::{IntoNumber, Labels, Source};
-pub use auth::{AuthConfig, Jwt, JwtError, TokenKind};
+pub use auth::{AuthConfig, Jwt, JwtError, RootPassword, TokenKind, password_in};
 pub use backend::{
     Applied, Backend, ClusterBackend, ClusterMember, ClusterMonitor, CutOff, EventKind, FaultSwitch,
     Identity, LeaderRequestError, LeaseBackend, Looking, MaintenanceBackend, Member, MemberInfo,

@@ -2,6 +2,9 @@
 //!
 //! Never edited by hand. Bytes fields are [`bytes::Bytes`].
 
+/// Metadata of a request for a snapshot: the client will call `ReportBackup`.
+pub const BACKUP_JOB: &str = "almadia-backup-job";
+
 /// Reading, writing, watching, leases, members, maintenance, users.
 #[allow(missing_docs, clippy::all)]
 pub mod etcdserverpb {

@@ -314,6 +314,16 @@ impl ServerConfig {
         hosts(&[&self.listen_peer_urls, &self.advertise_peer_urls])
     }
 
+    /// The hosts of the first members, and of all that a set can have.
+    pub(crate) fn hosts_of_peers(&self) -> Vec<String> {
+        let set = self
+            .ordinals
+            .as_ref()
+            .map(|set| set.naming.first(almadia_member::naming::MEMBERS_MAX));
+        let peers = set.as_ref().unwrap_or(&self.initial_cluster);
+        hosts(&Vec::from_iter(peers.iter().map(|peer| &peer.peer_urls)))
+    }
+
     fn check_tls(&self) -> Result<(), ConfigError> {
         let wrong = |error: TlsError| ConfigError::Tls {
             reason: error.to_string(),

@@ -42,18 +42,29 @@ pub type ServeFromStart<'a> = Box<dyn FnOnce(Starting) -> Pin<Box<dyn Future<Out
 
 /// The progress of a member's start. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct StartupState(Arc<OnceLock<BootstrapService>>);
+pub struct StartupState {
+    bootstrap: Arc<OnceLock<BootstrapService>>,
+    awaited: Arc<OnceLock<&'static str>>,
+}
 
 impl StartupState {
     /// From now on the member asks its peers for a cluster.
     pub(crate) fn asks(&self, bootstrap: BootstrapService) {
-        let is_new = self.0.set(bootstrap).is_ok();
+        let is_new = self.bootstrap.set(bootstrap).is_ok();
         assert!(is_new, "a process asks for a cluster once");
+    }
+
+    /// From now on the member runs, and the program waits for this before it serves.
+    pub fn waits_for(&self, what: &'static str) {
+        self.awaited.get_or_init(|| what);
     }
 
     /// Returns the member's phase, and in one line why it does not serve yet.
     pub fn now(&self) -> (Phase, String) {
-        let bootstrap = self.0.get();
+        if let Some(what) = self.awaited.get() {
+            return (Phase::Starting, format!("{NOT_YET}it waits for {what}"));
+        }
+        let bootstrap = self.bootstrap.get();
         let Some(bootstrap) = bootstrap.filter(|bootstrap| !bootstrap.identity().is_founded()) else {
             return (
                 Phase::Starting,

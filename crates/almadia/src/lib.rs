@@ -3,6 +3,7 @@
 pub mod commands;
 pub mod completions;
 mod released;
+pub mod renew_secrets;
 pub mod server;
 pub mod usage;
 

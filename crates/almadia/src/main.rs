@@ -5,7 +5,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use almadia::{commands, completions, server, usage};
+use almadia::{commands, completions, renew_secrets, server, usage};
 use almadia_client::{cert, error, global, login};
 use almadia_testbed::demo;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -56,6 +56,8 @@ Examples:
     Demo(demo::Flags),
     #[command(flatten)]
     Client(commands::ClientCommand),
+    /// Keep snapshots in a directory or an S3 bucket.
+    Backup(almadia_backup::BackupArguments),
     /// Measure any etcd v3 cluster, or two side by side.
     Bench(Box<almadia_bench::BenchArguments>),
     /// Make certificates for tests and small set-ups, and show them.
@@ -64,6 +66,12 @@ Examples:
     /// Print the completion script of a shell.
     #[command(visible_alias = "completion")]
     Completions(completions::CompletionsArguments),
+    /// Write the man pages into a directory, for packages.
+    #[command(hide = true)]
+    ManPages { directory: std::path::PathBuf },
+    /// Issue and renew certificates in Secrets, for the chart.
+    #[command(hide = true)]
+    RenewSecrets(renew_secrets::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -84,6 +92,16 @@ fn main() -> ExitCode {
         Command::Demo(flags) => demo::run(flags, program.global.output),
         Command::Client(command) => commands::run(&command, &program.global, &program.login),
         Command::Bench(arguments) => almadia_bench::run(&arguments, &program.global),
+        Command::Backup(arguments) => almadia_backup::run(&arguments, &program.global, &program.login),
+        Command::RenewSecrets(arguments) => almadia_client::finish(renew_secrets::run(arguments)),
+        Command::ManPages { directory } => {
+            let written = clap_mangen::generate_to(Program::command(), directory);
+            almadia_client::finish(
+                written
+                    .map(|()| error::EXIT_OK)
+                    .map_err(error::CommandError::failed),
+            )
+        }
         Command::Cert(command) => cert::run(&command, program.global.output),
         Command::Completions(arguments) => {
             let printed = completions::run(&arguments, &mut Program::command());

@@ -88,6 +88,10 @@ const GRANTED: &[(&str, &[&str])] = &[
         "almadia-bench",
         &["almadia-server", "almadia-etcd", "almadia-client"],
     ),
+    (
+        "almadia-backup",
+        &["almadia-member", "almadia-etcd", "almadia-client"],
+    ),
     ("almadia-testbed", &["almadia-etcd", "almadia-client"]),
     (
         "almadia",
@@ -99,6 +103,7 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-etcd",
             "almadia-client",
             "almadia-bench",
+            "almadia-backup",
             "almadia-testbed",
         ],
     ),
@@ -137,7 +142,13 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
     ),
     (
         "clap",
-        &["almadia-client", "almadia-bench", "almadia-testbed", "almadia"],
+        &[
+            "almadia-client",
+            "almadia-bench",
+            "almadia-backup",
+            "almadia-testbed",
+            "almadia",
+        ],
         "flags belong to the program",
     ),
     (

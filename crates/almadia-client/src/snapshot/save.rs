@@ -148,13 +148,39 @@ pub(crate) async fn download(
     format: Format,
     cluster: &Cluster,
 ) -> Result<Saved, CommandError> {
+    // A member sends etcd's format to a request without Almadia's metadata.
+    let request = || match format {
+        Format::Almadia => patient_request(SnapshotRequest {}),
+        Format::Etcd => Request::new(SnapshotRequest {}),
+    };
+    download_by(&request, file, path, cluster).await
+}
+
+/// Writes a checked snapshot to `file` and returns its bytes. The member counts it as a backup only after `ReportBackup`.
+pub async fn download_for_backup(
+    file: &mut File,
+    path: &Path,
+    cluster: &Cluster,
+) -> Result<u64, CommandError> {
+    let request = || {
+        let mut request = patient_request(SnapshotRequest {});
+        request
+            .metadata_mut()
+            .insert(almadia_etcd::proto::BACKUP_JOB, 1.into());
+        request
+    };
+    Ok(download_by(&request, file, path, cluster).await?.bytes)
+}
+
+async fn download_by(
+    request: &(dyn Fn() -> Request<SnapshotRequest> + Sync),
+    file: &mut File,
+    path: &Path,
+    cluster: &Cluster,
+) -> Result<Saved, CommandError> {
     let answer = cluster
         .call(Repeat::Freely, |channel| {
-            // A member sends etcd's format to a request without Almadia's metadata.
-            let message = match format {
-                Format::Almadia => patient_request(SnapshotRequest {}),
-                Format::Etcd => Request::new(SnapshotRequest {}),
-            };
+            let message = request();
             async move {
                 MaintenanceClient::new(channel)
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)

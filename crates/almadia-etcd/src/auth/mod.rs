@@ -5,16 +5,23 @@
 pub(crate) mod base64;
 mod login_throttle;
 mod password;
+mod root;
 mod secrets;
 mod token;
 
+pub use root::{RootPassword, password_in};
 pub use token::{Jwt, JwtError, TokenKind};
 
 use crate::metrics::Bounds;
+use almadia_command::AuthEnable;
 use login_throttle::LoginThrottle;
 use password::Passwords;
 use std::time::Duration;
 pub(crate) use token::{Tokens, now_ms};
+use tonic::Status;
+
+/// Bytes of the secret that tokens are signed with, as long as the code it makes.
+const TOKEN_SECRET_BYTES: usize = 32;
 
 /// Settings of logins. Defaults are etcd's.
 #[derive(Clone, Debug)]
@@ -55,4 +62,13 @@ impl Access {
             login_throttle: LoginThrottle::new(config.failed_logins_max, metrics.logins_refused.clone()),
         }
     }
+}
+
+/// Draws the secret that signs tokens.
+pub(crate) fn draw_secret() -> Result<AuthEnable, Status> {
+    let mut secret = vec![0; TOKEN_SECRET_BYTES];
+    aws_lc_rs::rand::fill(&mut secret).map_err(|_| Status::internal("the system has no randomness"))?;
+    Ok(AuthEnable {
+        token_secret: secret.into(),
+    })
 }

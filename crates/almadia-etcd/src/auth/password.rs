@@ -20,7 +20,7 @@ const TURNS: u32 = 8;
 
 /// bcrypt ignores bytes beyond this. Longer passwords are rejected when they are set, as in etcd, and truncated when
 /// they are checked.
-const PASSWORD_BYTES_MAX: usize = 72;
+pub(super) const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Hashes that clients supplied may have this cost, or that of our own hashes: a higher one would keep a processor busy
 /// for minutes per login (at cost 31 for days).
@@ -111,7 +111,7 @@ impl Passwords {
             done
         });
         // Only a runtime that goes down gives the work up.
-        done.await.map_err(|_| ApiError::Stopped)
+        request_trace::hashing(done).await.map_err(|_| ApiError::Stopped)
     }
 }
 

@@ -47,6 +47,11 @@ impl Call {
         position::is_asked_for(&self.headers)
     }
 
+    /// Whether the client is `almadia backup`.
+    pub(crate) fn is_from_backup_job(&self) -> bool {
+        self.headers.contains_key(crate::proto::BACKUP_JOB)
+    }
+
     /// The identity that the request claims.
     pub(crate) fn caller(&self) -> Caller {
         Caller::of(&self.headers, &self.extensions)

@@ -1,5 +1,6 @@
 //! Counts health checks and backups.
 
+use crate::proto::almadia_v1::ReportBackupRequest;
 use almadia_metrics::{Counter, Family, Gauge, Histogram, metrics};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,6 +18,9 @@ metrics! {
             => "etcd_server_healthchecks_total", "The total number of each kind of healthcheck.";
         last_backup: Gauge
             => "almadia_last_backup_timestamp_seconds", "When the last backup was taken whole from this member; 0 for none since it was started.";
+        backup_jobs: Family<Gauge> = Family::new(&["result", "task"], Gauge::default)
+            .showing(&["failure", "create"]).showing(&["success", "create"]).showing(&["failure", "verify"]).showing(&["success", "verify"])
+            => "almadia_backup_job_timestamp_seconds", "When `almadia backup` last reported this result to this member; 0 for never since it was started.";
         backups: Histogram = Histogram::doubling(Duration::from_millis(10), 17)
             => "etcd_disk_backend_snapshot_duration_seconds", "The latency distribution of backend snapshots.";
     }
@@ -39,12 +43,32 @@ impl Probes {
         self.checks.with(&[name, status, kind]).inc();
     }
 
-    /// Counts a backup that was sent whole, in this time.
-    pub(crate) fn note_backup(&self, took: Duration) {
+    /// Counts a snapshot that was sent whole, in this time. A job's snapshot is a backup only when the job has stored it.
+    pub(crate) fn note_backup(&self, took: Duration, is_for_job: bool) {
         self.backups.note(took);
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.last_backup.set(since.as_secs());
+        if !is_for_job {
+            self.last_backup.set(unix_seconds());
+        }
     }
+
+    /// Records the result of `almadia backup`.
+    pub(crate) fn note_backup_job(&self, report: ReportBackupRequest) {
+        let labels = [
+            if report.has_failed { "failure" } else { "success" },
+            if report.is_drill { "verify" } else { "create" },
+        ];
+        self.backup_jobs.with(&labels).set(unix_seconds());
+        if !report.has_failed && !report.is_drill {
+            self.last_backup.set(unix_seconds());
+        }
+    }
+}
+
+fn unix_seconds() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs()
 }
 
 #[cfg(test)]
@@ -64,7 +88,7 @@ mod tests {
         assert_eq!((count("success"), count("error")), (1, 1));
         assert_eq!(probes.check.with(&["non_learner", "readyz"]).get(), 0);
         assert_eq!(probes.last_backup.get(), 0);
-        probes.note_backup(Duration::from_secs(3));
+        probes.note_backup(Duration::from_secs(3), false);
         assert_eq!(probes.backups.read().sum, 3.0);
         assert!(probes.last_backup.get() > 1_700_000_000);
     }

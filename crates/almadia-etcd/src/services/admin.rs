@@ -30,6 +30,7 @@ pub(crate) async fn serve<B: Backend>(
         "Cluster" => call.unary(shared, cluster).await,
         "Slow" => call.unary(shared, slow).await,
         "Import" => call.unary(shared, import).await,
+        "ReportBackup" => call.unary(shared, report_backup).await,
         "Isolate" => call.unary(shared, faults::isolate).await,
         "Heal" => call.unary(shared, faults::heal).await,
         "Faults" => call.unary(shared, faults::faults).await,
@@ -151,6 +152,16 @@ async fn import<B: Backend>(
         }),
         position: Some(written.position),
     })
+}
+
+async fn report_backup<B: Backend>(
+    shared: &Shared<B>,
+    caller: Caller,
+    result: pb::ReportBackupRequest,
+) -> Result<Replied<Plain<pb::ReportBackupResponse>>, Status> {
+    shared.permitted(&caller, Need::Root).await?;
+    shared.metrics.probes.note_backup_job(result);
+    Ok(Replied::unlogged(Plain(pb::ReportBackupResponse {})))
 }
 
 fn slow_call(request: SlowRequest) -> pb::SlowCall {

@@ -200,7 +200,7 @@ impl Answered {
     fn end<B: Backend>(self, log: &SlowLog, backend: &B, failed: bool) {
         let ended = Instant::now();
         let took = ended.duration_since(self.begun);
-        if !log.is_slow(took) {
+        if !log.is_slow(took.saturating_sub(self.trace.hashing)) {
             return;
         }
         let trace = &self.trace;

@@ -25,6 +25,8 @@ pub(crate) struct RequestTrace {
     pub(super) is_large: bool,
     /// Time with a name that the log's timestamps do not give.
     pub(super) spent: Spent,
+    /// Time in bcrypt, which is slow on purpose; the wait for a turn is not part of it.
+    pub(super) hashing: Duration,
     /// It was asked to wait, for a turn or for space: that says nothing about this member.
     pub(crate) waits: bool,
 }
@@ -94,23 +96,28 @@ pub(crate) fn waits() {
 
 /// Spends its time on a password.
 pub(crate) async fn on_password<A>(work: impl Future<Output = A>) -> A {
-    timed(work, |spent| &mut spent.password).await
+    timed(work, |trace| &mut trace.spent.password).await
+}
+
+/// Spends its time in bcrypt.
+pub(crate) async fn hashing<A>(work: impl Future<Output = A>) -> A {
+    timed(work, |trace| &mut trace.hashing).await
 }
 
 /// Spends its time on a change of the cluster.
 pub(crate) async fn on_change<A>(work: impl Future<Output = A>) -> A {
-    timed(work, |spent| &mut spent.change).await
+    timed(work, |trace| &mut trace.spent.change).await
 }
 
 /// Spends its time on a question to the leader.
 pub(crate) async fn on_leader<A>(work: impl Future<Output = A>) -> A {
-    timed(work, |spent| &mut spent.leader).await
+    timed(work, |trace| &mut trace.spent.leader).await
 }
 
-async fn timed<A>(work: impl Future<Output = A>, part: impl FnOnce(&mut Spent) -> &mut Duration) -> A {
+async fn timed<A>(work: impl Future<Output = A>, part: impl FnOnce(&mut RequestTrace) -> &mut Duration) -> A {
     let begun = Instant::now();
     let answer = work.await;
-    note(|trace| *part(&mut trace.spent) += begun.elapsed());
+    note(|trace| *part(trace) += begun.elapsed());
     answer
 }
 

@@ -27,6 +27,7 @@ const PLAIN_ANSWER: &[u8] =
 #[derive(Debug)]
 pub struct Acceptor {
     live: Reloadable<ServerConfig>,
+    peer_hosts: Vec<String>,
     files: TlsFiles,
 }
 
@@ -69,7 +70,16 @@ impl Acceptor {
             config.alpn_protocols.clone_from(&protocols);
             Ok(config)
         })?;
-        Ok(Self { live, files })
+        Ok(Self {
+            live,
+            files,
+            peer_hosts: Vec::new(),
+        })
+    }
+
+    /// Names the hosts that a wildcard in a peer's certificate may stand for.
+    pub(super) fn expecting(self, peer_hosts: Vec<String>) -> Self {
+        Self { peer_hosts, ..self }
     }
 
     /// With default settings.
@@ -137,7 +147,7 @@ impl Acceptor {
         if self.files.skips_origin {
             return Ok(());
         }
-        san_check::check(certificate, address)
+        san_check::check(certificate, address, &self.peer_hosts)
             .await
             .map_err(HandshakeFailure::Refused)
     }

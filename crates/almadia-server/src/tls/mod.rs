@@ -17,6 +17,7 @@ mod pem;
 mod reload;
 mod revocation;
 mod san_check;
+pub mod secrets;
 mod settings;
 mod signature;
 mod suites;
@@ -71,7 +72,9 @@ impl Certificates {
         let (mut peers, mut dialer) = (None, None);
         if let Some(files) = peer_files {
             dialer = Some(Arc::new(Connector::for_peers(&files, tls)?));
-            peers = Some(Arc::new(Acceptor::open(files, tls, &[])?));
+            peers = Some(Arc::new(
+                Acceptor::open(files, tls, &[])?.expecting(config.hosts_of_peers()),
+            ));
         }
         let mut watching = reload::Watching::default();
         for changing in clients.iter().chain(&peers) {

@@ -16,17 +16,13 @@ const LOOK_UP_MAX: Duration = Duration::from_secs(2);
 const NAMES_MAX: usize = 32;
 
 /// Checks it; the error describes the mismatch.
-pub(super) async fn check(certificate: &Facts, address: IpAddr) -> Result<(), String> {
+pub(super) async fn check(certificate: &Facts, address: IpAddr, peer_hosts: &[String]) -> Result<(), String> {
     let address = address.to_canonical();
     let (names, addresses) = (&certificate.dns_names, &certificate.addresses);
     if names.is_empty() && addresses.is_empty() || addresses.contains(&address) {
         return Ok(());
     }
-    for name in names
-        .iter()
-        .filter(|name| !name.starts_with("*."))
-        .take(NAMES_MAX)
-    {
+    for name in candidates(names, peer_hosts) {
         let found = timeout(LOOK_UP_MAX, lookup_host((name.as_str(), 0))).await;
         if let Ok(Ok(mut found)) = found
             && found.any(|found| found.ip().to_canonical() == address)
@@ -48,6 +44,15 @@ pub(super) async fn check(certificate: &Facts, address: IpAddr) -> Result<(), St
         "it comes from {address}, which its certificate is not for ({}); --peer-skip-client-san-verification lets it in",
         shown.join(", ")
     ))
+}
+
+/// The names to look up. A reverse lookup returns one name, and a pod has one for each Service: so wildcards stand for the known peers too.
+fn candidates<'a>(names: &'a [String], peer_hosts: &'a [String]) -> Vec<&'a String> {
+    let (wildcards, exact): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.starts_with("*."));
+    let covered = peer_hosts
+        .iter()
+        .filter(|host| wildcards.iter().any(|name| is_name_of(name, host)));
+    covered.chain(exact.into_iter().take(NAMES_MAX)).collect()
 }
 
 /// The host name that DNS has for an address.
@@ -85,6 +90,17 @@ mod tests {
             is_authority: false,
             usages: Vec::new(),
         }
+    }
+
+    async fn check(certificate: &Facts, address: IpAddr) -> Result<(), String> {
+        super::check(certificate, address, &[]).await
+    }
+
+    #[test]
+    fn a_wildcard_stands_for_the_peers_that_it_covers() {
+        let names = ["store", "*.peers.svc"].map(str::to_owned);
+        let peers = ["a-0.peers.svc", "a-1.elsewhere.svc"].map(str::to_owned);
+        assert_eq!(candidates(&names, &peers), ["a-0.peers.svc", "store"]);
     }
 
     /// Row B12.4: where a peer may come from by its certificate. Only names of this machine are looked up.

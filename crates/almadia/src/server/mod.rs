@@ -28,6 +28,8 @@ mod values;
 mod web;
 mod yaml;
 
+use almadia_etcd::RootPassword;
+use almadia_server::config::ApiObject;
 pub use config::Settings;
 pub use flags::{Flags, called_as_etcd, version_as_etcd, with_two_dashes};
 pub use log::{LogFormat, LogOutput};
@@ -53,15 +55,36 @@ impl ConfigError {
 /// # Errors
 /// The first invalid setting.
 pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
-    let text = |text: std::ffi::OsString| text.into_string().ok();
-    let environment: Vec<(String, String)> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((text(name)?, text(value)?)))
-        .collect();
-    let mut values = Values::gather(&flags.given, &environment, |path| std::fs::read(path))?;
+    load_with_password(flags).map(|(settings, _)| settings)
+}
+
+/// The password stays out of [`Settings`], which may be printed.
+fn load_with_password(flags: &Flags) -> Result<(Settings, Option<RootPassword>), ConfigError> {
+    let mut values = Values::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
     values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
     let mut settings = Settings::from_values(&values)?;
     settings.read_keys(|path| std::fs::read(path))?;
-    Ok(settings)
+    let password = values.text("root-password-file").map(|path| {
+        let content = std::fs::read(path).map_err(|error| error.to_string())?;
+        RootPassword::read(&content, settings.edge.auth.bcrypt_cost)
+    });
+    // Without the path: it may be the password, given by mistake.
+    let password = password
+        .transpose()
+        .map_err(|reason| ConfigError::new(format!("--root-password-file: {reason}")))?;
+    Ok((settings, password))
+}
+
+/// An object in the namespace of this process's pod.
+pub(crate) fn object_beside_pod(name: &str) -> Result<ApiObject, &'static str> {
+    values::Pod::of(&environment()).object(name)
+}
+
+fn environment() -> Vec<(String, String)> {
+    let text = |text: std::ffi::OsString| text.into_string().ok();
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((text(name)?, text(value)?)))
+        .collect()
 }
 
 /// Runs a member until it must stop; the exit code is 2 when the settings are invalid.

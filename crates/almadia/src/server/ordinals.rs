@@ -10,9 +10,6 @@ use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};
 use almadia_server::tls::TlsSettings;
 use almadia_server::url::{ClientUrl, Url};
 
-/// The directory where Kubernetes mounts the credentials of a pod's service account.
-const ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-
 const PEER_PORT: u64 = 2380;
 const CLIENT_PORT: u16 = 2379;
 
@@ -206,17 +203,10 @@ pub fn leader_label(values: &Values) -> Result<Option<ApiObject>, ConfigError> {
 
 /// An API object in the pod's own namespace, for this setting.
 fn api_object(values: &Values, setting: &str, name: &str) -> Result<ApiObject, ConfigError> {
-    let missing = "POD_NAMESPACE is needed in the environment (downward API: metadata.namespace)";
-    let namespace = values.pod.namespace.clone();
-    let namespace = namespace.ok_or_else(|| complain(values, setting, missing))?;
-    let missing = "KUBERNETES_SERVICE_HOST is not in the environment: this is no pod";
-    let api = values.pod.api.clone();
-    Ok(ApiObject {
-        api: api.ok_or_else(|| complain(values, setting, missing))?,
-        account: ACCOUNT_DIRECTORY.into(),
-        namespace,
-        name: name.to_owned(),
-    })
+    values
+        .pod
+        .object(name)
+        .map_err(|missing| complain(values, setting, missing))
 }
 
 #[cfg(test)]
@@ -339,7 +329,7 @@ mod tests {
         assert_eq!(config.initial_state, InitialState::Existing);
         let statefulset = ApiObject {
             api: "https://10.96.0.1:443".into(),
-            account: ACCOUNT_DIRECTORY.into(),
+            account: "/var/run/secrets/kubernetes.io/serviceaccount".into(),
             namespace: "stores".into(),
             name: "almadia".into(),
         };

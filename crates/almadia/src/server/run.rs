@@ -6,7 +6,7 @@ use super::Flags;
 use super::faults::{Switch, tell_of_cuts};
 use super::log;
 use super::metrics::ProcessMetrics;
-use almadia_etcd::{CertificateName, Connection, Limits, ReadError, Served};
+use almadia_etcd::{CertificateName, Connection, Limits, ReadError, RootPassword, Served};
 use almadia_member::Member;
 use almadia_server::clients::{ClientListener, Entrance};
 use almadia_server::{ServerError, Started, Starting};
@@ -30,8 +30,8 @@ const READY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs a member until it must stop.
 pub fn run(flags: &Flags) -> ExitCode {
-    let settings = match super::load(flags) {
-        Ok(settings) => settings,
+    let (settings, root) = match super::load_with_password(flags) {
+        Ok(loaded) => loaded,
         Err(error) => return complain(&error, ExitCode::from(EXIT_USAGE)),
     };
     if let Err(error) = log::start(&settings) {
@@ -44,7 +44,7 @@ pub fn run(flags: &Flags) -> ExitCode {
     fit_to_files(&mut edge.limits);
     let faults = settings.fault_injection;
     let serve = Box::new(move |starting| {
-        Box::pin(serve(starting, edge, faults)) as Pin<Box<dyn Future<Output = ()>>>
+        Box::pin(serve(starting, edge, faults, root)) as Pin<Box<dyn Future<Output = ()>>>
     });
     match almadia_server::run_from_start(&settings.server, serve) {
         Ok(()) => {
@@ -63,7 +63,12 @@ fn complain(error: &dyn std::error::Error, code: ExitCode) -> ExitCode {
 }
 
 /// Serves clients from the first moment until a stop is requested.
-async fn serve(starting: Starting, edge: almadia_etcd::Config, fault_injection: bool) {
+async fn serve(
+    starting: Starting,
+    edge: almadia_etcd::Config,
+    fault_injection: bool,
+    root: Option<RootPassword>,
+) {
     let Starting {
         clients,
         state,
@@ -72,11 +77,16 @@ async fn serve(starting: Starting, edge: almadia_etcd::Config, fault_injection: 
     } = starting;
     let (addresses, others) = (addresses(&clients), others(&clients));
     let (mut config, stopping) = (edge.clone(), stop.clone());
+    let progress = state.clone();
     let member = async move {
         let Ok(Started { member, who, metrics }) = started.await else {
             // The start has failed, and the process ends.
             return std::future::pending().await;
         };
+        if let Some(root) = root {
+            progress.waits_for("a leader, to enable access control (--root-password-file)");
+            root.enforce(&member).await;
+        }
         config.sources.0.push(Arc::new(ProcessMetrics {
             member: member.clone(),
             server: metrics,

@@ -79,6 +79,7 @@ const OWN: &[&str] = &[
     "max-leases",
     "max-failed-logins",
     "memory-budget-bytes",
+    "root-password-file",
     "enable-console",
     "enable-fault-injection",
     "slow-request-threshold",
@@ -341,6 +342,11 @@ pub const SETTINGS: &[Setting] = &[
         "max-leases",
         "COUNT",
         "Most leases in the store [default: 1000000]",
+    ),
+    used(
+        "root-password-file",
+        "FILE",
+        "Serve only with access control; where it is off, give root this password and enable it",
     ),
     used(
         "max-failed-logins",

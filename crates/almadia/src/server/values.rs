@@ -8,6 +8,7 @@ use super::file::{self, Entry};
 use super::suggestion::{self, concerns_safety};
 use super::table::{self, Setting, Value};
 use almadia_client::read;
+use almadia_server::config::ApiObject;
 use std::collections::BTreeMap;
 
 /// An unknown name in the file counts as a typing mistake if it is at most this many changes from a known one.
@@ -60,8 +61,27 @@ pub struct Values {
     pub warnings: Vec<String>,
 }
 
+/// The directory where Kubernetes mounts the credentials of a pod's service account.
+const ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
 impl Pod {
-    fn of(environment: &[(String, String)]) -> Self {
+    /// An object in the pod's namespace; the error names what the environment lacks.
+    pub(super) fn object(&self, name: &str) -> Result<ApiObject, &'static str> {
+        Ok(ApiObject {
+            namespace: self
+                .namespace
+                .clone()
+                .ok_or("POD_NAMESPACE is needed in the environment (downward API: metadata.namespace)")?,
+            api: self
+                .api
+                .clone()
+                .ok_or("KUBERNETES_SERVICE_HOST is not in the environment: this is no pod")?,
+            account: ACCOUNT_DIRECTORY.into(),
+            name: name.to_owned(),
+        })
+    }
+
+    pub(super) fn of(environment: &[(String, String)]) -> Self {
         let find = |wanted: &str| {
             let found = environment
                 .iter()

@@ -3,22 +3,19 @@
 mod roles;
 mod users;
 
-use crate::auth::now_ms;
+use crate::auth::{draw_secret, now_ms};
 use crate::backend::Backend;
 use crate::context::{Call, Caller, Replied, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::Plain;
-use almadia_command::{Actor, AuthChange, AuthChangeKind, AuthDisable, AuthEnable, Command, Kind};
+use almadia_command::{Actor, AuthChange, AuthChangeKind, AuthDisable, Command, Kind};
 use almadia_store::AuthRefusal;
 use std::sync::Arc;
 use std::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
-
-/// Bytes of the secret that tokens are signed with, as long as the code it makes.
-const TOKEN_SECRET_BYTES: usize = 32;
 
 /// Serves a method, if it is one of this service.
 pub(crate) async fn serve<B: Backend>(
@@ -73,14 +70,6 @@ async fn enable<B: Backend>(
     let kind = AuthChangeKind::Enable(draw_secret()?);
     let answer = |header| pb::AuthEnableResponse { header };
     Ok(shared.change(&caller, kind, 0, answer).await?)
-}
-
-fn draw_secret() -> Result<AuthEnable, Status> {
-    let mut secret = vec![0; TOKEN_SECRET_BYTES];
-    aws_lc_rs::rand::fill(&mut secret).map_err(|_| Status::internal("the system has no randomness"))?;
-    Ok(AuthEnable {
-        token_secret: secret.into(),
-    })
 }
 
 async fn disable<B: Backend>(

@@ -46,6 +46,7 @@ enum Source {
 
 /// Opens a snapshot and streams it.
 pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
+    let is_for_job = call.is_from_backup_job();
     let source = match open(shared, call).await {
         Ok(source) => source,
         Err(status) => return status.into_http(),
@@ -56,7 +57,7 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
     let begun = Instant::now();
     tokio::spawn(async move {
         match send(source, &version, &pieces).await {
-            Ok(()) => probes.note_backup(begun.elapsed()),
+            Ok(()) => probes.note_backup(begun.elapsed(), is_for_job),
             Err(status) => drop(pieces.send(Err(status)).await),
         }
     });

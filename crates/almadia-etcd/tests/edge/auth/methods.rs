@@ -242,6 +242,7 @@ fn own() -> Vec<Case> {
         admin("almadia.v1.Admin/Log", Open::Root).comes_to("a double has no log"),
         admin("almadia.v1.Admin/Cluster", Open::Users).comes_to("there is no leader"),
         admin("almadia.v1.Admin/Slow", Open::Root),
+        admin("almadia.v1.Admin/ReportBackup", Open::Root),
         admin("almadia.v1.Admin/Import", Open::Root).comes_to(almadia_store::ImportRefusal::NotEmpty.text()),
         admin("almadia.v1.Admin/Faults", Open::Root),
         admin("almadia.v1.Admin/Isolate", Open::Root).comes_to(disabled),

@@ -86,6 +86,28 @@ async fn m7_4_a_password_takes_long_and_reads_do_not() {
     assert!(metric(at, &headers, "almadia_slow_requests_total{part=\"password\"} ").await >= 3.0);
 }
 
+/// bcrypt is slow on purpose.
+#[tokio::test]
+async fn the_time_in_bcrypt_makes_no_request_slow() {
+    let threshold = Duration::from_millis(10);
+    let scene = Scene::with(Config {
+        slow_request_threshold: Some(threshold),
+        ..Config::default()
+    })
+    .await;
+    with_users(scene.address).await;
+    let token = login(scene.address, "root", "r").await;
+    let headers = [("Authorization", token.as_str())];
+    let slow = metric(
+        scene.address,
+        &headers,
+        "almadia_slow_requests_total{part=\"password\"} ",
+    )
+    .await;
+    // A busy machine may delay one for another reason.
+    assert!(slow < 3.0, "all three hashes were counted");
+}
+
 /// Changes of the cluster wait for other members, not for a read.
 #[tokio::test]
 async fn m7_4_changes_of_the_cluster_have_words_of_their_own() {

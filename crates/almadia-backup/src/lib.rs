@@ -1,0 +1,197 @@
+//! Keeps snapshots in a directory or an S3 bucket: `almadia backup`.
+//!
+//! It deletes an old backup only after a new one is stored whole, and never a file that it has not named.
+
+mod bucket;
+mod place;
+mod restore;
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::error::CommandError;
+use almadia_client::foreground::Foreground;
+use almadia_client::global::Global;
+use almadia_client::interrupt::Interrupt;
+use almadia_client::login::{Login, LoginArguments};
+use almadia_client::output::{Report, size, table, tell};
+use almadia_client::snapshot::{save, status};
+use almadia_etcd::proto::almadia_v1::ReportBackupRequest;
+use almadia_etcd::proto::almadia_v1::admin_client::AdminClient;
+use place::Place;
+use serde_json::json;
+use tempfile::TempDir;
+
+/// The arguments of `almadia backup`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+A place is a directory or s3://BUCKET/FOLDER. For S3 set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION; outside AWS also AWS_ENDPOINT_URL.
+
+Examples:
+  almadia backup create /var/backups/almadia --keep 24
+  almadia backup verify s3://backups/almadia
+  almadia backup restore s3://backups/almadia --data-dir new.almadia")]
+pub struct BackupArguments {
+    #[command(subcommand)]
+    command: Command,
+    /// Repeat each request for this long while the S3 store is unreachable or busy.
+    #[arg(long, global = true, default_value = "3m", value_name = "TIME", value_parser = almadia_client::read::duration)]
+    retry_for: Duration,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Store a snapshot, then delete the oldest ones.
+    Create {
+        /// A directory or s3://BUCKET/FOLDER, one for each cluster.
+        place: PathBuf,
+        /// Keep this many backups [default: all].
+        #[arg(long, value_name = "COUNT")]
+        keep: Option<NonZeroUsize>,
+    },
+    /// List the backups, the oldest first.
+    List {
+        /// A directory or s3://BUCKET/FOLDER.
+        place: PathBuf,
+    },
+    /// Restore a backup into a temporary directory, as a drill.
+    Verify {
+        /// One backup, or a place for its newest.
+        place: PathBuf,
+        /// Report the result to a member, for its metrics.
+        #[arg(long)]
+        report: bool,
+    },
+    /// As `snapshot restore`; FILE may also be in a bucket, or a place for its newest backup.
+    Restore(Box<restore::Arguments>),
+}
+
+/// Runs the command.
+pub fn run(arguments: &BackupArguments, global: &Global, login: &LoginArguments) -> ExitCode {
+    // The S3 client logs each retry.
+    let log = tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .with_ansi(false)
+        .with_target(false);
+    let _log = tracing::subscriber::set_default(log.finish());
+    let command = async {
+        let output = global.print_as()?;
+        let cluster = Cluster::new(global)?.with_login(Login::new(login)?);
+        let mut interrupt = Interrupt::new()?;
+        // Dropping the work removes its temporary files.
+        let report = tokio::select! {
+            report = execute(arguments, &cluster) => report?,
+            _ = interrupt.wait() => return Err(CommandError::failed("interrupted")),
+        };
+        report.print(output).map(|()| report.exit_code)
+    };
+    almadia_client::finish(Foreground::new().and_then(|foreground| foreground.block_on(command)))
+}
+
+async fn execute(arguments: &BackupArguments, cluster: &Cluster) -> Result<Report, CommandError> {
+    let open = |place| Place::open(place, arguments.retry_for);
+    match &arguments.command {
+        Command::Create { place, keep } => {
+            let outcome = async { create(&open(place)?, *keep, cluster).await }.await;
+            report(
+                cluster,
+                ReportBackupRequest {
+                    is_drill: false,
+                    has_failed: outcome.is_err(),
+                },
+            )
+            .await;
+            outcome
+        }
+        Command::Verify {
+            place,
+            report: reports,
+        } => {
+            let outcome = async { verify(&open(place)?).await }.await;
+            if *reports {
+                report(
+                    cluster,
+                    ReportBackupRequest {
+                        is_drill: true,
+                        has_failed: outcome.is_err(),
+                    },
+                )
+                .await;
+            }
+            outcome
+        }
+        Command::List { place } => list(&open(place)?).await,
+        Command::Restore(restore) => restore::run(restore, arguments.retry_for).await,
+    }
+}
+
+async fn create(
+    place: &Place,
+    keep: Option<NonZeroUsize>,
+    cluster: &Cluster,
+) -> Result<Report, CommandError> {
+    // First, so that wrong credentials cost no snapshot, and a wrong clock cannot make the new backup the oldest.
+    let earlier = place.list().await?;
+    let name = place::new_name();
+    let mut file = place.stage()?;
+    let path = file.path().to_owned();
+    let bytes = save::download_for_backup(file.as_file_mut(), &path, cluster).await?;
+    place.store(file, &name).await?;
+    let expired = keep.map_or(0, |keep| (earlier.len() + 1).saturating_sub(keep.get()));
+    for old in earlier.keys().take(expired) {
+        place.delete(old).await?;
+    }
+    let text = format!(
+        "{place}/{name}: {} stored, {expired} older deleted\n",
+        size(bytes.cast_signed())
+    );
+    Ok(Report::new(
+        text,
+        json!({ "name": name, "bytes": bytes, "deleted": expired }),
+    ))
+}
+
+async fn list(place: &Place) -> Result<Report, CommandError> {
+    let backups = place.list().await?;
+    let rows: Vec<_> = backups
+        .iter()
+        .map(|(name, bytes)| vec![name.clone(), size(bytes.cast_signed())])
+        .collect();
+    let json = backups
+        .iter()
+        .map(|(name, bytes)| json!({ "name": name, "bytes": bytes }))
+        .collect();
+    Ok(Report::new(table(&["NAME", "SIZE"], &rows), json))
+}
+
+async fn verify(place: &Place) -> Result<Report, CommandError> {
+    let scratch = TempDir::new().map_err(cannot_use(&std::env::temp_dir()))?;
+    let file = place.fetch(scratch.path()).await?;
+    status::run(&status::StatusArguments { file })
+}
+
+/// A lost report fails no backup: the alert about old backups covers it.
+async fn report(cluster: &Cluster, result: ReportBackupRequest) {
+    let sent = cluster.call(Repeat::Freely, |channel| async move {
+        AdminClient::new(channel).report_backup(result).await
+    });
+    if let Err(error) = sent.await {
+        tell(format!(
+            "almadia: no member has this result in its metrics: {error}"
+        ));
+    }
+}
+
+fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
+    move |error| CommandError::failed(format!("cannot use {}: {error}", path.display()))
+}
+
+/// Makes a rename in it survive a power loss.
+fn sync_directory(path: &Path) -> Result<(), CommandError> {
+    std::fs::File::open(path)
+        .and_then(|directory| directory.sync_all())
+        .map_err(cannot_use(path))
+}

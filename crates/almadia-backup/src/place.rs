@@ -1,0 +1,192 @@
+//! Names, lists, stores and deletes the backups of a directory or a bucket.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fmt, fs, io};
+
+use almadia_client::error::CommandError;
+use almadia_client::output::tell;
+use chrono::{NaiveDateTime, Utc};
+use tempfile::NamedTempFile;
+
+use crate::bucket::Bucket;
+use crate::{cannot_use, sync_directory};
+
+/// Names sort by time.
+const NAME: &str = "almadia-%Y%m%dT%H%M%S%.3fZ.db";
+
+const UNFINISHED: &str = ".almadia-unfinished-";
+
+/// An unfinished file that has not grown for this long was left by a killed command.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+
+pub(crate) enum Place {
+    Directory(PathBuf),
+    Bucket(Bucket),
+}
+
+pub(crate) fn new_name() -> String {
+    Utc::now().format(NAME).to_string()
+}
+
+impl Place {
+    pub(crate) fn open(place: &Path, retry_for: Duration) -> Result<Self, CommandError> {
+        match place.to_string_lossy().trim().split_once(":/") {
+            None => Ok(Self::Directory(place.components().collect())),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
+                Bucket::open(rest, retry_for).map(Self::Bucket)
+            }
+            Some((scheme, _)) => Err(CommandError::usage(format!(
+                "{scheme}:// is no place for backups: name a directory, or s3://BUCKET/FOLDER with the store's address in AWS_ENDPOINT_URL"
+            ))),
+        }
+    }
+
+    /// The backups with their bytes, the oldest first.
+    pub(crate) async fn list(&self) -> Result<BTreeMap<String, u64>, CommandError> {
+        let mut files = match self {
+            Self::Directory(path) => files_in(path)
+                .map_err(cannot_use(path))?
+                .into_iter()
+                .map(|(name, file)| (name, file.len()))
+                .collect(),
+            Self::Bucket(bucket) => bucket.list().await?,
+        };
+        files.retain(|name, _| NaiveDateTime::parse_from_str(name, NAME).is_ok());
+        Ok(files)
+    }
+
+    /// An empty file for [`Place::store`] that only its owner can read.
+    pub(crate) fn stage(&self) -> Result<NamedTempFile, CommandError> {
+        let directory = match self {
+            Self::Directory(path) => path.clone(),
+            Self::Bucket(_) => std::env::temp_dir(),
+        };
+        let cannot = cannot_use(&directory);
+        fs::create_dir_all(&directory).map_err(&cannot)?;
+        for (name, file) in files_in(&directory).map_err(&cannot)? {
+            let age = file.modified().map_err(&cannot)?.elapsed().unwrap_or_default();
+            if name.starts_with(UNFINISHED) && age > ABANDONED_AFTER {
+                // It may be another user's.
+                let _ = fs::remove_file(directory.join(name));
+            }
+        }
+        NamedTempFile::with_prefix_in(UNFINISHED, &directory).map_err(cannot)
+    }
+
+    /// The name appears only when all bytes are stored.
+    pub(crate) async fn store(&self, file: NamedTempFile, name: &str) -> Result<(), CommandError> {
+        match self {
+            Self::Directory(path) => {
+                file.as_file().sync_all().map_err(cannot_use(path))?;
+                file.persist(path.join(name))
+                    .map_err(|error| cannot_use(path)(error.error))?;
+                sync_directory(path)
+            }
+            Self::Bucket(bucket) => bucket.upload(file.path(), name).await,
+        }
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> Result<(), CommandError> {
+        match self {
+            Self::Directory(path) => fs::remove_file(path.join(name)).map_err(cannot_use(path)),
+            Self::Bucket(bucket) => bucket.delete(name).await,
+        }
+    }
+
+    /// The newest backup here, else the file that this place itself names. It is downloaded to `scratch` if need be.
+    pub(crate) async fn fetch(&self, scratch: &Path) -> Result<PathBuf, CommandError> {
+        let newest = self.list().await?.into_keys().next_back();
+        if let Some(name) = &newest {
+            tell(format!("almadia: the newest backup is {self}/{name}"));
+        }
+        let file = match self {
+            Self::Directory(path) => {
+                Some(newest.map_or(path.clone(), |name| path.join(name))).filter(|file| file.is_file())
+            }
+            Self::Bucket(bucket) => bucket.download(newest.as_deref(), scratch).await?,
+        };
+        file.ok_or_else(|| {
+            CommandError::failed(format!(
+                "there is no backup at {self}; give any other snapshot by its whole name"
+            ))
+        })
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory(path) => path.display().fmt(f),
+            Self::Bucket(bucket) => bucket.fmt(f),
+        }
+    }
+}
+
+fn files_in(directory: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
+    if !directory.is_dir() {
+        return Ok(Vec::new());
+    }
+    let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+    // A file may vanish meanwhile.
+    Ok(entries
+        .iter()
+        .filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?)))
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::SystemTime;
+
+    fn open(path: impl AsRef<Path>) -> Result<Place, CommandError> {
+        Place::open(path.as_ref(), Duration::ZERO)
+    }
+
+    #[tokio::test]
+    async fn only_whole_backups_are_listed_and_the_newest_is_fetched() {
+        let root = tempfile::tempdir().unwrap();
+        let place = open(root.path()).unwrap();
+        let (old, new) = ("almadia-20200101T000000.000Z.db", new_name());
+        for name in [&new, old, "almadia-mine.db", &format!("{old}.gz")] {
+            place.store(place.stage().unwrap(), name).await.unwrap();
+        }
+        let _unfinished = place.stage().unwrap();
+        assert_eq!(
+            Vec::from_iter(place.list().await.unwrap().into_keys()),
+            [old, &new]
+        );
+        assert_eq!(place.fetch(root.path()).await.unwrap(), root.path().join(new));
+        let mine = root.path().join("almadia-mine.db");
+        assert_eq!(open(&mine).unwrap().fetch(root.path()).await.unwrap(), mine);
+    }
+
+    #[test]
+    fn the_file_of_a_killed_command_goes_and_that_of_a_running_one_stays() {
+        let root = tempfile::tempdir().unwrap();
+        let place = open(root.path()).unwrap();
+        let (killed, running) = (place.stage().unwrap(), place.stage().unwrap());
+        killed.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        place.stage().unwrap();
+        assert!(!killed.path().exists() && running.path().exists());
+    }
+
+    #[test]
+    fn an_address_is_never_taken_for_a_directory() {
+        for place in [
+            "https://user:hidden@store/bucket",
+            "gs://bucket",
+            "s3://",
+            "s3://key:hidden@bucket",
+            "s3://key:hid/den@bucket",
+        ] {
+            let error = open(place).err().expect(place).to_string();
+            assert!(
+                error.contains("s3://BUCKET/FOLDER") && !error.contains("hid"),
+                "{error}"
+            );
+        }
+    }
+}

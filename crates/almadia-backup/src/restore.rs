@@ -1,0 +1,148 @@
+//! Restores a backup so that the data directory appears whole or not at all.
+//!
+//! In a set only the first member restores, as a cluster of one, and the others join it. Restored ids derive from the backup: a member
+//! that restored again after losing its disk would vote under its old id, without its log.
+
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::time::Duration;
+
+use almadia_client::error::CommandError;
+use almadia_client::output::{Report, tell};
+use almadia_client::snapshot::restore::{self, RestoreArguments};
+use almadia_member::Phase;
+use almadia_member::naming::MEMBERS_MAX;
+use futures_util::future::join_all;
+use serde_json::json;
+
+use crate::place::Place;
+use crate::{cannot_use, sync_directory};
+
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    snapshot: RestoreArguments,
+    /// For an init container: the members' metrics URL with %d for the ordinal. Only NAME-0 restores, and only if no member has data.
+    #[arg(long, value_name = "URL", requires = "cluster_size")]
+    metrics_pattern: Option<String>,
+    /// The number of those members.
+    #[arg(long, value_name = "COUNT", requires = "metrics_pattern", value_parser = clap::value_parser!(u32).range(1..=i64::from(MEMBERS_MAX)))]
+    cluster_size: Option<u32>,
+}
+
+pub(crate) async fn run(arguments: &Arguments, retry_for: Duration) -> Result<Report, CommandError> {
+    let snapshot = &arguments.snapshot;
+    let directory = std::path::absolute(&snapshot.data_dir).map_err(cannot_use(&snapshot.data_dir))?;
+    let has_data = directory.exists()
+        && fs::read_dir(&directory)
+            .map_err(cannot_use(&directory))?
+            .next()
+            .is_some();
+    let skip = |reason: &str| {
+        Ok(Report::new(
+            format!("not restored: {reason}\n"),
+            json!({ "skipped": reason }),
+        ))
+    };
+    match arguments.metrics_pattern.as_deref().zip(arguments.cluster_size) {
+        None if has_data => Err(CommandError::failed(format!(
+            "{} is not empty: name a new data directory",
+            directory.display()
+        ))),
+        Some(_) if has_data => skip("this member has data"),
+        Some(_) if !snapshot.name.ends_with("-0") => skip("this member gets its data from the leader"),
+        Some((pattern, size)) if has_cluster(pattern, size).await? => {
+            skip("the cluster exists, and this member joins it")
+        }
+        _ => restore_whole(&Place::open(&snapshot.file, retry_for)?, snapshot, &directory).await,
+    }
+}
+
+async fn restore_whole(
+    place: &Place,
+    snapshot: &RestoreArguments,
+    directory: &Path,
+) -> Result<Report, CommandError> {
+    let scratch = directory.with_added_extension("restoring");
+    let cannot = cannot_use(&scratch);
+    if scratch.exists() {
+        fs::remove_dir_all(&scratch).map_err(&cannot)?;
+    }
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&scratch)
+        .map_err(&cannot)?;
+    let outcome = async {
+        let staged = RestoreArguments {
+            file: place.fetch(&scratch).await?,
+            data_dir: scratch.join(".data"),
+            ..snapshot.clone()
+        };
+        let mut json = restore::run(&staged)?.json;
+        fs::rename(&staged.data_dir, directory).map_err(cannot_use(directory))?;
+        sync_directory(&directory.join(".."))?;
+        json["data_dir"] = directory.display().to_string().into();
+        let text = format!(
+            "{}: restored at revision {} with {} keys\n",
+            directory.display(),
+            json["revision"],
+            json["keys"]
+        );
+        Ok(Report::new(text, json))
+    }
+    .await;
+    fs::remove_dir_all(&scratch).map_err(cannot)?;
+    outcome
+}
+
+/// Waits until another member belongs to a cluster, or all wait to bootstrap one. A silent member may have data.
+async fn has_cluster(pattern: &str, size: u32) -> Result<bool, CommandError> {
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only([])
+        .timeout(ANSWER_MAX)
+        .build()
+        .map_err(CommandError::failed)?;
+    let urls: Vec<String> = (1..size)
+        .map(|ordinal| pattern.replace("%d", &ordinal.to_string()))
+        .collect();
+    let mut awaited = None;
+    loop {
+        let phases = join_all(urls.iter().map(|url| phase(&client, url))).await;
+        if phases
+            .iter()
+            .any(|phase| matches!(phase, Some(Phase::Member | Phase::Learner)))
+        {
+            return Ok(true);
+        }
+        let Some(unknown) = phases.iter().position(|phase| *phase != Some(Phase::Founding)) else {
+            return Ok(false);
+        };
+        if awaited.replace(unknown) != Some(unknown) {
+            tell(format!(
+                "almadia: waiting for {} to say whether it has data",
+                urls[unknown]
+            ));
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+async fn phase(client: &reqwest::Client, url: &str) -> Option<Phase> {
+    let metrics = client
+        .get(format!("{url}/metrics"))
+        .send()
+        .await
+        .ok()?
+        .text()
+        .await
+        .ok()?;
+    Phase::ALL
+        .into_iter()
+        .find(|phase| metrics.contains(&format!("{}{{state=\"{}\"}} 1", Phase::METRIC, phase.name())))
+}

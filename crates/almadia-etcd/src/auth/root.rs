@@ -1,0 +1,104 @@
+//! Creates the user root and enables access control before a member serves its first client.
+
+use super::draw_secret;
+use super::password::PASSWORD_BYTES_MAX;
+use crate::backend::Backend;
+use almadia_command::{
+    AuthChange, AuthChangeKind, AuthEnable, Command, Kind, UserAdd, UserChangePassword, UserRole,
+};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// Between two attempts, while there is no leader.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The password of `--root-password-file`, hashed.
+pub struct RootPassword {
+    hash: Bytes,
+    enable: AuthEnable,
+}
+
+/// The password in a file's content, without a byte order mark and the line's end.
+///
+/// # Errors
+/// The reason, which never contains the password.
+pub fn password_in(content: &[u8]) -> Result<&str, String> {
+    let text = str::from_utf8(content).map_err(|_| "it is not UTF-8")?;
+    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains(['\n', '\0']) {
+        return Err(format!(
+            "it must have one line of 1 to {PASSWORD_BYTES_MAX} bytes"
+        ));
+    }
+    Ok(password)
+}
+
+impl RootPassword {
+    /// Reads a file's content.
+    ///
+    /// # Errors
+    /// The reason, which never contains the password.
+    pub fn read(content: &[u8], bcrypt_cost: u32) -> Result<Self, String> {
+        let password = password_in(content)?;
+        Ok(Self {
+            hash: bcrypt::hash(password, bcrypt_cost)
+                .map_err(|error| error.to_string())?
+                .into(),
+            enable: draw_secret().map_err(|status| status.message().to_owned())?,
+        })
+    }
+
+    /// Returns once this member has access control enabled. It changes nothing in a cluster that has it already.
+    pub async fn enforce(&self, backend: &impl Backend) {
+        let is_enabled = || backend.view().auth().is_enabled();
+        while !is_enabled() {
+            if backend.read_barrier().await.is_ok() && !is_enabled() {
+                self.propose(backend).await;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// All members may do this at once. The commands have no actor, so the store refuses them after the first `Enable`.
+    async fn propose(&self, backend: &impl Backend) {
+        let root = || "root".to_owned();
+        for change in [
+            AuthChangeKind::UserAdd(UserAdd {
+                name: root(),
+                password_hash: self.hash.clone(),
+                no_password: false,
+            }),
+            // Any client may have added a root while the cluster was open.
+            AuthChangeKind::UserChangePassword(UserChangePassword {
+                name: root(),
+                password_hash: self.hash.clone(),
+            }),
+            AuthChangeKind::UserGrantRole(UserRole {
+                user: root(),
+                role: root(),
+            }),
+            AuthChangeKind::Enable(self.enable.clone()),
+        ] {
+            let kind = Some(Kind::Auth(AuthChange { kind: Some(change) }));
+            if backend.propose(Command { kind, actor: None }).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_has_one_password_whichever_editor_saved_it() {
+        for content in ["p:ß word", "p:ß word\n", "\u{feff}p:ß word\r\n"] {
+            let hash = RootPassword::read(content.as_bytes(), 4).unwrap().hash;
+            assert!(bcrypt::verify("p:ß word", str::from_utf8(&hash).unwrap()).unwrap());
+        }
+        for content in [&b"\n"[..], b"one\ntwo", b"\xff\xfea\0", b"a\0b\0", &[b'a'; 73]] {
+            assert!(RootPassword::read(content, 4).is_err(), "{content:?}");
+        }
+    }
+}

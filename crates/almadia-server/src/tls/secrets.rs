@@ -1,0 +1,128 @@
+//! Issues and renews a cluster's certificates in Kubernetes Secrets.
+//!
+//! The Secrets must exist, so that a Role can name them: `create` cannot be limited to a name.
+
+use super::certificate::{Facts, now};
+use super::issue::{self, IssueError, Issued, Wish};
+use crate::config::ApiObject;
+use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const RIGHT: Right = Right {
+    verbs: "get and patch",
+    kind: "Secret",
+};
+
+/// A new authority would lock out every client at once, so it outlasts the cluster.
+const AUTHORITY_VALIDITY: Duration = Duration::from_secs(50 * 365 * 24 * 60 * 60);
+
+/// Returns the authority in this Secret; makes one if the Secret is empty.
+///
+/// # Errors
+/// The reason, in one line.
+pub async fn authority(secret: &ApiObject) -> Result<Issued, String> {
+    let found = get(secret).await?;
+    if let (Some(certificate), Some(key)) = (field(&found, "tls.crt"), field(&found, "tls.key")) {
+        return Ok(Issued { certificate, key });
+    }
+    let issued = issue::authority(&secret.name, AUTHORITY_VALIDITY).map_err(|error| error.to_string())?;
+    patch(secret, content(&found, &issued, &issued)).await?;
+    Ok(issued)
+}
+
+/// Puts a new certificate into this Secret if it needs one; true if it did.
+///
+/// # Errors
+/// The reason, in one line.
+pub async fn renew(secret: &ApiObject, wish: &Wish, authority: &Issued) -> Result<bool, String> {
+    match renewal(&get(secret).await?, wish, authority, now()).map_err(|error| error.to_string())? {
+        Some(content) => patch(secret, content).await.map(|()| true),
+        None => Ok(false),
+    }
+}
+
+/// None while the certificate fits and has a third of the wished validity left.
+fn renewal(found: &Value, wish: &Wish, authority: &Issued, now: i64) -> Result<Option<Value>, IssueError> {
+    let issued = issue::signed(wish, authority)?;
+    let both = field(found, "tls.crt")
+        .as_deref()
+        .and_then(facts)
+        .zip(facts(&issued.certificate));
+    let fits = both.is_some_and(|(old, new)| {
+        BTreeSet::from_iter(old.hosts()) == BTreeSet::from_iter(new.hosts())
+            && old.not_after - now > wish.validity.as_secs().cast_signed() / 3
+    });
+    let stays = fits && field(found, "ca.crt").as_ref() == Some(&authority.certificate);
+    Ok((!stays).then(|| content(found, &issued, authority)))
+}
+
+fn facts(pem: &str) -> Option<Facts> {
+    let first = almadia_pem::read(pem.as_bytes()).ok()?.into_iter().next()?;
+    Facts::read(&first.bytes.into()).ok()
+}
+
+fn field(secret: &Value, name: &str) -> Option<String> {
+    String::from_utf8(BASE64_STANDARD.decode(secret["data"][name].as_str()?).ok()?).ok()
+}
+
+/// With the version that was read, so that of two jobs only one makes the authority.
+fn content(found: &Value, issued: &Issued, authority: &Issued) -> Value {
+    let encode = |text| BASE64_STANDARD.encode(text);
+    json!({
+        "metadata": { "resourceVersion": found["metadata"]["resourceVersion"] },
+        "data": { "tls.crt": encode(&issued.certificate), "tls.key": encode(&issued.key), "ca.crt": encode(&authority.certificate) },
+    })
+}
+
+fn path(secret: &ApiObject) -> String {
+    format!("/api/v1/namespaces/{}/secrets/{}", secret.namespace, secret.name)
+}
+
+async fn get(secret: &ApiObject) -> Result<Value, String> {
+    let mut answer = Conversation::get(secret, RIGHT, &path(secret)).await?;
+    let bytes = timeout(ANSWER_MAX, answer.whole())
+        .await
+        .map_err(|_| "no answer in time")??;
+    serde_json::from_slice(&bytes).map_err(|error| format!("the API's answer is no Secret: {error}"))
+}
+
+async fn patch(secret: &ApiObject, content: Value) -> Result<(), String> {
+    Conversation::patch(secret, RIGHT, &path(secret), content.to_string())
+        .await
+        .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_renewed_when_it_is_old_or_names_or_authority_change() {
+        const DAY: i64 = 86_400;
+        let [authority, other] = ["a", "b"].map(|name| issue::authority(name, AUTHORITY_VALIDITY).unwrap());
+        let wish = |hosts: &str| Wish {
+            name: "store".to_owned(),
+            hosts: hosts.split(' ').map(str::to_owned).collect(),
+            purpose: issue::Purpose::Server,
+            validity: Duration::from_hours(90 * 24),
+        };
+        let empty = json!({ "metadata": { "resourceVersion": "7" } });
+        let secret = renewal(&empty, &wish("a b ::1"), &authority, now())
+            .unwrap()
+            .unwrap();
+        assert_eq!(secret["metadata"], empty["metadata"]);
+        let renews = |hosts, authority, days| {
+            renewal(&secret, &wish(hosts), authority, now() + days * DAY)
+                .unwrap()
+                .is_some()
+        };
+        assert!(!renews("0::1 b a", &authority, 59));
+        assert!(renews("a b ::1", &authority, 61));
+        assert!(renews("a b c ::1", &authority, 0));
+        assert!(renews("a b ::1", &other, 0));
+    }
+}

@@ -1,0 +1,75 @@
+//! Runs the chart's job for self-signed certificates: `almadia renew-secrets`.
+
+use std::time::Duration;
+
+use almadia_client::error::{CommandError, EXIT_OK};
+use almadia_client::foreground::Foreground;
+use almadia_client::output::print;
+use almadia_server::tls::issue::{Purpose, Wish};
+use almadia_server::tls::secrets;
+
+/// The arguments of `almadia renew-secrets`.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// The Secrets are NAME-ca-tls, NAME-server-tls, NAME-peer-tls and NAME-root-tls.
+    name: String,
+    /// Names and addresses by which clients reach members.
+    #[arg(long, required = true, value_delimiter = ',')]
+    server_hosts: Vec<String>,
+    /// Names by which members reach each other.
+    #[arg(long, required = true, value_delimiter = ',')]
+    peer_hosts: Vec<String>,
+    /// The common name of the peers' certificate.
+    #[arg(long)]
+    peer_name: String,
+    /// The validity of a certificate.
+    #[arg(long)]
+    days: u16,
+}
+
+/// Runs the command.
+pub fn run(arguments: Arguments) -> Result<u8, CommandError> {
+    let Arguments {
+        name,
+        server_hosts,
+        peer_hosts,
+        peer_name,
+        days,
+    } = arguments;
+    let secret =
+        |part| crate::server::object_beside_pod(&format!("{name}-{part}-tls")).map_err(CommandError::usage);
+    let validity = Duration::from_hours(24 * u64::from(days));
+    let wanted = [
+        ("server", Purpose::Server, name.clone(), server_hosts),
+        ("peer", Purpose::Peer, peer_name, peer_hosts),
+        ("root", Purpose::Client, "root".to_owned(), Vec::new()),
+    ];
+    Foreground::new()?.block_on(async {
+        let authority = secrets::authority(&secret("ca")?)
+            .await
+            .map_err(CommandError::failed)?;
+        for (part, purpose, name, hosts) in wanted {
+            let (secret, wish) = (
+                secret(part)?,
+                Wish {
+                    name,
+                    hosts,
+                    purpose,
+                    validity,
+                },
+            );
+            let is_new = secrets::renew(&secret, &wish, &authority)
+                .await
+                .map_err(CommandError::failed)?;
+            print(
+                format!(
+                    "{}: {}\n",
+                    secret.name,
+                    if is_new { "issued" } else { "still valid" }
+                )
+                .as_bytes(),
+            )?;
+        }
+        Ok(EXIT_OK)
+    })
+}
