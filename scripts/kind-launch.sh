@@ -21,7 +21,7 @@ kubectl rollout status statefulset/almadia --timeout=180s || { kubectl get pods 
 # Pods cannot be changed, only made anew.
 for pod in client test; do
     kubectl delete pod "almadia-$pod" --ignore-not-found --grace-period=1 >/dev/null
-    sed "s#localhost:5001/\(almadia/[a-z]*\):.*#localhost:$registry_port/\1:${TAG:-$(sed -n 's/^appVersion: //p' deploy/chart/Chart.yaml)}#" "deploy/kubernetes/$pod-pod.yaml" | kubectl apply -f - >/dev/null
+    sed "s#localhost/\(almadia/[a-z]*\):.*#localhost:$registry_port/\1:${TAG:-$(sed -n 's/^appVersion: //p' deploy/chart/Chart.yaml)}#" "deploy/kubernetes/$pod-pod.yaml" | kubectl apply -f - >/dev/null
 done
 kubectl wait --for=jsonpath='{.status.phase}'=Succeeded pod/almadia-client --timeout=60s >/dev/null || { kubectl logs almadia-client --all-containers; fail "the client's check failed"; }
 kubectl logs almadia-client

@@ -1,7 +1,8 @@
 # Every value of this chart. A comment that begins with `--` is the value's line in README.md, which `scripts/chart/check.sh`
 # writes and checks; after a change run `UPDATE=1 scripts/chart/check.sh`.
 
-# -- How many members. It may be changed at any time, up or down, also with `kubectl scale`; odd numbers are sensible.
+# -- How many members. It may be changed at any time, up or down, also with `kubectl scale`; odd numbers are sensible. `null` leaves it to an
+# autoscaler: an upgrade keeps the live count, an install begins with one
 replicaCount: 3
 # -- Instead of the chart's name in the objects' names
 nameOverride: ""
@@ -15,8 +16,8 @@ commonLabels: {}
 commonAnnotations: {}
 
 image:
-  # -- Where the images are; `scripts/build-push.sh` puts them there
-  registry: localhost:5001
+  # -- Where the images are; `localhost` is for images that were imported on the nodes
+  registry: localhost
   # -- The server's image
   repository: almadia/server
   # -- Its tag; empty is the chart's appVersion
@@ -66,6 +67,14 @@ faultInjection:
   enabled: false
 
 tls:
+  # -- TLS for clients and peers, with certificates that a job issues and renews. A side with an `existingSecret` keeps that
+  selfSigned: false
+  # -- The same from cert-manager: `{name: …, kind: Issuer}`. The issuer must provide `ca.crt`
+  issuerRef: {}
+  # -- Validity of those certificates
+  days: 90
+  # -- More names or addresses by which clients reach the members
+  extraHosts: []
   client:
     # -- Name of a Secret with the server's certificate; empty serves clients without TLS
     existingSecret: ""
@@ -90,6 +99,60 @@ tls:
     caFile: ca.crt
     # -- Members must have a certificate of that CA (`--peer-client-cert-auth`)
     requireClientCertificate: true
+
+auth:
+  rbac:
+    # -- A Secret with root's password. Members then serve only with access control
+    existingSecret: ""
+    # -- Its key; empty is `etcd-root-password`
+    existingSecretPasswordKey: ""
+    # -- The password itself, instead of a Secret
+    rootPassword: ""
+
+backup:
+  # -- A CronJob that takes backups
+  enabled: false
+  # -- Its schedule
+  schedule: "0 */6 * * *"
+  # -- How many backups are kept
+  keep: 28
+  # -- `s3://BUCKET/FOLDER`, a folder for each cluster; empty is a volume
+  to: ""
+  # -- Schedule of a drill that restores the newest backup into a temporary directory; empty is none
+  drillSchedule: ""
+  # -- An existing ServiceAccount for these jobs, for a cloud's workload identity
+  serviceAccountName: ""
+  volume:
+    # -- A claim of yours; empty makes one that outlasts the release
+    existingClaim: ""
+    # -- Its storage class; empty is that of `persistence`
+    storageClass: ""
+    # -- Its access modes
+    accessModes: [ReadWriteOnce]
+    # -- Its size
+    size: 8Gi
+
+restore:
+  # -- Start a new cluster from this snapshot of Almadia or etcd, or from the newest backup in this folder: `s3://…`, or a path on the claim
+  from: ""
+  # -- The claim with the backup; all members mount it
+  existingClaim: ""
+  # -- Added to the revision, so that clients that watch list again
+  bumpRevision: 0
+
+s3:
+  # -- The URL of the store for `backup` and `restore`; empty is AWS
+  endpoint: ""
+  # -- Its region
+  region: ""
+  # -- A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`
+  existingSecret: ""
+  # -- A Secret with the store's `ca.crt`
+  caSecret: ""
+  # -- Encryption at the store: AES256 or aws:kms; empty is the bucket's default
+  encryption: ""
+  # -- The key, with aws:kms
+  kmsKeyId: ""
 
 containerPorts:
   # -- The clients' port
@@ -148,13 +211,15 @@ resources:
 priorityClassName: ""
 # -- Seconds until a pod that is to stop is killed; a stop takes less than 10
 terminationGracePeriodSeconds: 30
-# -- Seconds between the end being announced and SIGTERM, so that no new connection is sent there
+# -- Seconds between the end being announced and SIGTERM, so that no new connection is sent there; from Kubernetes 1.30 on
 preStopSleepSeconds: 2
 # -- Seconds a member must have been ready before a rolling update goes on
 minReadySeconds: 5
 # -- Update strategy of the StatefulSet
 updateStrategy: { type: RollingUpdate }
-# -- Parallel or OrderedReady. Parallel is safe: a cluster is founded only when every initial member has said that it is empty
+# -- Refuse an upgrade that would restart a member while the quorum needs it
+guardQuorum: true
+# -- OrderedReady works for one member only. Parallel is safe: a cluster is founded only when every initial member has said that it is empty
 podManagementPolicy: Parallel
 
 startupProbe:
@@ -184,7 +249,7 @@ pdb:
   maxUnavailable: 1
 
 # -- Two members on one host: `hard` never, `soft` if it cannot be helped, empty leaves it to the scheduler
-podAntiAffinityPreset: hard
+podAntiAffinityPreset: soft
 topologySpread:
   # -- Spread the members over zones
   enabled: true
@@ -192,6 +257,8 @@ topologySpread:
   topologyKey: topology.kubernetes.io/zone
   # -- ScheduleAnyway or DoNotSchedule
   whenUnsatisfiable: ScheduleAnyway
+# -- Rules of your own, instead of `topologySpread`
+topologySpreadConstraints: []
 # -- Affinity of the members, instead of the preset
 affinity: {}
 # -- Labels a node must have, also for the pods of `helm test` and the toolbox
@@ -241,6 +308,12 @@ networkPolicy:
   clients: []
   # -- NetworkPolicyPeers that may scrape metrics, with `allowExternal: false`
   scrapers: []
+  # -- For a namespace that denies by default: let the release's pods reach the members, and the ports of DNS, the Kubernetes API and `s3.endpoint`
+  egress: false
+  # -- More rules for that
+  extraEgress: []
+  # -- Open port 15008 for Istio's ambient mode. Its tunnel reaches every port, so use peer TLS or an AuthorizationPolicy
+  istioAmbient: false
 
 monitoring:
   # -- Job that the members are scraped as and that the alerts look for; empty for the Service's name. Rules and dashboards made for etcd look for `etcd` in it: `almadia-etcd` serves both
@@ -284,6 +357,8 @@ sidecars: []
 # -- Containers before it
 initContainers: []
 # -- Objects that go with the release, as YAML texts or maps; templates are resolved
+extraObjects: []
+# -- Another name for them
 extraDeploy: []
 # -- Changes of any object: list of `{kind, name (optional), patch}`; the patch is merged in, lists are replaced
 patches: []
@@ -301,6 +376,3 @@ toolbox:
   repository: almadia/client
   # -- Its tag; empty is the server's
   tag: ""
-
-# -- Certificates by bitnami/etcd's names; for these and more of them see "Coming from bitnami/etcd"
-auth: {}

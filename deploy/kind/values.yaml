@@ -3,3 +3,4 @@ faultInjection: { enabled: true }
 tests: { disruptive: true }
 tolerations: [{ key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule }]
 image: { pullPolicy: Always }
+podAntiAffinityPreset: hard

@@ -17,6 +17,7 @@ spec:
   ingress:
   - ports:
     - port: 2380
+    - port: 2381
     - port: 2379
     from:
     - podSelector:
@@ -180,12 +181,14 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-          - topologyKey: kubernetes.io/hostname
-            labelSelector:
-              matchLabels:
-                app.kubernetes.io/name: almadia
-                app.kubernetes.io/component: member
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            podAffinityTerm:
+              topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: almadia
+                  app.kubernetes.io/component: member
       topologySpreadConstraints:
       - maxSkew: 1
         topologyKey: topology.kubernetes.io/zone
@@ -196,7 +199,7 @@ spec:
             app.kubernetes.io/component: member
       containers:
       - name: almadia
-        image: localhost:5001/almadia/server:0.1.0
+        image: localhost/almadia/server:0.1.0
         imagePullPolicy: IfNotPresent
         args:
         - server

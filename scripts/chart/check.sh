@@ -11,8 +11,8 @@ need_helm
 need_schemas
 
 chart=deploy/chart
-# The oldest that the chart says it takes, one that is widespread, and the newest there is a schema for.
-releases=(1.30 1.34 1.37)
+# Of the golden files.
+releases=(1.34)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 fail() { echo "chart: $*" >&2; exit 1; }
@@ -27,10 +27,25 @@ same() {
 
 # Nobody says which template is rendered first, and each may need a value that bitnami/etcd calls otherwise.
 for file in "$chart"/templates/*.yaml "$chart"/templates/tests/*.yaml "$chart/templates/NOTES.txt"; do
-    [[ $(head -n 1 "$file") == '{{- include "almadia.bitnami" . '* ]] || fail "$file does not begin with {{- include \"almadia.bitnami\" . }}"
+    [[ $(head -n 1 "$file") == '{{- include "almadia.values" . '* ]] || fail "$file does not begin with {{- include \"almadia.values\" . }}"
 done
 
-"$helm" lint --strict "$chart" >"$work/lint" 2>&1 || { cat "$work/lint" >&2; fail "helm lint"; }
+helms=("$helm")
+if helm4=$(need_helm4 && echo "$program"); then helms+=("$helm4"); else echo "chart: Helm 4 is NOT tried"; fi
+for one in "${helms[@]}"; do
+    for values in "$chart"/golden/*.values.yaml; do
+        "$one" lint --strict "$chart" -f "$values" >"$work/lint" 2>&1 || { cat "$work/lint" >&2; fail "$one lint $values"; }
+    done
+    for release in 1.{28..37}; do
+        helm=$one render -f "$chart/golden/production.values.yaml" --kube-version "$release.0" |
+            "$python" scripts/chart/objects.py validate "Helm $("$one" version --short)" "$release"
+    done
+done
+
+# `helm upgrade --reuse-values` from the first release has none of the newer defaults.
+render --set backup=null,restore=null,s3=null,auth.rbac=null,extraObjects=null,guardQuorum=null,tls.days=null | cmp - <(render) || fail "earlier values render otherwise"
+render --set replicaCount=null --show-only templates/statefulset.yaml >"$work/unscaled"
+if grep -q 'replicas:' "$work/unscaled"; then fail "replicaCount null sets replicas"; fi
 
 count=0
 for values in "$chart"/golden/*.values.yaml; do
@@ -69,7 +84,7 @@ notes --set containerPorts.client=12379
 noted "status --cluster --endpoints http://127.0.0.1:12379"
 notes --set replicaCount=1 --set tls.client.existingSecret=store
 noted "a cluster of one member"
-noted "exec deployment/almadia-toolbox -- almadia status --cluster   (first: "
+noted "set toolbox.enabled"
 notes --set raft.targetSize=file
 noted "fewer: see"
 notes -f "$chart/golden/bitnami.values.yaml"

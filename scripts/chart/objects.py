@@ -18,7 +18,7 @@ import yaml
 MONITORING = "monitoring.coreos.com/v1"
 RELABELING = {"sourceLabels", "separator", "targetLabel", "regex", "modulus", "replacement", "action"}
 ENDPOINT = {"port", "path", "scheme", "tlsConfig", "interval", "scrapeTimeout", "honorLabels", "relabelings", "metricRelabelings"}
-HELM_LABELS = ("helm.sh/chart", "app.kubernetes.io/managed-by", "app.kubernetes.io/instance")
+HELM_LABELS = ("helm.sh/chart", "app.kubernetes.io/managed-by", "app.kubernetes.io/instance", "almadia/pod-checksum")
 LABEL_VALUE = re.compile(r"([A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?)?")
 HEAD = """# Written by `UPDATE=1 scripts/chart/check.sh` from deploy/chart with its default values; change it there.
 """
@@ -74,6 +74,9 @@ def validate(name, releases):
         for value in document["metadata"].get("labels", {}).values():
             if not LABEL_VALUE.fullmatch(value):
                 sys.exit(f"{name}: {label}: {value} cannot be the value of a label")
+        if document["apiVersion"] == "cert-manager.io/v1":
+            # scripts/kubernetes gives these to cert-manager itself.
+            continue
         if document["apiVersion"] == MONITORING:
             if fault := monitoring_fault(document):
                 sys.exit(f"{name}: {label}: {fault}")
@@ -90,7 +93,7 @@ def validate(name, releases):
 def without_helm(value):
     """Labels that only Helm reads are dropped, in selectors and templates too."""
     if isinstance(value, dict):
-        return {key: without_helm(part) for key, part in value.items() if key not in HELM_LABELS}
+        return {key: without_helm(part) for key, part in value.items() if key not in HELM_LABELS and (key != "annotations" or without_helm(part))}
     if isinstance(value, list):
         return [without_helm(part) for part in value]
     return value

@@ -10,6 +10,15 @@ groups:
           summary: No member of {{ $labels.job }} knows a leader.
           description: Writes and linearizable reads wait or fail. No majority of the members can talk to each other, or their disks do not answer.
           runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadianoleader
+      - alert: AlmadiaAbsent
+        expr: absent(up{job=~".*almadia.*"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus knows no member of Almadia.
+          description: All pods are gone, or they are no longer discovered. No other alert can fire.
+          runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiaabsent
       - alert: AlmadiaMemberCutOff
         expr: (etcd_server_has_leader{job=~".*almadia.*"} == 0) and on (job, namespace) (max by (job, namespace) (etcd_server_has_leader{job=~".*almadia.*"}) == 1)
         for: 2m
@@ -168,6 +177,15 @@ groups:
           summary: No backup was taken of {{ $labels.job }} for a day and a half.
           description: As far as the members know, since none of them has sent a whole backup. Where backups are not wanted, silence this alert.
           runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiabackupold
+      - alert: AlmadiaBackupFailing
+        expr: max by (job, namespace, task) (max_over_time(almadia_backup_job_timestamp_seconds{job=~".*almadia.*", result="failure"}[7d])) > max by (job, namespace, task) (max_over_time(almadia_backup_job_timestamp_seconds{job=~".*almadia.*", result="success"}[7d]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last `almadia backup {{ $labels.task }}` of {{ $labels.job }} failed.
+          description: The job's log names the cause.
+          runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiabackupfailing
       - alert: AlmadiaCertificateExpiring
         expr: (min by (job, namespace, instance, purpose) (almadia_certificate_expiry_timestamp_seconds{job=~".*almadia.*"}) - time()) < 14 * 86400
         for: 1h

@@ -5,6 +5,12 @@
 moved:
   containerPorts.peer: raft.peers.port
   service.nodePorts.client: service.nodePort
+  disasterRecovery.enabled: backup.enabled
+  disasterRecovery.cronjob.schedule: backup.schedule
+  disasterRecovery.cronjob.snapshotHistoryLimit: backup.keep
+  disasterRecovery.pvc.existingClaim: backup.volume.existingClaim
+  disasterRecovery.pvc.size: backup.volume.size
+  disasterRecovery.pvc.storageClassName: backup.volume.storageClass
   global.imageRegistry: image.registry
   global.storageClass: persistence.storageClass
   metrics.podMonitor.enabled: monitoring.serviceMonitor.enabled
@@ -22,7 +28,9 @@ understood:
   global.compatibility.openshift.adaptSecurityContext: as in `openshift.enabled`
   livenessProbe.enabled, readinessProbe.enabled: false leaves the probe out
   "metrics.enabled, metrics.podAnnotations": annotations by which a Prometheus finds the pods; metrics are always there
-  topologySpreadConstraints: instead of `topologySpread`
+  auth.rbac.create, auth.rbac.enabled: true needs a password, as none is drawn; false leaves a given one unused
+  startFromSnapshot: as `restore`
+  disasterRecovery: takes backups; a lost majority is never restored by itself
   "hostAliases, schedulerName, runtimeClassName, shareProcessNamespace": fields of the pods
   "extraVolumeClaimTemplates, persistence.selector": more claims, and which volumes may serve them
   "service.clusterIP, .externalIPs, .externalTrafficPolicy, .extraPorts, .loadBalancerClass, .loadBalancerIP, .loadBalancerSourceRanges, .sessionAffinity, .sessionAffinityConfig, .clientPortNameOverride": fields of the Service for clients
@@ -42,8 +50,8 @@ ignored:
   automountServiceAccountToken: &token members get a token if they read their StatefulSet; `raft.targetSize`
   serviceAccount.automountServiceAccountToken: *token
   auth.token: tokens are signed with a key of the cluster's own
-  auth.rbac.allowNoneAuthentication: &users users are not made by the chart
-  usePasswordFiles: *users
+  auth.rbac.allowNoneAuthentication: a password decides it
+  usePasswordFiles: the password is always a file
   resourcesPreset: "`resources` allows as much as `small`; larger ones are refused"
   maxProcs: "`resources.limits.cpu`"
   pdb.minAvailable: "`pdb.maxUnavailable`, whatever the size is"
@@ -56,7 +64,6 @@ ignored:
   service.ports.metrics: *headless
   service.peerPortNameOverride: *headless
   service.metricsPortNameOverride: *headless
-  networkPolicy.extraEgress: going out is not limited
   metrics.useSeparateEndpoint: metrics are on the clients' port and on one of their own
   metrics.podMonitor.namespace: &own it is in the release's namespace
   metrics.prometheusRule.namespace: *own
@@ -66,12 +73,6 @@ ignored:
 
 # Refused where it is set, with these words.
 refused:
-  auth.rbac.create: &open users are not made by the chart, and a store without them would be open; leave it out and see docs/guides/users.md
-  auth.rbac.enabled: *open
-  auth.rbac.rootPassword: *open
-  auth.rbac.existingSecret: *open
-  startFromSnapshot: the chart restores nothing, and the store would be empty; leave it out and see docs/operating/backup.md
-  disasterRecovery: the chart makes no backups; leave it out and see docs/operating/backup.md
   namespaceOverride: say --namespace at the install instead
   configuration: &settings write its settings as extraEnvVars (ETCD_…) or extraArgs
   existingConfigmap: *settings

@@ -21,6 +21,7 @@ spec:
     # Members among themselves.
     - ports:
         - { port: 2390 }
+        - { port: 9090 }
         - { port: 2379 }
       from:
         - podSelector:
@@ -200,6 +201,8 @@ metadata:
     app.kubernetes.io/name: etcd
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-d9c7be26ae5dca0d
 spec:
   replicas: 3
   serviceName: almadia-etcd-peers
@@ -334,13 +337,19 @@ spec:
             runAsUser: 1001
           volumeMounts:
             - { name: data, mountPath: /var/lib/almadia }
-            - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
-            - { name: peer-tls, mountPath: /etc/almadia/tls/peer, readOnly: true }
+            - mountPath: /etc/almadia/tls/client
+              name: client-tls
+              readOnly: true
+            - mountPath: /etc/almadia/tls/peer
+              name: peer-tls
+              readOnly: true
       volumes:
         - name: client-tls
-          secret: { secretName: etcd-client-certs }
+          secret:
+            secretName: etcd-client-certs
         - name: peer-tls
-          secret: { secretName: etcd-peer-certs }
+          secret:
+            secretName: etcd-peer-certs
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -446,7 +455,9 @@ spec:
         runAsNonRoot: true
         runAsUser: 1001
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   containers:
     - name: test
       image: registry.example/almadia/server:0.1.0
@@ -477,10 +488,13 @@ spec:
         runAsNonRoot: true
         runAsUser: 1001
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   volumes:
-    - name: client-tls
-      secret: { secretName: etcd-client-certs }
+  - name: client-tls
+    secret:
+      secretName: etcd-client-certs
 ---
 # Source: almadia/templates/tests/verify.yaml
 apiVersion: v1
@@ -547,7 +561,9 @@ spec:
         runAsNonRoot: true
         runAsUser: 1001
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   containers:
     - name: test
       image: registry.example/almadia/server:0.1.0
@@ -578,7 +594,10 @@ spec:
         runAsNonRoot: true
         runAsUser: 1001
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   volumes:
-    - name: client-tls
-      secret: { secretName: etcd-client-certs }
+  - name: client-tls
+    secret:
+      secretName: etcd-client-certs

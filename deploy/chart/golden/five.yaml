@@ -21,6 +21,7 @@ spec:
     # Members among themselves.
     - ports:
         - { port: 7380 }
+        - { port: 7381 }
         - { port: 7379 }
       from:
         - podSelector:
@@ -156,6 +157,8 @@ metadata:
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-33223e5d135be071
 spec:
   replicas: 5
   serviceName: store-peers
@@ -193,13 +196,15 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: almadia
-                  app.kubernetes.io/instance: almadia
-                  app.kubernetes.io/component: member
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: almadia
+                    app.kubernetes.io/instance: almadia
+                    app.kubernetes.io/component: member
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -211,7 +216,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost:5001/almadia/server:0.1.0
+          image: localhost/almadia/server:0.1.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -323,7 +328,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -347,7 +352,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -399,7 +404,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -423,7 +428,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

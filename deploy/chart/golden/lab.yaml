@@ -21,6 +21,7 @@ spec:
     # Members among themselves.
     - ports:
         - { port: 2380 }
+        - { port: 2381 }
         - { port: 2379 }
       from:
         - podSelector:
@@ -182,6 +183,8 @@ metadata:
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-50fbc0fc97a7d3e5
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -241,7 +244,7 @@ spec:
           operator: Exists
       containers:
         - name: almadia
-          image: localhost:5001/almadia/server:0.1.0
+          image: localhost/almadia/server:0.1.0
           imagePullPolicy: Always
           args:
             - server
@@ -348,7 +351,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: Always
       args:
         - get
@@ -372,7 +375,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: Always
       args:
         - check
@@ -428,7 +431,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: Always
       args:
         - get
@@ -452,7 +455,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: Always
       args:
         - verify

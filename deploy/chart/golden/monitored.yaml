@@ -21,6 +21,7 @@ spec:
     # Members among themselves.
     - ports:
         - { port: 2380 }
+        - { port: 2381 }
         - { port: 2379 }
       from:
         - podSelector:
@@ -2212,6 +2213,8 @@ metadata:
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-c5dd2eeaac630565
 spec:
   replicas: 3
   serviceName: store-peers
@@ -2249,13 +2252,15 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: almadia
-                  app.kubernetes.io/instance: almadia
-                  app.kubernetes.io/component: member
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: almadia
+                    app.kubernetes.io/instance: almadia
+                    app.kubernetes.io/component: member
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -2267,7 +2272,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost:5001/almadia/server:0.1.0
+          image: localhost/almadia/server:0.1.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -2362,6 +2367,15 @@ spec:
             summary: No member of {{ $labels.job }} knows a leader.
             description: Writes and linearizable reads wait or fail. No majority of the members can talk to each other, or their disks do not answer.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadianoleader
+        - alert: AlmadiaAbsent
+          expr: absent(up{job="store-peers", namespace="default"})
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: Prometheus knows no member of Almadia.
+            description: All pods are gone, or they are no longer discovered. No other alert can fire.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiaabsent
         - alert: AlmadiaMemberCutOff
           expr: (etcd_server_has_leader{job="store-peers", namespace="default"} == 0) and on (job, namespace) (max by (job, namespace) (etcd_server_has_leader{job="store-peers", namespace="default"}) == 1)
           for: 2m
@@ -2520,6 +2534,15 @@ spec:
             summary: No backup was taken of {{ $labels.job }} for a day and a half.
             description: As far as the members know, since none of them has sent a whole backup. Where backups are not wanted, silence this alert.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiabackupold
+        - alert: AlmadiaBackupFailing
+          expr: max by (job, namespace, task) (max_over_time(almadia_backup_job_timestamp_seconds{job="store-peers", namespace="default", result="failure"}[7d])) > max by (job, namespace, task) (max_over_time(almadia_backup_job_timestamp_seconds{job="store-peers", namespace="default", result="success"}[7d]))
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: The last `almadia backup {{ $labels.task }}` of {{ $labels.job }} failed.
+            description: The job's log names the cause.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiabackupfailing
         - alert: AlmadiaCertificateExpiring
           expr: (min by (job, namespace, instance, purpose) (almadia_certificate_expiry_timestamp_seconds{job="store-peers", namespace="default"}) - time()) < 14 * 86400
           for: 1h
@@ -2607,7 +2630,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -2631,7 +2654,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -2683,7 +2706,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -2707,7 +2730,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

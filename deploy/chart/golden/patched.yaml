@@ -23,6 +23,7 @@ spec:
           app.kubernetes.io/name: almadia
     ports:
     - port: 2380
+    - port: 2381
     - port: 2379
   - ports:
     - port: 2379
@@ -199,6 +200,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
+    almadia/pod-checksum: sha256-724ee9080be89102
     example.com/ticket: "7"
   labels:
     app.kubernetes.io/component: member
@@ -281,7 +283,7 @@ spec:
             name: more
         - secretRef:
             name: secrets
-        image: localhost:5001/almadia/server:0.1.0
+        image: localhost/almadia/server:0.1.0
         imagePullPolicy: IfNotPresent
         lifecycle:
           preStop:
@@ -409,7 +411,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost:5001/almadia/server:0.1.0
+    image: localhost/almadia/server:0.1.0
     imagePullPolicy: IfNotPresent
     name: test
     resources:
@@ -439,7 +441,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost:5001/almadia/server:0.1.0
+    image: localhost/almadia/server:0.1.0
     imagePullPolicy: IfNotPresent
     name: wait
     resources:
@@ -493,7 +495,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost:5001/almadia/server:0.1.0
+    image: localhost/almadia/server:0.1.0
     imagePullPolicy: IfNotPresent
     name: test
     resources:
@@ -523,7 +525,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost:5001/almadia/server:0.1.0
+    image: localhost/almadia/server:0.1.0
     imagePullPolicy: IfNotPresent
     name: wait
     resources:

@@ -21,6 +21,7 @@ spec:
     # Members among themselves.
     - ports:
         - { port: 2380 }
+        - { port: 2381 }
         - { port: 2379 }
       from:
         - podSelector:
@@ -182,6 +183,8 @@ metadata:
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-59724e85187b6b86
 spec:
   replicas: 0
   serviceName: almadia-peers
@@ -219,13 +222,15 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: almadia
-                  app.kubernetes.io/instance: almadia
-                  app.kubernetes.io/component: member
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: almadia
+                    app.kubernetes.io/instance: almadia
+                    app.kubernetes.io/component: member
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -237,7 +242,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost:5001/almadia/server:0.1.0
+          image: localhost/almadia/server:0.1.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -339,7 +344,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -363,7 +368,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -415,7 +420,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -439,7 +444,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

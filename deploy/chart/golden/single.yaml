@@ -77,6 +77,8 @@ metadata:
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-4191f50be29f7a04
 spec:
   replicas: 1
   serviceName: almadia-peers
@@ -108,7 +110,7 @@ spec:
         {}
       containers:
         - name: almadia
-          image: localhost:5001/almadia/server:0.1.0
+          image: localhost/almadia/server:0.1.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -194,6 +196,15 @@ spec:
             summary: No member of {{ $labels.job }} knows a leader.
             description: Writes and linearizable reads wait or fail. No majority of the members can talk to each other, or their disks do not answer.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadianoleader
+        - alert: AlmadiaAbsent
+          expr: absent(up{job="almadia-etcd", namespace="default"})
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: Prometheus knows no member of Almadia.
+            description: All pods are gone, or they are no longer discovered. No other alert can fire.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiaabsent
         - alert: AlmadiaMemberCutOff
           expr: (etcd_server_has_leader{job="almadia-etcd", namespace="default"} == 0) and on (job, namespace) (max by (job, namespace) (etcd_server_has_leader{job="almadia-etcd", namespace="default"}) == 1)
           for: 2m
@@ -352,6 +363,15 @@ spec:
             summary: No backup was taken of {{ $labels.job }} for a day and a half.
             description: As far as the members know, since none of them has sent a whole backup. Where backups are not wanted, silence this alert.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiabackupold
+        - alert: AlmadiaBackupFailing
+          expr: max by (job, namespace, task) (max_over_time(almadia_backup_job_timestamp_seconds{job="almadia-etcd", namespace="default", result="failure"}[7d])) > max by (job, namespace, task) (max_over_time(almadia_backup_job_timestamp_seconds{job="almadia-etcd", namespace="default", result="success"}[7d]))
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: The last `almadia backup {{ $labels.task }}` of {{ $labels.job }} failed.
+            description: The job's log names the cause.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiabackupfailing
         - alert: AlmadiaCertificateExpiring
           expr: (min by (job, namespace, instance, purpose) (almadia_certificate_expiry_timestamp_seconds{job="almadia-etcd", namespace="default"}) - time()) < 14 * 86400
           for: 1h
@@ -432,7 +452,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -456,7 +476,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -502,7 +522,7 @@ spec:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
     - name: wait
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -526,7 +546,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost:5001/almadia/server:0.1.0
+      image: localhost/almadia/server:0.1.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

@@ -21,6 +21,7 @@ spec:
     # Members among themselves.
     - ports:
         - { port: 2380 }
+        - { port: 2381 }
         - { port: 2379 }
       from:
         - podSelector:
@@ -248,10 +249,13 @@ spec:
               - ALL
             readOnlyRootFilesystem: true
           volumeMounts:
-            - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+          - mountPath: /etc/almadia/tls/client
+            name: client-tls
+            readOnly: true
       volumes:
-        - name: client-tls
-          secret: { secretName: store-test }
+      - name: client-tls
+        secret:
+          secretName: store-test
 ---
 # Source: almadia/templates/statefulset.yaml
 apiVersion: apps/v1
@@ -265,6 +269,8 @@ metadata:
     app.kubernetes.io/name: almadia
     app.kubernetes.io/version: 0.1.0
     helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-d1675db266ccf34c
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -304,13 +310,15 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: almadia
-                  app.kubernetes.io/instance: almadia
-                  app.kubernetes.io/component: member
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: almadia
+                    app.kubernetes.io/instance: almadia
+                    app.kubernetes.io/component: member
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -388,13 +396,19 @@ spec:
             readOnlyRootFilesystem: true
           volumeMounts:
             - { name: data, mountPath: /var/lib/almadia }
-            - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
-            - { name: peer-tls, mountPath: /etc/almadia/tls/peer, readOnly: true }
+            - mountPath: /etc/almadia/tls/client
+              name: client-tls
+              readOnly: true
+            - mountPath: /etc/almadia/tls/peer
+              name: peer-tls
+              readOnly: true
       volumes:
         - name: client-tls
-          secret: { secretName: store-client }
+          secret:
+            secretName: store-client
         - name: peer-tls
-          secret: { secretName: store-peer }
+          secret:
+            secretName: store-peer
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -470,7 +484,9 @@ spec:
           - ALL
         readOnlyRootFilesystem: true
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   containers:
     - name: test
       image: registry.example/almadia/server@sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa
@@ -499,10 +515,13 @@ spec:
           - ALL
         readOnlyRootFilesystem: true
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   volumes:
-    - name: client-tls
-      secret: { secretName: store-test }
+  - name: client-tls
+    secret:
+      secretName: store-test
 ---
 # Source: almadia/templates/tests/verify.yaml
 apiVersion: v1
@@ -567,7 +586,9 @@ spec:
           - ALL
         readOnlyRootFilesystem: true
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   containers:
     - name: test
       image: registry.example/almadia/server@sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa
@@ -596,7 +617,10 @@ spec:
           - ALL
         readOnlyRootFilesystem: true
       volumeMounts:
-        - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
+      - mountPath: /etc/almadia/tls/client
+        name: client-tls
+        readOnly: true
   volumes:
-    - name: client-tls
-      secret: { secretName: store-test }
+  - name: client-tls
+    secret:
+      secretName: store-test

@@ -1,7 +1,6 @@
 {{/* Values written for bitnami/etcd, by the tables in files/bitnami.yaml. */}}
 
-{{/* Puts them where this chart's templates look. Every template begins with it, since nobody says which of them is rendered first; a
-second time changes nothing. */}}
+{{/* Puts them where this chart's templates look. */}}
 {{- define "almadia.bitnami" -}}
 {{- $values := .Values -}}
 {{- range $from, $to := (.Files.Get "files/bitnami.yaml" | fromYaml).moved -}}
@@ -10,6 +9,12 @@ second time changes nothing. */}}
 {{- $owner := $values -}}
 {{- range splitList "." $to | initial }}{{ $owner = index $owner . }}{{ end -}}
 {{- $_ := set $owner (splitList "." $to | last) $value -}}
+{{- end -}}
+{{- end -}}
+{{- with (include "almadia.bitnami.get" (dict "values" $values "path" "startFromSnapshot") | fromJson).value -}}
+{{- if .enabled -}}
+{{- $_ := set $values.restore "existingClaim" (required "startFromSnapshot needs existingClaim" .existingClaim) -}}
+{{- $_ = set $values.restore "from" (default "" .snapshotFilename) -}}
 {{- end -}}
 {{- end -}}
 {{- include "almadia.earlier" . -}}
@@ -81,7 +86,7 @@ second time changes nothing. */}}
 {{- fail (printf "resourcesPreset is %s: this chart has no presets; write requests and limits in resources" .Values.resourcesPreset) -}}
 {{- end -}}
 {{- if eq (toString .Values.networkPolicy.allowExternalEgress) "false" -}}
-{{- fail "networkPolicy.allowExternalEgress: the chart's policy is about what comes in; leave it out and write one for the rest in extraDeploy" -}}
+{{- fail "networkPolicy.allowExternalEgress: leave it out and set networkPolicy.egress" -}}
 {{- end -}}
 {{- include "almadia.refusals.spread" . -}}
 {{- end -}}

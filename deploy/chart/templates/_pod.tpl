@@ -15,10 +15,7 @@
 {{- if .Values.leaderService.enabled }}
 - --leader-label
 {{- end }}
-{{- if .Values.raft.group }}
-- --group={{ .Values.raft.group }}
-{{- end }}
-- --initial-cluster-token={{ default (printf "$(POD_NAMESPACE)/%s" (include "almadia.fullname" .)) .Values.raft.token }}
+{{ include "almadia.groupArgs" . }}
 - --election-timeout={{ int .Values.raft.electionTimeout }}
 - --heartbeat-interval={{ int .Values.raft.heartbeatInterval }}
 - --listen-client-urls={{ ternary "https" "http" (not (empty $client.secret)) }}://[::]:{{ int .Values.containerPorts.client }}
@@ -49,11 +46,25 @@
 - --peer-trusted-ca-file=/etc/almadia/tls/peer/{{ $peer.files.ca }}
 {{- if $peer.require }}
 - --peer-client-cert-auth
+{{- if $peer.isIssued }}
+{{- /* The same authority signs the clients' certificates. */}}
+- --peer-cert-allowed-cn={{ include "almadia.peers" . }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- if include "almadia.root" . }}
+- --root-password-file=/etc/almadia/root/password
 {{- end }}
 {{- with .Values.extraArgs }}
 {{ toYaml . }}
 {{- end }}
+{{- end -}}
+
+{{- define "almadia.groupArgs" -}}
+{{- if .Values.raft.group -}}
+- --group={{ .Values.raft.group }}
+{{ end -}}
+- --initial-cluster-token={{ default (printf "$(POD_NAMESPACE)/%s" (include "almadia.fullname" .)) .Values.raft.token }}
 {{- end -}}
 
 {{/* A member's identity: its own name, its namespace, the domain of the headless Service, and how many found the cluster. The
@@ -96,13 +107,19 @@ podAntiAffinity:
 {{- end -}}
 {{- end -}}
 
-{{/* How `helm test` and the toolbox reach members that want TLS. */}}
+{{/* How tests, jobs and the toolbox reach the members. */}}
 {{- define "almadia.clientEnv" -}}
 {{- $tls := include "almadia.tls.client" . | fromYaml -}}
 - name: POD_NAMESPACE
   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
 - name: ALMADIA_ENDPOINTS
   value: {{ include "almadia.endpoints" . }}
+{{- if include "almadia.root" . }}
+- name: ALMADIA_USER
+  value: root
+- name: ALMADIA_PASSWORD_FILE
+  value: /etc/almadia/root/password
+{{- end }}
 {{- if $tls.secret }}
 - name: ETCDCTL_CACERT
   value: /etc/almadia/tls/client/{{ $tls.files.ca }}
@@ -115,19 +132,41 @@ podAntiAffinity:
 {{- end }}
 {{- end -}}
 
-{{- define "almadia.clientVolumes" -}}
-{{- $tls := include "almadia.tls.client" . | fromYaml -}}
-{{- if $tls.secret -}}
-volumes:
-  - name: client-tls
-    secret: { secretName: {{ default $tls.secret .Values.tls.client.testSecret }} }
+{{/* The volumes and volumeMounts for root's password and for certificates, as YAML. (dict "root" $ "sides" (dict SIDE almadia.tls)) */}}
+{{- define "almadia.secretFiles" -}}
+{{- $volumes := list -}}
+{{- $mounts := list -}}
+{{- range $side, $tls := .sides -}}
+{{- with $tls.secret -}}
+{{- $secret := dict "secretName" . -}}
+{{- if $tls.isIssued -}}
+{{- /* With items a pod waits until the Secret is filled. */ -}}
+{{- $items := list -}}
+{{- range $tls.files }}{{ $items = append $items (dict "key" . "path" .) }}{{ end -}}
+{{- $_ := set $secret "items" $items -}}
 {{- end -}}
+{{- $volumes = append $volumes (dict "name" (print $side "-tls") "secret" $secret) -}}
+{{- $mounts = append $mounts (dict "name" (print $side "-tls") "mountPath" (print "/etc/almadia/tls/" $side) "readOnly" true) -}}
+{{- end -}}
+{{- end -}}
+{{- with include "almadia.root" .root | fromYaml -}}
+{{- $volumes = append $volumes (dict "name" "root" "secret" (dict "secretName" .secret "items" (list (dict "key" .key "path" "password")))) -}}
+{{- $mounts = append $mounts (dict "name" "root" "mountPath" "/etc/almadia/root" "readOnly" true) -}}
+{{- end -}}
+{{- dict "volumes" $volumes "volumeMounts" $mounts | toYaml -}}
+{{- end -}}
+
+{{- define "almadia.clientFiles" -}}
+{{- $tls := include "almadia.tls.client" . | fromYaml -}}
+{{- if $tls.isIssued }}{{ $_ := set $tls "secret" (printf "%s-root-tls" (include "almadia.fullname" .)) }}{{ end -}}
+{{- with and $tls.secret .Values.tls.client.testSecret }}{{ $_ := set $tls "secret" . }}{{ end -}}
+{{- include "almadia.secretFiles" (dict "root" . "sides" (dict "client" $tls)) -}}
+{{- end -}}
+
+{{- define "almadia.clientVolumes" -}}
+{{- with (include "almadia.clientFiles" . | fromYaml).volumes }}{{ dict "volumes" . | toYaml }}{{ end -}}
 {{- end -}}
 
 {{- define "almadia.clientVolumeMounts" -}}
-{{- $tls := include "almadia.tls.client" . | fromYaml -}}
-{{- if $tls.secret -}}
-volumeMounts:
-  - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
-{{- end -}}
+{{- with (include "almadia.clientFiles" . | fromYaml).volumeMounts }}{{ dict "volumeMounts" . | toYaml }}{{ end -}}
 {{- end -}}

@@ -5,6 +5,7 @@
 {{- include "almadia.refusals.server" . -}}
 {{- include "almadia.refusals.objects" . -}}
 {{- include "almadia.refusals.tests" . -}}
+{{- include "almadia.refusals.jobs" . -}}
 {{- include "almadia.refusals.bitnami" . -}}
 {{- $_ := include "almadia.tls.client" . -}}
 {{- $_ = include "almadia.tls.peer" . -}}
@@ -17,6 +18,9 @@
 {{- if and (gt $size $replicas) (gt $replicas 0) -}}
 {{- fail (printf "raft.peers.size is %d and replicaCount %d: members that do not run cannot found the cluster" $size $replicas) -}}
 {{- end -}}
+{{- if and (eq .Values.podManagementPolicy "OrderedReady") (gt $replicas 1) .Release.IsInstall -}}
+{{- fail "podManagementPolicy OrderedReady waits for the first member, which waits for the others: set Parallel" -}}
+{{- end -}}
 {{- if eq .Values.raft.targetSize "fixed" -}}
 {{- if and (ne $size $replicas) (gt $replicas 0) -}}
 {{- fail (printf "raft.targetSize is fixed, raft.peers.size %d and replicaCount %d: make them equal, or let the StatefulSet say the size" $size $replicas) -}}
@@ -28,6 +32,23 @@
 {{- if and (ne .Values.raft.targetSize "statefulset") (eq (include "almadia.retention" . | fromYaml).whenScaled "Delete") -}}
 {{- fail (printf "persistentVolumeClaimRetentionPolicy.whenScaled is Delete and raft.targetSize %s: members would lose their volumes before they have left; set whenScaled to Retain" .Values.raft.targetSize) -}}
 {{- end -}}
+{{- end -}}
+
+{{- define "almadia.refusals.jobs" -}}
+{{- $values := .Values -}}
+{{- $restore := $values.restore -}}
+{{- if or (and $values.backup.enabled (not (and $values.backup.keep $values.backup.schedule))) (and (or $values.tls.selfSigned $values.tls.issuerRef) (not $values.tls.days)) -}}
+{{- fail "defaults of backup or tls are missing: upgrade with --reset-then-reuse-values instead of --reuse-values" -}}
+{{- end -}}
+{{- if and $values.tls.selfSigned $values.tls.issuerRef }}{{ fail "tls.selfSigned and tls.issuerRef both issue certificates: set one" }}{{ end -}}
+{{- if and $values.backup.to (not (hasPrefix "s3://" (lower $values.backup.to))) }}{{ fail "backup.to must be s3://BUCKET/FOLDER, or empty for a volume" }}{{ end -}}
+{{- if and $restore.from (ne (hasPrefix "s3://" (lower $restore.from)) (empty $restore.existingClaim)) -}}
+{{- fail "restore.from must be s3://BUCKET/FOLDER, or a path on the volume restore.existingClaim" -}}
+{{- end -}}
+{{- if and (or $restore.from $restore.existingClaim) $values.raft.peers.size -}}
+{{- fail "restore asks all members whether they have data: leave raft.peers.size out" -}}
+{{- end -}}
+{{- if gt (len (default "" $values.auth.rbac.rootPassword)) 72 }}{{ fail "auth.rbac.rootPassword has more than 72 bytes, bcrypt's limit" }}{{ end -}}
 {{- end -}}
 
 {{/* What `helm test` could not do. */}}

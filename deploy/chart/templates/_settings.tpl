@@ -1,28 +1,58 @@
 {{/* What the values come to: this chart's own, and those that bitnami/etcd's chart calls otherwise. It renders no object. */}}
 
-{{/* The settings of TLS for one side as YAML. (dict "own" .Values.tls.SIDE "other" .Values.auth.SIDE "name" "auth.SIDE") */}}
+{{/* Completes the values, once. Every template begins with it, since any may be rendered first. */}}
+{{- define "almadia.values" -}}
+{{- $values := .Values -}}
+{{- if not (hasKey $values "_live") -}}
+{{- /* `--reuse-values` brings the defaults of an earlier chart. */ -}}
+{{- $_ := merge $values (dict "backup" (dict "volume" dict) "restore" dict "s3" dict "auth" (dict "rbac" dict)) -}}
+{{- include "almadia.bitnami" . -}}
+{{- include "almadia.live.takeOver" . -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The Secret and key of root's password as YAML; nothing without access control. */}}
+{{- define "almadia.root" -}}
+{{- $rbac := .Values.auth.rbac -}}
+{{- $isAsked := or $rbac.create $rbac.enabled -}}
+{{- $isDeclined := and (not $isAsked) (has false (list $rbac.create $rbac.enabled)) -}}
+{{- if and (or $rbac.rootPassword $rbac.existingSecret) (not $isDeclined) -}}
+secret: {{ default (printf "%s-root" (include "almadia.fullname" .)) $rbac.existingSecret | quote }}
+key: {{ default "etcd-root-password" $rbac.existingSecretPasswordKey | quote }}
+{{- else if $isAsked -}}
+{{- fail "auth.rbac: the chart draws no password; set auth.rbac.existingSecret or auth.rbac.rootPassword" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The settings of TLS for one side as YAML. (dict "own" .Values.tls.SIDE "other" .Values.auth.SIDE "name" "auth.SIDE"
+"root" $ "issued" "server"|"peer") */}}
 {{- define "almadia.tls" -}}
 {{- $other := default (dict) .other -}}
 {{- $secret := .own.existingSecret -}}
 {{- $require := .own.requireClientCertificate -}}
 {{- $files := dict "cert" .own.certFile "key" .own.keyFile "ca" .own.caFile -}}
 {{- if or $other.secureTransport $other.useAutoTLS -}}
-{{- if $other.useAutoTLS }}{{ fail (printf "%s.useAutoTLS: make certificates first (almadia cert, or cert-manager) and name their Secret in %s.existingSecret" .name .name) }}{{ end -}}
+{{- if $other.useAutoTLS }}{{ fail (printf "%s.useAutoTLS: leave it and secureTransport out, and set tls.selfSigned" .name) }}{{ end -}}
 {{- $secret = required (printf "%s.existingSecret is needed: %s.secureTransport is on" .name .name) $other.existingSecret -}}
 {{- $require = default false $other.enableAuthentication -}}
 {{- $files = dict "cert" (default "cert.pem" $other.certFilename) "key" (default "key.pem" $other.certKeyFilename) "ca" (default "ca.crt" $other.caFilename) -}}
 {{- else if $other.enableAuthentication -}}
 {{- fail (printf "%s.enableAuthentication needs certificates: set %s.secureTransport and %s.existingSecret" .name .name .name) -}}
 {{- end -}}
-{{- toYaml (dict "secret" $secret "require" $require "files" $files) -}}
+{{- $isIssued := and (not $secret) (or .root.Values.tls.selfSigned .root.Values.tls.issuerRef | empty | not) -}}
+{{- if $isIssued -}}
+{{- $secret = printf "%s-%s-tls" (include "almadia.fullname" .root) .issued -}}
+{{- $files = dict "cert" "tls.crt" "key" "tls.key" "ca" "ca.crt" -}}
+{{- end -}}
+{{- toYaml (dict "secret" $secret "isIssued" $isIssued "require" $require "files" $files) -}}
 {{- end -}}
 
 {{- define "almadia.tls.client" -}}
-{{- include "almadia.tls" (dict "own" .Values.tls.client "other" .Values.auth.client "name" "auth.client") -}}
+{{- include "almadia.tls" (dict "own" .Values.tls.client "other" .Values.auth.client "name" "auth.client" "root" . "issued" "server") -}}
 {{- end -}}
 
 {{- define "almadia.tls.peer" -}}
-{{- include "almadia.tls" (dict "own" .Values.tls.peer "other" .Values.auth.peer "name" "auth.peer") -}}
+{{- include "almadia.tls" (dict "own" .Values.tls.peer "other" .Values.auth.peer "name" "auth.peer" "root" . "issued" "peer") -}}
 {{- end -}}
 
 {{/* How many members found the cluster: also one that is installed at rest, to be scaled up later. */}}

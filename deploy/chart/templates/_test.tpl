@@ -15,23 +15,7 @@ metadata:
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
-  enableServiceLinks: false
-  securityContext:
-    {{- include "almadia.podSecurityContext" $root | nindent 4 }}
-  {{- with $root.Values.image.pullSecrets }}
-  imagePullSecrets:
-    {{- range . }}
-    - name: {{ . }}
-    {{- end }}
-  {{- end }}
-  {{- with $root.Values.nodeSelector }}
-  nodeSelector:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with $root.Values.tolerations }}
-  tolerations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "almadia.placement" $root | nindent 2 }}
   initContainers:
     # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
     # long than `helm test` itself does.
@@ -45,10 +29,8 @@ spec:
 {{- end -}}
 
 {{- define "almadia.testContainer" -}}
-{{- $image := .root.Values.image -}}
 - name: {{ .name }}
-  image: {{ include "almadia.image" (dict "root" .root "repository" $image.repository "tag" $image.tag "digest" $image.digest) }}
-  imagePullPolicy: {{ $image.pullPolicy }}
+  {{- include "almadia.serverImage" .root | nindent 2 }}
   args:
     {{- toYaml .args | nindent 4 }}
   env:

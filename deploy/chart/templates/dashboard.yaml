@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.dashboard" -}}
 # For Grafana's sidecar.
 apiVersion: v1

@@ -1,5 +1,5 @@
-{{- include "almadia.bitnami" . }}
-{{- range .Values.extraDeploy }}
+{{- include "almadia.values" . }}
+{{- range concat (default list .Values.extraObjects) (default list .Values.extraDeploy) }}
 ---
 {{ if kindIs "string" . }}{{ tpl . $ }}{{ else }}{{ tpl (toYaml .) $ }}{{ end }}
 {{- end }}

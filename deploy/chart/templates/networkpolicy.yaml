@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.networkPolicy" -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -18,6 +18,7 @@ spec:
     # Members among themselves.
     - ports:
         - { port: {{ int .Values.raft.peers.port }} }
+        - { port: {{ int .Values.containerPorts.metrics }} }
         - { port: {{ int .Values.containerPorts.client }} }
       from:
         - podSelector:
@@ -52,10 +53,36 @@ spec:
         {{- toYaml .Values.networkPolicy.scrapers | nindent 8 }}
       {{- end }}
     {{- end }}
+    {{- if .Values.networkPolicy.istioAmbient }}
+    # Istio's tunnel, and the addresses that it gives to the kubelet's probes.
+    - ports: [{ port: 15008 }]
+    - from: [{ ipBlock: { cidr: 169.254.7.127/32 } }, { ipBlock: { cidr: "fd16:9254:7127:1337:ffff:ffff:ffff:ffff/128" } }]
+    {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+{{- if .Values.networkPolicy.egress }}
+{{- $members := include "almadia.selectorLabels" . | fromYaml }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+{{ include "almadia.metadata" (dict "root" . "name" (printf "%s-egress" (include "almadia.fullname" .)) "component" "member") }}
+spec:
+  podSelector: { matchLabels: {{ omit $members "app.kubernetes.io/component" | toJson }} }
+  policyTypes: [Egress]
+  egress:
+    - to: [{ podSelector: { matchLabels: {{ toJson $members }} } }]
+    # DNS, the Kubernetes API, and an S3 store.
+    - ports:
+        - { port: 53, protocol: UDP }
+        {{- range list "53" "443" "6443" (default "" .Values.s3.endpoint | regexFind ":[0-9]+/?$" | trimAll ":/") | compact | uniq }}
+        - { port: {{ . }} }
+        {{- end }}
+    {{- with .Values.networkPolicy.extraEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
-{{- include "almadia.object" (dict "root" . "text" (include "almadia.networkPolicy" .)) }}
+{{- include "almadia.objects" (dict "root" . "text" (include "almadia.networkPolicy" .)) }}
 {{- end }}

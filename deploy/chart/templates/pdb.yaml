@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.pdb" -}}
 # By what may be missing, not by what must be there: so it follows every change of the size by itself.
 apiVersion: policy/v1

@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.role" -}}
 # All that a member may ask the API server{{ if not .Values.leaderService.enabled }}: how many replicas its own StatefulSet has{{ end }}.
 apiVersion: rbac.authorization.k8s.io/v1

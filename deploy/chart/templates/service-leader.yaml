@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.serviceLeader" -}}
 # The pod whose member leads, by a label that the members keep.
 apiVersion: v1

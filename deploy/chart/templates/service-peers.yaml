@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.servicePeers" -}}
 # The members' names. They must resolve before their pods are ready: a cluster is founded by members that are not.
 apiVersion: v1

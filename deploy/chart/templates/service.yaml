@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.service" -}}
 apiVersion: v1
 kind: Service

@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.serviceAccount" -}}
 apiVersion: v1
 kind: ServiceAccount

@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.serviceMonitor" -}}
 # Each member by itself, over the headless Service: not only those that are ready.
 apiVersion: monitoring.coreos.com/v1

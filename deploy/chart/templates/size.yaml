@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.sizeMap" -}}
 # Apart from the StatefulSet, so that another size does not change the pods' template and restart every member.
 apiVersion: v1

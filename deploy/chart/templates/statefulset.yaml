@@ -1,8 +1,11 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- include "almadia.refusals" . }}
 {{- define "almadia.statefulset" -}}
 {{- $client := include "almadia.tls.client" . | fromYaml -}}
 {{- $peer := include "almadia.tls.peer" . | fromYaml -}}
+{{- $secrets := include "almadia.secretFiles" (dict "root" . "sides" (dict "client" $client "peer" $peer)) | fromYaml -}}
+{{- $restore := include "almadia.restore" . | fromYaml -}}
+{{- $volumes := concat $secrets.volumes $restore.volumes (default list .Values.extraVolumes) -}}
 {{- $byFile := eq .Values.raft.targetSize "file" -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -10,11 +13,13 @@ metadata:
   name: {{ include "almadia.fullname" . }}
   labels:
     {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "member")) | nindent 4 }}
-  {{- with include "almadia.annotations" (dict "root" .) }}
-  {{- . | nindent 2 }}
+  {{- with include "almadia.annotations" (dict "root" . "own" (dict "almadia/pod-checksum" "POD-CHECKSUM")) }}
+  {{- trim . | nindent 2 }}
   {{- end }}
 spec:
+  {{- if not .Values._omitsReplicas }}
   replicas: {{ int .Values.replicaCount }}
+  {{- end }}
   serviceName: {{ include "almadia.peers" . }}
   podManagementPolicy: {{ .Values.podManagementPolicy }}
   minReadySeconds: {{ int .Values.minReadySeconds }}
@@ -90,14 +95,13 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.initContainers }}
+      {{- with concat $restore.initContainers (default list .Values.initContainers) }}
       initContainers:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       containers:
         - name: almadia
-          image: {{ include "almadia.image" (dict "root" . "repository" .Values.image.repository "tag" .Values.image.tag "digest" .Values.image.digest) }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "almadia.serverImage" . | nindent 10 }}
           args:
             {{- include "almadia.args" . | nindent 12 }}
           env:
@@ -124,7 +128,7 @@ spec:
             {{- toYaml (omit $times "enabled") | nindent 12 }}
           {{- end }}
           {{- end }}
-          {{- if gt (int .Values.preStopSleepSeconds) 0 }}
+          {{- if and (gt (int .Values.preStopSleepSeconds) 0) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
           lifecycle:
             preStop:
               sleep: { seconds: {{ int .Values.preStopSleepSeconds }} }
@@ -138,19 +142,13 @@ spec:
             {{- if $byFile }}
             - { name: size, mountPath: /etc/almadia/size, readOnly: true }
             {{- end }}
-            {{- if $client.secret }}
-            - { name: client-tls, mountPath: /etc/almadia/tls/client, readOnly: true }
-            {{- end }}
-            {{- if $peer.secret }}
-            - { name: peer-tls, mountPath: /etc/almadia/tls/peer, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
+            {{- with concat $secrets.volumeMounts (default list .Values.extraVolumeMounts) }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
         {{- with .Values.sidecars }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- if or (not .Values.persistence.enabled) $byFile $client.secret $peer.secret .Values.extraVolumes }}
+      {{- if or (not .Values.persistence.enabled) $byFile $volumes }}
       volumes:
         {{- if not .Values.persistence.enabled }}
         - name: data
@@ -160,15 +158,7 @@ spec:
         - name: size
           configMap: { name: {{ include "almadia.fullname" . }}-size }
         {{- end }}
-        {{- if $client.secret }}
-        - name: client-tls
-          secret: { secretName: {{ $client.secret }} }
-        {{- end }}
-        {{- if $peer.secret }}
-        - name: peer-tls
-          secret: { secretName: {{ $peer.secret }} }
-        {{- end }}
-        {{- with .Values.extraVolumes }}
+        {{- with $volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- end }}
@@ -208,4 +198,8 @@ spec:
     {{- end }}
   {{- end }}
 {{- end }}
-{{- include "almadia.object" (dict "root" . "text" (include "almadia.statefulset" .)) }}
+{{- $text := include "almadia.object" (dict "root" . "text" (include "almadia.statefulset" .)) }}
+{{- $checksum := fromYaml $text | dig "spec" "template" "" | toJson | sha256sum | trunc 16 | print "sha256-" }}
+{{- include "almadia.live.guardQuorum" (dict "root" . "checksum" $checksum) }}
+{{- include "almadia.live.refuseRestore" . }}
+{{- replace "POD-CHECKSUM" $checksum $text }}

@@ -1,4 +1,4 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- define "almadia.toolbox" -}}
 apiVersion: apps/v1
 kind: Deployment
@@ -27,23 +27,7 @@ spec:
       # Nothing to end in order: a shell that sleeps does not hear SIGTERM.
       terminationGracePeriodSeconds: 0
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        {{- include "almadia.podSecurityContext" . | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "almadia.placement" . | nindent 6 }}
       containers:
         - name: toolbox
           image: {{ include "almadia.image" (dict "root" . "repository" .Values.toolbox.repository "tag" (default .Values.image.tag .Values.toolbox.tag) "digest" "") }}

@@ -392,3 +392,27 @@ tests:
         eval_time: 60m
         exp_samples:
           - { labels: 'ALERTS{alertname="AlmadiaSizeDiffers", alertstate="firing", job="almadia", severity="warning"}', value: 1 }
+  - name: all targets vanish
+    interval: 1m
+    input_series:
+      - series: up{job="almadia", instance="a"}
+        values: "1x10 stale"
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="AlmadiaAbsent"}', eval_time: 10m, exp_samples: [] }
+      - expr: ALERTS{alertname="AlmadiaAbsent", alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaAbsent", alertstate="firing", severity="critical"}', value: 1 }
+  - name: a backup fails, that member restarts, and the next backup succeeds through another
+    interval: 1m
+    input_series:
+      - series: almadia_backup_job_timestamp_seconds{job="almadia", instance="a", result="failure", task="create"}
+        values: "0 60x5 0x60"
+      - series: almadia_backup_job_timestamp_seconds{job="almadia", instance="b", result="success", task="create"}
+        values: "0x30 1800x30"
+    promql_expr_test:
+      - expr: ALERTS{alertname="AlmadiaBackupFailing", alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaBackupFailing", alertstate="firing", job="almadia", severity="warning", task="create"}', value: 1 }
+      - { expr: 'ALERTS{alertname="AlmadiaBackupFailing"}', eval_time: 35m, exp_samples: [] }

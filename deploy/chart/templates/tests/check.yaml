@@ -1,3 +1,3 @@
-{{- include "almadia.bitnami" . }}
+{{- include "almadia.values" . }}
 {{- $args := list "check" (printf "--endpoints=%s" (include "almadia.endpoint" .)) }}
 {{- include "almadia.object" (dict "root" . "text" (include "almadia.testPod" (dict "root" . "name" "check" "args" $args))) }}
