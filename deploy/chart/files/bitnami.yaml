@@ -4,10 +4,12 @@
 # Another name for the same: what is set there replaces the value of this chart's name.
 moved:
   containerPorts.peer: raft.peers.port
+  service.port: service.ports.client
   service.nodePorts.client: service.nodePort
   disasterRecovery.enabled: backup.enabled
   disasterRecovery.cronjob.schedule: backup.schedule
   disasterRecovery.cronjob.snapshotHistoryLimit: backup.keep
+  disasterRecovery.cronjob.serviceAccountName: backup.serviceAccountName
   disasterRecovery.pvc.existingClaim: backup.volume.existingClaim
   disasterRecovery.pvc.size: backup.volume.size
   disasterRecovery.pvc.storageClassName: backup.volume.storageClass
@@ -29,8 +31,11 @@ understood:
   livenessProbe.enabled, readinessProbe.enabled: false leaves the probe out
   "metrics.enabled, metrics.podAnnotations": annotations by which a Prometheus finds the pods; metrics are always there
   auth.rbac.create, auth.rbac.enabled: true needs a password, as none is drawn; false leaves a given one unused
+  auth.rbac.allowNoneAuthentication: false is refused unless a password is in use
+  extraEnvVars: "`ETCD_HEARTBEAT_INTERVAL` and `ETCD_ELECTION_TIMEOUT` replace the defaults in `raft`; `ETCD_ROOT_PASSWORD` is refused"
+  service.nodePorts.clientPort: "`service.nodePort`, unless the type is ClusterIP"
   startFromSnapshot: as `restore`
-  disasterRecovery: takes backups; a lost majority is never restored by itself
+  disasterRecovery: takes backups, with the defaults of `backup` (every 6 hours, not every 30 minutes); a lost majority is never restored by itself
   "hostAliases, schedulerName, runtimeClassName, shareProcessNamespace": fields of the pods
   "extraVolumeClaimTemplates, persistence.selector": more claims, and which volumes may serve them
   "service.clusterIP, .externalIPs, .externalTrafficPolicy, .extraPorts, .loadBalancerClass, .loadBalancerIP, .loadBalancerSourceRanges, .sessionAffinity, .sessionAffinityConfig, .clientPortNameOverride": fields of the Service for clients
@@ -42,25 +47,31 @@ ignored:
   removeMemberOnContainerTermination: &members members join, leave and heal by themselves
   initialClusterState: *members
   preUpgradeJob: *members
+  preUpgrade: *members
   initialClusterToken: every release has one of its own; `raft.token`
   lifecycleHooks: a stop hands leadership over by itself; `preStopSleepSeconds`
   startupProbe.enabled: "it is always there: a large store takes its time to load"
   defrag: garbage is collected by itself
-  volumePermissions: "`podSecurityContext.fsGroup` does it"
+  volumePermissions: "`podSecurityContext.fsGroup` does it, except on hostPath volumes"
   automountServiceAccountToken: &token members get a token if they read their StatefulSet; `raft.targetSize`
   serviceAccount.automountServiceAccountToken: *token
-  auth.token: tokens are signed with a key of the cluster's own
-  auth.rbac.allowNoneAuthentication: a password decides it
+  auth.token: &signed tokens are signed with a key of the cluster's own
+  auth.rbac.token: *signed
+  auth.rbac.allowNoneAuthentication: true does not open a store that has a password
   usePasswordFiles: the password is always a file
   resourcesPreset: "`resources` allows as much as `small`; larger ones are refused"
   maxProcs: "`resources.limits.cpu`"
   pdb.minAvailable: "`pdb.maxUnavailable`, whatever the size is"
-  image.debug: "`logLevel: debug`"
+  image.debug: &debug "`logLevel: debug`"
+  debug: *debug
+  persistence.accessMode: "`persistence.accessModes`"
   diagnosticMode: "`toolbox.enabled` is a pod with a shell"
   kubeVersion: &nothing nothing here depends on it
   global.security: *nothing
   service.enabled: the Service for clients is always there
   service.ports.peer: &headless the headless Service has the members' ports
+  service.peerPort: *headless
+  service.peer: *headless
   service.ports.metrics: *headless
   service.peerPortNameOverride: *headless
   service.metricsPortNameOverride: *headless
@@ -70,6 +81,26 @@ ignored:
   metrics.podMonitor.scheme: &plain the port of metrics is plain HTTP
   metrics.podMonitor.tlsConfig: *plain
   metrics.podMonitor.scrapeTimeout: Prometheus' own holds
+  disasterRecovery.cronjob.snapshotsDir: backups are at the top of their volume
+  disasterRecovery.cronjob.nodeSelector: &placed jobs take the members' setting
+  disasterRecovery.cronjob.tolerations: *placed
+  disasterRecovery.cronjob.podSecurityContext: *placed
+  disasterRecovery.cronjob.containerSecurityContext: *placed
+  disasterRecovery.cronjob.historyLimit: &patched "`patches` can change the CronJob"
+  disasterRecovery.cronjob.podAnnotations: *patched
+  disasterRecovery.cronjob.podLabels: *patched
+  disasterRecovery.cronjob.resources: *patched
+  disasterRecovery.cronjob.resourcesPreset: *patched
+  name: &parent a parent chart keeps it under `etcd:` for its own use
+  host: *parent
+  user: *parent
+  password: *parent
+  prefix: *parent
+  timeout: *parent
+  externalUrl: *parent
+  auth.tls: *parent
+  localpvScConfig: *parent
+  persistence.reclaimPolicy: *parent
 
 # Refused where it is set, with these words.
 refused:
@@ -84,5 +115,10 @@ refused:
   podAffinityPreset: write the rule in affinity
   nodeAffinityPreset.type: write the rule in nodeSelector or affinity
   service.nodePorts.peer: &inside only the clients' port can be opened to the outside
+  service.nodePorts.peerPort: *inside
   service.nodePorts.metrics: *inside
+  client.secureTransport: write it as auth.client.secureTransport
+  peer.secureTransport: write it as auth.peer.secureTransport
+  disasterRecovery.cronjob.command: the image has no shell; leave it out, and set backup.to for S3
+  disasterRecovery.pvc.subPath: leave it out, and give each cluster a claim of its own
   metrics.prometheusRule.rules: monitoring.prometheusRule has rules of its own; bring yours in extraDeploy

@@ -17,7 +17,12 @@
 {{- $_ = set $values.restore "from" (default "" .snapshotFilename) -}}
 {{- end -}}
 {{- end -}}
+{{- with $values.backup.volume.existingClaim }}{{ $_ := set $values.backup.volume "existingClaim" (tpl . $) }}{{ end -}}
+{{- if ne $values.service.type "ClusterIP" -}}
+{{- with dig "nodePorts" "clientPort" "" $values.service }}{{ $_ := set $values.service "nodePort" . }}{{ end -}}
+{{- end -}}
 {{- include "almadia.earlier" . -}}
+{{- include "almadia.bitnami.timing" . -}}
 {{- include "almadia.bitnami.global" . -}}
 {{- include "almadia.bitnami.annotations" . -}}
 {{- /* Left empty there, where this chart has a number. */ -}}
@@ -33,6 +38,24 @@
 {{- fail (printf "raft.targetSize is %s and raft.wishedSize, its earlier name, %s: leave the second out" $raft.targetSize .) -}}
 {{- end -}}
 {{- $_ := set $raft "targetSize" . -}}
+{{- end -}}
+{{- end -}}
+
+{{/* That chart has no values for Raft's timing, so people set variables. One that contradicts a value, or that the schema would not
+take as one, stays in the list and is refused there. */}}
+{{- define "almadia.bitnami.timing" -}}
+{{- $raft := .Values.raft -}}
+{{- $settings := dict
+  "ETCD_HEARTBEAT_INTERVAL" (dict "key" "heartbeatInterval" "default" 100 "min" 1 "max" 10000)
+  "ETCD_ELECTION_TIMEOUT" (dict "key" "electionTimeout" "default" 1000 "min" 50 "max" 50000) -}}
+{{- range $variable := .Values.extraEnvVars -}}
+{{- with get $settings $variable.name -}}
+{{- $millis := toString $variable.value | atoi -}}
+{{- if and (ge $millis .min) (le $millis .max) (has (get $raft .key | int) (list .default $millis)) -}}
+{{- $_ := set $raft .key $millis -}}
+{{- $_ = set $.Values "extraEnvVars" (without $.Values.extraEnvVars $variable) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 
@@ -76,11 +99,17 @@
 
 {{/* Fails for what this chart does not do, with the words of the table. */}}
 {{- define "almadia.refusals.bitnami" -}}
-{{- if or (contains "bitnami" .Values.image.repository) (contains "-debian-" .Values.image.tag) -}}
+{{- if or (regexMatch "bitnami|(^|/)etcd$" .Values.image.repository) (regexMatch `-debian-|^3[.0-9]+-r[0-9]+$` .Values.image.tag) -}}
 {{- fail (printf "image is %s:%s: this chart runs Almadia; leave the image's values out" .Values.image.repository .Values.image.tag) -}}
 {{- end -}}
 {{- range $path, $words := (.Files.Get "files/bitnami.yaml" | fromYaml).refused -}}
 {{- if (include "almadia.bitnami.get" (dict "values" $.Values "path" $path) | fromJson).value }}{{ fail (printf "%s: %s" $path $words) }}{{ end -}}
+{{- end -}}
+{{- range .Values.extraEnvVars -}}
+{{- if eq .name "ETCD_ROOT_PASSWORD" }}{{ fail "extraEnvVars: ETCD_ROOT_PASSWORD would protect nothing; set auth.rbac.existingSecret or auth.rbac.rootPassword instead" }}{{ end -}}
+{{- end -}}
+{{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not (include "almadia.root" .)) -}}
+{{- fail "auth.rbac.allowNoneAuthentication is false, but no password is in use: set auth.rbac.create=true with auth.rbac.existingSecret or auth.rbac.rootPassword" -}}
 {{- end -}}
 {{- if has .Values.resourcesPreset (list "medium" "large" "xlarge" "2xlarge") -}}
 {{- fail (printf "resourcesPreset is %s: this chart has no presets; write requests and limits in resources" .Values.resourcesPreset) -}}
@@ -110,5 +139,7 @@
 {{- $value := (include "almadia.bitnami.get" (dict "values" $.Values "path" $path) | fromJson).value -}}
 {{- if or $value (kindIs "bool" $value) }}{{ $names = append $names $path }}{{ end -}}
 {{- end -}}
+{{- if not .Values.auth.rbac.allowNoneAuthentication }}{{ $names = without $names "auth.rbac.allowNoneAuthentication" }}{{ end -}}
+{{- if and (dig "nodePorts" "clientPort" "" .Values.service) (not .Values.service.nodePort) }}{{ $names = append $names "service.nodePorts.clientPort" }}{{ end -}}
 {{- join ", " $names -}}
 {{- end -}}

@@ -1,0 +1,677 @@
+---
+# Source: almadia/templates/networkpolicy.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: almadia
+  labels:
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: almadia
+      app.kubernetes.io/instance: almadia
+      app.kubernetes.io/component: member
+  policyTypes: [Ingress]
+  ingress:
+    # Members among themselves.
+    - ports:
+        - { port: 2380 }
+        - { port: 2381 }
+        - { port: 2379 }
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: almadia
+              app.kubernetes.io/instance: almadia
+              app.kubernetes.io/component: member
+    - ports:
+        - { port: 2379 }
+    - ports:
+        - { port: 2381 }
+---
+# Source: almadia/templates/pdb.yaml
+# By what may be missing, not by what must be there: so it follows every change of the size by itself.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: almadia
+  labels:
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: almadia
+      app.kubernetes.io/instance: almadia
+      app.kubernetes.io/component: member
+---
+# Source: almadia/templates/serviceaccount.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: almadia
+  labels:
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+# The pods ask for the token themselves where they need it.
+automountServiceAccountToken: false
+---
+# Source: almadia/templates/size.yaml
+# Apart from the StatefulSet, so that another size does not change the pods' template and restart every member.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: almadia-size
+  labels:
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+data:
+  # How many members, ordinals from 0, found the cluster: read at a start with an empty disk.
+  cluster-size: "3"
+  # How many there are to be, where a file says so.
+  wished-size: "3"
+---
+# Source: almadia/templates/role.yaml
+# All that a member may ask the API server: how many replicas its own StatefulSet has.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: almadia
+  labels:
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [almadia]
+    verbs: [get, watch]
+---
+# Source: almadia/templates/rolebinding.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: almadia
+  labels:
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: almadia
+subjects:
+  - kind: ServiceAccount
+    name: almadia
+---
+# Source: almadia/templates/service-peers.yaml
+# The members' names. They must resolve before their pods are ready: a cluster is founded by members that are not.
+apiVersion: v1
+kind: Service
+metadata:
+  name: almadia-peers
+  labels:
+    app.kubernetes.io/component: peers
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/component: member
+  ports:
+    - { name: peer, port: 2380, targetPort: peer }
+    - { name: client, port: 2379, targetPort: client }
+    - { name: metrics, port: 2381, targetPort: metrics }
+---
+# Source: almadia/templates/service.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: almadia
+  labels:
+    app.kubernetes.io/component: client
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+spec:
+  type: NodePort
+  selector:
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/component: member
+  ports:
+    - name: client
+      port: 12379
+      targetPort: client
+      nodePort: 30179
+---
+# Source: almadia/templates/statefulset.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: almadia
+  labels:
+    app.kubernetes.io/component: member
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+  annotations:
+    almadia/pod-checksum: sha256-f700c53938678cd7
+spec:
+  replicas: 3
+  serviceName: almadia-peers
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  updateStrategy:
+    type: RollingUpdate
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: almadia
+      app.kubernetes.io/instance: almadia
+      app.kubernetes.io/component: member
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: almadia
+        app.kubernetes.io/instance: almadia
+        app.kubernetes.io/component: member
+    spec:
+      serviceAccountName: almadia
+      automountServiceAccountToken: true
+      # Else a Service called almadia puts ALMADIA_… into the environment, where the server's own settings are.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: almadia
+                    app.kubernetes.io/instance: almadia
+                    app.kubernetes.io/component: member
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: almadia
+              app.kubernetes.io/instance: almadia
+              app.kubernetes.io/component: member
+      initContainers:
+        - args:
+          - backup
+          - restore
+          - /backups/last.db
+          - --data-dir=/var/lib/almadia/data
+          - --name=$(POD_NAME)
+          - --initial-cluster=almadia-0=http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2380
+          - --initial-cluster-token=$(POD_NAMESPACE)/almadia
+          - --metrics-pattern=http://almadia-%d.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2381
+          - --cluster-size=$(ALMADIA_CLUSTER_SIZE)
+          env:
+          - name: POD_NAME
+            valueFrom:
+              fieldRef:
+                fieldPath: metadata.name
+          - name: POD_NAMESPACE
+            valueFrom:
+              fieldRef:
+                fieldPath: metadata.namespace
+          - name: ALMADIA_PEER_DOMAIN
+            value: almadia-peers.$(POD_NAMESPACE).svc.cluster.local
+          - name: ALMADIA_CLUSTER_SIZE
+            valueFrom:
+              configMapKeyRef:
+                key: cluster-size
+                name: almadia-size
+          - name: ETCD_MAX_TXN_OPS
+            value: "256"
+          envFrom: []
+          image: localhost/almadia/server:0.1.0
+          imagePullPolicy: IfNotPresent
+          name: restore
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+          - mountPath: /backups
+            name: backups
+          - mountPath: /var/lib/almadia
+            name: data
+      containers:
+        - name: almadia
+          image: localhost/almadia/server:0.1.0
+          imagePullPolicy: IfNotPresent
+          args:
+            - server
+            - --data-dir=/var/lib/almadia/data
+            - --peer-port=2380
+            - --target-size=statefulset
+            - --initial-cluster-token=$(POD_NAMESPACE)/almadia
+            - --election-timeout=3000
+            - --heartbeat-interval=300
+            - --listen-client-urls=http://[::]:2379
+            - --listen-metrics-urls=http://[::]:2381
+            - --log-level=info
+            - --log-format=console
+            - --root-password-file=/etc/almadia/root/password
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: ALMADIA_PEER_DOMAIN
+              value: almadia-peers.$(POD_NAMESPACE).svc.cluster.local
+            - name: ALMADIA_CLUSTER_SIZE
+              valueFrom: { configMapKeyRef: { name: almadia-size, key: cluster-size } }
+            - name: ETCD_MAX_TXN_OPS
+              value: "256"
+          ports:
+            - { name: client, containerPort: 2379 }
+            - { name: peer, containerPort: 2380 }
+            - { name: metrics, containerPort: 2381 }
+          startupProbe:
+            httpGet: { path: /livez, port: metrics }
+            failureThreshold: 900
+            periodSeconds: 2
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            failureThreshold: 6
+            periodSeconds: 10
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            failureThreshold: 2
+            periodSeconds: 3
+            timeoutSeconds: 5
+          lifecycle:
+            preStop:
+              sleep: { seconds: 2 }
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/almadia }
+            - mountPath: /etc/almadia/root
+              name: root
+              readOnly: true
+      volumes:
+        - name: root
+          secret:
+            items:
+            - key: etcd-root-password
+              path: password
+            secretName: shop-root
+        - name: backups
+          persistentVolumeClaim:
+            claimName: old-snapshots
+            readOnly: true
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes:
+          - ReadWriteOnce
+        resources:
+          requests:
+            storage: 8Gi
+---
+# Source: almadia/templates/backup.yaml
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: almadia-backup
+  labels:
+    app.kubernetes.io/component: backup
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+spec:
+  schedule: "5 * * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      # A job that hangs would hold up all later ones.
+      activeDeadlineSeconds: 14400
+      backoffLimit: 4
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/name: almadia
+            app.kubernetes.io/instance: almadia
+            app.kubernetes.io/component: backup
+            almadia-client: "true"
+        spec:
+          restartPolicy: Never
+          serviceAccountName: shop-backup
+          enableServiceLinks: false
+          securityContext:
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            runAsGroup: 10001
+            runAsNonRoot: true
+            runAsUser: 10001
+            seccompProfile:
+              type: RuntimeDefault
+          containers:
+            - name: backup
+              image: localhost/almadia/server:0.1.0
+              imagePullPolicy: IfNotPresent
+              terminationMessagePolicy: FallbackToLogsOnError
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities:
+                  drop:
+                  - ALL
+                readOnlyRootFilesystem: true
+              args:
+              - backup
+              - create
+              - /backups
+              - --keep=4
+              - --endpoints=http://almadia:12379
+              - --timeout=1m
+              env:
+              - name: POD_NAMESPACE
+                valueFrom:
+                  fieldRef:
+                    fieldPath: metadata.namespace
+              - name: ALMADIA_ENDPOINTS
+                value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
+              - name: ALMADIA_USER
+                value: root
+              - name: ALMADIA_PASSWORD_FILE
+                value: /etc/almadia/root/password
+              envFrom: []
+              resources:
+                limits:
+                  memory: 256Mi
+                requests:
+                  cpu: 50m
+                  memory: 64Mi
+              volumeMounts:
+              - mountPath: /etc/almadia/root
+                name: root
+                readOnly: true
+              - mountPath: /backups
+                name: backups
+              - mountPath: /tmp
+                name: tmp
+          volumes:
+            - name: root
+              secret:
+                items:
+                - key: etcd-root-password
+                  path: password
+                secretName: shop-root
+            - name: backups
+              persistentVolumeClaim:
+                claimName: almadia-snapshots
+                readOnly: false
+            - emptyDir: {}
+              name: tmp
+---
+# Source: almadia/templates/tests/check.yaml
+apiVersion: v1
+kind: Pod
+metadata:
+  name: almadia-check
+  labels:
+    app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+    almadia-client: "true"
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext:
+    fsGroup: 10001
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 10001
+    runAsNonRoot: true
+    runAsUser: 10001
+    seccompProfile:
+      type: RuntimeDefault
+  initContainers:
+    # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
+    # long than `helm test` itself does.
+    - name: wait
+      image: localhost/almadia/server:0.1.0
+      imagePullPolicy: IfNotPresent
+      args:
+        - get
+        - almadia-check/1
+        - --count
+        - --timeout=4m
+        - --endpoints=http://almadia:12379
+      env:
+        - name: POD_NAMESPACE
+          valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+        - name: ALMADIA_ENDPOINTS
+          value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
+        - name: ALMADIA_USER
+          value: root
+        - name: ALMADIA_PASSWORD_FILE
+          value: /etc/almadia/root/password
+      resources:
+        requests: { cpu: 50m, memory: 64Mi }
+        limits: { memory: 256Mi }
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities:
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
+      volumeMounts:
+      - mountPath: /etc/almadia/root
+        name: root
+        readOnly: true
+  containers:
+    - name: test
+      image: localhost/almadia/server:0.1.0
+      imagePullPolicy: IfNotPresent
+      args:
+        - check
+        - --endpoints=http://almadia:12379
+      env:
+        - name: POD_NAMESPACE
+          valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+        - name: ALMADIA_ENDPOINTS
+          value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
+        - name: ALMADIA_USER
+          value: root
+        - name: ALMADIA_PASSWORD_FILE
+          value: /etc/almadia/root/password
+      resources:
+        requests: { cpu: 50m, memory: 64Mi }
+        limits: { memory: 256Mi }
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities:
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
+      volumeMounts:
+      - mountPath: /etc/almadia/root
+        name: root
+        readOnly: true
+  volumes:
+  - name: root
+    secret:
+      items:
+      - key: etcd-root-password
+        path: password
+      secretName: shop-root
+---
+# Source: almadia/templates/tests/verify.yaml
+apiVersion: v1
+kind: Pod
+metadata:
+  name: almadia-verify
+  labels:
+    app.kubernetes.io/component: test
+    app.kubernetes.io/instance: almadia
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: almadia
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: almadia-0.1.0
+    almadia-client: "true"
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext:
+    fsGroup: 10001
+    fsGroupChangePolicy: OnRootMismatch
+    runAsGroup: 10001
+    runAsNonRoot: true
+    runAsUser: 10001
+    seccompProfile:
+      type: RuntimeDefault
+  initContainers:
+    # A test may be started together with the store, and is not started again: it waits for a majority that has found each other, less
+    # long than `helm test` itself does.
+    - name: wait
+      image: localhost/almadia/server:0.1.0
+      imagePullPolicy: IfNotPresent
+      args:
+        - get
+        - almadia-check/1
+        - --count
+        - --timeout=4m
+        - --endpoints=http://almadia:12379
+      env:
+        - name: POD_NAMESPACE
+          valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+        - name: ALMADIA_ENDPOINTS
+          value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
+        - name: ALMADIA_USER
+          value: root
+        - name: ALMADIA_PASSWORD_FILE
+          value: /etc/almadia/root/password
+      resources:
+        requests: { cpu: 50m, memory: 64Mi }
+        limits: { memory: 256Mi }
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities:
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
+      volumeMounts:
+      - mountPath: /etc/almadia/root
+        name: root
+        readOnly: true
+  containers:
+    - name: test
+      image: localhost/almadia/server:0.1.0
+      imagePullPolicy: IfNotPresent
+      args:
+        - verify
+        - --lang=es
+      env:
+        - name: POD_NAMESPACE
+          valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+        - name: ALMADIA_ENDPOINTS
+          value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
+        - name: ALMADIA_USER
+          value: root
+        - name: ALMADIA_PASSWORD_FILE
+          value: /etc/almadia/root/password
+      resources:
+        requests: { cpu: 50m, memory: 64Mi }
+        limits: { memory: 256Mi }
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities:
+          drop:
+          - ALL
+        readOnlyRootFilesystem: true
+      volumeMounts:
+      - mountPath: /etc/almadia/root
+        name: root
+        readOnly: true
+  volumes:
+  - name: root
+    secret:
+      items:
+      - key: etcd-root-password
+        path: password
+      secretName: shop-root
