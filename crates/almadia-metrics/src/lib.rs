@@ -226,10 +226,10 @@ impl<M: Clone> Family<M> {
         }
     }
 
-    /// The same, with metrics for these values of its only label, so that they are written before they count.
+    /// The same, with metrics for these values of its labels, one metric after the other, so that they are written before they count.
     pub fn showing(self, values: &[&str]) -> Self {
-        for value in values {
-            self.with(&[value]);
+        for labels in values.chunks(self.labels.len()) {
+            self.with(labels);
         }
         self
     }
