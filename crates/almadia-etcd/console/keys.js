@@ -130,6 +130,13 @@ async function choose(key) {
   } catch (error) { show(host, h("p", { class: "error", role: "alert" }, error.message)); }
 }
 
+// The next user may not read what the last one saw.
+export function forget() {
+  chosen = null;
+  show(byId("keys-list"));
+  show(byId("key-details"), h("p", { class: "faint" }, "Choose a key."));
+}
+
 export function begin() {
   byId("finder").addEventListener("submit", (event) => { event.preventDefault(); find(); });
 }

@@ -87,6 +87,7 @@ function signing() {
     byId("sign-in-error").textContent = isSignedIn() ? why : "";
     signOut();
     out.hidden = true;
+    keys.forget();
     dialog.showModal();
   });
   byId("sign-in-form").addEventListener("submit", async (event) => {
