@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the images `server`, `etcd` (the same by etcd's names) and `client`, and pushes them. Running it again does the same again.
 #
-#   REGISTRY=localhost:5001   where to, without a path
+#   REGISTRY=HOST[/PATH]      where to; default: the registry of the kind lab
 #   TAG=0.1.0                 default: the version in Cargo.toml
 #   BINARY=FILE               a static program that is there already (scripts/build-musl.sh makes one); default: built in a
 #                             container from these sources, so that the host needs no Rust
@@ -19,7 +19,7 @@ version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 registry=${REGISTRY:-localhost:5001}
 tag=${TAG:-$version}
 binary=${BINARY:-}
-[[ $registry =~ ^[a-z0-9.:-]+$ ]] || fail "REGISTRY is \"$registry\": a host and perhaps a port are allowed, as localhost:5001"
+is_registry "$registry" || fail "REGISTRY is \"$registry\": give HOST[:PORT][/PATH] in lower case"
 [[ $tag =~ ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$ ]] || fail "TAG is \"$tag\": letters, digits, dot, dash and underscore are allowed"
 command -v docker >/dev/null || fail "there is no docker"
 docker version >/dev/null 2>&1 || fail "no Docker engine answers; is it running, and may you use it?"
@@ -31,9 +31,9 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [ -z "$binary" ]; then
     echo "building the program in a container"
-    docker build -f deploy/images/build.Dockerfile ${RUST:+--build-arg "RUST=$RUST"} -t "almadia-build:$tag" . || fail "the build in a container failed; BINARY=FILE uses a program that is there"
+    docker build ${RUST:+--build-arg "RUST=$RUST"} -t "almadia-build:$tag" . || fail "the build in a container failed; BINARY=FILE uses a program that is there"
     container=$(docker create "almadia-build:$tag")
-    docker cp "$container:/almadia" "$work/almadia"
+    docker cp "$container:/usr/local/bin/almadia" "$work/almadia"
     docker rm "$container" >/dev/null
     binary=$work/almadia
 fi

@@ -2,6 +2,7 @@
 # compose file or a static pod needs no other change. Built by scripts/build-push.sh.
 ARG BASE=scratch
 FROM ${BASE}
+COPY licenses /licenses
 COPY etcd/ /
 WORKDIR /var/lib/etcd
 EXPOSE 2379 2380

@@ -37,17 +37,26 @@ carry() {
     chmod 755 "$root/bin/$name"
 }
 
-# build_images PROGRAM PREFIX TAG BASE [SERVER-BASE]: PREFIX/server:TAG and PREFIX/etcd:TAG, in an empty image, and PREFIX/client:TAG on
-# BASE, with the program named by `etcdctl`, if any.
-build_images() {
-    local program=$1 prefix=$2 tag=$3 base context name
-    context=$(mktemp -d)
+is_registry() { [[ $1 =~ ^[a-z0-9.-]+(:[0-9]+)?(/[a-z0-9._-]+)*$ ]]; }
+
+# write_context PROGRAM DIRECTORY: the files that deploy/images copies.
+write_context() {
+    local program=$1 context=$2 name
     mkdir -p "$context/data" "$context/client/bin" "$context/etcd/usr/local/bin"
     install -m 755 "$program" "$context/almadia"
     cp "$context/almadia" "$context/client/bin/almadia"
     cp "$context/almadia" "$context/etcd/usr/local/bin/almadia"
     for name in etcd etcdctl; do ln -s almadia "$context/etcd/usr/local/bin/$name"; done
     install -d -m 1777 "$context/etcd/tmp"
+    install -D -m 644 -t "$context/licenses" LICENSE
+}
+
+# build_images PROGRAM PREFIX TAG BASE [SERVER-BASE]: PREFIX/server:TAG and PREFIX/etcd:TAG, in an empty image, and PREFIX/client:TAG on
+# BASE, with the program named by `etcdctl`, if any.
+build_images() {
+    local program=$1 prefix=$2 tag=$3 base context name
+    context=$(mktemp -d)
+    write_context "$program" "$context"
     if [ -n "${etcdctl:-}" ]; then carry "$etcdctl" etcdctl "$context/client" || { rm -rf "$context"; return 1; }; fi
     # The plain builder is enough, and everywhere.
     for name in server etcd client; do

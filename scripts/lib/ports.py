@@ -1,6 +1,7 @@
 """Ports of this machine that nobody listens on, for tests that start members."""
 
 import socket
+import sys
 
 
 def free_ports(count):
@@ -11,3 +12,7 @@ def free_ports(count):
     for one in sockets:
         one.close()
     return ports
+
+
+if __name__ == "__main__":
+    print(*free_ports(int(sys.argv[1])))

@@ -4,7 +4,7 @@
 # shellcheck shell=bash
 
 tools_cache=${XDG_CACHE_HOME:-$HOME/.cache}/almadia-tools
-helm_version=v3.19.2
+helm_version=v3.19.0
 kubernetes_validate_version=1.37.0
 
 unavailable() { echo "$(basename "$0"): SKIPPED: $*" >&2; exit 3; }
@@ -25,10 +25,12 @@ need_packages() {
     rm -f "$log"
 }
 
-# Sets `helm`: the pinned version, built from its source once. Set HELM to use another one.
+# Sets `helm`: the pinned version, from conda-forge or built from its source once. Set HELM to use another one.
 need_helm() {
     helm=${HELM:-$tools_cache/helm-$helm_version/helm}
     if [ -x "$helm" ]; then return 0; fi
+    local found
+    if found=$(conda_program helm "kubernetes-helm=${helm_version#v}" 2>/dev/null); then helm=$found; return 0; fi
     command -v go >/dev/null || unavailable "helm $helm_version needs Go to be built, and there is none; set HELM=PROGRAM"
     echo "building helm $helm_version (minutes, once)"
     local log
@@ -58,13 +60,17 @@ need_schemas() { need_python_packages "schemas-$kubernetes_validate_version" "ku
 # go_module PATH@VERSION: prints the directory of its sources.
 go_module() { (cd / && go mod download -json "$1") | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p' | grep . || unavailable "$1 cannot be had"; }
 
-# need_conda PROGRAM PACKAGE=VERSION: sets `program` to conda-forge's build.
-need_conda() {
-    program=$tools_cache/${2/=/-}/bin/$1
-    if [ -x "$program" ]; then return 0; fi
+# conda_program NAME PACKAGE=VERSION: prints the path of conda-forge's build.
+conda_program() {
+    local program=$tools_cache/${2/=/-}/bin/$1
+    if [ -x "$program" ]; then echo "$program"; return 0; fi
     command -v micromamba >/dev/null || unavailable "$2 needs micromamba to be installed, and there is none"
     micromamba create --quiet --yes --prefix "${program%/bin/*}" --channel conda-forge "$2" >/dev/null || unavailable "$2 cannot be installed"
+    echo "$program"
 }
 
-need_helm4() { need_conda helm kubernetes-helm=4.2.0; }
-need_minio() { need_conda minio minio-server=2025.01.20.14.49.07; }
+find_helm4() { conda_program helm kubernetes-helm=4.2.0; }
+find_minio() { conda_program minio minio-server=2025.01.20.14.49.07; }
+
+# manual_step PAGE NAME: prints the commands that follow <!-- step: NAME --> on that page.
+manual_step() { sed -n "/^<!-- step: $2 -->/,/^\`\`\`\$/p" "$1" | sed '1,2d;$d' | grep . || { echo "$1 has no step $2" >&2; return 1; }; }
