@@ -31,7 +31,7 @@ for file in "$chart"/templates/*.yaml "$chart"/templates/tests/*.yaml "$chart/te
 done
 
 helms=("$helm")
-if helm4=$(need_helm4 && echo "$program"); then helms+=("$helm4"); else echo "chart: Helm 4 is NOT tried"; fi
+if helm4=$(find_helm4); then helms+=("$helm4"); else echo "chart: Helm 4 is NOT tried"; fi
 for one in "${helms[@]}"; do
     for values in "$chart"/golden/*.values.yaml; do
         "$one" lint --strict "$chart" -f "$values" >"$work/lint" 2>&1 || { cat "$work/lint" >&2; fail "$one lint $values"; }

@@ -75,7 +75,7 @@ def validate(name, releases):
             if not LABEL_VALUE.fullmatch(value):
                 sys.exit(f"{name}: {label}: {value} cannot be the value of a label")
         if document["apiVersion"] == "cert-manager.io/v1":
-            # scripts/kubernetes gives these to cert-manager itself.
+            # scripts/kubernetes checks these against cert-manager's definition.
             continue
         if document["apiVersion"] == MONITORING:
             if fault := monitoring_fault(document):

@@ -13,6 +13,7 @@ lab=alk-${work##*.}
 control=10.88.0.1
 settings=$work/settings
 programs=$work/programs
+cni=$tools_cache/containerd/cni
 machines=0
 tag=$(sed -n 's/^appVersion: //p' deploy/chart/Chart.yaml | tr -d '"')
 client_image=localhost/almadia/client:$tag
@@ -56,8 +57,7 @@ start() {
 stop() {
     local name
     for name in "$@"; do
-        kill -9 "$(cat "$work/$name.pid")"
-        wait "$(cat "$work/$name.pid")" 2>/dev/null || true
+        { kill -9 "$(cat "$work/$name.pid")" && wait "$(cat "$work/$name.pid")"; } 2>/dev/null || true
         rm "$work/$name.pid"
     done
 }
@@ -66,7 +66,7 @@ stop() {
 find_programs() {
     local built name flags
     built=$tools_cache/kubernetes-$kubernetes_version-$(cat scripts/kubernetes/programs/{main.go,go.sum} | sha256sum | cut -c1-8)
-    need_packages runc=runc iptables=iptables ip=iproute2 conntrack=conntrack openssl=openssl gcc=gcc
+    need_packages runc=runc iptables=iptables ip=iproute2 conntrack=conntrack openssl=openssl gcc=gcc curl=curl jq=jq pgrep=procps
     if [ ! -x "$built/kubernetes" ]; then
         command -v go >/dev/null || unavailable "Kubernetes $kubernetes_version needs Go to be built, and there is none"
         say "building Kubernetes $kubernetes_version (ten minutes, once)"
@@ -97,7 +97,6 @@ find_containerd() {
     fi
     "$there/bin/containerd" --version >/dev/null 2>&1 || unavailable "Debian's newest containerd does not run here"
     ln -s "$there"/bin/* "$programs/"
-    cni=$there/cni
 }
 
 # certificate NAME SUBJECT NAMES: signed by the cluster's authority.

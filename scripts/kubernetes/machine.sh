@@ -49,6 +49,10 @@ done <<<"$hierarchies"
 hostname "$name"
 mkdir -p "$dir"/{etc,overlay,log,lib/kubelet}
 mount -t overlay overlay -o "lowerdir=/etc,upperdir=$dir/etc,workdir=$dir/overlay" /etc
+# The kubelet looks its name up, and would wait 10 s for a name server that cannot be reached from here.
+rm -f /etc/{hosts,resolv.conf}
+printf '127.0.0.1 localhost\n%s %s\n' "$address" "$name" >/etc/hosts
+cp "$settings/resolv.conf" /etc/
 mount --bind "$dir/lib" /var/lib
 mount --bind "$dir/log" /var/log
 mount -t tmpfs tmpfs /run

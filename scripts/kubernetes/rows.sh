@@ -4,7 +4,7 @@
 # Volumes as a cloud would give them: they follow the pod to any machine.
 make_volumes() {
     local number
-    for number in $(seq 12); do
+    for number in $(seq 40); do
         mkdir -p -m 777 "$work/volumes/$number"
         printf 'apiVersion: v1\nkind: PersistentVolume\nmetadata: { name: volume-%s }\nspec:\n  capacity: { storage: 8Gi }\n  accessModes: [ReadWriteOnce]\n  hostPath: { path: "%s" }\n---\n' \
             "$number" "$work/volumes/$number"
@@ -78,10 +78,12 @@ move_to_almadia() {
     start_api_server "$store"
 }
 
-# With no values but the images' place, where pods must keep to the strictest rules.
+# From the chart's package by the steps of docs/install.md, where pods must keep to the strictest rules.
 row_install() {
     kubectl label namespace default pod-security.kubernetes.io/enforce=restricted >/dev/null
-    helm install almadia deploy/chart --wait --timeout 3m >"$work/install" || { kubectl get pods -o wide >&2; kubectl get events | tail -n 20 >&2; fail "helm install"; }
+    "$helm" package deploy/chart --destination "$work" >/dev/null
+    [ "$(cd "$work" && eval "$(manual_step "$OLDPWD/docs/install.md" kubernetes | sed s/registry.example/localhost/)" | tail -n 1)" = Hello ] ||
+        { kubectl get pods -o wide >&2; kubectl get events | tail -n 20 >&2; fail "helm install"; }
     [ "$(kubectl get pods -l app.kubernetes.io/component=member -o 'jsonpath={range .items[*]}{.spec.nodeName}{"\n"}{end}' | sort -u | wc -l)" = 3 ] || fail "two members share a machine"
 }
 

@@ -50,7 +50,7 @@ check_dashboard() {
 
 drill_alerts() {
     local other pki=/etc/kubernetes/pki/etcd
-    need_packages prometheus=prometheus jq=jq
+    need_packages prometheus=prometheus
     need_helm
     : >"$work/fired"
     start_prometheus

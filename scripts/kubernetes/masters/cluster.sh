@@ -29,8 +29,7 @@ shell() { on "$1" timeout 300 bash -ec "$(declare -f kubeadm); [ ! -e /etc/kuber
 # step MACHINE NAME [FIRST]: the commands that the manual has under this name, after the command FIRST.
 step() {
     local commands
-    commands=$(sed -n "/^<!-- step: $2 -->/,/^\`\`\`\$/p" docs/control-plane.md | sed '1,2d;$d')
-    [ -n "$commands" ] || fail "docs/control-plane.md has no step $2"
+    commands=$(manual_step docs/control-plane.md "$2")
     shell "$1" "${3:-:}; $commands" >>"$work/$1/steps.log" 2>&1 || { tail -n 15 "$work/$1/steps.log" >&2; fail "step $2 on $1"; }
 }
 
@@ -92,7 +91,7 @@ start_workers() {
 
 build_cluster() {
     chmod 755 "$work"
-    need_packages haproxy=haproxy keepalived=keepalived curl=curl pgrep=procps python3=python3
+    need_packages haproxy=haproxy keepalived=keepalived python3=python3
     find_programs
     (cd scripts/kubernetes/programs && go build -mod=readonly -o "$programs/load" ./load)
     cp "$almadia" "$programs/almadia"

@@ -30,4 +30,5 @@ mod sets;
 mod skipped;
 mod steady;
 mod tls;
+mod unattended;
 mod verify;

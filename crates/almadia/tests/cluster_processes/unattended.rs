@@ -1,0 +1,105 @@
+//! Tests the root password, backups, and the restore of a set.
+//!
+//! `scripts/interop/backup.sh` has a real S3 store.
+
+use crate::deployment::{Deployment, PROGRAM, almadia_at, failed, succeeded};
+use almadia_member::Phase;
+use almadia_metrics::MetricsWriter;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::{Command, Output};
+
+fn run(deployment: &Deployment, line: &str) -> Output {
+    deployment.almadia(&line.split(' ').chain(["--timeout=60s"]).collect::<Vec<_>>())
+}
+
+#[test]
+fn a_cluster_with_a_root_password_is_never_open() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "first\r\n").unwrap();
+    let mut deployment =
+        Deployment::planned_with(3, &["--root-password-file", file.path().to_str().unwrap()]);
+    // These clients try from before the first listener is open.
+    let early = deployment
+        .cluster
+        .client_urls()
+        .into_iter()
+        .map(|url| std::thread::spawn(|| almadia_at(&[url], &["get", "k", "--timeout=60s"])));
+    let early: Vec<_> = early.collect();
+    deployment.cluster.start_all().unwrap();
+    for client in early {
+        assert!(failed(&client.join().unwrap()).contains("user name is empty"));
+    }
+    let mut put = Command::new(PROGRAM);
+    put.args([
+        "put",
+        "k",
+        "v",
+        "--user=root",
+        "--timeout=60s",
+        "--endpoints",
+        &deployment.cluster.client_urls()[0],
+    ]);
+    succeeded(&put.env("ALMADIA_PASSWORD_FILE", file.path()).output().unwrap());
+
+    // Neither a restart nor another file changes a cluster that has access control.
+    std::fs::write(&file, "second").unwrap();
+    deployment.cluster.kill_all();
+    deployment.cluster.start_all().unwrap();
+    succeeded(&run(&deployment, "get k --user=root:first"));
+}
+
+/// Stands in for the metrics port of a member that goes through these phases, one for each request.
+fn member_in(phases: &'static [Phase]) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for phase in phases {
+            let (mut stream, mut metrics) = (listener.accept().unwrap().0, MetricsWriter::default());
+            BufReader::new(&stream)
+                .lines()
+                .map(Result::unwrap)
+                .find(String::is_empty);
+            phase.write(&mut metrics);
+            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", metrics.into_text()).unwrap();
+        }
+    });
+    url
+}
+
+#[test]
+fn only_the_first_member_of_an_empty_set_restores_the_newest_backup() {
+    let mut deployment = Deployment::planned(1);
+    deployment.cluster.start_all().unwrap();
+    let root = deployment.directory();
+    let (place, data) = (root.join("backups").display().to_string(), root.join("restored"));
+    for key in 0..3 {
+        succeeded(&run(&deployment, &format!("put {key} v")));
+        succeeded(&run(&deployment, &format!("backup create {place} --keep 2")));
+    }
+    assert_eq!(std::fs::read_dir(&place).unwrap().count(), 2);
+
+    let restore = format!("backup restore {place} --data-dir {}", data.display());
+    let in_set = |name, other| {
+        let output = run(
+            &deployment,
+            &format!(
+                "{restore} --name {name} --cluster-size 2 --metrics-pattern {}",
+                member_in(other)
+            ),
+        );
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(in_set("a-1", &[]).contains("from the leader"));
+    assert!(
+        in_set("a-0", &[Phase::Starting, Phase::Admission, Phase::Member]).contains("the cluster exists")
+    );
+    assert!(!data.exists());
+    // As a killed restore leaves it.
+    std::fs::create_dir_all(root.join("restored.restoring/.data")).unwrap();
+    std::fs::write(root.join("restored.restoring/.data/half"), "").unwrap();
+    assert!(in_set("a-0", &[Phase::Starting, Phase::Founding]).contains("with 3 keys"));
+    assert!(in_set("a-0", &[]).contains("has data"));
+    assert!(failed(&run(&deployment, &restore)).contains("is not empty"));
+}
