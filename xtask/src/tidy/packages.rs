@@ -8,9 +8,9 @@ use super::arrows::dependencies;
 use super::checkout::Checkout;
 use std::collections::BTreeSet;
 
-/// Raised with decisions 0006 (from 25 and 250: passwords, signed tokens), 0008 (TLS) and 0010 (hyper, metrics, gzip).
-const DIRECT_BELOW: usize = 45;
-const LOCKED_BELOW: usize = 320;
+/// Raised with decisions 0006 (from 25 and 250: passwords, signed tokens), 0008 (TLS), 0010 (hyper, metrics, gzip) and 0016 (S3).
+const DIRECT_BELOW: usize = 48;
+const LOCKED_BELOW: usize = 375;
 
 /// Checks that both counts are below their bounds.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
