@@ -286,7 +286,7 @@ impl Cluster {
     async fn failed(&self, member: usize, status: &Status, repeat: Repeat) -> Attempt {
         *self.last.lock().expect("no panic holds it") = (member, None);
         let address = &self.addresses[member];
-        if let Some(error) = wrong_transport(address, status).await {
+        if let Some(error) = wrong_transport(address, status, repeat).await {
             return Attempt::Over(error);
         }
         let words = match status.source() {
@@ -419,12 +419,18 @@ pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, Stri
 }
 
 /// Detects the two usual mistakes with TLS that appear only during a call: nothing was carried out, and nothing will be.
-async fn wrong_transport(address: &Address, status: &Status) -> Option<CommandError> {
+async fn wrong_transport(address: &Address, status: &Status, repeat: Repeat) -> Option<CommandError> {
     if classify(status) != ErrorClass::Unknown {
         return None;
     }
     let reason = if address.is_tls {
-        told_later(status, address)?
+        match told_later(status, address) {
+            // Another connection's fate does not prove that a write on this one was not carried out.
+            None if status.source().is_some() && matches!(repeat, Repeat::Freely) => {
+                crate::tls::rejection(address).await?
+            }
+            told => told?,
+        }
     } else if speaks_tls(address).await {
         "it speaks TLS; write https:// before its address and name the cluster's authority with --cacert"
             .to_owned()

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use almadia_server::tls::{ClientFiles, Connector, Trust, wording};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls;
@@ -233,6 +234,17 @@ pub async fn speaks_tls(address: &Address) -> bool {
     tokio::time::timeout(PROBE_MAX, probe)
         .await
         .is_ok_and(|stream| stream.is_some())
+}
+
+/// Connects again to read why a member has hung up. HTTP/2 loses the alert if one of its writes fails first.
+pub(crate) async fn rejection(address: &Address) -> Option<String> {
+    let probe = async {
+        let mut stream = Dialer::new(address).ok()?.dial().await.ok()?.into_inner();
+        // A member that accepts the certificate answers this at once.
+        let _ = stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+        told_later(&stream.read_u8().await.err()?, address)
+    };
+    tokio::time::timeout(PROBE_MAX, probe).await.ok()?
 }
 
 /// The TLS error inside a connection error: with TLS 1.3 a member rejects the client's certificate only after the client has
