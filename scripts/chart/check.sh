@@ -46,6 +46,8 @@ done
 render --set backup=null,restore=null,s3=null,auth.rbac=null,extraObjects=null,guardQuorum=null,tls.days=null | cmp - <(render) || fail "earlier values render otherwise"
 render --set replicaCount=null --show-only templates/statefulset.yaml >"$work/unscaled"
 if grep -q 'replicas:' "$work/unscaled"; then fail "replicaCount null sets replicas"; fi
+render --set backup.enabled=true,disasterRecovery.enabled=false,disasterRecovery.cronjob.snapshotHistoryLimit=1,disasterRecovery.pvc.subPath=a |
+    cmp - <(render --set backup.enabled=true) || fail "disasterRecovery has an effect while it is off"
 
 count=0
 for values in "$chart"/golden/*.values.yaml; do

@@ -3,6 +3,8 @@
 {{/* Puts them where this chart's templates look. */}}
 {{- define "almadia.bitnami" -}}
 {{- $values := .Values -}}
+{{- /* That chart's defaults keep one backup: where they are off, they must not replace the values in `backup`. */ -}}
+{{- if not (default dict $values.disasterRecovery).enabled }}{{ $_ := set $values "disasterRecovery" (dict "enabled" false) }}{{ end -}}
 {{- range $from, $to := (.Files.Get "files/bitnami.yaml" | fromYaml).moved -}}
 {{- $value := (include "almadia.bitnami.get" (dict "values" $values "path" $from) | fromJson).value -}}
 {{- if $value -}}
