@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import functools
 import http.client
 import http.server
 import json
@@ -134,6 +135,19 @@ def restores():
     fails("cut.db", "verify", "s3://bucket/cut.db", "--report")
 
 
+def a_scaled_set():
+    """It began with one member, and the first has lost its disk. Files stand in for the others' metrics."""
+    metrics = member.root / "set/2/metrics"
+    metrics.parent.mkdir(parents=True)
+    files = http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=member.root / "set"))
+    threading.Thread(target=files.serve_forever, daemon=True).start()
+    restore = ("restore", PLACE, "--name=a-0", "--data-dir", member.root / "a-0", "--cluster-size=1", f"--metrics-pattern=http://127.0.0.1:{files.server_port}/%d")
+    metrics.write_text('almadia_member_state{state="member"} 1\n')
+    assert "skipped" in backup(*restore)
+    metrics.write_text('almadia_member_state{state="admission"} 1\n')
+    assert backup(*restore)["keys"] == MIB
+
+
 with Member(ALMADIA, "server") as member, contextlib.ExitStack() as stack:
     settings = {"MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "HOME": member.root}
     settings["MINIO_KMS_SECRET_KEY"] = "key:" + base64.b64encode(os.urandom(32)).decode()
@@ -144,6 +158,6 @@ with Member(ALMADIA, "server") as member, contextlib.ExitStack() as stack:
         member.call("kv/put", key=base64.b64encode(b"%d" % number).decode(), value=base64.b64encode(os.urandom(1 << 20)).decode())
     s3, admin = Minio(STORE, USER, SECRET, secure=False), MinioAdmin(STORE, StaticProvider(USER, SECRET), secure=False)
     s3.make_bucket("bucket")
-    for check in (retention_and_encryption, faults, a_busy_store, restores):
+    for check in (retention_and_encryption, faults, a_busy_store, restores, a_scaled_set):
         check()
         print("backup: OK", check.__name__)

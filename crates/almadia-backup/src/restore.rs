@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
     /// For an init container: the members' metrics URL with %d for the ordinal. Only NAME-0 restores, and only if no member has data.
     #[arg(long, value_name = "URL", requires = "cluster_size")]
     metrics_pattern: Option<String>,
-    /// The number of those members.
+    /// The number of members that must answer.
     #[arg(long, value_name = "COUNT", requires = "metrics_pattern", value_parser = clap::value_parser!(u32).range(1..=i64::from(MEMBERS_MAX)))]
     cluster_size: Option<u32>,
 }
@@ -101,6 +101,8 @@ async fn restore_whole(
 }
 
 /// Waits until another member belongs to a cluster, or all wait to bootstrap one. A silent member may have data.
+///
+/// A set may have been scaled beyond `size`, so all ordinals are asked; only there, silence counts as no member.
 async fn has_cluster(pattern: &str, size: u32) -> Result<bool, CommandError> {
     let client = reqwest::Client::builder()
         .no_proxy()
@@ -108,9 +110,10 @@ async fn has_cluster(pattern: &str, size: u32) -> Result<bool, CommandError> {
         .timeout(ANSWER_MAX)
         .build()
         .map_err(CommandError::failed)?;
-    let urls: Vec<String> = (1..size)
+    let mut urls: Vec<String> = (1..MEMBERS_MAX)
         .map(|ordinal| pattern.replace("%d", &ordinal.to_string()))
         .collect();
+    urls.dedup();
     let mut awaited = None;
     loop {
         let phases = join_all(urls.iter().map(|url| phase(&client, url))).await;
@@ -120,7 +123,12 @@ async fn has_cluster(pattern: &str, size: u32) -> Result<bool, CommandError> {
         {
             return Ok(true);
         }
-        let Some(unknown) = phases.iter().position(|phase| *phase != Some(Phase::Founding)) else {
+        let may_have_data = |(ordinal, phase): (u32, Option<Phase>)| match phase {
+            Some(Phase::Founding) => false,
+            None | Some(Phase::Admission | Phase::Removed) => ordinal < size,
+            Some(_) => true,
+        };
+        let Some(unknown) = (1..MEMBERS_MAX).zip(phases).position(may_have_data) else {
             return Ok(false);
         };
         if awaited.replace(unknown) != Some(unknown) {

@@ -6,6 +6,7 @@
 {{- $_ := set $values "_live" $live -}}
 {{- if kindIs "invalid" $values.replicaCount -}}
 {{- if ne $values.raft.targetSize "statefulset" }}{{ fail "replicaCount is null: that needs raft.targetSize statefulset" }}{{ end -}}
+{{- if or $values.restore.from $values.restore.existingClaim }}{{ fail "restore must know how many members may have data: set replicaCount, or leave restore out" }}{{ end -}}
 {{- /* To drop a count that an earlier release had set would reset it to 1. */ -}}
 {{- $_ = set $values "replicaCount" (dig "spec" "replicas" 1 $live) -}}
 {{- $_ = set $values "_omitsReplicas" (empty $live) -}}
