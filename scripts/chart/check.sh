@@ -49,6 +49,15 @@ if grep -q 'replicas:' "$work/unscaled"; then fail "replicaCount null sets repli
 render --set backup.enabled=true,disasterRecovery.enabled=false,disasterRecovery.cronjob.snapshotHistoryLimit=1,disasterRecovery.pvc.subPath=a |
     cmp - <(render --set backup.enabled=true) || fail "disasterRecovery has an effect while it is off"
 
+# restore_over READY PLACE: an upgrade of a release that was restored from s3://a. `_live` stands in for the cluster.
+restore_over() {
+    local pod='{"initContainers": [{"name": "restore", "args": ["backup", "restore", "s3://a"]}]}'
+    render --skip-schema-validation --set "restore.from=$2" >"$work/over" 2>&1 \
+        --set-json "_live={\"metadata\": {\"name\": \"almadia\"}, \"status\": {\"readyReplicas\": $1}, \"spec\": {\"replicas\": 3, \"template\": {\"spec\": $pod}}}"
+}
+restore_over 3 s3://a && restore_over 0 s3://b || fail "$(cat "$work/over")"
+! restore_over 3 s3://b && grep -q "runs and has data" "$work/over" || fail "another backup is accepted for a running release"
+
 count=0
 for values in "$chart"/golden/*.values.yaml; do
     name=$(basename "$values" .values.yaml)

@@ -20,7 +20,10 @@
 {{- define "almadia.live.refuseRestore" -}}
 {{- if or .Values.restore.from .Values.restore.existingClaim -}}
 {{- with .Values._live -}}
-{{- if ne (dig "spec" "template" "spec" "initContainers" (list (dict "name" "")) . | first).name "restore" -}}
+{{- $earlier := dig "spec" "template" "spec" "initContainers" (list (dict "name" "")) . | first -}}
+{{- $place := index (first (include "almadia.restore" $ | fromYaml).initContainers).args 2 -}}
+{{- /* A wrong place may be corrected while no member is ready. */ -}}
+{{- if or (ne $earlier.name "restore") (and .status.readyReplicas (not (has $place (default list $earlier.args)))) -}}
 {{- fail (printf "restore: %s runs and has data; restore into a new release, or uninstall this one and delete its claims" .metadata.name) -}}
 {{- end -}}
 {{- else -}}
