@@ -48,6 +48,10 @@ render --set replicaCount=null --show-only templates/statefulset.yaml >"$work/un
 if grep -q 'replicas:' "$work/unscaled"; then fail "replicaCount null sets replicas"; fi
 render --set backup.enabled=true,disasterRecovery.enabled=false,disasterRecovery.cronjob.snapshotHistoryLimit=1,disasterRecovery.pvc.subPath=a |
     cmp - <(render --set backup.enabled=true) || fail "disasterRecovery has an effect while it is off"
+for store in http://store=80 https://store:9000/s3=9000; do
+    render --set "networkPolicy.egress=true,s3.endpoint=${store%=*}" --show-only templates/networkpolicy.yaml >"$work/policy"
+    grep -qF "{ port: ${store#*=} }" "$work/policy" || fail "jobs cannot reach ${store%=*}"
+done
 
 # restore_over READY PLACE: an upgrade of a release that was restored from s3://a. `_live` stands in for the cluster.
 restore_over() {

@@ -75,7 +75,9 @@ spec:
     # DNS, the Kubernetes API, and an S3 store.
     - ports:
         - { port: 53, protocol: UDP }
-        {{- range list "53" "443" "6443" (default "" .Values.s3.endpoint | regexFind ":[0-9]+/?$" | trimAll ":/") | compact | uniq }}
+        {{- $store := default "" .Values.s3.endpoint | urlParse }}
+        {{- $port := regexFind ":[0-9]+$" $store.host | trimPrefix ":" | default (ternary "80" "443" (eq $store.scheme "http")) }}
+        {{- range list "53" "443" "6443" $port | uniq }}
         - { port: {{ . }} }
         {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
