@@ -42,6 +42,7 @@
 {{- end -}}
 {{- if and $values.tls.selfSigned $values.tls.issuerRef }}{{ fail "tls.selfSigned and tls.issuerRef both issue certificates: set one" }}{{ end -}}
 {{- if and $values.backup.to (not (hasPrefix "s3://" (lower $values.backup.to))) }}{{ fail "backup.to must be s3://BUCKET/FOLDER, or empty for a volume" }}{{ end -}}
+{{- if and $values.s3.kmsKeyId (ne (toString $values.s3.encryption) "aws:kms") }}{{ fail "s3.kmsKeyId would not be used: set s3.encryption to aws:kms" }}{{ end -}}
 {{- if and $restore.from (ne (hasPrefix "s3://" (lower $restore.from)) (empty $restore.existingClaim)) -}}
 {{- fail "restore.from must be s3://BUCKET/FOLDER, or a path on the volume restore.existingClaim" -}}
 {{- end -}}
