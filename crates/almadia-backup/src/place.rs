@@ -32,7 +32,12 @@ pub(crate) fn new_name() -> String {
 
 impl Place {
     pub(crate) fn open(place: &Path, retry_for: Duration) -> Result<Self, CommandError> {
-        match place.to_string_lossy().trim().split_once(":/") {
+        let text = place.to_string_lossy();
+        match text.trim().split_once(":/") {
+            // As restic and rclone write it.
+            None if text.trim().to_ascii_lowercase().starts_with("s3:") => {
+                Err(CommandError::usage("write s3://BUCKET/FOLDER, with both slashes"))
+            }
             None => Ok(Self::Directory(place.components().collect())),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
                 Bucket::open(rest, retry_for).map(Self::Bucket)
@@ -179,6 +184,7 @@ mod tests {
             "https://user:hidden@store/bucket",
             "gs://bucket",
             "s3://",
+            "s3:bucket/folder",
             "s3://key:hidden@bucket",
             "s3://key:hid/den@bucket",
         ] {
