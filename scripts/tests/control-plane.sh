@@ -46,7 +46,8 @@ chmod +x "$work/bin/kubeadm"
 refused "certs all failed" "${three[@]}"
 
 printf '#!/bin/sh\necho v1\n' >"$work/bin/kubeadm"
-generate a=10.0.0.1 b=10.0.0.2 c=10.0.0.3 --out "$work/clean" >/dev/null
+(umask 077 && generate a=10.0.0.1 b=10.0.0.2 c=10.0.0.3 --out "$work/clean" >/dev/null)
+[ "$(stat -c %a "$work/clean" "$work/clean/a/etc/kubernetes/pki/etcd" | xargs)" = "700 755" ] || fail "the modes depend on the umask"
 generate $'\xef\xbb\xbfA=10.0.0.1\r\nB=10.0.0.2;' ' c=10.0.0.3,' --out "$work/as typed" >/dev/null
 diff -r "$work/clean" "$work/as typed"
 refused "is not empty" "${three[@]}" --out "$work/clean"
