@@ -7,15 +7,17 @@
 //! position for every batch that ends there, and takes the time when the last of them was sent for the time at which this peer
 //! still followed. A batch without entries ends where the one before it did: so an answer that was long on its way would prove
 //! that the peer followed a moment ago, and a leader that was replaced long ago would go on answering reads. Here such an answer
-//! waits for that of the later batch; and no batch is taken from openraft between an answer and its count, since both happen in
-//! one task.
+//! confirms only the entries before its batch, even when the later batch was never sent ([`CommitDelay`]). No batch is taken from
+//! openraft between an answer and its count, since both happen in one task.
 
+use super::commit_delay::CommitDelay;
 use super::{AppendStream, PeerClient, RpcError, broken};
 use crate::leader_lease::Said;
 use crate::metrics::PeerMetrics;
 use crate::network::{Lane, Pipe};
 use crate::raft::{RaftLogId, Types, to_position};
 use crate::wire::append::{decode_answer, encode_batch};
+use almadia_command::MemberId;
 use almadia_command::planted::{Bug, planted};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -40,12 +42,24 @@ struct Session<'s, S> {
     input: Option<S>,
     /// A batch that waits for room in the pipe.
     outgoing: Option<Bytes>,
-    /// Where each batch ends that is not answered, in order.
-    unanswered: VecDeque<Option<RaftLogId>>,
+    commit_delay: CommitDelay,
+    /// A batch without entries, and when it is sent unless a later batch replaces it.
+    delayed: Option<(AppendEntriesRequest<Types>, Instant)>,
+    /// The last position that openraft knows the peer to have, or that the stream began at.
+    confirmed: Option<RaftLogId>,
+    /// In order.
+    unanswered: VecDeque<Unanswered>,
     /// The deadline for the answer to the oldest of them.
     deadline: Instant,
     said: Said,
     counted: Arc<PeerMetrics>,
+}
+
+struct Unanswered {
+    /// The position before the batch; none for a batch without entries.
+    before_entries: Option<RaftLogId>,
+    /// A later batch ends where this one does.
+    shares_end: bool,
 }
 
 /// Opens the pipe if need be and starts the stream.
@@ -65,7 +79,8 @@ where
         None => client.dial(Lane::Append).await?,
     };
     let counters = (client.said.clone(), client.counted.clone());
-    let session = Session::begin(&mut client.append, pipe, (&first, input), counters);
+    let peer = (MemberId(client.target), pipe);
+    let session = Session::begin(&mut client.append, peer, (first, input), counters);
     Ok(futures_util::stream::unfold(Some(session), next).boxed())
 }
 
@@ -75,8 +90,8 @@ where
 {
     fn begin(
         home: &'s mut Option<Pipe>,
-        pipe: Pipe,
-        (first, input): (&AppendEntriesRequest<Types>, S),
+        (peer, pipe): (MemberId, Pipe),
+        (first, input): (AppendEntriesRequest<Types>, S),
         (said, counted): (Said, Arc<PeerMetrics>),
     ) -> Self {
         let mut session = Self {
@@ -84,6 +99,9 @@ where
             pipe,
             input: Some(input),
             outgoing: None,
+            commit_delay: CommitDelay::new(peer),
+            delayed: None,
+            confirmed: first.prev_log_id,
             unanswered: VecDeque::new(),
             deadline: Instant::now(),
             said,
@@ -93,14 +111,27 @@ where
         session
     }
 
-    /// A batch is on its way from now on.
-    fn take(&mut self, batch: &AppendEntriesRequest<Types>) {
+    /// Sends or delays openraft's next batch. Its commit index is no lower than that of a delayed one, which it replaces.
+    fn take(&mut self, batch: AppendEntriesRequest<Types>) {
+        if let Some(last) = self.unanswered.back_mut() {
+            last.shares_end |= batch.entries.is_empty();
+        }
+        self.delayed = None;
+        match self.commit_delay.until(&batch, Instant::now()) {
+            Some(until) => self.delayed = Some((batch, until)),
+            None => self.send(&batch),
+        }
+    }
+
+    fn send(&mut self, batch: &AppendEntriesRequest<Types>) {
         self.said.committed(to_position(batch.leader_commit.as_ref()).0);
         if self.unanswered.is_empty() {
             self.deadline = Instant::now() + ANSWER_LIMIT;
         }
-        let last = batch.entries.last().map(|entry| entry.log_id);
-        self.unanswered.push_back(last.or(batch.prev_log_id));
+        self.unanswered.push_back(Unanswered {
+            before_entries: batch.prev_log_id.filter(|_| !batch.entries.is_empty()),
+            shares_end: false,
+        });
         self.outgoing = Some(encode_batch(batch));
     }
 
@@ -108,18 +139,19 @@ where
     async fn answer(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
         loop {
             let may_take = self.outgoing.is_none() && self.unanswered.len() < BATCHES_IN_FLIGHT_MAX;
-            if self.input.is_none() && self.unanswered.is_empty() {
+            if self.input.is_none() && self.unanswered.is_empty() && self.delayed.is_none() {
                 return None;
             }
+            let due = self.delayed.as_ref().map(|(_, until)| *until);
             tokio::select! {
                 biased;
                 frame = self.pipe.receive.recv(), if !self.unanswered.is_empty() => {
                     let Some(frame) = frame else {
                         return Some(Err(broken("the peer closed the append stream")));
                     };
-                    match decode_answer(frame) {
-                        Ok(answer) if self.waits(&answer) => {}
-                        Ok(answer) => return Some(Ok(answer)),
+                    match decode_answer(frame).map(|answer| self.count(answer)) {
+                        Ok(None) => {}
+                        Ok(Some(answer)) => return Some(Ok(answer)),
                         Err(error) => return Some(Err(broken(&error.to_string()))),
                     }
                 }
@@ -129,9 +161,13 @@ where
                     }
                 }
                 batch = following(&mut self.input), if may_take => match batch {
-                    Some(batch) => self.take(&batch),
+                    Some(batch) => self.take(batch),
                     None => self.input = None,
                 },
+                () = tokio::time::sleep_until(due.unwrap_or(self.deadline)), if due.is_some() => {
+                    let (batch, _) = self.delayed.take().expect("it is due");
+                    self.send(&batch);
+                }
                 () = tokio::time::sleep_until(self.deadline), if !self.unanswered.is_empty() => {
                     return Some(Err(broken("the peer left a batch unanswered for too long")));
                 }
@@ -139,16 +175,24 @@ where
         }
     }
 
-    /// Notes the answer to the oldest batch; true when the next one is answered by it as openraft counts, and is not.
-    fn waits(&mut self, answer: &StreamAppendResult<Types>) -> bool {
-        self.unanswered.pop_front();
+    /// Notes the answer to the oldest batch, and returns as much of it as openraft may count.
+    fn count(&mut self, answer: StreamAppendResult<Types>) -> Option<StreamAppendResult<Types>> {
+        let batch = self.unanswered.pop_front().expect("it was sent");
         self.deadline = Instant::now() + ANSWER_LIMIT;
-        if planted(Bug::OldAnswerCounted) && answer.is_ok() {
+        let Ok(mut matching) = answer else {
+            return Some(answer);
+        };
+        if planted(Bug::OldAnswerCounted) {
             self.said.answered();
+        } else if batch.shares_end {
+            // A peer that answers after each commit would otherwise show no progress as long as clients write.
+            matching = batch.before_entries;
+            if matching <= self.confirmed {
+                return None;
+            }
         }
-        let next = self.unanswered.front();
-        matches!((answer, next), (Ok(matching), Some(last)) if last <= matching)
-            && !planted(Bug::OldAnswerCounted)
+        self.confirmed = matching;
+        Some(Ok(matching))
     }
 }
 
@@ -193,117 +237,4 @@ where
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::raft::{RaftEntry, from_position, from_vote};
-    use crate::wire::append::encode_answer;
-    use almadia_command::{LogIndex, MemberId, Term};
-    use futures_util::stream;
-    use openraft::EntryPayload;
-    use tokio::time::timeout;
-
-    const A_WHILE: Duration = Duration::from_secs(1);
-
-    fn at(index: u64) -> RaftLogId {
-        from_position(LogIndex(index), Term(3)).expect("a position")
-    }
-
-    fn batch(after: u64, count: u64) -> AppendEntriesRequest<Types> {
-        let entry = |index| RaftEntry {
-            log_id: at(index),
-            payload: EntryPayload::Blank,
-        };
-        AppendEntriesRequest {
-            vote: from_vote(&almadia_wal::Vote {
-                term: Term(3),
-                member: MemberId(1),
-                committed: true,
-            }),
-            prev_log_id: Some(at(after)),
-            leader_commit: Some(at(after)),
-            entries: (after + 1..=after + count).map(entry).collect(),
-        }
-    }
-
-    /// The results that openraft sees while the peer answers these positions one after the other; none where it sees nothing.
-    async fn told(batches: Vec<AppendEntriesRequest<Types>>, answered: &[u64]) -> Vec<Option<u64>> {
-        let (mut home, (pipe, mut peer)) = (None, Pipe::pair());
-        let mut batches = batches.into_iter();
-        let first = batches.next().expect("a batch");
-        let input = stream::iter(batches).chain(stream::pending());
-        let session = Session::begin(&mut home, pipe, (&first, input), Default::default());
-        let mut answers = std::pin::pin!(stream::unfold(Some(session), next));
-        assert!(
-            timeout(A_WHILE, answers.next()).await.is_err(),
-            "nothing is answered"
-        );
-        let mut told = Vec::new();
-        for position in answered {
-            assert!(peer.receive.recv().await.is_some(), "all was sent");
-            let answer = encode_answer(&Ok(Some(at(*position))));
-            peer.send.send(answer).await.expect("the stream lives");
-            let answer = timeout(A_WHILE, answers.next()).await.ok();
-            told.push(answer.map(|answer| {
-                let matching = answer
-                    .expect("it goes on")
-                    .expect("no error")
-                    .expect("no conflict");
-                to_position(matching.as_ref()).0.0
-            }));
-        }
-        told
-    }
-
-    /// A batch without entries was sent after it: openraft would count this answer for that batch.
-    #[tokio::test(start_paused = true)]
-    async fn an_answer_waits_for_that_of_a_later_batch_that_ends_where_it_does() {
-        let batches = vec![batch(8, 2), batch(10, 0), batch(10, 0)];
-        assert_eq!(told(batches, &[10, 10, 10]).await, [None, None, Some(10)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_answer_is_told_at_once_when_later_batches_go_beyond() {
-        let batches = vec![batch(8, 2), batch(10, 1), batch(11, 4)];
-        assert_eq!(told(batches, &[10, 11, 15]).await, [Some(10), Some(11), Some(15)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_silent_peer_is_given_up() {
-        let (mut home, (pipe, _peer)) = (None, Pipe::pair());
-        let session = Session::begin(
-            &mut home,
-            pipe,
-            (&batch(8, 2), stream::pending()),
-            Default::default(),
-        );
-        let mut answers = std::pin::pin!(stream::unfold(Some(session), next));
-        assert!(timeout(ANSWER_LIMIT / 2, answers.next()).await.is_err());
-        let answer = answers.next().await.expect("it is told");
-        assert!(answer.is_err());
-        assert!(answers.next().await.is_none(), "and the stream ends");
-    }
-
-    /// All was answered: the next stream goes over the same connection.
-    #[tokio::test(start_paused = true)]
-    async fn a_pipe_without_open_questions_is_kept() {
-        let (mut home, (pipe, mut peer)) = (None, Pipe::pair());
-        let session = Session::begin(
-            &mut home,
-            pipe,
-            (&batch(8, 2), stream::empty()),
-            Default::default(),
-        );
-        {
-            let mut answers = std::pin::pin!(stream::unfold(Some(session), next));
-            let answering = async {
-                peer.receive.recv().await.expect("it was sent");
-                let answer = encode_answer(&Ok(Some(at(10))));
-                peer.send.send(answer).await.expect("the stream lives");
-            };
-            let (answer, ()) = tokio::join!(answers.next(), answering);
-            assert!(answer.expect("it is told").is_ok());
-            assert!(answers.next().await.is_none());
-        }
-        assert!(home.is_some());
-    }
-}
+mod tests;

@@ -4,6 +4,7 @@
 //! A peer that cannot be reached is an error, never a vote.
 
 mod append;
+mod commit_delay;
 mod control;
 mod snapshot;
 
