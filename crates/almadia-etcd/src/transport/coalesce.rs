@@ -5,7 +5,7 @@
 //! after all other ready tasks (mostly other requests on the same connection: their responses join the buffer). The
 //! connection's next turn begins by reading, and there the buffer is written with one call. On a connection that has
 //! had one request at a time for a while, a flush writes at once: a lone client must not wait for others that do not
-//! exist.
+//! exist. A full frame is the exception: the rest of a large response follows it.
 //!
 //! A write never waits for a timer; reading does, when a client resets many streams. Bytes stay no longer than one turn
 //! while the socket takes them, and never more than [`BUFFER_BYTES_MAX`]: at the bound a write goes to the socket at
@@ -31,6 +31,9 @@ pub const BUFFER_BYTES_MAX: usize = 256 * 1024;
 
 /// A drained buffer larger than this is given back, so that connections which were busy once do not keep memory.
 const BUFFER_BYTES_KEPT: usize = 32 * 1024;
+
+/// HTTP/2's usual largest frame. The library flushes after each, also in the middle of a response.
+const FRAME_BYTES: usize = 16 * 1024;
 
 /// Streams that a client may reset before reading pauses for [`RESETS_PAUSE`]. In the pause the tasks of the cancelled requests end;
 /// otherwise they would pile up. Few enough that a flood keeps no processor busy, enough for thousands of deadlines that pass together.
@@ -140,6 +143,15 @@ impl<IO: AsyncRead + Unpin> Coalesced<IO> {
 impl<IO: AsyncWrite + Unpin> Coalesced<IO> {
     /// Writes until the buffer is empty or the socket takes no more (then the task is woken when it does).
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_make_room(cx))?;
+        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
+            self.buffer = Vec::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// The same for a writer that has more: the buffer keeps its memory.
+    fn poll_make_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.buffer.len() {
             let count = ready!(Pin::new(&mut self.io).poll_write(cx, &self.buffer[self.written..]))?;
             if count == 0 {
@@ -150,11 +162,7 @@ impl<IO: AsyncWrite + Unpin> Coalesced<IO> {
         }
         self.written = 0;
         self.due = false;
-        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
-            self.buffer = Vec::new();
-        } else {
-            self.buffer.clear();
-        }
+        self.buffer.clear();
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
@@ -208,9 +216,14 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
 impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalesced<IO> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if !self.has_room() {
-            ready!(self.poll_drain(cx))?;
+            ready!(self.poll_make_room(cx))?;
         }
-        let count = bytes.len().min(BUFFER_BYTES_MAX - self.buffer.len());
+        let room = BUFFER_BYTES_MAX - self.buffer.len();
+        let count = bytes.len().min(room);
+        if self.buffer.len() + count > BUFFER_BYTES_KEPT {
+            // In one step: doubling would copy a large response again.
+            self.buffer.reserve_exact(room);
+        }
         self.buffer.extend_from_slice(&bytes[..count]);
         Poll::Ready(Ok(count))
     }
@@ -224,14 +237,14 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalesced<IO> {
         if self.activity.under_way().have_met() {
             self.busy_flushes = BUSY_FLUSHES;
         }
-        if self.busy_flushes == 0 {
+        if self.busy_flushes == 0 && self.buffer.len() < FRAME_BYTES {
             self.turn.has_come.store(true, Ordering::Release);
             // A socket that accepts no more has registered the task; its next turn continues writing.
             if let Poll::Ready(result) = self.poll_drain(cx) {
                 return Poll::Ready(result);
             }
         } else {
-            self.busy_flushes -= 1;
+            self.busy_flushes = self.busy_flushes.saturating_sub(1);
             self.turn.ask(cx);
         }
         Poll::Ready(Ok(()))

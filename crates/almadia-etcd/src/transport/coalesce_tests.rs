@@ -104,6 +104,20 @@ fn a_lone_answer_is_written_at_once() {
 }
 
 #[test]
+fn the_frames_of_a_lone_large_answer_are_gathered() {
+    let mut transport = transport(usize::MAX);
+    for _ in 0..4 * BUFFER_BYTES_MAX / FRAME_BYTES {
+        assert!(write(&mut transport, &[7; FRAME_BYTES]).is_ready());
+        assert!(flush(&mut transport).is_ready());
+    }
+    turn(&mut transport);
+    assert_eq!(
+        (transport.io.writes, transport.io.taken.len()),
+        (4, 4 * BUFFER_BYTES_MAX)
+    );
+}
+
+#[test]
 fn a_connection_is_busy_for_a_while_after_two_requests_met() {
     let mut transport = transport(usize::MAX);
     drop((
