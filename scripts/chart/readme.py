@@ -83,7 +83,8 @@ def bitnami_table(source, schema):
             sys.exit(f"{source}: values.schema.json does not know {name}")
     yield "| bitnami/etcd | here |"
     yield "|---|---|"
-    for table, words in (("moved", "`{}`"), ("understood", "{}"), ("ignored", "no effect: {}"), ("refused", "refused: {}")):
+    forms = {"moved": "`{}`", "understood": "{}", "ignored": "no effect: {}", "refused": "refused: {}", "outdated": "refused: {}"}
+    for table, words in forms.items():
         rows = {}
         for names, text in tables[table].items():
             rows.setdefault(text, []).extend(names.split(", "))

@@ -64,6 +64,7 @@ ignored:
   pdb.minAvailable: "`pdb.maxUnavailable`, whatever the size is"
   image.debug: &debug "`logLevel: debug`"
   debug: *debug
+  disasterRecovery.debug: *debug
   persistence.accessMode: "`persistence.accessModes`"
   diagnosticMode: "`toolbox.enabled` is a pod with a shell"
   kubeVersion: &nothing nothing here depends on it
@@ -122,3 +123,12 @@ refused:
   disasterRecovery.cronjob.command: the image has no shell; leave it out, and set backup.to for S3
   disasterRecovery.pvc.subPath: leave it out, and give each cluster a claim of its own
   metrics.prometheusRule.rules: monitoring.prometheusRule has rules of its own; bring yours in extraDeploy
+
+# Names from early versions of that chart: refused even where false, all in one line.
+outdated:
+  statefulset: &top move its keys to the top level
+  etcd: *top
+  securityContext: rename it to podSecurityContext
+  allowNoneAuthentication: move it to auth.rbac
+  pdb.enabled: rename it to pdb.create
+  metrics.serviceMonitor: rename it to metrics.podMonitor

@@ -101,6 +101,7 @@ take as one, stays in the list and is refused there. */}}
 
 {{/* Fails for what this chart does not do, with the words of the table. */}}
 {{- define "almadia.refusals.bitnami" -}}
+{{- include "almadia.refusals.outdated" . -}}
 {{- if or (regexMatch "bitnami|(^|/)etcd$" .Values.image.repository) (regexMatch `-debian-|^3[.0-9]+-r[0-9]+$` .Values.image.tag) -}}
 {{- fail (printf "image is %s:%s: this chart runs Almadia; leave the image's values out" .Values.image.repository .Values.image.tag) -}}
 {{- end -}}
@@ -120,6 +121,16 @@ take as one, stays in the list and is refused there. */}}
 {{- fail "networkPolicy.allowExternalEgress: leave it out and set networkPolicy.egress" -}}
 {{- end -}}
 {{- include "almadia.refusals.spread" . -}}
+{{- end -}}
+
+{{- define "almadia.refusals.outdated" -}}
+{{- $changes := list -}}
+{{- range $path, $words := (.Files.Get "files/bitnami.yaml" | fromYaml).outdated -}}
+{{- $value := $.Values -}}
+{{- range splitList "." $path }}{{ $value = index (default dict $value) . }}{{ end -}}
+{{- if not (kindIs "invalid" $value) }}{{ $changes = append $changes (printf "%s: %s" $path $words) }}{{ end -}}
+{{- end -}}
+{{- with $changes }}{{ fail (join "; " .) }}{{ end -}}
 {{- end -}}
 
 {{/* A rule with the labels of other pods would spread nothing, and nobody would notice. */}}
