@@ -83,6 +83,15 @@ almadia:
 YAML
 chart=$work/parent render | "$python" scripts/chart/objects.py validate parent "${releases[@]}"
 
+# In bitnami/etcd's place, values that rely on its drawn password must not give an open store.
+printf 'apiVersion: v2\nname: parent\nversion: 1.0.0\ndependencies: [{ name: almadia, version: "*", alias: etcd }]\n' >"$work/parent/Chart.yaml"
+echo 'etcd: { disasterRecovery: { enabled: true } }' >"$work/parent/values.yaml"
+aliased() { chart=$work/parent render "$@" >"$work/aliased" 2>&1; }
+! aliased && grep -q "for an open store" "$work/aliased" || fail "a dependency is silently open"
+for choice in create=false existingSecret=root; do
+    aliased --set "etcd.auth.rbac.$choice" && grep -q "kind: CronJob" "$work/aliased" || fail "no backups with $choice: $(cat "$work/aliased")"
+done
+
 # helm renders the notes for a cluster only; in a copy of the chart they are an object like the others.
 cp -r "$chart" "$work/noted"
 cp "$chart/templates/NOTES.txt" "$work/noted/notes"

@@ -114,6 +114,11 @@ take as one, stays in the list and is refused there. */}}
 {{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not (include "almadia.root" .)) -}}
 {{- fail "auth.rbac.allowNoneAuthentication is false, but no password is in use: set auth.rbac.create=true with auth.rbac.existingSecret or auth.rbac.rootPassword" -}}
 {{- end -}}
+{{- /* Helm hides the notes of a dependency, and with them the warning about an open store. */ -}}
+{{- $rbac := .Values.auth.rbac -}}
+{{- if and (eq .Chart.Name "etcd") .Values.disasterRecovery.enabled (not (or (include "almadia.root" .) (has false (list $rbac.create $rbac.enabled)))) -}}
+{{- fail "auth.rbac: bitnami/etcd draws a password for these values, this chart does not; set auth.rbac.existingSecret, or auth.rbac.create=false for an open store" -}}
+{{- end -}}
 {{- if has .Values.resourcesPreset (list "medium" "large" "xlarge" "2xlarge") -}}
 {{- fail (printf "resourcesPreset is %s: this chart has no presets; write requests and limits in resources" .Values.resourcesPreset) -}}
 {{- end -}}
