@@ -111,6 +111,8 @@ noted "a cluster of one member"
 noted "set toolbox.enabled"
 notes --set raft.targetSize=file
 noted "fewer: see"
+notes -f "$chart/golden/parent.values.yaml"
+noted "podSecurityContext.runAsUser=1001"
 notes -f "$chart/golden/bitnami.values.yaml"
 noted "effect here: auth.rbac.allowNoneAuthentication, defrag, initialClusterState, initialClusterToken, pdb.minAvailable, removeMemberOnContainerTermination, "
 

@@ -34,7 +34,7 @@ understood:
   auth.rbac.allowNoneAuthentication: false is refused unless a password is in use
   extraEnvVars: "`ETCD_HEARTBEAT_INTERVAL` and `ETCD_ELECTION_TIMEOUT` replace the defaults in `raft`; `ETCD_ROOT_PASSWORD` is refused"
   service.nodePorts.clientPort: "`service.nodePort`, unless the type is ClusterIP"
-  startFromSnapshot: as `restore`
+  startFromSnapshot: "as `restore`. That chart's snapshots have mode 0600 and belong to user 1001: set `podSecurityContext.runAsUser: 1001`, and keep it"
   disasterRecovery: takes backups, with the defaults of `backup` (every 6 hours, not every 30 minutes); a lost majority is never restored by itself
   "hostAliases, schedulerName, runtimeClassName, shareProcessNamespace": fields of the pods
   "extraVolumeClaimTemplates, persistence.selector": more claims, and which volumes may serve them

@@ -16,7 +16,7 @@
 {{- with (include "almadia.bitnami.get" (dict "values" $values "path" "startFromSnapshot") | fromJson).value -}}
 {{- if .enabled -}}
 {{- $_ := set $values.restore "existingClaim" (required "startFromSnapshot needs existingClaim" .existingClaim) -}}
-{{- $_ = set $values.restore "from" (default "" .snapshotFilename) -}}
+{{- $_ = set $values.restore "from" (required "startFromSnapshot needs snapshotFilename, as in db-2030-01-31_12-00" .snapshotFilename) -}}
 {{- end -}}
 {{- end -}}
 {{- with $values.backup.volume.existingClaim }}{{ $_ := set $values.backup.volume "existingClaim" (tpl . $) }}{{ end -}}
