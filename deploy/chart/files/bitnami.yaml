@@ -126,8 +126,8 @@ refused:
 
 # Names from early versions of that chart: refused even where false, all in one line.
 outdated:
-  statefulset: &top move its keys to the top level
-  etcd: *top
+  statefulset: move its keys to the top level, updateStrategy to updateStrategy.type
+  etcd: move its keys to the top level
   securityContext: rename it to podSecurityContext
   allowNoneAuthentication: move it to auth.rbac
   pdb.enabled: rename it to pdb.create
