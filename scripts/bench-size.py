@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
 """Measures memory, files and start of one member, in turn with a real etcd.
 
-    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage restart large move
+    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage restart large move stream
 
 history   10,000 keys of 1 KiB, overwritten and never compacted
 garbage   the same at full speed, compacted every 30 s, then idle
 restart   keys of 100 B: time to the first answer after a kill; Almadia also restores a backup and adds a member
 large     values of 1 KiB far beyond the memory budget, beside a small store; Almadia only
 move      keys of 256 B: etcd's snapshot saved and restored by both; a live move under 500 puts a second
+stream    one RangeStream of 10,000 keys of 9 kB, read by curl and by etcd's Go client
 
 Without ETCD_BIN only Almadia is measured. ALMADIA names the program, DATA_DIR a directory on a real disk.
 """
@@ -16,6 +17,7 @@ import argparse
 import contextlib
 import json
 import os
+import statistics
 import subprocess
 import sys
 import time
@@ -36,6 +38,10 @@ class Member(lib.member.Member):
 
     def memory(self, field="VmRSS"):
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split(field + ":")[1].split()[0]) >> 10
+
+    def cpu_seconds(self):
+        user, system = Path(f"/proc/{self.process.pid}/stat").read_text().split()[13:15]
+        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
     def files(self):
         return int(subprocess.run(["du", "-sm", self.root / "data"], capture_output=True).stdout.split()[0])
@@ -165,8 +171,27 @@ def move(server, options):
                 yield f"{said.splitlines()[0]}; {source.revision() - before} puts in {time.monotonic() - begun:.0f} s, {target.sizes()}"
 
 
+def stream(server, options):
+    # A RangeRequest for all keys, in gRPC's framing.
+    request = bytes([0, 0, 0, 0, 6, 0x0A, 1, 0, 0x12, 1, 0])
+    with Member(server) as member:
+        member.start()
+        member.bench("get", 10_000, 9000, 1)
+        (member.root / "request").write_bytes(request)
+        clients = {"curl": ["curl", "--silent", "--noproxy", "*", "--http2-prior-knowledge", "--header", "content-type: application/grpc", "--header", "te: trailers",
+                            "--data-binary", f"@{member.root}/request", f"{member.url}/etcdserverpb.KV/RangeStream"]}
+        if "etcd" in SERVERS:
+            clients["etcdctl"] = [f"{os.environ['ETCD_BIN']}/etcdctl", f"--endpoints={member.url}", "get", "--stream", "--prefix", "", "--write-out=protobuf"]
+        for client, command in clients.items():
+            if len(subprocess.check_output(command)) < 10_000 * 9000:
+                sys.exit(f"{client} has not received all keys")
+            before = member.cpu_seconds()
+            seconds = [timed(*command)[0] for _ in range(21)]
+            yield f"{client}: median {1000 * statistics.median(seconds):.0f} ms, CPU of the member {1000 * (member.cpu_seconds() - before) / len(seconds):.0f} ms"
+
+
 def main():
-    parts = {part.__name__: part for part in [history, garbage, restart, large, move]}
+    parts = {part.__name__: part for part in [history, garbage, restart, large, move, stream]}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="+", choices=parts)
     parser.add_argument("--revisions", type=int, nargs="+", default=[300_000, 1_000_000, 3_000_000], help="history")
