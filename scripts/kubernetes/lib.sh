@@ -99,6 +99,17 @@ find_containerd() {
     ln -s "$there"/bin/* "$programs/"
 }
 
+# define_resources GROUP_PLURAL…: installs custom resource definitions, made from the Go types of their operators.
+define_resources() {
+    local name
+    if [ ! -d "$work/definitions" ]; then
+        (cd scripts/kubernetes/definitions &&
+            go tool controller-gen crd "paths=$(go list -f '{{join .Imports ";"}}')" "output:dir=$work/definitions") >"$work/build.log" 2>&1 ||
+            { tail -n 5 "$work/build.log" >&2; unavailable "controller-gen cannot be built"; }
+    fi
+    for name in "$@"; do kubectl apply --server-side -f "$work/definitions/$name.yaml" >/dev/null; done
+}
+
 # certificate NAME SUBJECT NAMES: signed by the cluster's authority.
 certificate() {
     openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$settings/$1.key" -subj "$2" -out "$settings/$1.csr" 2>/dev/null

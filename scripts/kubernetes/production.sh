@@ -1,8 +1,6 @@
 # The rows of run.sh for backups, passwords, certificates and guarded upgrades, each in a namespace of its own. Sourced, never run.
 # shellcheck shell=bash
 
-cert_manager=github.com/cert-manager/cert-manager@v1.21.3
-
 enter_namespace() {
     kubectl create namespace "$1" >/dev/null
     kubectl label namespace "$1" pod-security.kubernetes.io/enforce=restricted >/dev/null
@@ -111,11 +109,11 @@ issue() {
     secret "$1" --from-file "tls.crt=$settings/$1.crt,tls.key=$settings/$1.key,$settings/ca.crt"
 }
 
-# cert-manager's own definition checks the Certificates; openssl stands in for its controller.
+# A definition made from cert-manager's types checks the Certificates; openssl stands in for its controller.
 row_cert_manager() {
     local name common hosts values=(--set "tls.issuerRef.name=ca,tls.client.requireClientCertificate=true")
     enter_namespace issuer
-    kubectl apply --server-side -f "$(go_module "$cert_manager")/deploy/crds/cert-manager.io_certificates.yaml" >/dev/null
+    define_resources cert-manager.io_certificates
     helm template almadia deploy/chart "${values[@]}" --show-only templates/certificates.yaml >"$work/certificates.yaml"
     wait_for 30 "the Certificates" kubectl create --dry-run=server --validate=strict -f "$work/certificates.yaml" -o json
     jq -r '.spec | [.secretName, .commonName, (["DNS:" + .dnsNames[]?, "IP:" + .ipAddresses[]?] | join(","))] | join(" ")' "$work/waited" |

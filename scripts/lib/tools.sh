@@ -57,9 +57,6 @@ need_python_packages() {
 
 need_schemas() { need_python_packages "schemas-$kubernetes_validate_version" "kubernetes-validate==$kubernetes_validate_version"; }
 
-# go_module PATH@VERSION: prints the directory of its sources.
-go_module() { (cd / && go mod download -json "$1") | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p' | grep . || unavailable "$1 cannot be had"; }
-
 # conda_program NAME PACKAGE=VERSION: prints the path of conda-forge's build.
 conda_program() {
     local program=$tools_cache/${2/=/-}/bin/$1

@@ -1,8 +1,6 @@
 # Installs the control plane's chart and fires each of its alerts by a real fault. Sourced, never run.
-# The API server checks the objects against the operator's own definitions; a plain Prometheus then runs what they say.
+# The API server checks the objects against definitions made from the operator's types; a plain Prometheus then runs what they say.
 # shellcheck shell=bash
-
-operator=github.com/prometheus-operator/prometheus-operator@v0.95.2
 
 query() { in_control curl --silent --fail --noproxy '*' http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" | jq '.data.result'; }
 has_data() { query "$1" | jq -e 'length > 0'; }
@@ -18,9 +16,7 @@ fires() {
 }
 
 start_prometheus() {
-    local definitions
-    definitions=$(go_module "$operator")/example/prometheus-operator-crd/monitoring.coreos.com
-    kubectl apply --server-side -f "${definitions}_scrapeconfigs.yaml" -f "${definitions}_prometheusrules.yaml" >/dev/null
+    define_resources monitoring.coreos.com_{scrapeconfigs,prometheusrules}
     wait_for 30 "the chart" helm upgrade --install control-plane deploy/control-plane/chart -f "$work/generated/monitoring.yaml" \
         --set alertAfter=3s --set access.type=NodePort --set access.nodePort=30300
     kubectl get prometheusrule control-plane -o json | jq .spec >"$work/rules.json"
@@ -57,7 +53,8 @@ drill_alerts() {
     check_dashboard
     wait_for 60 "no alert in a healthy cluster" no_alert
 
-    shell machine-1 "cd $pki; openssl x509 -in server.crt -CA ca.crt -CAkey ca.key -days 2 -out short.crt; mv short.crt server.crt"
+    shell machine-1 "cd $pki; openssl x509 -x509toreq -copy_extensions copy -in server.crt -key server.key |
+        openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ca.key -days 2 -out short.crt 2>/dev/null; mv short.crt server.crt"
     fires CertificatesExpiring
     on machine-1 kubeadm certs renew etcd-server >/dev/null
 
