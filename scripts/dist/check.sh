@@ -67,7 +67,7 @@ check_package() {
     install=$(manual_step docs/install.md debian | sed "s/^sudo //; s/_amd64/_$(dpkg --print-architecture)/")
     debootstrap --variant=minbase --include=systemd,dbus bookworm "$work/debian" "$(mirrors | sed -n 1p)" >"$work/log" 2>&1 ||
         unavailable "no fresh Debian: $(tail -n 1 "$work/log")"
-    systemd-nspawn --directory "$work/debian" --boot --private-network --register=no --keep-unit --console=passive --bind-ro "$dist:/dist" --quiet &
+    systemd-nspawn --directory "$work/debian" --boot --private-network --register=no --keep-unit --console=passive --bind-ro "$dist:/dist" --quiet >"$work/console" 2>&1 &
     debian=$!
     started+=("$debian")
     soon in_debian 'systemctl is-active multi-user.target'
