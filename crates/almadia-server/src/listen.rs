@@ -2,7 +2,7 @@
 //!
 //! Accepting never gives up.
 
-use crate::peers::RESOLVE_MAX;
+use crate::peers::{RESOLVE_MAX, Resolve, SystemResolver};
 use crate::transport::Socket;
 use crate::url::{ClientUrl, Url, UrlError};
 use std::io;
@@ -13,7 +13,7 @@ use std::os::unix::net::UnixStream as BlockingUnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, UnixListener, lookup_host};
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tracing::warn;
@@ -196,9 +196,9 @@ async fn bind_net(text: &str, url: &Url) -> Result<Vec<Listening>, ListenError> 
 
 /// Resolves a host in bounded time: a resolver that does not answer would delay the start for too long.
 async fn resolve(url: &Url) -> io::Result<Vec<SocketAddr>> {
-    let found = timeout(RESOLVE_MAX, lookup_host((url.host.as_str(), url.port))).await;
+    let found = timeout(RESOLVE_MAX, SystemResolver.resolve(&url.host, url.port)).await;
     let reason = match found {
-        Ok(Ok(addresses)) => return Ok(addresses.collect()),
+        Ok(Ok(addresses)) => return Ok(addresses),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no answer in time".to_owned(),
     };

@@ -5,7 +5,7 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use tokio::net::lookup_host;
 
@@ -25,6 +25,22 @@ pub struct SystemResolver;
 impl Resolve for SystemResolver {
     fn resolve(&self, host: &str, port: u16) -> Resolving {
         let host = host.to_owned();
-        Box::pin(async move { Ok(lookup_host((host.as_str(), port)).await?.collect()) })
+        Box::pin(async move {
+            let hosts_file = || std::fs::read("/etc/hosts").unwrap_or_default();
+            if is_unlisted_localhost(&host, hosts_file) {
+                return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
+            }
+            Ok(lookup_host((host.as_str(), port)).await?.collect())
+        })
     }
+}
+
+/// A minimal system has no such line, and its resolver would ask DNS. The name always means loopback (RFC 6761, section 6.3).
+pub(super) fn is_unlisted_localhost(host: &str, hosts_file: impl FnOnce() -> Vec<u8>) -> bool {
+    let is_localhost = |name: &str| name.eq_ignore_ascii_case("localhost");
+    let lists_it = |line: &str| {
+        let entry = line.split('#').next().unwrap_or_default();
+        entry.split_whitespace().any(is_localhost)
+    };
+    is_localhost(host) && !String::from_utf8_lossy(&hosts_file()).lines().any(lists_it)
 }

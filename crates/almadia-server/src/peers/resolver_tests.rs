@@ -97,3 +97,16 @@ async fn either_family_leads_to_the_peer() {
         }
     }
 }
+
+#[test]
+fn localhost_needs_no_line_in_the_hosts_file() {
+    for (host, file, is_unlisted) in [
+        ("localhost", "", true),
+        ("LocalHost", "#127.0.0.1 localhost\n::1 ip6-localhost\n", true),
+        ("localhost", "10.0.0.1 a\r\n::1\tlocalhost# here\r\n", false),
+        ("a", "", false),
+    ] {
+        let found = super::resolver::is_unlisted_localhost(host, || file.into());
+        assert_eq!(found, is_unlisted, "{host} in {file:?}");
+    }
+}
