@@ -143,6 +143,7 @@ async fn a_full_disk_at_a_follower_stops_no_other_member() {
         written += 1;
         assert!(written < 2_000, "the follower's log never gets full");
     }
+    until("the follower checks its disk", || full.status().no_space).await;
     let refused = full.propose(put("refused", "2")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NoSpace), "{refused}");
 
