@@ -478,7 +478,8 @@ def the_asked_member_dies(page, cluster, asked):
              "new MutationObserver(() => { window.greyed ||= getComputedStyle(view).filter !== 'none'; }).observe(view, { attributes: true })")
     cluster.kill(asked)
     wait("another member's picture", lambda: page.nodes()[asked][0] == "gone" and page.text("#connection").startswith("live, through"))
-    assert page.run("return window.greyed") and not page.all(".stale")
+    wait("its colours", lambda: not page.all(".stale"))
+    assert page.run("return window.greyed"), "the picture never greyed"
 
 
 def a_user_without_root(page):
