@@ -1,7 +1,7 @@
 //! Decides whether a new commit index waits for the next entries to carry it.
 //!
 //! A batch without entries costs two frames and two wake-ups. It waits only while entries follow each commit closely, and never
-//! when the follower needs it to answer a client or to change the membership.
+//! when it commits the follower's own proposal or a membership. A read on the follower may wait for it.
 
 use crate::raft::{Payload, RaftEntry, RaftLogId, Types};
 use almadia_command::MemberId;

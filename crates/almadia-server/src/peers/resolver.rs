@@ -35,7 +35,7 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// A minimal system has no such line, and its resolver would ask DNS. The name always means loopback (RFC 6761, section 6.3).
+/// A minimal system has no such line, and its resolver would ask DNS.
 pub(super) fn is_unlisted_localhost(host: &str, hosts_file: impl FnOnce() -> Vec<u8>) -> bool {
     let is_localhost = |name: &str| name.eq_ignore_ascii_case("localhost");
     let lists_it = |line: &str| {
