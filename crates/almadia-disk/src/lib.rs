@@ -79,6 +79,10 @@ pub trait DiskFile: Send + Sync + Debug {
     fn read_cached_at(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
         false
     }
+    /// Begins to read these bytes into the page cache, and does not wait for them. False where that is not possible.
+    fn prefetch(&self, _offset: u64, _len: u64) -> bool {
+        false
+    }
 
     /// Writes all bytes at `offset`, growing the file where needed.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;

@@ -212,6 +212,12 @@ impl DiskFile for RealFile {
         rustix::io::preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, flags) == Ok(len)
     }
 
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, offset: u64, len: u64) -> bool {
+        let len = std::num::NonZeroU64::new(len);
+        len.is_some() && rustix::fs::fadvise(&self.file, offset, len, rustix::fs::Advice::WillNeed).is_ok()
+    }
+
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let written = match self.direct.as_ref().filter(|direct| direct.takes(offset, bytes)) {
             Some(direct) => direct.write_at(offset, bytes),

@@ -59,6 +59,10 @@ pub(crate) async fn range<B: Backend>(
     let keys_only = request.keys_only;
     let header = shared.read_header(&view);
     let range = translate::range(request);
+    if view.prefetch(&range) {
+        // Other requests run while the disk reads. A read that must wait for it costs a hand-over to another thread.
+        tokio::task::yield_now().await;
+    }
     let reads = Reads::of_range(&view, &range);
     let (keys, permit) = (reads.keys, reads.permit(shared).await?);
     let answer = shared.budget.build(keys, move || view.range(&range)).await?;

@@ -55,6 +55,15 @@ pub(crate) struct Cursor<'a> {
 }
 
 impl Segments {
+    /// Begins to read the block with the record at `position`; false when the disk cannot.
+    pub(crate) fn prefetch(&self, position: Position) -> bool {
+        self.block_of(position).is_some_and(|(segment, block)| {
+            let segment = &self.open[segment];
+            let place = segment.blocks[block];
+            segment.file.prefetch(place.offset, place.len.into())
+        })
+    }
+
     /// The last block that begins at or before `position`, or else the first of all.
     fn block_of(&self, position: Position) -> Option<BlockId> {
         let is_before = |block: &BlockPlace| (Revision(block.main), block.sub) <= position;

@@ -4,17 +4,37 @@
 
 use crate::bounds::Bounds;
 use crate::disk::Cursor;
+use crate::index::Version;
 use crate::outcome::{Answer, Refusal, TxnAnswer};
 use crate::record::{Position, Record, end_of};
 use crate::view::View;
-use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
+use almadia_command::{Range, Revision};
 use std::borrow::Cow;
 
 /// Loading more records than this takes long even from the page cache, so it counts as waiting for the disk.
 const QUICK_RECORDS_MAX: usize = 64;
 
 impl View {
+    /// Begins to read the value that a read of one key needs from disk, and does not wait for it. False when there is none.
+    pub fn prefetch(&self, range: &Range) -> bool {
+        let is_one_value = range.range_end.is_empty() && !range.keys_only && !range.count_only;
+        let Some(paged) = self
+            .paged
+            .as_ref()
+            .filter(|_| is_one_value && self.may_load(range.revision))
+        else {
+            return false;
+        };
+        let at = (range.revision > 0).then_some(Revision(range.revision));
+        match self.index.get(&range.key).and_then(|entry| entry.version_at(at)) {
+            Some(seen @ Version::Evicted(_)) => {
+                !paged.pager.has_cached(seen.position()) && paged.segments.prefetch(seen.position())
+            }
+            _ => false,
+        }
+    }
+
     /// Replaces the stubs in the answer to a command by their records. The view must include that command.
     ///
     /// # Errors

@@ -72,6 +72,10 @@ impl Pager {
         self.cache.get(&position)
     }
 
+    pub(super) fn has_cached(&self, position: Position) -> bool {
+        self.cache.contains_key(&position)
+    }
+
     pub(super) fn cache(&self, record: &Record) {
         self.cache.insert(record.position(), record.clone());
     }
