@@ -175,8 +175,11 @@ impl Record {
         .ok()
     }
 
-    /// Makes the stub of a record that is `encoded_len` bytes long.
-    pub(crate) fn stub(parts: RecordParts<'_>, encoded_len: u32) -> Self {
+    /// Makes the stub of a record that is `encoded_len` bytes long; for a tombstone the whole record, which has no value.
+    pub(crate) fn without_value(parts: RecordParts<'_>, encoded_len: u32) -> Self {
+        if parts.tombstone {
+            return Self::from_parts(parts);
+        }
         let mut encoded = encode(&RecordParts {
             value: &encoded_len.to_le_bytes(),
             ..parts

@@ -158,9 +158,16 @@ impl Restorer {
                 return Err(RestoreError::Unconnected(record.position()));
             }
         }
+        let has_stubs = run.records.iter().any(Record::is_stub);
         drop(run);
+        if let Some(paged) = state.paged.as_mut().filter(|_| has_stubs) {
+            assert_eq!(state.released, state.revision, "no stub is in the revision log");
+            paged.evicts_values = true;
+        }
         if first <= state.compacted.max(state.released) {
-            self.compaction.sweep_history(state, Holds::SUPERSEDED, u64::MAX);
+            // No stub may stay in the index as if it were a record.
+            let visits = Holds::SUPERSEDED | Holds::VALUES.when(has_stubs);
+            self.compaction.sweep_history(state, visits, u64::MAX);
         }
         // The run has added values behind the sweep, so a sweep that ends here has not evicted all.
         for _ in 0..2 {

@@ -91,7 +91,11 @@ impl Keeper {
                 .segments
                 .iter()
                 .filter(|segment| !kept.contains(&segment.generation));
-            self.leftovers.extend(unnamed.map(|segment| segment.name()));
+            for segment in unnamed {
+                self.leftovers.push(segment.name());
+                let keys = self.key_files.take(&segment.generation);
+                self.leftovers.extend(keys.map(names::key_file));
+            }
         }
         let disk = self.disk.as_ref();
         self.leftovers.retain(|name| {

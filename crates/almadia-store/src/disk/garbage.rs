@@ -171,8 +171,8 @@ impl Garbage {
 
 impl Keeper {
     /// Does a bounded piece of the work that keeps the files small and few: it counts dead records, rewrites segments that are more than
-    /// half dead, and merges small ones. Returns true when there is more to do now. A piece that completes a rewrite is also a checkpoint
-    /// of `view`.
+    /// half dead, merges small ones, and writes key files. Returns true when there is more to do now. A piece that completes a rewrite is
+    /// also a checkpoint of `view`.
     ///
     /// # Errors
     /// A failing disk: the rewrite is abandoned, the state stays, and a later call starts again. A segment that cannot be read is repaired
@@ -207,7 +207,7 @@ impl Keeper {
                 live: BTreeMap::new(),
             });
         }
-        Ok(is_due)
+        Ok(is_due || self.write_key_file(view))
     }
 
     /// Removes the segments that only the previous manifest names, if they are more than a full segment. The next checkpoint would, but

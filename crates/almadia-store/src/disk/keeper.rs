@@ -74,6 +74,8 @@ pub struct Keeper {
     pub(super) leftovers: Vec<String>,
     pub(super) garbage: Garbage,
     pub(super) rewrite: Option<Rewrite>,
+    /// Generations of the segments that may have a key file, and need no other.
+    pub(super) key_files: BTreeSet<u64>,
     /// The generation that was scrubbed last.
     pub(super) scrubbed: u64,
     pub(super) snapshots_made: u64,

@@ -1,4 +1,4 @@
-//! Builds a store from a manifest's segments in bounded memory, and checks every byte.
+//! Builds a store from a manifest's segments in bounded memory; checks all it reads.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -8,12 +8,13 @@ use almadia_command::Revision;
 use almadia_disk::Disk;
 
 use super::error::{Damage, KeeperError};
+use super::key_file;
 use super::lookup::{OpenSegment, Segments};
 use super::manifest::Manifest;
 use super::names;
 use super::segment_reader::SegmentReader;
 use crate::paging::{Pager, Paging};
-use crate::record::Record;
+use crate::record::{Record, RecordError};
 use crate::restore::{Restorer, Run};
 use crate::{RestoreError, RestoredState, Store};
 
@@ -75,20 +76,26 @@ fn read_runs(
 ) -> Result<Vec<Arc<OpenSegment>>, KeeperError> {
     let bytes_max = paging.map_or(RUN_BYTES_MAX, |paging| paging.recent_bytes().min(RUN_BYTES_MAX));
     let (mut open, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for info in &manifest.segments {
+    let mut add = |record: Record| {
+        bytes += record.memory_bytes();
+        records.push(record);
+        if bytes < bytes_max {
+            return Ok(());
+        }
+        bytes = 0;
+        take(Run::new(std::mem::take(&mut records)))
+    };
+    let cold = paging.map_or(0, |paging| key_file::cold(&manifest.segments, paging).len());
+    for (at, info) in manifest.segments.iter().enumerate() {
+        if at < cold
+            && let Some(segment) = key_file::read(disk, info, &mut add)?
+        {
+            open.push(segment);
+            continue;
+        }
         let mut reader = SegmentReader::open(disk, info)?;
-        let mut add = |stored: super::block::Stored<'_>| {
-            let record =
-                Record::try_from(stored).map_err(|error| Damage::new(&info.name(), error.to_string()))?;
-            bytes += record.memory_bytes();
-            records.push(record);
-            if bytes < bytes_max {
-                return Ok(());
-            }
-            bytes = 0;
-            take(Run::new(std::mem::take(&mut records)))
-        };
-        while reader.read_next(&mut add)? {}
+        let damaged = |error: RecordError| Damage::new(&info.name(), error.to_string());
+        while reader.read_next(|stored| add(Record::try_from(stored).map_err(damaged)?))? {}
         open.extend(paging.map(|_| reader.into_open()));
     }
     take(Run::new(records))?;

@@ -14,6 +14,7 @@ mod fields;
 mod foreign;
 mod garbage;
 mod keeper;
+mod key_file;
 mod load;
 mod lookup;
 mod manifest;

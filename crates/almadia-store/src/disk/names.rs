@@ -11,6 +11,7 @@ pub(super) const RESERVE: &str = "reserve";
 
 const MANIFEST_PREFIX: &str = "MANIFEST-";
 const TEMPORARY_SUFFIX: &str = ".tmp";
+const KEYS_SUFFIX: &str = ".keys";
 
 /// `MANIFEST-<number>`, in the data directory itself.
 pub(super) fn manifest(number: u64) -> String {
@@ -43,6 +44,16 @@ pub(super) fn segment(first: i64, last: i64, generation: u64) -> String {
 /// The name of a segment while it is written.
 pub(super) fn segment_temporary(generation: u64) -> String {
     format!("{SEGMENT_DIR}/{generation}{TEMPORARY_SUFFIX}")
+}
+
+/// `seg/<generation>.keys`: the key file of the segment with this generation.
+pub(super) fn key_file(generation: u64) -> String {
+    format!("{SEGMENT_DIR}/{generation}{KEYS_SUFFIX}")
+}
+
+/// The generation in the plain name of a key file.
+pub(super) fn key_file_generation(name: &str) -> Option<u64> {
+    name.strip_suffix(KEYS_SUFFIX)?.parse().ok()
 }
 
 /// The generation in the plain name of a file in [`SEGMENT_DIR`], finished or not.

@@ -1,5 +1,6 @@
 //! Finds the state after a start: the newest valid manifest with readable segments.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use almadia_command::Revision;
@@ -88,8 +89,8 @@ impl Keeper {
         current: Manifest,
         damages: Vec<Damage>,
     ) -> Result<Self, KeeperError> {
-        let seen = disk
-            .list(SEGMENT_DIR)?
+        let files = disk.list(SEGMENT_DIR)?;
+        let seen = files
             .iter()
             .filter_map(|name| names::generation(name))
             .max()
@@ -103,6 +104,10 @@ impl Keeper {
             leftovers: Vec::new(),
             garbage: Garbage::default(),
             rewrite: None,
+            key_files: files
+                .iter()
+                .filter_map(|name| names::key_file_generation(name))
+                .collect(),
             pager: None,
             scrubbed: 0,
             snapshots_made: 0,
@@ -142,10 +147,10 @@ impl Keeper {
                     .filter(|number| !kept.contains(number))
                     .map(|n| names::manifest(*n)),
             );
-            let kept: Vec<String> = self
+            let kept: BTreeSet<String> = self
                 .kept()
                 .flat_map(|manifest| &manifest.segments)
-                .map(|segment| segment.name())
+                .flat_map(|segment| [segment.name(), names::key_file(segment.generation)])
                 .collect();
             let segments = self.disk.list(SEGMENT_DIR).unwrap_or_default();
             let named = segments.iter().map(|name| names::inside(SEGMENT_DIR, name));

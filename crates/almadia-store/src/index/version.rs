@@ -50,7 +50,7 @@ impl Version<'_> {
 
     pub(crate) fn encoded_len(&self) -> u64 {
         match self {
-            Self::Resident(record) => record.encoded().len() as u64,
+            Self::Resident(record) => record.encoded_len(),
             Self::Evicted(metadata) => metadata.encoded_len.into(),
         }
     }
@@ -65,7 +65,7 @@ impl Metadata {
             version: parts.version,
             lease: parts.lease.0,
             sub: parts.sub,
-            encoded_len: u32::try_from(record.encoded().len()).expect("a record fits into a block"),
+            encoded_len: u32::try_from(record.encoded_len()).expect("a record fits into a block"),
             is_tombstone: parts.tombstone,
         }
     }
@@ -74,7 +74,7 @@ impl Metadata {
         (Revision(self.main), self.sub)
     }
 
-    /// The stub for this version of `key`; for a tombstone the whole record, which has no value.
+    /// The stub or tombstone for this version of `key`.
     pub(super) fn record(&self, key: &[u8]) -> Record {
         let parts = RecordParts {
             main: Revision(self.main),
@@ -86,10 +86,7 @@ impl Metadata {
             key,
             value: &[],
         };
-        match self.is_tombstone {
-            true => Record::from_parts(parts),
-            false => Record::stub(parts, self.encoded_len),
-        }
+        Record::without_value(parts, self.encoded_len)
     }
 
     /// Appends the differences from `before`: usually four to six bytes.

@@ -123,6 +123,11 @@ impl Paging {
             .unwrap_or(RECENT_BYTES_MAX.min(self.budget_bytes() / 16))
     }
 
+    /// A start keeps at most this many bytes of the newest records in memory.
+    pub(crate) fn loaded_bytes_max(&self) -> u64 {
+        self.value_bytes(0).max(self.recent_bytes())
+    }
+
     /// The memory for records and cache beside an index of this size.
     fn value_bytes(&self, index_bytes: u64) -> u64 {
         let budget = self.eager_bytes.map_or(self.budget_bytes(), |_| 0);

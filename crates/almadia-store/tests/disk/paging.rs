@@ -1,11 +1,11 @@
 //! Tests that a store stays within its budget, and what its reads cost then.
 
-use crate::common::{TERM, compact, noise, put};
+use crate::common::{TERM, compact, delete, noise, put};
 use almadia_command::{Command, LogIndex, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{Keeper, Options};
 use almadia_store::watch::{KeyRange, Told, Watch};
-use almadia_store::{Paging, Store, View};
+use almadia_store::{Paging, Refusal, Store, View};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -110,6 +110,94 @@ fn ten_times_the_budget_fits_also_after_a_restart() {
             "{:?}",
             paged.view().memory()
         );
+    }
+}
+
+impl Paged {
+    /// A store of many times the budget, with deletions and overwrites, checkpointed and with its key files.
+    fn with_key_files() -> Self {
+        let mut paged = Self::filled(6000, 5000);
+        (0..100).for_each(|number| paged.apply(&delete(&key(number * 7))));
+        (6000..7000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
+        let view = paged.view();
+        paged.keeper.checkpoint(&view).unwrap();
+        while paged.keeper.collect_garbage(&view).unwrap() {}
+        paged
+    }
+
+    fn files(&self, suffix: &str) -> Vec<String> {
+        let names = self.disk.list("seg").unwrap().into_iter();
+        names
+            .filter(|name| name.ends_with(suffix))
+            .map(|name| format!("seg/{name}"))
+            .collect()
+    }
+
+    fn contents(&mut self) -> impl PartialEq + use<> {
+        let view = self.view();
+        let at = |revision| view.range(&Range { revision, ..all() }).unwrap().records;
+        (at(0), at(5500), view.sizes())
+    }
+}
+
+/// The flipped bit shows that the start has not read the segment.
+#[test]
+fn a_start_reads_keys_in_place_of_cold_segments_and_a_read_finds_their_damage() {
+    let mut paged = Paged::with_key_files();
+    assert!(Paged::open(paged.disk.copy(), BUDGET_BYTES).contents() == paged.contents());
+    let bytes = |name: &String| paged.disk.contents(name).unwrap().len();
+    let key_bytes: usize = paged.files(".keys").iter().map(bytes).sum();
+    assert!(key_bytes < 7000 * 20, "{key_bytes}");
+
+    paged.disk.flip_bit(&paged.files(".seg")[0], 100, 0);
+    let mut restarted = Paged::open(paged.disk.copy(), BUDGET_BYTES);
+    assert_eq!(restarted.keeper.damages(), []);
+    let oldest = Range {
+        revision: 2,
+        ..one(0)
+    };
+    assert_eq!(restarted.view().range(&oldest).err(), Some(Refusal::Corrupt));
+    assert!(restarted.view().has_damage());
+    assert_eq!(
+        restarted.blocks_for(&one(6999)),
+        0,
+        "the newest values are in memory"
+    );
+}
+
+#[test]
+fn a_key_file_that_is_damaged_cut_or_of_another_segment_is_replaced() {
+    let mut paged = Paged::with_key_files();
+    let (names, disk) = (paged.files(".keys"), paged.disk.copy());
+    disk.flip_bit(&names[0], 50, 3);
+    disk.open(&names[1]).unwrap().set_len(0).unwrap();
+    disk.rename(&names[2], &names[3]).unwrap();
+    let mut restarted = Paged::open(disk, BUDGET_BYTES);
+    assert!(restarted.contents() == paged.contents());
+    assert_eq!(restarted.files(".keys").len(), names.len() - 4);
+    let view = restarted.view();
+    while restarted.keeper.collect_garbage(&view).unwrap() {}
+    for name in &names {
+        assert_eq!(restarted.disk.contents(name), paged.disk.contents(name));
+    }
+}
+
+#[test]
+fn key_files_go_with_their_segments_and_a_store_that_fits_has_none() {
+    let mut paged = Paged::with_key_files();
+    (0..7000).for_each(|number| paged.apply(&delete(&key(number))));
+    paged.apply(&put("last", b""));
+    let last = paged.view().revision().0;
+    paged.apply(&compact(last));
+    let mut fits = Paged::filled(5000, 10);
+    for paged in [&mut paged, &mut fits] {
+        let view = paged.view();
+        paged.keeper.checkpoint(&view).unwrap();
+        while paged.keeper.collect_garbage(&view).unwrap() {}
+        paged.apply(&put("more", b""));
+        let view = paged.view();
+        paged.keeper.checkpoint(&view).unwrap();
+        assert_eq!(paged.files(".keys"), [""; 0]);
     }
 }
 

@@ -1,0 +1,193 @@
+//! Writes and reads key files: the records of a segment without their values.
+//!
+//! A start reads them in place of segments with values that it would evict anyway. They are a cache: no manifest names them, they are not
+//! synced, and a start reads the segment when its key file is missing or damaged. A key file is one block (see `block`) of:
+//!
+//! ```text
+//! magic 8, format version u32, checksum of the segment u32
+//! block count, and for each block: revision and number of its first record, length, offset     (varints)
+//! for each record: the record as in a segment with its key in place of its bytes, their length (varint)
+//! ```
+
+use std::sync::Arc;
+
+use almadia_command::{LeaseId, Revision};
+use almadia_disk::{Disk, DiskError};
+
+use super::block::{BlockMaker, Stored, read_block};
+use super::error::{Damage, KeeperError};
+use super::fields::{Fields, put_u32, put_varint};
+use super::keeper::Keeper;
+use super::lookup::{BlockPlace, OpenSegment};
+use super::names;
+use super::segment::SegmentInfo;
+use super::segment_reader::{SegmentReader, open_whole};
+use crate::record::{Record, RecordParts};
+use crate::{Paging, View};
+
+const MAGIC: &[u8; 8] = b"ALMA-key";
+
+/// A file with another version is removed and written again.
+const FORMAT_VERSION: u32 = 1;
+
+/// A segment with more bytes of keys gets no key file: it is in memory as a whole while it is written or read.
+const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Nor does one with keys that take more than one in this many of its bytes, unless they fit into a page.
+const SEGMENT_SHARE: u64 = 4;
+const PAGE_BYTES: u64 = 4096;
+
+/// No key file is written while less than one in this many bytes of the volume are free.
+const FREE_SHARE_MIN: u64 = 10;
+
+/// The oldest segments, as far as the newer ones alone fill the memory for values.
+pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &Paging) -> &'a [SegmentInfo] {
+    let mut newer_bytes = 0_u64;
+    let last = segments.iter().rposition(|segment| {
+        newer_bytes = newer_bytes.saturating_add(segment.counts.raw_bytes);
+        newer_bytes >= paging.loaded_bytes_max()
+    });
+    &segments[..last.unwrap_or(0)]
+}
+
+impl Keeper {
+    /// Writes the key file of one cold segment, if the store's values exceed its budget. False when none is due.
+    pub(super) fn write_key_file(&mut self, view: &View) -> bool {
+        let Some(paged) = view.paged.as_ref().filter(|paged| paged.evicts_values) else {
+            return false;
+        };
+        let mut cold = cold(&self.current.segments, &paged.pager.paging).iter();
+        let Some(info) = cold.find(|info| !self.key_files.contains(&info.generation)) else {
+            return false;
+        };
+        let space = self.disk.space();
+        if !space.is_ok_and(|space| space.free_bytes >= space.total_bytes / FREE_SHARE_MIN) {
+            return false;
+        }
+        // One attempt: without the file a start only takes longer.
+        self.key_files.insert(info.generation);
+        match write(self.disk.as_ref(), info) {
+            Ok(()) => {}
+            Err(KeeperError::Damaged(damage)) => {
+                tracing::error!(%damage, "a segment is damaged and is written again");
+                paged.pager.repairs().damaged.insert(info.generation);
+            }
+            Err(error) => tracing::warn!(%error, "cannot write a key file; the next start takes longer"),
+        }
+        true
+    }
+}
+
+fn write(disk: &dyn Disk, info: &SegmentInfo) -> Result<(), KeeperError> {
+    let bytes_max = (info.counts.raw_bytes / SEGMENT_SHARE).clamp(PAGE_BYTES, KEY_FILE_BYTES_MAX);
+    let (mut reader, mut records) = (SegmentReader::open(disk, info)?, Vec::new());
+    let mut has_more = true;
+    while has_more {
+        has_more = reader.read_next(|stored| {
+            let record =
+                Record::try_from(stored).map_err(|why| Damage::new(&info.name(), why.to_string()))?;
+            let encoded = record.key();
+            Stored { encoded, ..stored }.put(&mut records);
+            put_varint(&mut records, record.encoded_len());
+            Ok(())
+        })?;
+        if records.len() as u64 > bytes_max {
+            return Ok(());
+        }
+    }
+    let (mut raw, blocks) = (header(info), &reader.into_open().blocks);
+    put_varint(&mut raw, blocks.len() as u64);
+    for block in blocks {
+        for number in [
+            block.main.cast_unsigned(),
+            block.sub.into(),
+            block.len.into(),
+            block.offset,
+        ] {
+            put_varint(&mut raw, number);
+        }
+    }
+    raw.append(&mut records);
+    BlockMaker::new().put(&raw, &mut records);
+    let written = disk
+        .create(&names::key_file(info.generation))?
+        .write_at(0, &records);
+    Ok(written?)
+}
+
+fn header(info: &SegmentInfo) -> Vec<u8> {
+    let mut header = MAGIC.to_vec();
+    put_u32(&mut header, FORMAT_VERSION);
+    put_u32(&mut header, info.checksum);
+    header
+}
+
+/// Passes stubs and tombstones for all records of a segment to `take`, and opens the segment without reading it. Returns `None`, and has
+/// passed nothing, when the segment has no usable key file.
+pub(super) fn read(
+    disk: &dyn Disk,
+    info: &SegmentInfo,
+    mut take: impl FnMut(Record) -> Result<(), KeeperError>,
+) -> Result<Option<Arc<OpenSegment>>, KeeperError> {
+    let name = names::key_file(info.generation);
+    let raw = match read_raw(disk, &name) {
+        Err(error) if error.cause.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        read => read.unwrap_or_default(),
+    };
+    let Some((blocks, mut fields)) = check(&raw, info) else {
+        tracing::debug!(name, "a key file is damaged and is removed");
+        let _ = disk.remove(&name);
+        return Ok(None);
+    };
+    let file = open_whole(disk, &info.name(), info.bytes)?;
+    while let Some((parts, len)) = take_record(&mut fields) {
+        take(Record::without_value(parts, len))?;
+    }
+    let info = *info;
+    Ok(Some(Arc::new(OpenSegment { info, file, blocks })))
+}
+
+/// Empty for a file that is no block.
+fn read_raw(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, DiskError> {
+    let file = disk.open(name)?;
+    let (mut block, mut raw) = (
+        vec![0; file.len()?.min(2 * KEY_FILE_BYTES_MAX) as usize],
+        Vec::new(),
+    );
+    file.read_at(0, &mut block)?;
+    Ok(read_block(&block, &mut raw).map(|()| raw).unwrap_or_default())
+}
+
+/// The places of the blocks, and the bytes of the records; `None` unless they are complete and belong to this segment.
+fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockPlace]>, Fields<'a>)> {
+    let mut fields = Fields(raw.strip_prefix(&header(info)[..])?);
+    let count = fields.varint().filter(|count| *count > 0)?;
+    let take_block = |_| {
+        Some(BlockPlace {
+            main: fields.varint()?.try_into().ok()?,
+            sub: fields.varint()?.try_into().ok()?,
+            len: fields.varint().filter(|len| *len < info.bytes)?.try_into().ok()?,
+            offset: fields.varint()?,
+        })
+    };
+    let blocks = (0..count).map(take_block).collect::<Option<_>>()?;
+    let mut rest = fields;
+    (0..info.counts.records).try_for_each(|_| take_record(&mut rest).map(drop))?;
+    rest.is_done().then_some((blocks, fields))
+}
+
+/// The fields of the next record, and its length in the segment.
+fn take_record<'a>(fields: &mut Fields<'a>) -> Option<(RecordParts<'a>, u32)> {
+    let stored = Stored::take(fields).filter(|stored| !stored.encoded.is_empty())?;
+    let parts = RecordParts {
+        main: Revision(stored.main),
+        sub: stored.sub,
+        create_revision: Revision(stored.create),
+        version: stored.version,
+        lease: LeaseId(stored.lease),
+        tombstone: stored.is_tombstone,
+        key: stored.encoded,
+        value: &[],
+    };
+    Some((parts, fields.varint()?.try_into().ok()?))
+}
