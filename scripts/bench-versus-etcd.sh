@@ -20,6 +20,7 @@
 #   FULL            1: disturbances as large as the goals want them unless given (a million revisions compacted, 10,000 of 100,000 leases
 #                   expire, a watcher 500,000 revisions behind); minutes for each round
 #   FAILOVER_RUNS   also kill each side's leader this often and measure the gap in writes (default 0)
+#   ROUND_TRIP_MS   delay the traffic between members by this round trip, in a network namespace (needs iproute2 and /dev/net/tun)
 #   ALMADIA_SERVER  what starts our side's member, instead of "$ALMADIA server"
 set -euo pipefail
 
@@ -33,6 +34,12 @@ failover_runs=${FAILOVER_RUNS:-0}
 [ -x "$ETCD_BIN/etcd" ] || fail "there is no etcd in $ETCD_BIN: run scripts/fetch-etcd.sh"
 [ -x "$almadia" ] || fail "there is no $almadia: run cargo build --release, or name it with ALMADIA"
 almadia_server=${ALMADIA_SERVER:-$almadia server}
+
+listen_host=127.0.0.1 peer_host=127.0.0.1
+if [ -n "${ROUND_TRIP_MS:-}" ]; then
+    [ -n "${IS_DELAYED:-}" ] || IS_DELAYED=1 exec unshare --net --map-root-user "$root/scripts/lib/delay.py" "$ROUND_TRIP_MS" "$0" "$@"
+    listen_host=192.0.2.1 peer_host=192.0.2.2
+fi
 
 [ $# -gt 0 ] || set -- all
 if [ "${FULL:-0}" = 1 ]; then
@@ -117,16 +124,16 @@ prepare() {
     for member in $(seq 0 $((members - 1))); do
         client_ports+=("$(free_port)")
         peer_ports+=("$(free_port)")
-        initial+="$side-$member=http://127.0.0.1:${peer_ports[member]},"
+        initial+="$side-$member=http://$peer_host:${peer_ports[member]},"
         peers+="http://127.0.0.1:${client_ports[member]},"
     done
     echo "${peers%,}" >"$dir/$side.endpoints"
     for member in $(seq 0 $((members - 1))); do
-        local client=http://127.0.0.1:${client_ports[member]} peer=http://127.0.0.1:${peer_ports[member]}
+        local client=http://127.0.0.1:${client_ports[member]} port=${peer_ports[member]}
         cat >"$dir/$side-$member.start" <<END
 $server --name $side-$member --data-dir $dir/$side/$member \\
     --listen-client-urls $client --advertise-client-urls $client \\
-    --listen-peer-urls $peer --initial-advertise-peer-urls $peer \\
+    --listen-peer-urls http://$listen_host:$port --initial-advertise-peer-urls http://$peer_host:$port \\
     --initial-cluster ${initial%,} --initial-cluster-token $side $extra >>$dir/$side-$member.log 2>&1 </dev/null &
 echo \$! | tee $dir/$side-$member.pid
 END
@@ -153,7 +160,7 @@ describe() {
     echo "Machine: $(nproc) × $(sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -n 1), Linux $(uname -r)," \
         "data on $(stat -f -c %T "$dir"). $(date -u +%Y-%m-%d)."
     echo "$("$almadia" --version), $(head -n 1 <<<"$("$ETCD_BIN/etcd" --version)"), $members member(s) each," \
-        "default settings, everything on this machine."
+        "default settings, everything on this machine${ROUND_TRIP_MS:+, a round trip of $ROUND_TRIP_MS ms between members}."
     echo "Command: \`almadia bench $*\`"
 }
 
