@@ -7,8 +7,9 @@ use crate::handshakes::Handshakes;
 use crate::listen::{self, ListenError, Listening, Speaks};
 use crate::log_throttle::LogThrottle;
 use crate::peers::configure_socket;
-use crate::tls::{Acceptor, HandshakeFailure};
+use crate::tls::{Acceptor, CLIENT_CERTIFICATE_FLAGS, HandshakeFailure};
 use crate::transport::{Socket, Transport};
+use crate::url::GivenUrl;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -77,19 +78,23 @@ impl ClientListener {
         connections_max: usize,
         tls: Option<Arc<Acceptor>>,
     ) -> Result<Self, ListenError> {
+        let mut listener = Self::without_sockets();
+        listener
+            .open(Entrance::Clients, urls, connections_max, tls)
+            .await?;
+        Ok(listener)
+    }
+
+    pub(crate) fn without_sockets() -> Self {
         let (give, accepted) = mpsc::channel(BACKLOG_MAX);
-        let mut listener = Self {
+        Self {
             accepted,
             give,
             log_throttle: Arc::new(LogThrottle::default()),
             addresses: Vec::new(),
             urls: Vec::new(),
             accepting: JoinSet::new(),
-        };
-        listener
-            .open(Entrance::Clients, urls, connections_max, tls)
-            .await?;
-        Ok(listener)
+        }
     }
 
     /// Opens one more entrance with a bound of its own, so that clients that fill one do not block the others.
@@ -100,6 +105,16 @@ impl ClientListener {
         &mut self,
         entrance: Entrance,
         urls: &[String],
+        connections_max: usize,
+        tls: Option<Arc<Acceptor>>,
+    ) -> Result<(), ListenError> {
+        self.open_parsed(entrance, &listen::parse(urls)?, connections_max, tls).await
+    }
+
+    pub(crate) async fn open_parsed(
+        &mut self,
+        entrance: Entrance,
+        urls: &[GivenUrl],
         connections_max: usize,
         tls: Option<Arc<Acceptor>>,
     ) -> Result<(), ListenError> {
@@ -115,7 +130,7 @@ impl ClientListener {
                 (None, true) => {
                     return Err(ListenError::NoCertificate {
                         url: listener.urls().join(","),
-                        flags: "--cert-file and --key-file, or --auto-tls",
+                        flags: CLIENT_CERTIFICATE_FLAGS,
                     });
                 }
             };

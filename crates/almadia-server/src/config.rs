@@ -6,26 +6,27 @@
 
 mod group;
 mod ordinals;
+mod urls;
 
 #[doc(hidden)]
 pub use crate::released::WishedSource;
 pub use crate::url::split_urls as parse_urls;
 pub use group::{GroupError, group_from_token, parse_group};
 pub use ordinals::{ApiObject, Ordinals, OrdinalsError, TargetSizeSource};
+pub(crate) use urls::OwnUrls;
 
 use crate::first_start;
-use crate::tls::{TlsError, TlsSettings};
-use crate::url::{ClientUrl, Url, UrlError, split_urls, trimmed};
+use crate::tls::{PEER_CERTIFICATE_FLAGS, TlsSettings};
+use crate::url::{GivenUrl, UrlError, split_urls, trimmed};
 use almadia_command::GroupId;
 use almadia_consensus::Settings;
 use almadia_member::ChangeRules;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::hello::NAME_BYTES_MAX;
 use almadia_member::naming::MEMBERS_MAX;
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+use urls::FlagUrls;
 
 /// Most members that can bootstrap a cluster: each further one makes writes slower and none safer.
 pub const INITIAL_MEMBERS_MAX: usize = MEMBERS_MAX as usize;
@@ -115,6 +116,22 @@ impl Default for ServerConfig {
             client_connections_max: 16 * 1024,
             client_threads_count: 0,
         }
+    }
+}
+
+/// Settings that a server can start with, their URLs parsed. Only [`ServerConfig::check`] makes one.
+#[derive(Clone, Debug)]
+pub struct CheckedConfig {
+    pub(crate) config: ServerConfig,
+    pub(crate) urls: OwnUrls,
+    /// Logged when the server starts.
+    pub(crate) start_warnings: Vec<String>,
+}
+
+impl CheckedConfig {
+    /// Warnings about certificates and advertised addresses, one line each.
+    pub fn warnings(&self) -> Vec<String> {
+        [self.urls.tls_warnings(&self.config.tls), self.urls.address_warnings()].concat()
     }
 }
 
@@ -216,11 +233,11 @@ pub enum ConfigError {
 }
 
 impl ServerConfig {
-    /// Says whether the server can be started with it.
+    /// Parses the URLs and checks that the server can start with these settings.
     ///
     /// # Errors
     /// The first thing that is wrong.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn check(&self) -> Result<CheckedConfig, ConfigError> {
         check_name(&self.name)?;
         if let Some(ordinals) = &self.ordinals {
             ordinals.check().map_err(|reason| ConfigError::Ordinal {
@@ -228,21 +245,18 @@ impl ServerConfig {
                 reason,
             })?;
         }
-        check_clients("listen-peer-urls", &self.listen_peer_urls)?;
-        check_clients("listen-client-urls", &self.listen_client_urls)?;
-        for (flag, urls) in [
-            ("listen-client-http-urls", &self.listen_client_http_urls),
-            ("listen-metrics-urls", &self.listen_metrics_urls),
-        ] {
-            if !urls.is_empty() {
-                check_clients(flag, urls)?;
+        let urls = OwnUrls::parse(self)?;
+        urls.check(&self.tls)?;
+        let (mut config, mut start_warnings) = (self.clone(), Vec::new());
+        let listed = match self.check_initial_cluster(&urls) {
+            Err(_) if first_start::is_over(self) => {
+                start_warnings.push(first_start::SET_ASIDE.to_owned());
+                config.set_initial_cluster_aside(&urls)
             }
-        }
-        check_clients("initial-advertise-peer-urls", &self.advertise_peer_urls)?;
-        check_clients("advertise-client-urls", &self.advertise_client_urls)?;
-        self.check_tls()?;
-        if !first_start::is_over(self) {
-            self.check_initial_cluster()?;
+            listed => listed?,
+        };
+        for peer in listed {
+            peer.check_certificate(&self.tls.peer, PEER_CERTIFICATE_FLAGS)?;
         }
         let heartbeats_fit = self.heartbeat_ms >= 1 && self.election_ms / 5 >= self.heartbeat_ms;
         if !heartbeats_fit || self.election_ms > ELECTION_MS_MAX {
@@ -251,7 +265,8 @@ impl ServerConfig {
                 heartbeat_ms: self.heartbeat_ms,
             });
         }
-        Ok(())
+        start_warnings.extend(urls.loopback_warnings());
+        Ok(CheckedConfig { config, urls, start_warnings })
     }
 
     /// The timers of consensus.
@@ -259,160 +274,55 @@ impl ServerConfig {
         Settings::from_etcd(self.election_ms, self.heartbeat_ms)
     }
 
-    /// Warnings about its certificates, one line each.
-    pub fn tls_warnings(&self) -> Vec<String> {
-        let mut warnings = self.tls.warnings();
-        let all = [
-            ("listen-client-urls", &self.listen_client_urls, &self.tls.client),
-            ("listen-peer-urls", &self.listen_peer_urls, &self.tls.peer),
-            (
-                "initial-advertise-peer-urls",
-                &self.advertise_peer_urls,
-                &self.tls.peer,
-            ),
-        ];
-        for (flag, urls, files) in all {
-            let plain = urls.iter().find(|url| !wants_tls(url));
-            if let Some(url) = plain.filter(|_| files.is_configured()) {
-                warnings.push(format!(
-                    "--{flag}: {url} is not https, so certificates mean nothing there, neither ours nor a client's"
-                ));
-            }
-        }
-        warnings
-    }
-
-    /// The advertised addresses that no other machine can use, one line for each flag. As with etcd the member starts all the same: on one
-    /// machine they do no harm.
-    pub fn address_warnings(&self) -> Vec<String> {
-        let all = [
-            ("initial-advertise-peer-urls", &self.advertise_peer_urls),
-            ("advertise-client-urls", &self.advertise_client_urls),
-        ];
-        let is_useless = |text: &&String| matches!(ClientUrl::parse(text), Ok(ClientUrl::Net(url)) if url.is_wildcard() || url.port == 0);
-        let warn = |(flag, urls): (&str, &Vec<String>)| {
-            let url = urls.iter().find(is_useless)?;
-            Some(format!(
-                "--{flag}: {url} tells no other machine where this member is; name a host and a port that others reach"
-            ))
-        };
-        all.into_iter().filter_map(warn).collect()
-    }
-
-    /// Hosts that clients may know this member by, for a certificate of its own making.
-    pub(crate) fn client_hosts(&self) -> Vec<String> {
-        hosts(&[
-            &self.listen_client_urls,
-            &self.advertise_client_urls,
-            &self.listen_client_http_urls,
-            &self.listen_metrics_urls,
-        ])
-    }
-
-    /// Hosts that peers may know this member by.
-    pub(crate) fn peer_hosts(&self) -> Vec<String> {
-        hosts(&[&self.listen_peer_urls, &self.advertise_peer_urls])
-    }
-
     /// The hosts of the first members, and of all that a set can have.
     pub(crate) fn hosts_of_peers(&self) -> Vec<String> {
-        let set = self
-            .ordinals
-            .as_ref()
-            .map(|set| set.naming.first(almadia_member::naming::MEMBERS_MAX));
+        let set = self.ordinals.as_ref().map(|set| set.naming.first(MEMBERS_MAX));
         let peers = set.as_ref().unwrap_or(&self.initial_cluster);
-        hosts(&Vec::from_iter(peers.iter().map(|peer| &peer.peer_urls)))
+        let parse = |peer: &InitialPeer| GivenUrl::parse_all(&peer.peer_urls, |_, _| ()).unwrap_or_default();
+        urls::hosts(&Vec::from_iter(peers.iter().flat_map(parse)))
     }
 
-    fn check_tls(&self) -> Result<(), ConfigError> {
-        let wrong = |error: TlsError| ConfigError::Tls {
-            reason: error.to_string(),
-        };
-        self.tls.check().map_err(wrong)?;
-        let others: Vec<String> = self
-            .initial_cluster
-            .iter()
-            .flat_map(|peer| peer.peer_urls.clone())
-            .collect();
-        let for_clients = "--cert-file and --key-file, or --auto-tls";
-        let for_peers = "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls";
-        let all = [
-            (
-                "listen-client-urls",
-                &self.listen_client_urls,
-                &self.tls.client,
-                for_clients,
-            ),
-            (
-                "listen-client-http-urls",
-                &self.listen_client_http_urls,
-                &self.tls.client,
-                for_clients,
-            ),
-            (
-                "listen-metrics-urls",
-                &self.listen_metrics_urls,
-                &self.tls.client,
-                for_clients,
-            ),
-            (
-                "listen-peer-urls",
-                &self.listen_peer_urls,
-                &self.tls.peer,
-                for_peers,
-            ),
-            (
-                "initial-advertise-peer-urls",
-                &self.advertise_peer_urls,
-                &self.tls.peer,
-                for_peers,
-            ),
-            ("initial-cluster", &others, &self.tls.peer, for_peers),
-        ];
-        for (flag, urls, files, missing) in all {
-            let secure = urls.iter().find(|url| wants_tls(url));
-            if let Some(url) = secure.filter(|_| !files.is_configured()) {
-                return Err(ConfigError::NoCertificate {
-                    flag,
-                    url: url.clone(),
-                    missing,
-                });
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) fn check_initial_cluster(&self) -> Result<(), ConfigError> {
-        let flag = "initial-cluster";
-        let mut seen = BTreeSet::new();
+    /// Returns the URLs of each listed member.
+    fn check_initial_cluster(&self, own: &OwnUrls) -> Result<Vec<FlagUrls>, ConfigError> {
+        let (mut listed, mut seen) = (Vec::new(), Vec::new());
         for peer in &self.initial_cluster {
             check_name(&peer.name)?;
-            check_clients(flag, &peer.peer_urls)?;
-            for url in &peer.peer_urls {
-                if !seen.insert(normal(url)) {
-                    return Err(ConfigError::SharedUrl { url: url.clone() });
+            let peer = FlagUrls::parse("initial-cluster", &peer.peer_urls)?;
+            peer.check_not_empty()?;
+            for GivenUrl { text, url } in &peer.urls {
+                if seen.contains(url) {
+                    return Err(ConfigError::SharedUrl { url: text.clone() });
                 }
+                seen.push(url.clone());
             }
+            listed.push(peer);
         }
-        if self.initial_cluster.len() > INITIAL_MEMBERS_MAX {
-            return Err(ConfigError::TooMany {
-                count: self.initial_cluster.len(),
-            });
+        if listed.len() > INITIAL_MEMBERS_MAX {
+            return Err(ConfigError::TooMany { count: listed.len() });
         }
-        let own = self.initial_cluster.iter().find(|peer| peer.name == self.name);
-        let own = own.ok_or_else(|| ConfigError::NotListed {
+        let position = self.initial_cluster.iter().position(|peer| peer.name == self.name);
+        let position = position.ok_or_else(|| ConfigError::NotListed {
             name: self.name.clone(),
         })?;
         // A member that joins was announced to the cluster with its address, and is known by that.
         let is_known = self.initial_state == InitialState::Existing;
-        if !is_known && !may_be_same(&own.peer_urls, &self.advertise_peer_urls) {
+        if !is_known && !listed[position].may_be_same(&own.advertise_peer) {
             return Err(ConfigError::OwnUrls {
                 name: self.name.clone(),
-                listed: own.peer_urls.join(","),
-                advertised: self.advertise_peer_urls.join(","),
+                listed: listed[position].text(),
+                advertised: own.advertise_peer.text(),
             });
         }
-        Ok(())
+        Ok(listed)
+    }
+
+    /// Replaces an outdated list by this member and, if they are valid, the others in it. Returns the URLs that were kept.
+    fn set_initial_cluster_aside(&mut self, own: &OwnUrls) -> Vec<FlagUrls> {
+        self.initial_cluster = first_start::corrected_list(self);
+        self.check_initial_cluster(own).unwrap_or_else(|_| {
+            self.initial_cluster.truncate(1);
+            vec![own.advertise_peer.clone()]
+        })
     }
 }
 
@@ -452,58 +362,6 @@ fn check_name(name: &str) -> Result<(), ConfigError> {
         });
     }
     Ok(())
-}
-
-fn check_clients(flag: &'static str, urls: &[String]) -> Result<Vec<ClientUrl>, ConfigError> {
-    if urls.is_empty() {
-        return Err(ConfigError::Missing { flag });
-    }
-    let read = |text: &String| {
-        ClientUrl::parse(text).map_err(|reason| ConfigError::Url {
-            flag,
-            url: text.clone(),
-            reason,
-        })
-    };
-    urls.iter().map(read).collect()
-}
-
-fn wants_tls(url: &str) -> bool {
-    ClientUrl::parse(url).is_ok_and(|url| url.is_tls())
-}
-
-/// The hosts of all URLs, each once; this machine's own names besides, where one of them stands for all its addresses.
-fn hosts(lists: &[&Vec<String>]) -> Vec<String> {
-    let mut hosts = BTreeSet::new();
-    for text in lists.iter().copied().flatten() {
-        match ClientUrl::parse(text) {
-            Ok(ClientUrl::Net(url)) if !url.is_wildcard() => {
-                hosts.insert(url.host);
-            }
-            _ => hosts.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned)),
-        }
-    }
-    hosts.into_iter().collect()
-}
-
-/// One text for each address, however it was typed.
-fn normal(url: &str) -> String {
-    Url::parse(url).map_or_else(|_| url.to_owned(), |url| url.to_string())
-}
-
-/// Whether two lists can mean the same addresses. Two names may stand for one machine, and so may a name and an address; etcd asks the
-/// DNS, which may not know them yet.
-fn may_be_same(one: &[String], other: &[String]) -> bool {
-    let is_name = |url: &Url| url.host != "localhost" && url.host.parse::<IpAddr>().is_err();
-    let fits = |one: &String, other: &String| match (Url::parse(one), Url::parse(other)) {
-        (Ok(one), Ok(other)) => {
-            (one.is_tls, one.port) == (other.is_tls, other.port)
-                && (one.host == other.host || is_name(&one) || is_name(&other))
-        }
-        _ => one == other,
-    };
-    one.iter().all(|url| other.iter().any(|other| fits(url, other)))
-        && other.iter().all(|url| one.iter().any(|one| fits(url, one)))
 }
 
 #[cfg(test)]

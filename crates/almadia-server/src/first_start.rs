@@ -11,6 +11,10 @@ use almadia_member::identity::{IDENT_FILE, Identity};
 use std::collections::BTreeSet;
 use tracing::warn;
 
+/// The warning about a list of members that is out of date.
+pub(crate) const SET_ASIDE: &str =
+    "--initial-cluster has no effect: this member belongs to a cluster already, which knows its members itself";
+
 /// Whether the list of members is followed for good, because the cluster brings itself to it.
 pub(crate) fn names_say_who_belongs(config: &ServerConfig) -> bool {
     config.ordinals.is_some() || config.is_unattended
@@ -33,37 +37,18 @@ pub(crate) fn is_over(config: &ServerConfig) -> bool {
     identity.is_some_and(|identity| identity.is_founded())
 }
 
-/// Brings `--initial-cluster` in line with this member's own name and addresses where the first start is over. What the operator
-/// should know, one line each.
-pub(crate) fn set_aside(config: &mut ServerConfig) -> Vec<String> {
-    if !is_over(config) {
-        return Vec::new();
-    }
+/// `--initial-cluster` in line with this member's own name and addresses; this member comes first.
+pub(crate) fn corrected_list(config: &ServerConfig) -> Vec<InitialPeer> {
     let own = InitialPeer {
         name: config.name.clone(),
         peer_urls: config.advertise_peer_urls.clone(),
     };
-    if config.check_initial_cluster().is_ok() {
-        return Vec::new();
-    }
-    // Only these peers may be able to tell this member that it was removed.
     let mut known: BTreeSet<String> = own.peer_urls.iter().map(|url| normal(url)).collect();
-    let mut list = vec![own];
-    for peer in std::mem::take(&mut config.initial_cluster) {
-        let is_new = peer.name != config.name && peer.peer_urls.iter().all(|url| known.insert(normal(url)));
-        if is_new {
-            list.push(peer);
-        }
-    }
-    let own = list[0].clone();
-    config.initial_cluster = list;
-    if config.check_initial_cluster().is_err() {
-        config.initial_cluster = vec![own];
-    }
-    vec![
-        "--initial-cluster has no effect: this member belongs to a cluster already, which knows its members itself"
-            .to_owned(),
-    ]
+    // Only these peers may be able to tell this member that it was removed.
+    let others = config.initial_cluster.iter().filter(|peer| {
+        peer.name != config.name && peer.peer_urls.iter().all(|url| known.insert(normal(url)))
+    });
+    std::iter::once(own).chain(others.cloned()).collect()
 }
 
 /// Warns when a member advertises other peer URLs than its cluster has for it.
@@ -130,13 +115,12 @@ mod tests {
             ("c=http://c:2380,d=http://c:2380", &["c"]),
             ("c=nowhere", &[]),
         ] {
-            let mut config = config(directory.path(), list);
-            assert_eq!(config.validate(), Ok(()), "{list}");
-            assert_eq!(set_aside(&mut config).len(), 1, "{list}");
-            assert_eq!(config.check_initial_cluster(), Ok(()), "{list}");
-            let names = config.initial_cluster.iter().map(|peer| peer.name.as_str());
+            let checked = config(directory.path(), list).check().expect(list);
+            assert!(checked.start_warnings.contains(&SET_ASIDE.to_owned()), "{list}");
+            let names = checked.config.initial_cluster.iter().map(|peer| peer.name.as_str());
             assert_eq!(names.skip(1).collect::<Vec<_>>(), others, "{list}");
-            assert!(set_aside(&mut config).is_empty(), "said once");
+            let again = checked.config.check().expect(list);
+            assert!(!again.start_warnings.contains(&SET_ASIDE.to_owned()), "the new list is valid");
         }
     }
 
@@ -144,9 +128,8 @@ mod tests {
     #[test]
     fn a_first_start_needs_the_list() {
         let list = "a=http://a:2380";
-        let not_listed = |mut config: ServerConfig| {
-            assert!(set_aside(&mut config).is_empty());
-            assert!(matches!(config.validate(), Err(ConfigError::NotListed { .. })));
+        let not_listed = |config: ServerConfig| {
+            assert!(matches!(config.check(), Err(ConfigError::NotListed { .. })));
         };
         let (without, within) = (made(0), made(7));
         not_listed(config(without.path(), list));

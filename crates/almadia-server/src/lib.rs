@@ -16,7 +16,6 @@ mod log_throttle;
 mod memory;
 mod metrics;
 pub mod peers;
-mod reach;
 mod released;
 mod server;
 pub mod signals;
@@ -30,5 +29,5 @@ pub use listen::ListenError;
 pub use metrics::{BodyVitals, PeerTraffic, ServerMetrics, Traffic};
 #[doc(hidden)]
 pub use released::{Serve, Serving, run, wished};
-pub use server::{Server, ServerError, run_from_start};
+pub use server::{Server, ServerError, run_checked, run_from_start};
 pub use starting::{NOT_YET, ServeFromStart, Started, Starting, StartupState};

@@ -4,7 +4,7 @@
 
 use crate::peers::{RESOLVE_MAX, Resolve, SystemResolver};
 use crate::transport::Socket;
-use crate::url::{ClientUrl, Url, UrlError};
+use crate::url::{ClientUrl, GivenUrl, Url, UrlError};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -113,23 +113,24 @@ impl Drop for RemoveOnDrop {
     }
 }
 
+/// Parses URLs that come as text.
+pub(crate) fn parse(urls: &[String]) -> Result<Vec<GivenUrl>, ListenError> {
+    GivenUrl::parse_all(urls, |url, reason| ListenError::Url { url, reason })
+}
+
 /// Binds every address of every URL. One that is given with and without TLS speaks both.
-pub(crate) async fn bind(urls: &[String]) -> Result<Vec<Listening>, ListenError> {
+pub(crate) async fn bind(urls: &[GivenUrl]) -> Result<Vec<Listening>, ListenError> {
     let mut listeners: Vec<Listening> = Vec::new();
-    let mut places: Vec<(ClientUrl, Range<usize>)> = Vec::new();
-    for text in urls {
-        let url = ClientUrl::parse(text).map_err(|reason| ListenError::Url {
-            url: text.clone(),
-            reason,
-        })?;
-        if let Some((_, bound)) = places.iter().find(|(known, _)| is_same_place(known, &url)) {
+    let mut places: Vec<(&ClientUrl, Range<usize>)> = Vec::new();
+    for GivenUrl { text, url } in urls {
+        if let Some((_, bound)) = places.iter().find(|(known, _)| is_same_place(known, url)) {
             for listener in &mut listeners[bound.clone()] {
                 listener.speaks = listener.speaks.and(Speaks::new(url.is_tls()));
             }
             continue;
         }
         let before = listeners.len();
-        match &url {
+        match url {
             ClientUrl::Net(url) => listeners.extend(bind_net(text, url).await?),
             ClientUrl::Unix { is_tls, path } => {
                 let listener = bind_unix(path).map_err(|cause| ListenError::Bind {

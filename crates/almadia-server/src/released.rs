@@ -6,7 +6,7 @@ pub use crate::target_size as wished;
 pub use crate::target_size::TargetSizeWatch as WishedSize;
 
 use crate::clients::ClientListener;
-use crate::config::ServerConfig;
+use crate::config::{ConfigError, OwnUrls, ServerConfig};
 use crate::metrics::ServerMetrics;
 use crate::peers::LocalPeer;
 use crate::server::{ServerError, run_from_start};
@@ -14,6 +14,24 @@ use crate::signals::Stop;
 use crate::starting::Starting;
 use almadia_member::Member;
 use std::pin::Pin;
+
+#[doc(hidden)]
+impl ServerConfig {
+    /// [`ServerConfig::check`] without its result.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        self.check().map(drop)
+    }
+
+    /// The warnings of a checked configuration about certificates.
+    pub fn tls_warnings(&self) -> Vec<String> {
+        OwnUrls::parse(self).map_or_else(|_| self.tls.warnings(), |urls| urls.tls_warnings(&self.tls))
+    }
+
+    /// The warnings of a checked configuration about advertised addresses.
+    pub fn address_warnings(&self) -> Vec<String> {
+        OwnUrls::parse(self).map_or_else(|_| Vec::new(), |urls| urls.address_warnings())
+    }
+}
 
 /// A member that runs, for the program that serves clients with it.
 pub struct Serving {

@@ -1,20 +1,19 @@
 //! Runs a member as a process: directory, sockets, certificates, threads and signals.
 //!
 //! In which order a member starts and ends is [`Node`]'s business. Every failure ends the start with one clear error. The
-//! program puts the clients' protocol on top of what [`run`] gives it.
+//! program puts the clients' protocol on top of what [`run_checked`] gives it.
 
 mod storage;
 
 use crate::chance::Chance;
 use crate::clients::{ClientListener, Entrance};
-use crate::config::{ConfigError, ServerConfig};
+use crate::config::{CheckedConfig, ConfigError, OwnUrls, ServerConfig};
 use crate::first_start;
 use crate::leader_label;
 use crate::listen::ListenError;
 use crate::memory;
 use crate::metrics::{LogTimes, ServerMetrics};
 use crate::peers::{Accept, Accepted, LocalPeer, PeerDialer, PeerListener};
-use crate::reach;
 use crate::signals::Stop;
 use crate::starting::{ServeFromStart, Started, Starting, StartupState};
 use crate::target_size::TargetSizeWatch;
@@ -150,25 +149,29 @@ pub struct Server {
     _certificates: Certificates,
 }
 
+/// Checks a configuration and runs a server with it, see [`run_checked`].
+///
+/// # Errors
+/// [`ServerError`]; the process should then end with a failure.
+pub fn run_from_start(config: &ServerConfig, serve: ServeFromStart<'_>) -> Result<(), ServerError> {
+    run_checked(&config.check()?, serve)
+}
+
 /// Runs a server until a signal stops it, or a scale-down removes it: starts the member, lets `serve` serve clients until
 /// [`Starting::stop`] (and 3 s longer at most), then hands leadership over and closes the log. Waits for its cluster as long as it takes.
 ///
 /// # Errors
 /// [`ServerError`]; the process should then end with a failure.
-pub fn run_from_start(config: &ServerConfig, serve: ServeFromStart<'_>) -> Result<(), ServerError> {
-    let mut config = config.clone();
-    for warning in first_start::set_aside(&mut config) {
-        warn!("{warning}");
-    }
-    config.validate()?;
-    for warning in reach::warnings(&config) {
+pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result<(), ServerError> {
+    let config = &checked.config;
+    for warning in &checked.start_warnings {
         warn!("{warning}");
     }
     let peers = runtime("raft", peer_threads(), None)?;
     let clients = runtime("client", config.client_threads_count, Some(DISK_THREADS_PER_CORE))?;
     // In a box: see `Foreground` of the commands.
     let serving: Pin<Box<dyn Future<Output = Result<(), ServerError>> + '_>> =
-        Box::pin(run_until_stopped(&config, peers.handle(), serve));
+        Box::pin(run_until_stopped(checked, peers.handle(), serve));
     let end = clients.block_on(serving);
     // What still runs waits for timers or peers; nothing of it may keep a process that has closed its log.
     peers.shutdown_background();
@@ -177,7 +180,7 @@ pub fn run_from_start(config: &ServerConfig, serve: ServeFromStart<'_>) -> Resul
 }
 
 async fn run_until_stopped(
-    config: &ServerConfig,
+    CheckedConfig { config, urls, .. }: &CheckedConfig,
     peers: &Handle,
     serve: ServeFromStart<'_>,
 ) -> Result<(), ServerError> {
@@ -185,8 +188,8 @@ async fn run_until_stopped(
         what: "signal handlers",
         cause,
     })?;
-    let certificates = Certificates::open(config)?;
-    let clients = listen_for_clients(config, &certificates).await?;
+    let certificates = Certificates::open(config, urls)?;
+    let clients = listen_for_clients(urls, config.client_connections_max, &certificates).await?;
     let (state, (start, started)) = (StartupState::default(), oneshot::channel());
     let (close, closing) = Stop::by_hand();
     let mut serving = serve(Starting {
@@ -196,7 +199,7 @@ async fn run_until_stopped(
         stop: closing,
     });
     let server = tokio::select! {
-        server = Server::start_with(config, peers, certificates, &state) => server?,
+        server = Server::start_with(config, urls, peers, certificates, &state) => server?,
         () = stop.requested() => return Ok(()),
         () = &mut serving => return Ok(()),
     };
@@ -231,30 +234,18 @@ async fn run_until_stopped(
 }
 
 async fn listen_for_clients(
-    config: &ServerConfig,
+    urls: &OwnUrls,
+    connections_max: usize,
     certificates: &Certificates,
 ) -> Result<ClientListener, ServerError> {
-    let clients = ClientListener::bind(
-        &config.listen_client_urls,
-        config.client_connections_max,
-        certificates.clients.clone(),
-    );
-    let mut clients = clients.await?;
-    for (entrance, urls, connections_max) in [
-        (
-            Entrance::Http,
-            &config.listen_client_http_urls,
-            config.client_connections_max,
-        ),
-        (
-            Entrance::Metrics,
-            &config.listen_metrics_urls,
-            METRICS_CONNECTIONS_MAX,
-        ),
+    let mut clients = ClientListener::without_sockets();
+    for (entrance, listen, connections_max) in [
+        (Entrance::Clients, &urls.listen_client, connections_max),
+        (Entrance::Http, &urls.listen_http, connections_max),
+        (Entrance::Metrics, &urls.listen_metrics, METRICS_CONNECTIONS_MAX),
     ] {
-        clients
-            .open(entrance, urls, connections_max, certificates.clients.clone())
-            .await?;
+        let tls = certificates.clients.clone();
+        clients.open_parsed(entrance, &listen.urls, connections_max, tls).await?;
     }
     Ok(clients)
 }
@@ -266,17 +257,14 @@ impl Server {
     /// # Errors
     /// [`ServerError`].
     pub async fn start(config: &ServerConfig, peers: &Handle) -> Result<Self, ServerError> {
-        Self::start_with(
-            config,
-            peers,
-            Certificates::open(config)?,
-            &StartupState::default(),
-        )
-        .await
+        let urls = OwnUrls::parse(config)?;
+        let certificates = Certificates::open(config, &urls)?;
+        Self::start_with(config, &urls, peers, certificates, &StartupState::default()).await
     }
 
     async fn start_with(
         config: &ServerConfig,
+        urls: &OwnUrls,
         peers: &Handle,
         certificates: Certificates,
         state: &StartupState,
@@ -287,7 +275,7 @@ impl Server {
         let opened = Node::open(node_options(config, peers, &budgets), disk, random)?;
         let local_peer = LocalPeer::from(opened.peer_identity().clone()).joining(first_start::joins(config));
         let dialer = PeerDialer::new(local_peer.clone()).with_tls(certificates.dialer.clone());
-        let listener = bind_peers(config, &local_peer, certificates.peers.clone(), peers).await?;
+        let listener = bind_peers(urls, &local_peer, certificates.peers.clone(), peers).await?;
         let joining = opened.connect(Arc::new(dialer))?;
         state.asks(joining.acceptor().bootstrap().clone());
         let acceptor = joining.acceptor().clone();
@@ -360,13 +348,13 @@ fn random() -> Result<Random, ServerError> {
 }
 
 async fn bind_peers(
-    config: &ServerConfig,
+    urls: &OwnUrls,
     local_peer: &LocalPeer,
     tls: Option<Arc<Acceptor>>,
     peers: &Handle,
 ) -> Result<PeerListener, ServerError> {
-    let (urls, local_peer) = (config.listen_peer_urls.clone(), local_peer.clone());
-    let bound = peers.spawn(async move { PeerListener::bind(&urls, local_peer, tls).await });
+    let (urls, local_peer) = (urls.listen_peer.urls.clone(), local_peer.clone());
+    let bound = peers.spawn(async move { PeerListener::bind_parsed(&urls, local_peer, tls).await });
     Ok(bound.await.expect("binding neither panics nor is cancelled")?)
 }
 

@@ -63,6 +63,36 @@ impl ClientUrl {
     }
 }
 
+/// A parsed URL with the text that the operator wrote, for messages.
+#[derive(Clone, Debug)]
+pub(crate) struct GivenUrl {
+    pub(crate) text: String,
+    pub(crate) url: ClientUrl,
+}
+
+impl GivenUrl {
+    /// Parses all of them; `error` gets the first invalid text and the reason.
+    pub(crate) fn parse_all<E>(texts: &[String], error: impl Fn(String, UrlError) -> E) -> Result<Vec<Self>, E> {
+        let parse = |text: String| match ClientUrl::parse(&text) {
+            Ok(url) => Ok(Self { text, url }),
+            Err(reason) => Err(error(text, reason)),
+        };
+        texts.iter().cloned().map(parse).collect()
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        self.url.is_tls()
+    }
+
+    /// Host and port, unless it names a socket file.
+    pub(crate) fn net(&self) -> Option<&Url> {
+        match &self.url {
+            ClientUrl::Net(url) => Some(url),
+            ClientUrl::Unix { .. } => None,
+        }
+    }
+}
+
 /// Why a text is no valid URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {

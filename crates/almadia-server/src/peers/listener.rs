@@ -9,8 +9,9 @@ use super::{CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake
 use crate::handshakes::Handshakes;
 use crate::listen::{self, ListenError, Listening, Speaks};
 use crate::log_throttle::LogThrottle;
-use crate::tls::{Acceptor, HandshakeFailure};
+use crate::tls::{Acceptor, HandshakeFailure, PEER_CERTIFICATE_FLAGS};
 use crate::transport::Socket;
+use crate::url::GivenUrl;
 use almadia_command::MemberId;
 use almadia_consensus::{Lane, Pipe};
 use std::io;
@@ -58,6 +59,14 @@ impl PeerListener {
         who: LocalPeer,
         tls: Option<Arc<Acceptor>>,
     ) -> Result<Self, ListenError> {
+        Self::bind_parsed(&listen::parse(urls)?, who, tls).await
+    }
+
+    pub(crate) async fn bind_parsed(
+        urls: &[GivenUrl],
+        who: LocalPeer,
+        tls: Option<Arc<Acceptor>>,
+    ) -> Result<Self, ListenError> {
         let listeners = listen::bind(urls).await?;
         // Both cannot share an address: a member's hello can begin like a TLS handshake.
         if let Some(both) = listeners.iter().find(|one| one.speaks == Speaks::Either) {
@@ -70,7 +79,7 @@ impl PeerListener {
         if let Some(listener) = secure.filter(|_| tls.is_none()) {
             return Err(ListenError::NoCertificate {
                 url: listener.urls().join(","),
-                flags: "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls",
+                flags: PEER_CERTIFICATE_FLAGS,
             });
         }
         let addresses = listen::addresses(&listeners);

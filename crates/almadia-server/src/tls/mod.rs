@@ -29,8 +29,13 @@ pub use pem::FileError;
 pub use settings::{Scope, TlsError, TlsFiles, TlsSettings};
 pub use suites::{CipherSuite, Version};
 
-use crate::config::ServerConfig;
+use crate::config::{OwnUrls, ServerConfig};
 use std::sync::Arc;
+
+/// The flags that name a certificate, for errors about a missing one.
+pub(crate) const CLIENT_CERTIFICATE_FLAGS: &str = "--cert-file and --key-file, or --auto-tls";
+pub(crate) const PEER_CERTIFICATE_FLAGS: &str =
+    "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls";
 
 /// The certificates of a member. Dropping it ends the checks for changed files.
 #[derive(Debug, Default)]
@@ -50,23 +55,17 @@ impl Certificates {
     ///
     /// # Errors
     /// The first file that cannot be used, and why.
-    pub(crate) fn open(config: &ServerConfig) -> Result<Self, TlsError> {
+    pub(crate) fn open(config: &ServerConfig, urls: &OwnUrls) -> Result<Self, TlsError> {
         let tls = &config.tls;
-        let client_urls = [
-            &config.listen_client_urls,
-            &config.listen_client_http_urls,
-            &config.listen_metrics_urls,
-        ];
-        let is_secure = |url: &String| url.starts_with("https://") || url.starts_with("unixs://");
         // As in etcd: files of certificates that are never shown are not read.
-        let client_files = if client_urls.into_iter().flatten().any(is_secure) {
+        let client_files = if urls.has_tls_for_clients() {
             tls.client.check_pairs()?;
-            auto::complete(&tls.client, tls, &config.data_dir, &config.client_hosts())?
+            auto::complete(&tls.client, tls, &config.data_dir, &urls.client_hosts())?
         } else {
             None
         };
         tls.peer.check_pairs()?;
-        let peer_files = auto::complete(&tls.peer, tls, &config.data_dir, &config.peer_hosts())?;
+        let peer_files = auto::complete(&tls.peer, tls, &config.data_dir, &urls.peer_hosts())?;
         let clients = client_files.map(|files| Acceptor::open(files, tls, &acceptor::ALPN_CLIENTS));
         let clients = clients.transpose()?.map(Arc::new);
         let (mut peers, mut dialer) = (None, None);
