@@ -108,7 +108,8 @@ impl ClientListener {
         connections_max: usize,
         tls: Option<Arc<Acceptor>>,
     ) -> Result<(), ListenError> {
-        self.open_parsed(entrance, &listen::parse(urls)?, connections_max, tls).await
+        self.open_parsed(entrance, &listen::parse(urls)?, connections_max, tls)
+            .await
     }
 
     pub(crate) async fn open_parsed(

@@ -131,7 +131,11 @@ pub struct CheckedConfig {
 impl CheckedConfig {
     /// Warnings about certificates and advertised addresses, one line each.
     pub fn warnings(&self) -> Vec<String> {
-        [self.urls.tls_warnings(&self.config.tls), self.urls.address_warnings()].concat()
+        [
+            self.urls.tls_warnings(&self.config.tls),
+            self.urls.address_warnings(),
+        ]
+        .concat()
     }
 }
 
@@ -266,7 +270,11 @@ impl ServerConfig {
             });
         }
         start_warnings.extend(urls.loopback_warnings());
-        Ok(CheckedConfig { config, urls, start_warnings })
+        Ok(CheckedConfig {
+            config,
+            urls,
+            start_warnings,
+        })
     }
 
     /// The timers of consensus.
@@ -300,7 +308,10 @@ impl ServerConfig {
         if listed.len() > INITIAL_MEMBERS_MAX {
             return Err(ConfigError::TooMany { count: listed.len() });
         }
-        let position = self.initial_cluster.iter().position(|peer| peer.name == self.name);
+        let position = self
+            .initial_cluster
+            .iter()
+            .position(|peer| peer.name == self.name);
         let position = position.ok_or_else(|| ConfigError::NotListed {
             name: self.name.clone(),
         })?;

@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 use tracing::warn;
 
 /// The warning about a list of members that is out of date.
-pub(crate) const SET_ASIDE: &str =
-    "--initial-cluster has no effect: this member belongs to a cluster already, which knows its members itself";
+pub(crate) const SET_ASIDE: &str = "--initial-cluster has no effect: this member belongs to a cluster already, which knows its members itself";
 
 /// Whether the list of members is followed for good, because the cluster brings itself to it.
 pub(crate) fn names_say_who_belongs(config: &ServerConfig) -> bool {
@@ -117,10 +116,17 @@ mod tests {
         ] {
             let checked = config(directory.path(), list).check().expect(list);
             assert!(checked.start_warnings.contains(&SET_ASIDE.to_owned()), "{list}");
-            let names = checked.config.initial_cluster.iter().map(|peer| peer.name.as_str());
+            let names = checked
+                .config
+                .initial_cluster
+                .iter()
+                .map(|peer| peer.name.as_str());
             assert_eq!(names.skip(1).collect::<Vec<_>>(), others, "{list}");
             let again = checked.config.check().expect(list);
-            assert!(!again.start_warnings.contains(&SET_ASIDE.to_owned()), "the new list is valid");
+            assert!(
+                !again.start_warnings.contains(&SET_ASIDE.to_owned()),
+                "the new list is valid"
+            );
         }
     }
 

@@ -245,7 +245,9 @@ async fn listen_for_clients(
         (Entrance::Metrics, &urls.listen_metrics, METRICS_CONNECTIONS_MAX),
     ] {
         let tls = certificates.clients.clone();
-        clients.open_parsed(entrance, &listen.urls, connections_max, tls).await?;
+        clients
+            .open_parsed(entrance, &listen.urls, connections_max, tls)
+            .await?;
     }
     Ok(clients)
 }

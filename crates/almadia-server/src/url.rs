@@ -72,7 +72,10 @@ pub(crate) struct GivenUrl {
 
 impl GivenUrl {
     /// Parses all of them; `error` gets the first invalid text and the reason.
-    pub(crate) fn parse_all<E>(texts: &[String], error: impl Fn(String, UrlError) -> E) -> Result<Vec<Self>, E> {
+    pub(crate) fn parse_all<E>(
+        texts: &[String],
+        error: impl Fn(String, UrlError) -> E,
+    ) -> Result<Vec<Self>, E> {
         let parse = |text: String| match ClientUrl::parse(&text) {
             Ok(url) => Ok(Self { text, url }),
             Err(reason) => Err(error(text, reason)),

@@ -132,34 +132,34 @@ fn the_list_of_members() {
     ));
 }
 
-    #[test]
-    fn listening_on_loopback_alone_is_a_warning() {
-        let check = |listen: &str, told: &str, expected: Option<&str>| {
-            let config = ServerConfig {
-                listen_peer_urls: vec![listen.to_owned()],
-                advertise_peer_urls: vec![told.to_owned()],
-                ..ServerConfig::default()
-            };
-            let warnings = OwnUrls::parse(&config).unwrap().loopback_warnings();
-            assert_eq!(warnings.len(), usize::from(expected.is_some()), "{listen} {told}");
-            if let Some(advice) = expected {
-                assert!(warnings[0].ends_with(advice), "{}", warnings[0]);
-            }
+#[test]
+fn listening_on_loopback_alone_is_a_warning() {
+    let check = |listen: &str, told: &str, expected: Option<&str>| {
+        let config = ServerConfig {
+            listen_peer_urls: vec![listen.to_owned()],
+            advertise_peer_urls: vec![told.to_owned()],
+            ..ServerConfig::default()
         };
-        let add = |url| format!("Add --listen-peer-urls {url}");
-        check(
-            "http://localhost:2380",
-            "http://m4:2380",
-            Some(&add("http://0.0.0.0:2380")),
-        );
-        check(
-            "https://[::1]:7000",
-            "https://10.0.0.4:7000",
-            Some(&add("https://0.0.0.0:7000")),
-        );
-        check("http://localhost:2380", "http://127.0.0.1:2380", None);
-        check("http://0.0.0.0:2380", "http://m4:2380", None);
-        check("http://10.0.0.4:2380", "http://m4:2380", None);
-        check("http://localhost:2380", "http://0.0.0.0:2380", None);
-        check("unix:///run/a.sock", "http://m4:2380", None);
-    }
+        let warnings = OwnUrls::parse(&config).unwrap().loopback_warnings();
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{listen} {told}");
+        if let Some(advice) = expected {
+            assert!(warnings[0].ends_with(advice), "{}", warnings[0]);
+        }
+    };
+    let add = |url| format!("Add --listen-peer-urls {url}");
+    check(
+        "http://localhost:2380",
+        "http://m4:2380",
+        Some(&add("http://0.0.0.0:2380")),
+    );
+    check(
+        "https://[::1]:7000",
+        "https://10.0.0.4:7000",
+        Some(&add("https://0.0.0.0:7000")),
+    );
+    check("http://localhost:2380", "http://127.0.0.1:2380", None);
+    check("http://0.0.0.0:2380", "http://m4:2380", None);
+    check("http://10.0.0.4:2380", "http://m4:2380", None);
+    check("http://localhost:2380", "http://0.0.0.0:2380", None);
+    check("unix:///run/a.sock", "http://m4:2380", None);
+}

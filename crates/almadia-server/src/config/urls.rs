@@ -51,8 +51,10 @@ impl OwnUrls {
         for listener in self.client_listeners() {
             listener.check_certificate(&tls.client, CLIENT_CERTIFICATE_FLAGS)?;
         }
-        self.listen_peer.check_certificate(&tls.peer, PEER_CERTIFICATE_FLAGS)?;
-        self.advertise_peer.check_certificate(&tls.peer, PEER_CERTIFICATE_FLAGS)
+        self.listen_peer
+            .check_certificate(&tls.peer, PEER_CERTIFICATE_FLAGS)?;
+        self.advertise_peer
+            .check_certificate(&tls.peer, PEER_CERTIFICATE_FLAGS)
     }
 
     fn client_listeners(&self) -> [&FlagUrls; 3] {
@@ -67,7 +69,10 @@ impl OwnUrls {
 
     /// Hosts that clients may know this member by, for a certificate of its own making.
     pub(crate) fn client_hosts(&self) -> Vec<String> {
-        let lists = self.client_listeners().into_iter().chain([&self.advertise_client]);
+        let lists = self
+            .client_listeners()
+            .into_iter()
+            .chain([&self.advertise_client]);
         hosts(lists.flat_map(|list| &list.urls))
     }
 
@@ -111,7 +116,11 @@ impl OwnUrls {
     /// Warns where this member listens only on loopback and advertises another address. etcd's defaults cause no warning.
     pub(super) fn loopback_warnings(&self) -> Vec<String> {
         let peers = loopback_warning(&self.listen_peer, &self.advertise_peer, "the other members");
-        let clients = loopback_warning(&self.listen_client, &self.advertise_client, "clients on other machines");
+        let clients = loopback_warning(
+            &self.listen_client,
+            &self.advertise_client,
+            "clients on other machines",
+        );
         peers.into_iter().chain(clients).collect()
     }
 }
@@ -130,7 +139,11 @@ impl FlagUrls {
     }
 
     /// Rejects a URL with TLS unless `files` name a certificate.
-    pub(super) fn check_certificate(&self, files: &TlsFiles, missing: &'static str) -> Result<(), ConfigError> {
+    pub(super) fn check_certificate(
+        &self,
+        files: &TlsFiles,
+        missing: &'static str,
+    ) -> Result<(), ConfigError> {
         match self.urls.iter().find(|url| url.is_tls()) {
             Some(url) if !files.is_configured() => Err(ConfigError::NoCertificate {
                 flag: self.flag,
@@ -181,7 +194,11 @@ pub(super) fn hosts<'a>(urls: impl IntoIterator<Item = &'a GivenUrl>) -> Vec<Str
 
 fn loopback_warning(listen: &FlagUrls, advertised: &FlagUrls, others: &str) -> Option<String> {
     let is_local = |url: &Url| {
-        url.host == "localhost" || url.host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+        url.host == "localhost"
+            || url
+                .host
+                .parse()
+                .is_ok_and(|address: IpAddr| address.is_loopback())
     };
     // A socket file is only for this machine, and its operator knows that.
     if !listen.urls.iter().all(|url| url.net().is_some_and(is_local)) {

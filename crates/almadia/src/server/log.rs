@@ -6,7 +6,6 @@
 mod json;
 mod outlet;
 
-use super::config::{complain, written};
 use super::values::Values;
 use super::{ConfigError, Settings, called_as_etcd};
 use outlet::{LogFile, Outlet};
@@ -50,17 +49,13 @@ impl LogFormat {
     /// The format is unknown; one line.
     pub fn of(values: &Values) -> Result<Self, ConfigError> {
         let name = "log-format";
-        match written(values, name) {
-            None if written(values, "logger").is_some() => Ok(Self::Json),
+        match values.written(name) {
+            None if values.written("logger").is_some() => Ok(Self::Json),
             None => Ok(Self::AsStarted),
             Some("console") => Ok(Self::Console),
             Some("json") => Ok(Self::Json),
             Some("json-nested") => Ok(Self::JsonNested),
-            Some(_) => Err(complain(
-                values,
-                name,
-                "allowed are console, json and json-nested",
-            )),
+            Some(_) => Err(values.complain(name, "allowed are console, json and json-nested")),
         }
     }
 

@@ -18,18 +18,17 @@ mod manual;
 mod metrics;
 mod ordinals;
 mod run;
-mod slow;
 mod suggestion;
 mod table;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod typed;
 mod values;
-mod web;
 mod yaml;
 
 use almadia_etcd::RootPassword;
-use almadia_server::config::ApiObject;
+use almadia_server::config::{ApiObject, CheckedConfig};
 pub use config::Settings;
 pub use flags::{Flags, called_as_etcd, version_as_etcd, with_two_dashes};
 pub use log::{LogFormat, LogOutput};
@@ -55,14 +54,14 @@ impl ConfigError {
 /// # Errors
 /// The first invalid setting.
 pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
-    load_with_password(flags).map(|(settings, _)| settings)
+    load_for_start(flags).map(|(settings, ..)| settings)
 }
 
 /// The password stays out of [`Settings`], which may be printed.
-fn load_with_password(flags: &Flags) -> Result<(Settings, Option<RootPassword>), ConfigError> {
+fn load_for_start(flags: &Flags) -> Result<(Settings, CheckedConfig, Option<RootPassword>), ConfigError> {
     let mut values = Values::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
     values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
-    let mut settings = Settings::from_values(&values)?;
+    let (mut settings, checked) = Settings::check(&values)?;
     settings.read_keys(|path| std::fs::read(path))?;
     let password = values.text("root-password-file").map(|path| {
         let content = std::fs::read(path).map_err(|error| error.to_string())?;
@@ -72,7 +71,7 @@ fn load_with_password(flags: &Flags) -> Result<(Settings, Option<RootPassword>),
     let password = password
         .transpose()
         .map_err(|reason| ConfigError::new(format!("--root-password-file: {reason}")))?;
-    Ok((settings, password))
+    Ok((settings, checked, password))
 }
 
 /// An object in the namespace of this process's pod.

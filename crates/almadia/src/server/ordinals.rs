@@ -3,14 +3,13 @@
 //! It checks their form and that they fit together; it resolves no names and reads no files.
 
 use super::ConfigError;
-use super::config::{complain, number, switch, written};
 use super::values::Values;
 use almadia_member::naming::{MEMBERS_MAX, Naming, before_ordinal};
 use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};
 use almadia_server::tls::TlsSettings;
 use almadia_server::url::{ClientUrl, Url};
 
-const PEER_PORT: u64 = 2380;
+const PEER_PORT: u16 = 2380;
 const CLIENT_PORT: u16 = 2379;
 
 /// Settings that only work in a set.
@@ -25,6 +24,8 @@ pub struct Set {
     pub ordinals: Ordinals,
     /// The default addresses to listen on.
     pub listen: Listen,
+    /// The host of its peer URL.
+    host: String,
     is_tls_for_clients: bool,
 }
 
@@ -39,9 +40,7 @@ pub struct Listen {
 
 impl Set {
     /// The URL for clients of this member: the host of its peer URL, and the first port that it listens on.
-    pub fn client_url(&self, listen: &[String]) -> Option<String> {
-        let own = self.ordinals.naming.peer(self.ordinals.own);
-        let host = Url::parse(own.peer_urls.first()?).ok()?.host;
+    pub fn client_url(&self, listen: &[String]) -> String {
         let net = listen.iter().find_map(|text| match ClientUrl::parse(text) {
             Ok(ClientUrl::Net(url)) if url.port != 0 => Some(url),
             _ => None,
@@ -49,7 +48,8 @@ impl Set {
         let (is_tls, port) = net.map_or((self.is_tls_for_clients, CLIENT_PORT), |url| {
             (url.is_tls, url.port)
         });
-        Some(Url { is_tls, host, port }.to_string())
+        let host = self.host.clone();
+        Url { is_tls, host, port }.to_string()
     }
 }
 
@@ -59,19 +59,15 @@ impl Set {
 /// The first invalid setting, in one line.
 pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigError> {
     let Some((setting, pattern)) = pattern(values, tls)? else {
-        let stray = OF_A_SET.into_iter().find(|name| written(values, name).is_some());
+        let stray = OF_A_SET.into_iter().find(|name| values.written(name).is_some());
         return match stray {
-            Some(name) => Err(complain(
-                values,
-                name,
-                "goes with --peer-domain or --peer-pattern",
-            )),
+            Some(name) => Err(values.complain(name, "goes with --peer-domain or --peer-pattern")),
             None => Ok(None),
         };
     };
-    if written(values, "initial-cluster").is_some() {
+    if values.written("initial-cluster").is_some() {
         let advice = format!("members are named either by it or by --{setting}, not by both");
-        return Err(complain(values, "initial-cluster", &advice));
+        return Err(values.complain("initial-cluster", &advice));
     }
     let name = own_name(values)?;
     let naming = Naming::new(&name, &pattern);
@@ -82,11 +78,9 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
     let size = size(values)?;
     let source = target_size_source(values, &name)?;
     let (is_tls, is_tls_for_clients) = (tls.peer.is_configured(), tls.client.is_configured());
-    let all = |is_tls: bool, port: u64| vec![format!("{}://[::]:{port}", scheme(is_tls))];
-    let peer_port = Url::parse(&naming.peer(own).peer_urls[0]);
-    let peer_port = peer_port
-        .map_err(|error| complain(values, setting, &error.to_string()))?
-        .port;
+    let all = |is_tls: bool, port: u16| vec![format!("{}://[::]:{port}", scheme(is_tls))];
+    let own_url = Url::parse(&naming.peer(own).peer_urls[0]);
+    let own_url = own_url.map_err(|error| values.complain(setting, error))?;
     Ok(Some(Set {
         name,
         ordinals: Ordinals {
@@ -96,31 +90,20 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
             wished: source,
         },
         listen: Listen {
-            peer: all(is_tls, peer_port.into()),
-            client: all(is_tls_for_clients, CLIENT_PORT.into()),
+            peer: all(is_tls, own_url.port),
+            client: all(is_tls_for_clients, CLIENT_PORT),
         },
+        host: own_url.host,
         is_tls_for_clients,
     }))
 }
 
-/// Reads `--unattended-admission`.
-///
-/// # Errors
-/// The value is neither true nor false.
-pub fn is_unattended(values: &Values, is_set: bool) -> Result<bool, ConfigError> {
-    switch(values, "unattended-admission", is_set)
-}
-
 /// The pattern of the members' peer URLs, and the setting that it comes from.
 fn pattern(values: &Values, tls: &TlsSettings) -> Result<Option<(&'static str, String)>, ConfigError> {
-    let (domain, pattern) = (written(values, "peer-domain"), written(values, "peer-pattern"));
+    let (domain, pattern) = (values.written("peer-domain"), values.written("peer-pattern"));
     match (domain, pattern) {
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(complain(
-            values,
-            "peer-pattern",
-            "give it or --peer-domain, not both",
-        )),
+        (Some(_), Some(_)) => Err(values.complain("peer-pattern", "give it or --peer-domain, not both")),
         (None, Some(pattern)) => Ok(Some(("peer-pattern", pattern.to_owned()))),
         (Some(domain), None) => {
             let is_domain = |text: &str| {
@@ -132,11 +115,11 @@ fn pattern(values: &Values, tls: &TlsSettings) -> Result<Option<(&'static str, S
             };
             if !is_domain(domain) {
                 let allowed = "allowed is a domain without scheme and port, like almadia.NAMESPACE.svc";
-                return Err(complain(values, "peer-domain", allowed));
+                return Err(values.complain("peer-domain", allowed));
             }
             let prefix = before_ordinal(&own_name(values)?);
             let prefix = prefix.map_err(|error| ConfigError::new(format!("--name: {error}")))?;
-            let port = number(values, "peer-port", PEER_PORT, 1, u64::from(u16::MAX))?;
+            let port = values.number("peer-port", 1..=u16::MAX)?.unwrap_or(PEER_PORT);
             let scheme = scheme(tls.peer.is_configured());
             Ok(Some((
                 "peer-domain",
@@ -152,26 +135,22 @@ fn scheme(is_tls: bool) -> &'static str {
 
 /// The name in the settings, else the pod's.
 fn own_name(values: &Values) -> Result<String, ConfigError> {
-    let name = written(values, "name").or(values.pod.name.as_deref());
+    let name = values.written("name").or(values.pod.name.as_deref());
     let missing = "--name is needed: there is neither POD_NAME nor HOSTNAME in the environment";
     name.map(str::to_owned).ok_or_else(|| ConfigError::new(missing))
 }
 
 fn size(values: &Values) -> Result<u32, ConfigError> {
-    let name = "cluster-size";
-    if written(values, name).is_none() {
-        let missing =
-            format!("--{name} is needed: how many members found the cluster, from 1 to {MEMBERS_MAX}");
-        return Err(ConfigError::new(missing));
-    }
-    let size = number(values, name, 0, 1, MEMBERS_MAX.into())?;
-    Ok(u32::try_from(size).expect("at most MEMBERS_MAX"))
+    let missing =
+        format!("--cluster-size is needed: how many members found the cluster, from 1 to {MEMBERS_MAX}");
+    let size = values.number("cluster-size", 1..=MEMBERS_MAX)?;
+    size.ok_or_else(|| ConfigError::new(missing))
 }
 
 fn target_size_source(values: &Values, own_name: &str) -> Result<TargetSizeSource, ConfigError> {
     let name = "target-size";
     let allowed = "allowed are fixed, statefulset and file:PATH";
-    match written(values, name).unwrap_or("fixed") {
+    match values.written(name).unwrap_or("fixed") {
         "fixed" => Ok(TargetSizeSource::Fixed),
         "statefulset" => {
             let set = before_ordinal(own_name);
@@ -181,7 +160,7 @@ fn target_size_source(values: &Values, own_name: &str) -> Result<TargetSizeSourc
         }
         text => match text.strip_prefix("file:").filter(|path| !path.is_empty()) {
             Some(path) => Ok(TargetSizeSource::File(path.into())),
-            None => Err(complain(values, name, allowed)),
+            None => Err(values.complain(name, allowed)),
         },
     }
 }
@@ -192,12 +171,12 @@ fn target_size_source(values: &Values, own_name: &str) -> Result<TargetSizeSourc
 /// The value is neither true nor false, or this process runs in no pod.
 pub fn leader_label(values: &Values) -> Result<Option<ApiObject>, ConfigError> {
     let name = "leader-label";
-    if !switch(values, name, false)? {
+    if !values.switch(name, false)? {
         return Ok(None);
     }
     let missing = "POD_NAME is needed in the environment (downward API: metadata.name)";
     let pod = values.pod.name.as_deref();
-    let pod = pod.ok_or_else(|| complain(values, name, missing))?;
+    let pod = pod.ok_or_else(|| values.complain(name, missing))?;
     api_object(values, name, pod).map(Some)
 }
 
@@ -206,7 +185,7 @@ fn api_object(values: &Values, setting: &str, name: &str) -> Result<ApiObject, C
     values
         .pod
         .object(name)
-        .map_err(|missing| complain(values, setting, missing))
+        .map_err(|missing| values.complain(setting, missing))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::metrics::ProcessMetrics;
 use almadia_etcd::{CertificateName, Connection, Limits, ReadError, RootPassword, Served};
 use almadia_member::Member;
 use almadia_server::clients::{ClientListener, Entrance};
-use almadia_server::{ServerError, Started, Starting};
+use almadia_server::{Started, Starting};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::process::ExitCode;
@@ -30,7 +30,7 @@ const READY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs a member until it must stop.
 pub fn run(flags: &Flags) -> ExitCode {
-    let (settings, root) = match super::load_with_password(flags) {
+    let (settings, checked, root) = match super::load_for_start(flags) {
         Ok(loaded) => loaded,
         Err(error) => return complain(&error, ExitCode::from(EXIT_USAGE)),
     };
@@ -46,12 +46,11 @@ pub fn run(flags: &Flags) -> ExitCode {
     let serve = Box::new(move |starting| {
         Box::pin(serve(starting, edge, faults, root)) as Pin<Box<dyn Future<Output = ()>>>
     });
-    match almadia_server::run_from_start(&settings.server, serve) {
+    match almadia_server::run_checked(&checked, serve) {
         Ok(()) => {
             log::end(None);
             ExitCode::SUCCESS
         }
-        Err(error @ ServerError::Config(_)) => complain(&error, ExitCode::from(EXIT_USAGE)),
         Err(error) => complain(&error, ExitCode::FAILURE),
     }
 }

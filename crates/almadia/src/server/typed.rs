@@ -1,0 +1,69 @@
+//! Parses the text of one setting into its type.
+//!
+//! Each complaint names the setting as the operator wrote it, and what is allowed. `None` is a setting that was not written.
+
+use super::ConfigError;
+use super::values::Values;
+use almadia_client::read;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+impl Values {
+    /// The text of a setting; an empty one counts as not written, as in etcd.
+    pub(super) fn written(&self, name: &str) -> Option<&str> {
+        self.text(name).filter(|text| !text.is_empty())
+    }
+
+    pub(super) fn complain(&self, name: &str, allowed: impl Display) -> ConfigError {
+        ConfigError::new(format!("{}: {allowed}", self.wording(name)))
+    }
+
+    /// A setting read by `parse`, whose error says what is allowed.
+    pub(super) fn parsed<T, E: Display>(
+        &self,
+        name: &str,
+        parse: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, ConfigError> {
+        let parsed = self.written(name).map(parse).transpose();
+        parsed.map_err(|allowed| self.complain(name, allowed))
+    }
+
+    pub(super) fn switch(&self, name: &str, default: bool) -> Result<bool, ConfigError> {
+        Ok(self.parsed(name, read::boolean)?.unwrap_or(default))
+    }
+
+    pub(super) fn number<T>(&self, name: &str, range: RangeInclusive<T>) -> Result<Option<T>, ConfigError>
+    where
+        T: TryFrom<u64> + PartialOrd + Display,
+    {
+        self.parsed(name, |text| within(read::whole(text).ok(), &range))
+    }
+
+    /// Like [`Values::number`], and with `KiB`, `MiB` or `GiB` too.
+    pub(super) fn bytes<T>(&self, name: &str, range: RangeInclusive<T>) -> Result<Option<T>, ConfigError>
+    where
+        T: TryFrom<u64> + PartialOrd + Display,
+    {
+        self.parsed(name, |text| within(Some(read::size(text)?), &range))
+    }
+
+    pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, ConfigError> {
+        // In etcd's config file a duration is a whole number of nanoseconds. A negative one means as little as 0.
+        let nanoseconds = self.parsed(name, |text| match read::signed(text) {
+            Ok(nanoseconds) if self.is_from_file(name) => Ok(nanoseconds),
+            _ => read::nanoseconds(text),
+        })?;
+        Ok(nanoseconds.map(|nanoseconds| Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))))
+    }
+}
+
+fn within<T>(number: Option<u64>, range: &RangeInclusive<T>) -> Result<T, String>
+where
+    T: TryFrom<u64> + PartialOrd + Display,
+{
+    let number = number.and_then(|number| T::try_from(number).ok());
+    number
+        .filter(|number| range.contains(number))
+        .ok_or_else(|| format!("allowed is a number from {} to {}", range.start(), range.end()))
+}
