@@ -21,6 +21,7 @@ use almadia_client::error::{CommandError, EXIT_FAILED};
 use almadia_client::foreground::Foreground;
 use almadia_client::global::{Address, Global, duration};
 use almadia_client::output::{Report, tell};
+use almadia_testbed::writers::longest_silence;
 
 /// Connections to each remaining member.
 const CONNECTIONS_EACH: usize = 2;
@@ -77,7 +78,7 @@ pub fn run(arguments: &FailoverArguments, global: &Global) -> Result<Report, Com
     let foreground = Foreground::new()?;
     let mut gaps = Vec::new();
     for run in 0..arguments.runs {
-        let leader = foreground.block_on(wait_for_leader(&target))?;
+        let leader = foreground.block_on(target.leader(LEADER_MAX))?;
         let gap = measure(arguments, &target, leader)?;
         let shown = gap
             .to_first_write_ms
@@ -114,18 +115,6 @@ fn check(arguments: &FailoverArguments, target: &Target) -> Result<(), CommandEr
         )));
     }
     Ok(())
-}
-
-/// Waits until a member reports that it leads.
-async fn wait_for_leader(target: &Target) -> Result<usize, CommandError> {
-    let until = Instant::now() + LEADER_MAX;
-    loop {
-        let outcome = target.leader().await;
-        if outcome.is_ok() || Instant::now() > until {
-            return outcome;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }
 
 fn measure(arguments: &FailoverArguments, target: &Target, leader: usize) -> Result<Gap, CommandError> {
@@ -186,13 +175,7 @@ fn gap(load: &Load, killed: Instant) -> Gap {
         .filter(|(began, _)| *began >= killed)
         .map(|(_, ended)| *ended)
         .min();
-    let mut ends: Vec<Instant> = load.calls.iter().map(|(_, ended)| *ended).collect();
-    ends.sort();
-    let silence = ends
-        .windows(2)
-        .map(|pair| pair[1] - pair[0])
-        .max()
-        .unwrap_or_default();
+    let silence = longest_silence(load.calls.iter().map(|(_, ended)| *ended)).unwrap_or_default();
     Gap {
         to_first_write_ms: first.map(|first| milliseconds(first - killed)),
         longest_silence_ms: milliseconds(silence),

@@ -6,16 +6,14 @@
 use std::time::Duration;
 
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
-use almadia_etcd::proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, RangeRequest, RangeResponse, StatusResponse,
-};
+use almadia_etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, RangeRequest, RangeResponse};
 
 use super::process::disks_written_bytes;
 use super::workload::{self, kube, leases};
 use almadia_client::cluster::{Cluster, Repeat, request};
 use almadia_client::error::CommandError;
 use almadia_client::global::{Address, Global};
-use almadia_client::status;
+use almadia_testbed::remote::{RemoteCluster, claimed_leader};
 
 /// The members that the clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -81,25 +79,18 @@ impl Target {
         Cluster::new(&self.flags)
     }
 
-    /// The position of the leader among the addresses.
-    pub async fn leader(&self) -> Result<usize, CommandError> {
-        let statuses = status::ask(self.addresses.clone(), self.flags.timeout).await;
-        let is_leader = |answer: &StatusResponse| {
-            answer.leader != 0
-                && answer
-                    .header
-                    .as_ref()
-                    .is_some_and(|header| header.member_id == answer.leader)
-        };
-        let found = statuses
-            .iter()
-            .position(|status| status.answer.as_ref().is_ok_and(is_leader));
-        found.ok_or_else(|| {
-            let reasons: Vec<String> = statuses
-                .iter()
-                .map(|status| match &status.answer {
-                    Ok(answer) => format!("{} follows {:x}", status.address.authority, answer.leader),
-                    Err(reason) => format!("{}: {reason}", status.address.authority),
+    /// The position of the leader among the addresses; asks again for at most `limit` while there is none.
+    pub async fn leader(&self, limit: Duration) -> Result<usize, CommandError> {
+        let named = |address: &Address| (address.authority.clone(), address.clone());
+        let cluster = RemoteCluster::new(self.addresses.iter().map(named).collect(), None);
+        let cluster = cluster.with_ask_max(self.flags.timeout);
+        // The addresses need not be those of a majority.
+        let leader = cluster.poll(limit, claimed_leader).await;
+        leader.map(|leader| leader.ordinal).map_err(|statuses| {
+            let reasons: Vec<String> = std::iter::zip(&self.addresses, statuses)
+                .map(|(address, status)| match status {
+                    Ok(answer) => format!("{} follows {:x}", address.authority, answer.leader),
+                    Err(reason) => format!("{}: {reason}", address.authority),
                 })
                 .collect();
             CommandError::failed(format!(
@@ -119,9 +110,9 @@ impl Target {
         let chosen: Vec<&Address> = match receiver {
             Receiver::Any => self.addresses.iter().collect(),
             Receiver::Leader if self.addresses.len() == 1 => self.addresses.iter().collect(),
-            Receiver::Leader => vec![&self.addresses[self.leader().await?]],
+            Receiver::Leader => vec![&self.addresses[self.leader(Duration::ZERO).await?]],
             Receiver::Follower => {
-                let leader = self.leader().await?;
+                let leader = self.leader(Duration::ZERO).await?;
                 let others = self.addresses.iter().enumerate().filter(|(at, _)| *at != leader);
                 others.map(|(_, address)| address).collect()
             }

@@ -1,6 +1,6 @@
 //! Runs and watches clusters of processes.
 //!
-//! `demo` shows one, `verify` tests one, and the program's own tests break theirs.
+//! `demo` shows one, `verify` tests one, the benchmark finds its leader, and the program's own tests break theirs.
 
 pub mod client;
 pub mod demo;

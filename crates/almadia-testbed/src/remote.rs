@@ -36,12 +36,23 @@ pub struct RemoteCluster {
     /// The members with their names.
     members: Vec<(String, Address)>,
     login: Option<Arc<Login>>,
+    ask_max: Duration,
 }
 
 impl RemoteCluster {
     /// These members, called as this user.
     pub fn new(members: Vec<(String, Address)>, login: Option<Arc<Login>>) -> Self {
-        Self { members, login }
+        Self {
+            members,
+            login,
+            ask_max: ASK_MAX,
+        }
+    }
+
+    /// The same with another time limit for a member's status.
+    #[must_use]
+    pub fn with_ask_max(self, ask_max: Duration) -> Self {
+        Self { ask_max, ..self }
     }
 
     /// The members almadia-0, almadia-1 and so on at these URLs.
@@ -64,7 +75,7 @@ impl RemoteCluster {
     /// Reads the status of all members at once.
     pub async fn statuses(&self) -> Statuses {
         let addresses = self.members.iter().map(|(_, address)| address.clone()).collect();
-        let asked = status::ask_as(addresses, ASK_MAX, self.login.clone()).await;
+        let asked = status::ask_as(addresses, self.ask_max, self.login.clone()).await;
         asked.into_iter().map(|asked| asked.answer).collect()
     }
 
@@ -75,8 +86,20 @@ impl RemoteCluster {
     pub async fn wait_for<T>(
         &self,
         limit: Duration,
-        mut found: impl FnMut(&Statuses) -> Option<T>,
+        found: impl FnMut(&Statuses) -> Option<T>,
     ) -> Result<T, String> {
+        self.poll(limit, found).await.map_err(|last| self.describe(&last))
+    }
+
+    /// The same for a caller that describes the statuses itself. It asks at least once.
+    ///
+    /// # Errors
+    /// The last statuses, after the time limit.
+    pub async fn poll<T>(
+        &self,
+        limit: Duration,
+        mut found: impl FnMut(&Statuses) -> Option<T>,
+    ) -> Result<T, Statuses> {
         let deadline = Instant::now() + limit;
         loop {
             let statuses = self.statuses().await;
@@ -84,7 +107,7 @@ impl RemoteCluster {
                 return Ok(found);
             }
             if Instant::now() >= deadline {
-                return Err(self.describe(&statuses));
+                return Err(statuses);
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -145,31 +168,29 @@ impl RemoteCluster {
     }
 }
 
-/// The member that reports itself as leader in the highest term, if a majority of all members agrees on leader and term.
+/// The member that reports itself as leader in the highest term.
+pub fn claimed_leader(statuses: &Statuses) -> Option<Leader> {
+    let claim = |(ordinal, status): (usize, &Result<StatusResponse, String>)| {
+        let status = status.as_ref().ok()?;
+        let member = status.header.as_ref()?.member_id;
+        (status.leader != 0 && status.leader == member).then_some(Leader {
+            ordinal,
+            member,
+            term: status.raft_term,
+        })
+    };
+    statuses
+        .iter()
+        .enumerate()
+        .filter_map(claim)
+        .max_by_key(|leader| leader.term)
+}
+
+/// The [`claimed_leader`], if a majority of all members agrees on leader and term.
 pub fn agreed_leader(statuses: &Statuses) -> Option<Leader> {
-    let answers = || {
-        statuses
-            .iter()
-            .enumerate()
-            .filter_map(|(ordinal, status)| Some((ordinal, status.as_ref().ok()?)))
-    };
-    let says_so = |status: &StatusResponse| {
-        status
-            .header
-            .as_ref()
-            .is_some_and(|header| header.member_id == status.leader)
-    };
-    let (ordinal, status) = answers()
-        .filter(|(_, status)| status.leader != 0 && says_so(status))
-        .max_by_key(|(_, status)| status.raft_term)?;
-    let agreeing = answers()
-        .filter(|(_, other)| other.leader == status.leader && other.raft_term == status.raft_term)
-        .count();
-    (agreeing > statuses.len() / 2).then_some(Leader {
-        ordinal,
-        member: status.leader,
-        term: status.raft_term,
-    })
+    let leader = claimed_leader(statuses)?;
+    let agrees = |status: &&StatusResponse| (status.leader, status.raft_term) == (leader.member, leader.term);
+    (statuses.iter().flatten().filter(agrees).count() > statuses.len() / 2).then_some(leader)
 }
 
 /// The revision of every member, if all respond with the same one and have applied everything that they know to be committed.
@@ -250,6 +271,8 @@ mod tests {
             status(12, 11, 3, 1, 1),
         ];
         assert_eq!(agreed_leader(&old_and_new), leader);
+        let without_majority = vec![status(10, 10, 2, 1, 1), status(11, 11, 3, 1, 1), gone()];
+        assert_eq!(claimed_leader(&without_majority), leader);
     }
 
     #[test]

@@ -168,18 +168,8 @@ impl WriteHistory {
 
     /// The longest time after `from` without an acknowledgement, up to the last one.
     pub fn longest_silence_after(&self, from: Instant) -> Option<Duration> {
-        let mut times: Vec<Instant> = self
-            .acknowledged
-            .values()
-            .map(|acknowledged| acknowledged.at)
-            .filter(|at| *at > from)
-            .collect();
-        times.sort_unstable();
-        let before = std::iter::once(from).chain(times.iter().copied());
-        before
-            .zip(times.iter())
-            .map(|(before, after)| *after - before)
-            .max()
+        let times = self.acknowledged.values().map(|acknowledged| acknowledged.at);
+        longest_silence(times.filter(|at| *at > from).chain([from]))
     }
 
     /// The errors in a member's data under the writers' prefix: acknowledged writes that are missing or changed, and keys that no
@@ -216,6 +206,13 @@ impl WriteHistory {
         }
         wrong
     }
+}
+
+/// The longest time between two of these moments, given in any order; `None` for fewer than two.
+pub fn longest_silence(times: impl IntoIterator<Item = Instant>) -> Option<Duration> {
+    let mut times = Vec::from_iter(times);
+    times.sort_unstable();
+    times.windows(2).map(|pair| pair[1] - pair[0]).max()
 }
 
 #[cfg(test)]

@@ -85,14 +85,19 @@ const GRANTED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "almadia-bench",
-        &["almadia-server", "almadia-etcd", "almadia-client"],
-    ),
-    (
         "almadia-backup",
         &["almadia-member", "almadia-etcd", "almadia-client"],
     ),
     ("almadia-testbed", &["almadia-etcd", "almadia-client"]),
+    (
+        "almadia-bench",
+        &[
+            "almadia-server",
+            "almadia-etcd",
+            "almadia-client",
+            "almadia-testbed",
+        ],
+    ),
     (
         "almadia",
         &[
