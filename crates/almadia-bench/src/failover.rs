@@ -3,6 +3,7 @@
 //! Writes are sent to the remaining members at fixed times, whether earlier ones were answered or not, so that the first possible
 //! write is noticed. It kills only the given processes.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -61,14 +62,20 @@ pub struct FailoverArguments {
 }
 
 /// The effect of one kill.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 struct Gap {
     /// From the kill to the first acknowledgement of a write sent after it; `None`: there was none.
     to_first_write_ms: Option<f64>,
     /// The longest time without any acknowledgement.
     longest_silence_ms: f64,
-    /// Writes that were rejected or never answered.
-    failed: u64,
+    /// Writes that were rejected or never answered, by reason.
+    failures: BTreeMap<String, u64>,
+}
+
+impl Gap {
+    fn failed(&self) -> u64 {
+        self.failures.values().sum()
+    }
 }
 
 /// Runs the measurement.
@@ -179,7 +186,7 @@ fn gap(load: &Load, killed: Instant) -> Gap {
     Gap {
         to_first_write_ms: first.map(|first| milliseconds(first - killed)),
         longest_silence_ms: milliseconds(silence),
-        failed: load.failed(),
+        failures: load.failures.clone(),
     }
 }
 
@@ -217,7 +224,7 @@ fn render(gaps: &[Gap]) -> Report {
                 gap.to_first_write_ms
                     .map_or("none".to_owned(), |gap| format!("{gap:.0}")),
                 format!("{:.0}", gap.longest_silence_ms),
-                gap.failed.to_string(),
+                gap.failed().to_string(),
             ]
         })
         .collect();
@@ -230,6 +237,7 @@ fn render(gaps: &[Gap]) -> Report {
         ],
         &rows,
     );
+    text.push_str(&failures(gaps));
     let all: Vec<f64> = gaps.iter().filter_map(|gap| gap.to_first_write_ms).collect();
     let middle = median(all.iter().copied());
     if let Some(middle) = middle {
@@ -247,7 +255,8 @@ fn render(gaps: &[Gap]) -> Report {
             json!({
                 "to_first_write_ms": gap.to_first_write_ms,
                 "longest_silence_ms": gap.longest_silence_ms,
-                "failed": gap.failed,
+                "failed": gap.failed(),
+                "failures": gap.failures,
             })
         })
         .collect();
@@ -256,6 +265,20 @@ fn render(gaps: &[Gap]) -> Report {
         report.exit_code = EXIT_FAILED;
     }
     report
+}
+
+/// A paragraph with one line for each run and reason; empty without failures.
+fn failures(gaps: &[Gap]) -> String {
+    let mut text = String::new();
+    for (run, gap) in (1..).zip(gaps) {
+        for (reason, count) in &gap.failures {
+            text += &format!("\nfailed: run {run}: {count} × {reason}");
+        }
+    }
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    text
 }
 
 #[cfg(test)]
@@ -280,6 +303,21 @@ mod tests {
         let report = render(&[gap]);
         assert!(String::from_utf8_lossy(&report.text).contains("median 802 ms"));
         assert_eq!(report.exit_code, 0);
+    }
+
+    #[test]
+    fn failed_writes_are_reported_by_reason() {
+        let mut load = Load::empty();
+        load.note_failure("no leader", 3);
+        load.note_failure("timed out", 1);
+        let now = Instant::now();
+        let report = render(&[gap(&Load::empty(), now), gap(&load, now)]);
+        let text = String::from_utf8_lossy(&report.text);
+        let lines = "\nfailed: run 2: 3 × no leader\nfailed: run 2: 1 × timed out\n";
+        assert!(text.ends_with(lines), "{text}");
+        let run = &report.json["runs"][1];
+        assert_eq!(run["failed"], 4);
+        assert_eq!(run["failures"], json!({ "no leader": 3, "timed out": 1 }));
     }
 
     #[test]
