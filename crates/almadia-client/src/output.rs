@@ -4,6 +4,7 @@
 
 use std::io::Write;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value};
 
 use almadia_etcd::proto::mvccpb::KeyValue;
@@ -210,26 +211,7 @@ pub fn size(bytes: i64) -> String {
 
 /// RFC 4648, section 4, with padding.
 pub fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let group = [
-            chunk[0],
-            chunk.get(1).copied().unwrap_or(0),
-            chunk.get(2).copied().unwrap_or(0),
-        ];
-        let number = usize::from(group[0]) << 16 | usize::from(group[1]) << 8 | usize::from(group[2]);
-        for place in 0..4 {
-            let is_padding = place > chunk.len();
-            let sixth = number >> (18 - 6 * place) & 63;
-            text.push(if is_padding {
-                '='
-            } else {
-                char::from(ALPHABET[sixth])
-            });
-        }
-    }
-    text
+    BASE64_STANDARD.encode(bytes)
 }
 
 #[cfg(test)]
