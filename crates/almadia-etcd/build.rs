@@ -1,7 +1,7 @@
-//! Compiles the protocol files without `protoc`, and embeds them for reflection.
+//! Compiles the protocol files without `protoc`, embeds them for reflection, and lists their methods.
 
 use protox::prost::Message;
-use protox::prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
+use protox::prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor, MethodDescriptor};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -39,6 +39,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         Path::new(&out).join("described.rs"),
         format!("&[\n{described}]\n"),
     )?;
+    std::fs::write(Path::new(&out).join("methods.rs"), methods(&pool))?;
     let mut config = tonic_prost_build::Config::new();
     config.skip_debug(SECRET);
     tonic_prost_build::configure()
@@ -46,6 +47,31 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .emit_rerun_if_changed(false)
         .compile_fds_with_config(descriptors, config)?;
     Ok(())
+}
+
+/// `proto::METHODS` as source text.
+fn methods(pool: &DescriptorPool) -> String {
+    let method = |method: MethodDescriptor| {
+        let kind = match (method.is_client_streaming(), method.is_server_streaming()) {
+            (false, false) => "unary",
+            (true, false) => "client_stream",
+            (false, true) => "server_stream",
+            (true, true) => "bidi_stream",
+        };
+        (method.name().to_owned(), kind)
+    };
+    let mut text = String::new();
+    for service in pool.services() {
+        let methods: Vec<_> = service.methods().map(method).collect();
+        let name = service.full_name();
+        // Reflection is also served under its earlier name, which has no file here.
+        let earlier = (name == "grpc.reflection.v1.ServerReflection")
+            .then_some("grpc.reflection.v1alpha.ServerReflection");
+        for name in std::iter::once(name).chain(earlier) {
+            let _ = writeln!(text, "({name:?}, &{methods:?}),");
+        }
+    }
+    format!("&[\n{text}]\n")
 }
 
 /// A `reflection::Described` as source text.

@@ -165,8 +165,8 @@ mod tests {
     /// B8.1: every method that etcd's gateway has, and no other. RangeStream has no path there either.
     #[test]
     fn b8_1_every_method_has_a_path() {
-        for (service, names) in METHODS {
-            for name in names {
+        for &(service, methods) in METHODS {
+            for (name, _) in methods {
                 let grpc = format!("/{service}/{name}");
                 let found = ROUTES.values().filter(|route| route.method == grpc).count();
                 let is_etcds = service.starts_with("etcdserverpb.") || service.starts_with("v3");

@@ -44,21 +44,6 @@ const CANCELED: usize = 1;
 /// Where an answer says how it went: in its headers when it is nothing but a refusal, else behind its messages.
 const STATUS: &str = "grpc-status";
 
-/// The method type of a path, in the words of Go's library.
-fn kind(path: &str) -> &'static str {
-    match path {
-        "/etcdserverpb.KV/RangeStream"
-        | "/etcdserverpb.Maintenance/Snapshot"
-        | "/v3electionpb.Election/Observe"
-        | "/grpc.health.v1.Health/Watch" => "server_stream",
-        "/etcdserverpb.Watch/Watch"
-        | "/etcdserverpb.Lease/LeaseKeepAlive"
-        | "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
-        | "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" => "bidi_stream",
-        _ => UNARY,
-    }
-}
-
 const UNARY: &str = "unary";
 
 metrics! {
@@ -104,10 +89,9 @@ impl Default for Calls {
     fn default() -> Self {
         let (metrics, requests, latency) = (CallMetrics::default(), Requests::default(), Latency::default());
         let mut by_path = HashMap::new();
-        for (service, names) in METHODS {
-            for name in names {
+        for &(service, methods) in METHODS {
+            for &(name, kind) in methods {
                 let path = format!("/{service}/{name}");
-                let kind = kind(&path);
                 let method = Method {
                     is_stream: kind != UNARY,
                     started: metrics.started.with(&[name, service, kind]),
@@ -326,6 +310,22 @@ mod tests {
             (3, 3, 1, 0)
         );
         assert!(calls.find("/nobody/knows").is_none());
+    }
+
+    #[test]
+    fn methods_have_the_types_of_the_protocol_files() {
+        let calls = Calls::default();
+        for (path, kind) in [
+            ("/almadia.v1.Admin/ReportBackup", UNARY),
+            ("/etcdserverpb.KV/RangeStream", "server_stream"),
+            ("/etcdserverpb.Watch/Watch", "bidi_stream"),
+            (
+                "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+                "bidi_stream",
+            ),
+        ] {
+            assert_eq!(calls.find(path).expect(path).labels[2], kind, "{path}");
+        }
     }
 
     #[tokio::test]
