@@ -10,7 +10,7 @@ use almadia_etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, R
 
 use super::process::disks_written_bytes;
 use super::workload::{self, kube, leases};
-use almadia_client::cluster::{Cluster, Repeat, request};
+use almadia_client::cluster::{Cluster, Repeat};
 use almadia_client::error::CommandError;
 use almadia_client::global::{Address, Global};
 use almadia_testbed::remote::{RemoteCluster, claimed_leader};
@@ -150,11 +150,11 @@ impl Target {
     }
 
     async fn range(&self, message: RangeRequest) -> Result<RangeResponse, CommandError> {
-        let call = |channel| {
-            let message = request(message.clone());
-            async move { KvClient::new(channel).range(message).await }
-        };
-        Ok(self.client()?.call(Repeat::Freely, call).await?.into_inner())
+        let answer = self
+            .client()?
+            .ask(Repeat::Freely, message, KvClient::range)
+            .await?;
+        Ok(answer.into_inner())
     }
 
     /// Compacts up to `revision` and waits until that is done, at most for `limit`.
@@ -163,12 +163,10 @@ impl Target {
             revision: revision.cast_signed(),
             physical: true,
         };
-        let call = |channel| {
-            let message = request(message);
-            async move { KvClient::new(channel).compact(message).await }
-        };
         let client = self.client()?.with_attempt_max(limit, limit);
-        client.call(Repeat::OnlyIfNotCarriedOut, call).await?;
+        client
+            .ask(Repeat::OnlyIfNotCarriedOut, message, KvClient::compact)
+            .await?;
         Ok(())
     }
 
@@ -201,10 +199,7 @@ impl Target {
                 prev_kv: false,
             };
             client
-                .call(Repeat::Freely, |channel| {
-                    let message = request(message.clone());
-                    async move { KvClient::new(channel).delete_range(message).await }
-                })
+                .ask(Repeat::Freely, message, KvClient::delete_range)
                 .await?;
         }
         Ok(())

@@ -14,6 +14,7 @@ use almadia_etcd::proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use almadia_etcd::proto::etcdserverpb::watch_client::WatchClient;
 use almadia_etcd::proto::v3electionpb::election_client::ElectionClient;
 use almadia_etcd::proto::v3lockpb::lock_client::LockClient;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -382,7 +383,8 @@ services!(
     KvClient,
     LeaseClient,
     LockClient,
-    MaintenanceClient
+    MaintenanceClient,
+    WatchClient
 );
 
 /// The result of an attempt without a response.

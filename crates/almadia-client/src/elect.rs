@@ -9,7 +9,7 @@ use almadia_etcd::proto::v3electionpb::{
 use serde_json::{Map, Value};
 use tonic::Streaming;
 
-use super::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, request};
+use super::cluster::{Cluster, Repeat, Service, request};
 use super::error::CommandError;
 use super::etcdctl::Answer;
 use super::follow::{Followed, Next, follow};
@@ -156,18 +156,11 @@ impl Followed for Observed {
             name: self.name.clone().into(),
         };
         // The member responds once there is a leader, which may never happen.
-        let answer = cluster
-            .wait(|channel| {
-                let message = request(message.clone());
-                async move {
-                    ElectionClient::new(channel)
-                        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                        .observe(message)
-                        .await
-                }
-            })
-            .await?;
-        Ok(answer.into_inner())
+        let call = |channel| {
+            let message = request(message.clone());
+            async move { ElectionClient::on(channel).observe(message).await }
+        };
+        Ok(cluster.wait(call).await?.into_inner())
     }
 
     fn take(&mut self, message: LeaderResponse, _: &Cluster) -> Result<Next, CommandError> {

@@ -5,7 +5,7 @@ use almadia_etcd::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use almadia_etcd::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, patient_request, request};
+use super::cluster::{Cluster, Repeat, Service, patient_request, request};
 use super::error::CommandError;
 use super::etcdctl::{Answer, Form, Kind};
 use super::get_stream;
@@ -193,18 +193,8 @@ pub async fn run(
 
 /// Sends the read.
 pub async fn range(message: &RangeRequest, cluster: &Cluster) -> Result<RangeResponse, CommandError> {
-    let answer = cluster
-        .call(Repeat::Freely, |channel| {
-            let message = ask(message);
-            async move {
-                KvClient::new(channel)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .range(message)
-                    .await
-            }
-        })
-        .await?;
-    Ok(answer.into_inner())
+    let call = |channel| async move { KvClient::on(channel).range(ask(message)).await };
+    Ok(cluster.call(Repeat::Freely, call).await?.into_inner())
 }
 
 /// The request with its metadata: a serializable one is answered without a leader too.

@@ -8,7 +8,7 @@ use almadia_etcd::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use bytes::Bytes;
 use tonic::Code;
 
-use super::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat};
+use super::cluster::{Cluster, Repeat, Service};
 use super::error::CommandError;
 use super::error_class::without_origin;
 use super::get::{self, GetArguments};
@@ -65,18 +65,8 @@ async fn stream(
     printer: &mut Printer,
     cluster: &Cluster,
 ) -> Result<(), CommandError> {
-    let answer = cluster
-        .call(Repeat::Freely, |channel| {
-            let message = get::ask(message);
-            async move {
-                KvClient::new(channel)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .range_stream(message)
-                    .await
-            }
-        })
-        .await?;
-    let mut pieces = answer.into_inner();
+    let call = |channel| async move { KvClient::on(channel).range_stream(get::ask(message)).await };
+    let mut pieces = cluster.call(Repeat::Freely, call).await?.into_inner();
     loop {
         let piece = match tokio::time::timeout(cluster.timeout(), pieces.message()).await {
             Ok(Ok(Some(piece))) => piece.range_response.unwrap_or_default(),

@@ -11,7 +11,7 @@ use almadia_etcd::proto::etcdserverpb::Member;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, connect};
+use super::cluster::{Cluster, Repeat, Service, connect};
 use super::error::{CommandError, EXIT_FAILED};
 use super::global::Address;
 use super::log_compare::{MemberLog, Place, Verdict, compare};
@@ -82,15 +82,8 @@ pub async fn run(arguments: &LogArguments, cluster: &Cluster) -> Result<Report, 
 
 /// A part of the log of the first member that responds.
 pub async fn ask(cluster: &Cluster, message: LogRequest) -> Result<LogResponse, CommandError> {
-    let answer = cluster
-        .call(Repeat::Freely, |channel| async move {
-            AdminClient::new(channel)
-                .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                .log(message)
-                .await
-        })
-        .await;
-    match answer {
+    let call = |channel| async move { AdminClient::on(channel).log(message).await };
+    match cluster.call(Repeat::Freely, call).await {
         Ok(answer) => Ok(answer.into_inner()),
         Err(CommandError::Refused {
             code: tonic::Code::Unimplemented,
@@ -147,7 +140,7 @@ async fn whole_log(
             };
         }
     };
-    let mut client = AdminClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let mut client = AdminClient::on(connection);
     let mut next = from;
     loop {
         let left = limit - log.places.len() as u64;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
-use super::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, request};
+use super::cluster::{Cluster, Repeat, Service, request};
 use super::error::CommandError;
 use super::error_class::without_origin;
 use super::etcdctl::{Answer, is_called_etcdctl, quoted};
@@ -168,12 +168,7 @@ pub async fn open(
                 .expect("there is room for the first");
             asking = Some(sender);
             let message = request(ReceiverStream::new(receiver));
-            async move {
-                WatchClient::new(channel)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .watch(message)
-                    .await
-            }
+            async move { WatchClient::on(channel).watch(message).await }
         })
         .await?;
     Ok((answer.into_inner(), asking.expect("an answer has a call")))

@@ -1,6 +1,6 @@
 //! Calls one member directly, without retries: each response is that member's own.
 
-use almadia_client::cluster::{MESSAGE_BYTES_MAX, connect, patient_request};
+use almadia_client::cluster::{Service, connect, patient_request};
 use almadia_client::global::{Address, address};
 use almadia_client::login::{self, Connection, Login};
 use almadia_client::tls::Security;
@@ -77,7 +77,7 @@ impl MemberClient {
     }
 
     fn kv(&self) -> KvClient<Connection> {
-        KvClient::new(self.connection()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+        KvClient::on(self.connection())
     }
 
     fn answer<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, String> {

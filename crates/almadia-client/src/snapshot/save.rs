@@ -18,7 +18,7 @@ use bytes::Bytes;
 use serde_json::json;
 use tonic::{Request, Streaming};
 
-use crate::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, patient_request};
+use crate::cluster::{Cluster, Repeat, Service, patient_request};
 use crate::error::CommandError;
 use crate::error_class::without_origin;
 use crate::etcdctl::{Answer, is_called_etcdctl};
@@ -178,18 +178,8 @@ async fn download_by(
     path: &Path,
     cluster: &Cluster,
 ) -> Result<Saved, CommandError> {
-    let answer = cluster
-        .call(Repeat::Freely, |channel| {
-            let message = request();
-            async move {
-                MaintenanceClient::new(channel)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .snapshot(message)
-                    .await
-            }
-        })
-        .await?;
-    let mut pieces = answer.into_inner();
+    let call = |channel| async move { MaintenanceClient::on(channel).snapshot(request()).await };
+    let mut pieces = cluster.call(Repeat::Freely, call).await?.into_inner();
     let mut received = Received::new();
     let mut progress = Progress::new();
     let (mut version, mut is_etcd) = (String::new(), false);

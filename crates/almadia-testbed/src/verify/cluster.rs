@@ -14,7 +14,7 @@ use super::own::OwnMembers;
 use crate::client::{MemberClient, after_prefix};
 use crate::remote::{Leader, RemoteCluster, Statuses, agreed_leader};
 use almadia_client::check::ordinal_in;
-use almadia_client::cluster::{Cluster, Repeat, request};
+use almadia_client::cluster::{Cluster, Repeat};
 use almadia_client::error::CommandError;
 use almadia_client::fault::{self, Exercise};
 use almadia_client::global::{Address, Global};
@@ -343,10 +343,7 @@ impl TestCluster {
             range_end: after_prefix(&self.prefix).into(),
             ..DeleteRangeRequest::default()
         };
-        let swept = self.client.call(Repeat::Freely, |channel| {
-            let message = request(message.clone());
-            async move { KvClient::new(channel).delete_range(message).await }
-        });
+        let swept = self.client.ask(Repeat::Freely, message, KvClient::delete_range);
         // At worst a few small keys remain.
         let _ = swept.await;
     }
