@@ -30,16 +30,11 @@ pub struct DefragArguments {
 pub async fn run(arguments: &DefragArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let mut asked = Vec::new();
     for address in fan_out::addresses(&arguments.each, cluster).await? {
-        let one = fan_out::ask(
-            vec![address],
-            cluster.timeout(),
-            cluster.login(),
-            |channel| async move {
-                MaintenanceClient::new(channel)
-                    .defragment(patient_request(DefragmentRequest {}))
-                    .await
-            },
-        );
+        let one = fan_out::ask_as(cluster, vec![address], |channel| async move {
+            MaintenanceClient::new(channel)
+                .defragment(patient_request(DefragmentRequest {}))
+                .await
+        });
         asked.extend(one.await);
     }
     fan_out::somebody(&asked)?;

@@ -80,6 +80,20 @@ where
     asked.into_iter().map(|(_, asked)| asked).collect()
 }
 
+/// [`ask`] with the time limit and the user of this client.
+pub(crate) async fn ask_as<T, F, Done>(
+    cluster: &Cluster,
+    addresses: Vec<Address>,
+    question: F,
+) -> Vec<Asked<T>>
+where
+    T: Send + 'static,
+    F: Fn(Connection) -> Done + Clone + Send + 'static,
+    Done: Future<Output = Result<Response<T>, Status>> + Send + 'static,
+{
+    ask(addresses, cluster.timeout(), cluster.login(), question).await
+}
+
 async fn ask_one<T, F, Done>(
     address: &Address,
     timeout: Duration,

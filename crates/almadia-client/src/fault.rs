@@ -140,7 +140,7 @@ pub async fn ask(
     exercise: Exercise,
     cluster: &Cluster,
 ) -> Vec<Asked<FaultsResponse>> {
-    fan_out::ask(addresses, cluster.timeout(), cluster.login(), move |connection| {
+    fan_out::ask_as(cluster, addresses, move |connection| {
         let exercise = exercise.clone();
         async move {
             let mut client = AdminClient::new(connection);

@@ -39,16 +39,11 @@ pub async fn run(
 ) -> Result<Report, CommandError> {
     let revision = arguments.rev;
     let addresses = fan_out::addresses(&arguments.each, cluster).await?;
-    let asked = fan_out::ask(
-        addresses,
-        cluster.timeout(),
-        cluster.login(),
-        move |channel| async move {
-            MaintenanceClient::new(channel)
-                .hash_kv(patient_request(HashKvRequest { revision }))
-                .await
-        },
-    )
+    let asked = fan_out::ask_as(cluster, addresses, move |channel| async move {
+        MaintenanceClient::new(channel)
+            .hash_kv(patient_request(HashKvRequest { revision }))
+            .await
+    })
     .await;
     fan_out::somebody(&asked)?;
     let answer = Answer::Hashes(asked.iter().filter_map(Asked::shown).collect());

@@ -35,24 +35,19 @@ pub struct HealthArguments {
 /// Runs the command.
 pub async fn run(arguments: &HealthArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let addresses = fan_out::addresses(&arguments.each, cluster).await?;
-    let mut asked = fan_out::ask(
-        addresses,
-        cluster.timeout(),
-        cluster.login(),
-        |channel| async move {
-            let message = RangeRequest {
-                key: KEY.into(),
-                ..RangeRequest::default()
-            };
-            match KvClient::new(channel).range(patient_request(message)).await {
-                // The error "permission denied" also proves that a majority responded.
-                Err(status) if status.message().ends_with("permission denied") => {
-                    Ok(tonic::Response::new(RangeResponse::default()))
-                }
-                answer => answer,
+    let mut asked = fan_out::ask_as(cluster, addresses, |channel| async move {
+        let message = RangeRequest {
+            key: KEY.into(),
+            ..RangeRequest::default()
+        };
+        match KvClient::new(channel).range(patient_request(message)).await {
+            // The error "permission denied" also proves that a majority responded.
+            Err(status) if status.message().ends_with("permission denied") => {
+                Ok(tonic::Response::new(RangeResponse::default()))
             }
-        },
-    )
+            answer => answer,
+        }
+    })
     .await;
     asked.iter_mut().for_each(|asked| {
         if let Ok(answer) = &mut asked.answer {

@@ -1,7 +1,5 @@
 //! Transfers leadership to another member: `almadia move-leader`.
 
-use std::time::Duration;
-
 use almadia_etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_etcd::proto::etcdserverpb::{MoveLeaderRequest, ResponseHeader, StatusResponse};
 use serde_json::json;
@@ -78,8 +76,7 @@ pub async fn ask(
     target_id: u64,
     cluster: &Cluster,
 ) -> Result<Option<ResponseHeader>, CommandError> {
-    let limit: Duration = cluster.timeout();
-    let asked = fan_out::ask(vec![leader], limit, cluster.login(), move |channel| async move {
+    let asked = fan_out::ask_as(cluster, vec![leader], move |channel| async move {
         MaintenanceClient::new(channel)
             .move_leader(request(MoveLeaderRequest { target_id }))
             .await

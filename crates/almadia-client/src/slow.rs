@@ -13,12 +13,9 @@ use super::output::Report;
 
 /// Asks these members and appends their results to the report.
 pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
-    let asked = fan_out::ask(
-        addresses,
-        cluster.timeout(),
-        cluster.login(),
-        |channel| async move { AdminClient::new(channel).slow(SlowRequest {}).await },
-    );
+    let asked = fan_out::ask_as(cluster, addresses, |channel| async move {
+        AdminClient::new(channel).slow(SlowRequest {}).await
+    });
     for asked in asked.await {
         let Ok(answer) = asked.answer else { continue };
         let endpoint = &asked.address.authority;
