@@ -129,14 +129,10 @@ async fn resign(cluster: &Cluster, lease: i64, leading: Option<LeaderKey>) -> Re
         let _ = resigned.await;
     }
     match lease_keeper::revoke(cluster, lease).await {
-        Err(CommandError::Refused {
-            code: tonic::Code::NotFound,
-            ..
-        })
-        | Ok(_) => Ok(()),
-        Err(error) => Err(CommandError::failed(format!(
+        Err(error) if !error.is_refused(tonic::Code::NotFound) => Err(CommandError::failed(format!(
             "the leadership could not be given up and stays until its lease {lease:x} ends: {error}"
         ))),
+        _ => Ok(()),
     }
 }
 

@@ -114,6 +114,11 @@ impl CommandError {
         Self::Failed(text.to_string())
     }
 
+    /// Whether the cluster rejected the request with this code.
+    pub(crate) fn is_refused(&self, with: tonic::Code) -> bool {
+        matches!(self, Self::Refused { code, .. } if *code == with)
+    }
+
     /// etcdctl's message and exit code, for scripts that search for them.
     pub fn as_etcdctl(&self) -> (String, u8) {
         let words = match self {

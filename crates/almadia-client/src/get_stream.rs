@@ -32,10 +32,7 @@ pub async fn run(
         printed: 0,
     };
     match stream(&message, &mut printer, cluster).await {
-        Err(CommandError::Refused {
-            code: Code::Unimplemented,
-            ..
-        }) => pages(message, &mut printer, cluster).await?,
+        Err(error) if error.is_refused(Code::Unimplemented) => pages(message, &mut printer, cluster).await?,
         outcome => outcome?,
     }
     Ok(Report::printed())

@@ -172,14 +172,10 @@ async fn release(cluster: &Cluster, lease: i64, key: Option<Bytes>) -> Result<()
         let _ = unlocked.await;
     }
     match lease_keeper::revoke(cluster, lease).await {
-        Err(CommandError::Refused {
-            code: tonic::Code::NotFound,
-            ..
-        })
-        | Ok(_) => Ok(()),
-        Err(error) => Err(CommandError::failed(format!(
+        Err(error) if !error.is_refused(tonic::Code::NotFound) => Err(CommandError::failed(format!(
             "the lock could not be given back and stays until its lease {lease:x} ends: {error}"
         ))),
+        _ => Ok(()),
     }
 }
 

@@ -85,10 +85,7 @@ pub async fn ask(cluster: &Cluster, message: LogRequest) -> Result<LogResponse, 
     let call = |channel| async move { AdminClient::on(channel).log(message).await };
     match cluster.call(Repeat::Freely, call).await {
         Ok(answer) => Ok(answer.into_inner()),
-        Err(CommandError::Refused {
-            code: tonic::Code::Unimplemented,
-            ..
-        }) => Err(CommandError::failed(
+        Err(error) if error.is_refused(tonic::Code::Unimplemented) => Err(CommandError::failed(
             "this server does not show its log: it is not an Almadia member",
         )),
         Err(error) => Err(error),

@@ -95,10 +95,7 @@ impl Source {
             .ask(Repeat::Freely, AuthStatusRequest {}, AuthClient::auth_status)
             .await
         {
-            Err(CommandError::Refused {
-                code: Code::Unimplemented,
-                ..
-            }) => Ok(None),
+            Err(error) if error.is_refused(Code::Unimplemented) => Ok(None),
             status => Ok(Some(status?.into_inner())),
         }
     }

@@ -62,10 +62,7 @@ impl Target {
             batch_bytes: 0,
         };
         match target.send(Bytes::new(), false).await {
-            Err(CommandError::Refused {
-                code: Code::Unimplemented,
-                ..
-            }) => Err(CommandError::usage(
+            Err(error) if error.is_refused(Code::Unimplemented) => Err(CommandError::usage(
                 "--endpoints names etcd or an older Almadia; the way back to etcd is 'almadia snapshot save --format etcd'",
             )),
             begun => begun.map(|()| target),
