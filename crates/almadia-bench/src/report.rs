@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::process::Usage;
 use super::summary::{Figures, Summary};
-use almadia_client::output::size;
+use almadia_client::output::{column_widths, size};
 
 /// The results of one load.
 pub struct Cell {
@@ -155,13 +155,7 @@ pub fn json(cells: &[Cell], sides: &[Memory]) -> Value {
 
 /// A Markdown table with padded columns.
 pub fn markdown(header: &[&str], rows: &[Vec<String>]) -> String {
-    let mut widths: Vec<usize> = header.iter().map(|cell| cell.chars().count()).collect();
-    for row in rows {
-        assert_eq!(row.len(), header.len(), "a row has a cell for each column");
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
+    let widths = column_widths(header, rows);
     let line = |cells: Vec<&str>| {
         let cells: Vec<String> = cells
             .iter()

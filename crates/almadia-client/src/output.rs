@@ -172,13 +172,7 @@ pub fn pair_line(pair: &KeyValue, with_value: bool) -> String {
 
 /// Columns, padded to the widest cell; no blanks at line ends.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
-    let mut widths: Vec<usize> = header.iter().map(|cell| cell.chars().count()).collect();
-    for row in rows {
-        assert_eq!(row.len(), header.len(), "a row has a cell for each column");
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
+    let widths = column_widths(header, rows);
     let line = |cells: &[&str]| {
         let padded: Vec<String> = cells
             .iter()
@@ -192,6 +186,18 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
         text.push_str(&line(&row.iter().map(String::as_str).collect::<Vec<_>>()));
     }
     text
+}
+
+/// The number of characters in the widest cell of each column.
+pub fn column_widths(header: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
+    let mut widths: Vec<usize> = header.iter().map(|cell| cell.chars().count()).collect();
+    for row in rows {
+        assert_eq!(row.len(), header.len(), "a row has a cell for each column");
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (*width).max(cell.chars().count());
+        }
+    }
+    widths
 }
 
 /// A size for people.

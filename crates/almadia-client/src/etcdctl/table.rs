@@ -4,6 +4,7 @@ use almadia_etcd::proto::etcdserverpb::{HashKvResponse, Member, StatusResponse};
 
 use super::answer::{Answer, Health};
 use super::go;
+use crate::output::column_widths;
 
 /// Formats a response as a table; `None` where etcdctl has none.
 pub fn render(answer: &Answer) -> Option<String> {
@@ -89,14 +90,9 @@ fn health(health: &Health) -> Vec<String> {
 
 /// Draws a table with centered titles and right-aligned cells.
 fn draw(titles: &str, rows: Vec<Vec<String>>) -> String {
-    let titles: Vec<String> = titles.split(',').map(str::to_owned).collect();
-    let len = |cell: &String| cell.chars().count();
-    let widths: Vec<usize> = (0..titles.len())
-        .map(|at| {
-            let cells = rows.iter().map(|row| len(&row[at]));
-            cells.chain([len(&titles[at])]).max().unwrap_or_default()
-        })
-        .collect();
+    let titles: Vec<&str> = titles.split(',').collect();
+    let widths = column_widths(&titles, &rows);
+    let titles: Vec<String> = titles.into_iter().map(str::to_owned).collect();
     let rule = |left: &str, middle: &str, right: &str| {
         let parts: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
         format!("{left}{}{right}\n", parts.join(middle))
