@@ -146,16 +146,12 @@ impl RemoteCluster {
     /// The first wrong member and its errors, or why it cannot be read.
     pub async fn holds(&self, history: &WriteHistory, prefix: &str) -> Result<(), String> {
         for (ordinal, (name, _)) in self.members.iter().enumerate() {
-            let deadline = Instant::now() + READ_MAX;
-            let contents = loop {
+            let read = || async {
                 let read = async { self.client(ordinal).await?.contents(prefix).await };
                 let read = tokio::time::timeout(READ_MAX, read).await;
-                match read.unwrap_or_else(|_| Err(format!("{name} did not answer in time"))) {
-                    Ok(contents) => break contents,
-                    Err(reason) if Instant::now() >= deadline => return Err(reason),
-                    Err(_) => tokio::time::sleep(PAUSE).await,
-                }
+                read.unwrap_or_else(|_| Err(format!("{name} did not answer in time")))
             };
+            let contents = retry(READ_MAX, read).await?;
             let wrong = history.compare(&contents.pairs);
             if let Some(first) = wrong.first() {
                 return Err(format!(
@@ -165,6 +161,21 @@ impl RemoteCluster {
             }
         }
         Ok(())
+    }
+}
+
+/// Repeats an attempt until it succeeds; after `limit` its last error is returned.
+pub(crate) async fn retry<T, E, F>(limit: Duration, mut attempt: impl FnMut() -> F) -> Result<T, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let deadline = Instant::now() + limit;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

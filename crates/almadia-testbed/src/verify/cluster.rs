@@ -12,7 +12,7 @@ use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use super::hooks::Hook;
 use super::own::OwnMembers;
 use crate::client::{MemberClient, after_prefix};
-use crate::remote::{Leader, RemoteCluster, Statuses, agreed_leader};
+use crate::remote::{Leader, RemoteCluster, Statuses, agreed_leader, retry};
 use almadia_client::check::ordinal_in;
 use almadia_client::cluster::{Cluster, Repeat};
 use almadia_client::error::CommandError;
@@ -111,20 +111,12 @@ impl TestCluster {
         };
         own.start().map_err(CommandError::failed)?;
         let size = own.size();
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            match voters(&self.client).await {
-                Ok(members) if members.len() == size => {
-                    self.members = members;
-                    return Ok(());
-                }
-                Err(error) if Instant::now() >= deadline => return Err(error),
-                Ok(_) if Instant::now() >= deadline => {
-                    return Err(CommandError::failed("not all members have started in time"));
-                }
-                _ => tokio::time::sleep(PAUSE).await,
-            }
-        }
+        let all_started = || async {
+            let members = Some(voters(&self.client).await?).filter(|members| members.len() == size);
+            members.ok_or_else(|| CommandError::failed("not all members have started in time"))
+        };
+        self.members = retry(PATIENCE, all_started).await?;
+        Ok(())
     }
 
     /// Restarts the suite's own members; leaves others alone.

@@ -1,7 +1,7 @@
 //! Writes through one member and finds the entry in the members' logs.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use almadia_etcd::proto::almadia_v1::admin_client::AdminClient;
 use almadia_etcd::proto::almadia_v1::{LogRequest, LogResponse};
@@ -9,6 +9,7 @@ use almadia_etcd::proto::etcdserverpb::PutRequest;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 
 use super::cluster::{PATIENCE, TestCluster};
+use crate::remote::retry;
 use almadia_client::cluster::patient_request;
 use almadia_client::error_class::{ErrorClass, classify, without_origin};
 use almadia_client::log;
@@ -20,7 +21,6 @@ use almadia_client::position::Position;
 const WRITE_MAX: Duration = Duration::from_secs(10);
 /// The time limit of reading one member's log.
 const ASK_MAX: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// The log position of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,8 +118,7 @@ impl TestCluster {
         let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else {
             return Ok(());
         };
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        let look = || async {
             let addresses = vec![self.members[member].address.clone()];
             let logs = log::ask_all(addresses, first.0, last.0 - first.0 + 1, &self.client).await;
             let log = &logs[0];
@@ -130,18 +129,14 @@ impl TestCluster {
             if log.failure.is_none() && wanted.iter().all(is_held) {
                 return Ok(());
             }
-            if Instant::now() >= deadline {
-                let reason = log
-                    .failure
-                    .clone()
-                    .unwrap_or_else(|| format!("committed {} of up to {}", log.committed, last.0));
-                return Err(format!(
-                    "{} does not have all entries: {reason}",
-                    self.members[member].name
-                ));
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+            let behind = || format!("committed {} of up to {}", log.committed, last.0);
+            let (name, reason) = (
+                &self.members[member].name,
+                log.failure.clone().unwrap_or_else(behind),
+            );
+            Err(format!("{name} does not have all entries: {reason}"))
+        };
+        retry(PATIENCE, look).await
     }
 
     /// Checks that the members' logs are equal from here on, up to the lowest commit index.
