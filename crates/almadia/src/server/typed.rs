@@ -19,7 +19,7 @@ impl Values {
         ConfigError::new(format!("{}: {allowed}", self.wording(name)))
     }
 
-    /// A setting read by `parse`, whose error says what is allowed.
+    /// A setting read by `parse`, which returns what is allowed as its error.
     pub(super) fn parsed<T, E: Display>(
         &self,
         name: &str,
