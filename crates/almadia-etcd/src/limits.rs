@@ -1,6 +1,6 @@
 //! Bounds what clients can make this member hold, one by one and together.
 //!
-//! What happens at a bound is written where it is applied. `docs/security.md` lists all of them with their flags.
+//! What happens at a bound is written where it is applied. `docs/security.md` and `docs/internals/limits.md` list them.
 
 use almadia_metrics::{Counter, Gauge};
 use std::sync::Arc;
