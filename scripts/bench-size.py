@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Measures memory, files and start of one member, in turn with a real etcd.
 
-    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage restart large move stream
+    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage volume restart large move stream
 
 history   10,000 keys of 1 KiB, overwritten and never compacted
 garbage   the same at full speed, compacted every 30 s, then idle
+volume    the same with default settings on a volume of 512 MiB, never compacted by a client; Almadia only
 restart   keys of 100 B: time to the first answer after a kill; Almadia also restores a backup and adds a member
 large     values of 1 KiB far beyond the memory budget, beside a small store; Almadia only
 move      keys of 256 B: etcd's snapshot saved and restored by both; a live move under 500 puts a second
@@ -45,6 +46,15 @@ class Member(lib.member.Member):
 
     def files(self):
         return int(subprocess.run(["du", "-sm", self.root / "data"], capture_output=True).stdout.split()[0])
+
+    def read_bytes(self):
+        return int(Path(f"/proc/{self.process.pid}/io").read_text().split("read_bytes:")[1].split()[0])
+
+    def empty_page_cache(self):
+        os.sync()
+        for path in (self.root / "data/seg").iterdir():
+            with contextlib.suppress(FileNotFoundError), open(path) as segment:
+                os.posix_fadvise(segment.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def sizes(self):
         return f"memory {self.memory()} MiB (at most {self.memory('VmHWM')}), files {self.files()} MiB"
@@ -90,8 +100,23 @@ def garbage(server, options):
             revision = member.revision()
             member.call("kv/compaction", revision=revision)
             yield f"{30 * period} s: {(revision - before) >> 10} MiB written, files {min(files)} to {max(files)} MiB"
-        time.sleep(20)
-        yield f"idle for 20 s: {member.sizes()}"
+        for seconds in [5, 10, 15, 20]:
+            time.sleep(5)
+            yield f"idle for {seconds} s: {member.sizes()}"
+
+
+def volume(server, options):
+    if server != "almadia":
+        return
+    with Member(server) as member:
+        data = member.root / "data"
+        data.mkdir()
+        mount = 'mount -t tmpfs -o size=512m tmpfs "$0" && exec "$@"'
+        member.command[:0] = ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c", mount, data]
+        member.start()
+        figures = member.bench("put", 10_000, 1024, options.seconds, "--rate=10000")
+        compactions = (member.root / "log").read_text().count("compacted the history automatically")
+        yield f"{member.revision() >> 10} MiB written, none refused, {compactions} compactions: {figures}"
 
 
 def restart(server, options):
@@ -132,12 +157,11 @@ def large(server, options):
         for load in ["get", "get", "put", "put"]:
             for name, side in [("small", small), ("large", member)]:
                 yield f"{name} store, {load} of {working_set} keys: {side.bench(load, working_set, 1024, 4, '--no-preload', '--warm-up=2s')}"
-        for path in (member.root / "data/seg").iterdir():
-            with contextlib.suppress(FileNotFoundError), open(path) as segment:
-                os.posix_fadvise(segment.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        member.empty_page_cache()
         yield f"random gets, page cache emptied: {member.bench('get', keys, 1024, 5, '--no-preload')}"
         yield f"random puts: {member.bench('put', keys, 1024, 5, '--no-preload')}; {member.sizes()}"
-        yield f"first answer after {member.start():.1f} s, {member.sizes()}"
+        member.empty_page_cache()
+        yield f"first answer after {member.start():.1f} s and {member.read_bytes() >> 20} MiB from the disk, {member.sizes()}"
 
 
 def timed(*command):
@@ -191,11 +215,11 @@ def stream(server, options):
 
 
 def main():
-    parts = {part.__name__: part for part in [history, garbage, restart, large, move, stream]}
+    parts = {part.__name__: part for part in [history, garbage, volume, restart, large, move, stream]}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="+", choices=parts)
     parser.add_argument("--revisions", type=int, nargs="+", default=[300_000, 1_000_000, 3_000_000], help="history")
-    parser.add_argument("--seconds", type=int, default=120, help="garbage")
+    parser.add_argument("--seconds", type=int, default=120, help="garbage, volume")
     parser.add_argument("--keys", type=int, nargs="+", default=[1_000_000, 10_000_000], help="restart, move")
     parser.add_argument("--gigabytes", type=int, default=20, help="large")
     parser.add_argument("--budget-mib", type=int, default=1024, help="large")
