@@ -17,7 +17,9 @@ Without ETCD_BIN only Almadia is measured. ALMADIA names the program, DATA_DIR a
 import argparse
 import contextlib
 import json
+import multiprocessing
 import os
+import random
 import statistics
 import subprocess
 import sys
@@ -46,6 +48,11 @@ class Member(lib.member.Member):
 
     def files(self):
         return int(subprocess.run(["du", "-sm", self.root / "data"], capture_output=True).stdout.split()[0])
+
+    def is_busy(self):
+        before = self.cpu_seconds()
+        time.sleep(3)
+        return self.cpu_seconds() - before > 0.2
 
     def read_bytes(self):
         return int(Path(f"/proc/{self.process.pid}/io").read_text().split("read_bytes:")[1].split()[0])
@@ -157,11 +164,29 @@ def large(server, options):
         for load in ["get", "get", "put", "put"]:
             for name, side in [("small", small), ("large", member)]:
                 yield f"{name} store, {load} of {working_set} keys: {side.bench(load, working_set, 1024, 4, '--no-preload', '--warm-up=2s')}"
+        # Until merges and key files are done.
+        while member.is_busy():
+            pass
+        member.empty_page_cache()
+        yield f"the disk alone: {disk_reads_per_second(list((member.root / 'data/seg').glob('*.seg'))):.0f} random reads of a block a second"
         member.empty_page_cache()
         yield f"random gets, page cache emptied: {member.bench('get', keys, 1024, 5, '--no-preload')}"
         yield f"random puts: {member.bench('put', keys, 1024, 5, '--no-preload')}; {member.sizes()}"
         member.empty_page_cache()
         yield f"first answer after {member.start():.1f} s and {member.read_bytes() >> 20} MiB from the disk, {member.sizes()}"
+
+
+def read_blocks(paths, count=4000):
+    files = [(os.open(path, os.O_RDONLY), path.stat().st_size) for path in paths]
+    for file, size in random.choices(files, k=count):
+        os.pread(file, 17_000, random.randrange(size))
+    return count
+
+
+def disk_reads_per_second(paths, readers=16):
+    with multiprocessing.get_context("fork").Pool(readers) as pool:
+        begun = time.monotonic()
+        return sum(pool.map(read_blocks, [paths] * readers, chunksize=1)) / (time.monotonic() - begun)
 
 
 def timed(*command):
