@@ -207,7 +207,7 @@ impl Keeper {
                 live: BTreeMap::new(),
             });
         }
-        Ok(is_due || self.write_key_file(view))
+        Ok(is_due || self.keep_key_files(view))
     }
 
     /// Removes the segments that only the previous manifest names, if they are more than a full segment. The next checkpoint would, but

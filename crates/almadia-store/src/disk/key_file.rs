@@ -20,7 +20,7 @@ use super::fields::{Fields, put_u32, put_varint};
 use super::keeper::Keeper;
 use super::lookup::{BlockPlace, OpenSegment};
 use super::names;
-use super::segment::SegmentInfo;
+use super::segment::{self, HEADER_BYTES, SegmentInfo};
 use super::segment_reader::{SegmentReader, open_whole};
 use crate::record::{Record, RecordParts};
 use crate::{Paging, View};
@@ -51,19 +51,30 @@ pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &Paging) -> &'a [Seg
 }
 
 impl Keeper {
-    /// Writes the key file of one cold segment, if the store's values exceed its budget. False when none is due.
-    pub(super) fn write_key_file(&mut self, view: &View) -> bool {
-        let Some(paged) = view.paged.as_ref().filter(|paged| paged.evicts_values) else {
-            return false;
-        };
-        let mut cold = cold(&self.current.segments, &paged.pager.paging).iter();
-        let Some(info) = cold.find(|info| !self.key_files.contains(&info.generation)) else {
-            return false;
-        };
-        let space = self.disk.space();
-        if !space.is_ok_and(|space| space.free_bytes >= space.total_bytes / FREE_SHARE_MIN) {
+    /// Writes the key file of one cold segment while the current values exceed their memory; false when none is due. Removes all key
+    /// files when the values fit with room to spare, so that the next start loads them, and when the volume is nearly full.
+    pub(super) fn keep_key_files(&mut self, view: &View) -> bool {
+        let Some(paged) = &view.paged else { return false };
+        let paging = &paged.pager.paging;
+        let (live_bytes, bytes_max) = (view.sizes().live_bytes, paging.loaded_bytes_max());
+        if self.key_files.is_empty() && live_bytes <= bytes_max {
             return false;
         }
+        let Ok(space) = self.disk.space() else {
+            return false;
+        };
+        let free_bytes_min = space.total_bytes / FREE_SHARE_MIN;
+        if live_bytes < bytes_max / 2 || space.free_bytes < free_bytes_min / 2 {
+            if !std::mem::take(&mut self.key_files).is_empty() {
+                remove_all(self.disk.as_ref());
+            }
+            return false;
+        }
+        let mut cold = cold(&self.current.segments, paging).iter();
+        let due = cold.find(|info| !self.key_files.contains(&info.generation));
+        let Some(info) = due.filter(|_| live_bytes > bytes_max && space.free_bytes >= free_bytes_min) else {
+            return false;
+        };
         // One attempt: without the file a start only takes longer.
         self.key_files.insert(info.generation);
         match write(self.disk.as_ref(), info) {
@@ -76,6 +87,16 @@ impl Keeper {
         }
         true
     }
+}
+
+/// Removes all key files; false when that changes nothing.
+pub(super) fn remove_all(disk: &dyn Disk) -> bool {
+    let files = disk.list(names::SEGMENT_DIR).unwrap_or_default();
+    let generations = files.iter().filter_map(|name| names::key_file_generation(name));
+    generations
+        .filter(|generation| disk.remove(&names::key_file(*generation)).is_ok())
+        .count()
+        > 0
 }
 
 fn write(disk: &dyn Disk, info: &SegmentInfo) -> Result<(), KeeperError> {
@@ -122,7 +143,7 @@ fn header(info: &SegmentInfo) -> Vec<u8> {
     header
 }
 
-/// Passes stubs and tombstones for all records of a segment to `take`, and opens the segment without reading it. Returns `None`, and has
+/// Passes stubs and tombstones for all records of a segment to `take`, and opens the segment without reading its blocks. Returns `None`, and has
 /// passed nothing, when the segment has no usable key file.
 pub(super) fn read(
     disk: &dyn Disk,
@@ -140,6 +161,12 @@ pub(super) fn read(
         return Ok(None);
     };
     let file = open_whole(disk, &info.name(), info.bytes)?;
+    let mut start = [0; HEADER_BYTES as usize];
+    file.read_at(0, &mut start)?;
+    if start[..] != segment::header()[..] {
+        // Damage or another format version: the segment's reader tells which.
+        return Ok(None);
+    }
     while let Some((parts, len)) = take_record(&mut fields) {
         take(Record::without_value(parts, len))?;
     }

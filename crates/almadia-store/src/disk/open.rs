@@ -9,6 +9,7 @@ use almadia_disk::Disk;
 use super::error::{Damage, KeeperError};
 use super::garbage::Garbage;
 use super::keeper::{Keeper, Options};
+use super::key_file;
 use super::load::load;
 use super::manifest::{self, Manifest};
 use super::names::{self, INCOMING_DIR, OUTGOING_DIR, SEGMENT_DIR};
@@ -58,7 +59,13 @@ impl Keeper {
             .filter_map(|name| names::manifest_number(name))
             .collect();
         numbers.sort_unstable_by(|a, b| b.cmp(a));
-        let found = match find(disk.as_ref(), &numbers, &options, paging)? {
+        let attempt = || find(disk.as_ref(), &numbers, &options, paging);
+        let found = match attempt() {
+            // A cache must never be the reason why a member does not start.
+            Err(KeeperError::NothingValid(_)) if key_file::remove_all(disk.as_ref()) => attempt(),
+            found => found,
+        };
+        let found = match found? {
             Some(found) => found,
             None => found_fresh(disk.as_ref(), paging)?,
         };
@@ -90,11 +97,15 @@ impl Keeper {
         damages: Vec<Damage>,
     ) -> Result<Self, KeeperError> {
         let files = disk.list(SEGMENT_DIR)?;
-        let seen = files
+        let key_files: BTreeSet<u64> = files
             .iter()
-            .filter_map(|name| names::generation(name))
-            .max()
-            .unwrap_or(0);
+            .filter_map(|name| names::key_file_generation(name))
+            .collect();
+        let segments = files.iter().filter_map(|name| names::generation(name));
+        let seen = segments.chain(key_files.last().copied()).max().unwrap_or(0);
+        // A start has not checked the segments with key files. So each start scrubs from another one: a round may outlast a process.
+        let first = crc32c::crc32c(&current.number.to_le_bytes()) as usize % key_files.len().max(1);
+        let scrubbed = key_files.iter().nth(first).copied().unwrap_or(0);
         Ok(Self {
             disk,
             options,
@@ -104,12 +115,9 @@ impl Keeper {
             leftovers: Vec::new(),
             garbage: Garbage::default(),
             rewrite: None,
-            key_files: files
-                .iter()
-                .filter_map(|name| names::key_file_generation(name))
-                .collect(),
+            key_files,
             pager: None,
-            scrubbed: 0,
+            scrubbed,
             snapshots_made: 0,
             manifest_bytes: current.encode().len() as u64,
             damages,

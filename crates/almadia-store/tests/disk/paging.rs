@@ -182,23 +182,67 @@ fn a_key_file_that_is_damaged_cut_or_of_another_segment_is_replaced() {
     }
 }
 
+/// Nothing but a bug or bad memory makes such a file.
 #[test]
-fn key_files_go_with_their_segments_and_a_store_that_fits_has_none() {
+fn a_wrong_key_file_with_a_right_checksum_does_not_stop_a_start() {
     let mut paged = Paged::with_key_files();
-    (0..7000).for_each(|number| paged.apply(&delete(&key(number))));
-    paged.apply(&put("last", b""));
-    let last = paged.view().revision().0;
-    paged.apply(&compact(last));
-    let mut fits = Paged::filled(5000, 10);
-    for paged in [&mut paged, &mut fits] {
+    // Both manifests name the oldest segment.
+    paged.apply(&put("more", b""));
+    let view = paged.view();
+    paged.keeper.checkpoint(&view).unwrap();
+    let oldest = paged.files(".seg")[0].replace(".seg", ".keys");
+    let (disk, name) = (
+        paged.disk.copy(),
+        &format!("seg/{}", oldest.rsplit('-').next().unwrap()),
+    );
+    let block = disk.contents(name).unwrap();
+    let raw_len = u32::from_le_bytes(block[4..8].try_into().unwrap());
+    let mut raw = lz4_flex::block::decompress(&block[12..], raw_len as usize).unwrap();
+    // The version of the first key: lease and length of the key follow it.
+    let first = raw
+        .windows(key(0).len())
+        .position(|bytes| bytes == key(0).as_bytes());
+    raw[first.unwrap() - 3] = 9;
+    let lengths = [raw_len.to_le_bytes(); 2].concat();
+    let checksum = crc32c::crc32c(&[&lengths[..], &raw].concat());
+    let wrong = [&lengths[..], &checksum.to_le_bytes(), &raw].concat();
+    disk.open(name).unwrap().write_at(0, &wrong).unwrap();
+    let mut restarted = Paged::open(disk, BUDGET_BYTES);
+    assert!(restarted.contents() == paged.contents());
+    assert_eq!(restarted.files(".keys"), [""; 0]);
+}
+
+#[test]
+fn key_files_go_when_the_values_fit_again_or_the_volume_is_full() {
+    let mut paged = Paged::with_key_files();
+    let mut full = Paged::open(paged.disk.copy(), BUDGET_BYTES);
+    let space = full.disk.space().unwrap();
+    full.disk
+        .set_capacity(space.total_bytes - space.free_bytes + 100_000);
+    (100..7000).for_each(|number| paged.apply(&delete(&key(number))));
+    for paged in [&mut paged, &mut full] {
+        assert!(!paged.files(".keys").is_empty());
         let view = paged.view();
         paged.keeper.checkpoint(&view).unwrap();
         while paged.keeper.collect_garbage(&view).unwrap() {}
-        paged.apply(&put("more", b""));
-        let view = paged.view();
-        paged.keeper.checkpoint(&view).unwrap();
         assert_eq!(paged.files(".keys"), [""; 0]);
     }
+    let mut restarted = Paged::open(paged.disk.copy(), BUDGET_BYTES);
+    assert_eq!(restarted.blocks_for(&all()), 0, "the present is in memory");
+}
+
+#[test]
+fn key_files_go_with_their_segments() {
+    let mut paged = Paged::with_key_files();
+    let old = paged.files(".keys");
+    (0..7000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
+    let revision = paged.view().revision().0;
+    paged.apply(&compact(revision));
+    let view = paged.view();
+    while paged.keeper.collect_garbage(&view).unwrap() {}
+    paged.keeper.remove_replaced().unwrap();
+    let new = paged.files(".keys");
+    assert!(!new.is_empty() && old.iter().all(|name| !new.contains(name)));
 }
 
 #[test]
