@@ -165,7 +165,8 @@ def large(server, options):
             for name, side in [("small", small), ("large", member)]:
                 yield f"{name} store, {load} of {working_set} keys: {side.bench(load, working_set, 1024, 4, '--no-preload', '--warm-up=2s')}"
         # Until merges and key files are done.
-        while member.is_busy():
+        deadline = time.monotonic() + 600
+        while member.is_busy() and time.monotonic() < deadline:
             pass
         member.empty_page_cache()
         yield f"the disk alone: {disk_reads_per_second(list((member.root / 'data/seg').glob('*.seg'))):.0f} random reads of a block a second"

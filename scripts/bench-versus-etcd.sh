@@ -37,6 +37,7 @@ almadia_server=${ALMADIA_SERVER:-$almadia server}
 
 listen_host=127.0.0.1 peer_host=127.0.0.1
 if [ -n "${ROUND_TRIP_MS:-}" ]; then
+    [ -z "${OWN_DISK_GIB:-}" ] || fail "ROUND_TRIP_MS runs in a user namespace, where OWN_DISK_GIB gets no loop device: set only one"
     [ -n "${IS_DELAYED:-}" ] || IS_DELAYED=1 exec unshare --net --map-root-user "$root/scripts/lib/delay.py" "$ROUND_TRIP_MS" "$0" "$@"
     listen_host=192.0.2.1 peer_host=192.0.2.2
 fi

@@ -11,6 +11,7 @@ import collections
 import fcntl
 import os
 import select
+import signal
 import socket
 import struct
 import subprocess
@@ -41,6 +42,8 @@ def main():
     for line in ["link set lo up", "address add 192.0.2.1 peer 192.0.2.2 dev delay", "link set delay up mtu 65000"]:
         subprocess.run(["ip", *line.split()], check=True)
     command = subprocess.Popen(sys.argv[2:])
+    for number in [signal.SIGINT, signal.SIGTERM]:
+        signal.signal(number, lambda *_: command.terminate())
     reflect(device, float(sys.argv[1]) / 2000, os.pidfd_open(command.pid))
     sys.exit(command.wait())
 
