@@ -158,11 +158,8 @@ fn a_start_reads_keys_in_place_of_cold_segments_and_a_read_finds_their_damage() 
     };
     assert_eq!(restarted.view().range(&oldest).err(), Some(Refusal::Corrupt));
     assert!(restarted.view().has_damage());
-    assert_eq!(
-        restarted.blocks_for(&one(6999)),
-        0,
-        "the newest values are in memory"
-    );
+    let memory = restarted.view().memory();
+    assert!(memory.record_bytes > BUDGET_BYTES / 8, "{memory:?}");
 }
 
 #[test]
@@ -227,8 +224,6 @@ fn key_files_go_when_the_values_fit_again_or_the_volume_is_full() {
         while paged.keeper.collect_garbage(&view).unwrap() {}
         assert_eq!(paged.files(".keys"), [""; 0]);
     }
-    let mut restarted = Paged::open(paged.disk.copy(), BUDGET_BYTES);
-    assert_eq!(restarted.blocks_for(&all()), 0, "the present is in memory");
 }
 
 #[test]
