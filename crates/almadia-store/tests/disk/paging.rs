@@ -158,8 +158,12 @@ fn a_start_reads_keys_in_place_of_cold_segments_and_a_read_finds_their_damage() 
     };
     assert_eq!(restarted.view().range(&oldest).err(), Some(Refusal::Corrupt));
     assert!(restarted.view().has_damage());
-    let memory = restarted.view().memory();
-    assert!(memory.record_bytes > BUDGET_BYTES / 8, "{memory:?}");
+
+    let (disk, newest) = (paged.disk.copy(), paged.files(".seg").pop().unwrap());
+    disk.flip_bit(&newest, 100, 0);
+    let opened = Keeper::open_paged(Arc::new(disk), Options::deterministic(), Some(&paged.paging));
+    let is_unnoticed = opened.is_ok_and(|(keeper, _)| keeper.damages().is_empty());
+    assert!(!is_unnoticed, "a start reads the newest segments");
 }
 
 #[test]
