@@ -2,6 +2,7 @@
 //!
 //! [`super::idle_timer`] reads it to decide whether the connection has stalled.
 
+use super::reset_pause::{LastPause, ResetPause};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -31,6 +32,7 @@ struct Inner {
     begun: AtomicU64,
     /// Cancellations that the client has left; none where they are not counted.
     cancellable: Option<Mutex<Bucket>>,
+    last_pause: LastPause,
     under_way: UnderWay,
     over: OnceLock<Ending>,
     told: Notify,
@@ -86,7 +88,7 @@ pub(super) struct Seen {
 
 impl Activity {
     /// For a connection with a client that may cancel `per_second` requests each second, and `burst` more at once.
-    pub(super) fn limited(per_second: u32, burst: u32) -> Self {
+    pub(super) fn limited(per_second: u32, burst: u32, last_pause: LastPause) -> Self {
         let max = f64::from(per_second) + f64::from(burst);
         let bucket = Bucket {
             left: max,
@@ -96,6 +98,7 @@ impl Activity {
         };
         Self(Arc::new(Inner {
             cancellable: Some(Mutex::new(bucket)),
+            last_pause,
             ..Inner::default()
         }))
     }
@@ -126,6 +129,11 @@ impl Activity {
         if (0..count).any(|_| !bucket.take(now)) {
             self.end(Ending::Cancelled);
         }
+    }
+
+    /// The pause after many resets, which takes turns with those of the other connections.
+    pub(super) fn reset_pause(&self) -> ResetPause {
+        ResetPause::new(self.0.last_pause.clone())
     }
 
     /// Notes bytes that went out.

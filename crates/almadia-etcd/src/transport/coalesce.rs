@@ -12,6 +12,7 @@
 //! once, and waits when the socket is full. Shutting down writes the rest first.
 
 use crate::transport::activity::{Activity, PREFACE};
+use crate::transport::reset_pause::ResetPause;
 use crate::transport::resets::Resets;
 
 pub use crate::transport::activity::{UnderWay, Working};
@@ -21,9 +22,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker, ready};
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use tokio::time::Sleep;
 
 /// Bytes buffered at most before the socket must take some. Large enough for a turn's responses, small enough that
 /// hundreds of clients that do not read cost little.
@@ -34,13 +33,6 @@ const BUFFER_BYTES_KEPT: usize = 32 * 1024;
 
 /// HTTP/2's usual largest frame. The library flushes after each, also in the middle of a response.
 const FRAME_BYTES: usize = 16 * 1024;
-
-/// Streams that a client may reset before reading pauses for [`RESETS_PAUSE`]. In the pause the tasks of the cancelled requests end;
-/// otherwise they would pile up. Few enough that a flood keeps no processor busy, enough for thousands of deadlines that pass together.
-const RESETS_AT_ONCE: usize = 64;
-
-/// Nothing is read for so long after them.
-const RESETS_PAUSE: Duration = Duration::from_millis(20);
 
 /// Flushes for which a connection counts as busy after two requests were in flight on it at the same time.
 const BUSY_FLUSHES: u32 = 64;
@@ -61,10 +53,7 @@ pub struct Coalesced<IO> {
     /// Flushes for which the connection still counts as busy.
     busy_flushes: u32,
     resets: Resets,
-    /// Streams that the client has reset since the last pause.
-    recent_resets: usize,
-    /// Until then nothing is read.
-    rest: Option<Pin<Box<Sleep>>>,
+    reset_pause: ResetPause,
 }
 
 /// Wakes the task when the runtime has run what was ready at the flush.
@@ -110,11 +99,10 @@ impl<IO> Coalesced<IO> {
             written: 0,
             due: false,
             turn: Arc::default(),
-            activity,
             busy_flushes: 0,
             resets: Resets::default(),
-            recent_resets: 0,
-            rest: None,
+            reset_pause: activity.reset_pause(),
+            activity,
         }
     }
 }
@@ -166,16 +154,6 @@ impl<IO: AsyncWrite + Unpin> Coalesced<IO> {
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
-    /// Whether nothing is read for a moment, since the client has reset so many streams; the task is woken when that is over.
-    fn is_resting(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.recent_resets >= RESETS_AT_ONCE {
-            self.recent_resets = 0;
-            self.rest = Some(Box::pin(tokio::time::sleep(RESETS_PAUSE)));
-        }
-        self.rest.take_if(|rest| rest.as_mut().poll(cx).is_ready());
-        self.rest.is_some()
-    }
-
     fn has_room(&self) -> bool {
         self.buffer.len() < BUFFER_BYTES_MAX
     }
@@ -193,13 +171,11 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
                 return Poll::Ready(Err(error));
             }
         }
-        if self.is_resting(cx) {
-            return Poll::Pending;
-        }
+        let resets_max = ready!(self.reset_pause.poll_allowed(cx));
         let before = into.filled().len();
         ready!(self.poll_io(cx, into))?;
         // One read may hold hundreds of resets, each of which costs a task: those beyond the bound wait for the pause.
-        let (mut later, resets_max) = (&into.filled()[before..], RESETS_AT_ONCE - self.recent_resets);
+        let mut later = &into.filled()[before..];
         let resets = self.resets.count(&mut later, resets_max);
         if !later.is_empty() {
             let rest = std::mem::replace(&mut self.unread, later.into());
@@ -207,7 +183,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
             into.set_filled(into.filled().len() - later.len());
         }
         self.activity.note_read(&into.filled()[before..]);
-        self.recent_resets += resets;
+        self.reset_pause.note(resets);
         self.activity.note_resets(resets);
         Poll::Ready(Ok(()))
     }

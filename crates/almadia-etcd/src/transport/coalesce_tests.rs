@@ -1,8 +1,15 @@
 //! Tests that no byte is lost or reordered, and that one turn makes one write.
 
 use super::*;
+use crate::limits::Limits;
+use crate::metrics::Metrics;
+use crate::transport::connection_table::ConnectionTable;
+use crate::transport::reset_pause::{COUNTED_FOR, PAUSE_MIN, PAUSES_APART, RESETS_AT_ONCE};
 use proptest::prelude::*;
 use std::task::Waker;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::Instant;
 
 /// A socket that takes as much as a test allows, and nothing to read.
 #[derive(Debug, Default)]
@@ -244,21 +251,56 @@ proptest! {
     }
 }
 
+/// The frame that resets stream 1.
+const RESET: [u8; 13] = [0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8];
+
+/// Reads a connection on which so many resets have arrived.
+async fn read_resets(resets: usize, activity: Activity) {
+    let sent = [PREFACE, &RESET.repeat(resets)].concat();
+    let (mut client, socket) = tokio::io::duplex(sent.len());
+    client.write_all(&sent).await.unwrap();
+    let mut received = vec![0; sent.len()];
+    let mut connection = Coalesced::new(socket, activity);
+    connection.read_exact(&mut received).await.unwrap();
+    assert_eq!(received, sent);
+}
+
 /// Each reset that is passed on costs a task until the pause is over, so the bound must hold within a single read too.
 #[tokio::test(start_paused = true)]
 async fn a_read_ends_at_the_bound_of_resets() {
-    use tokio::io::AsyncWriteExt as _;
-    let sent = [
-        PREFACE,
-        &[0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8].repeat(10 * RESETS_AT_ONCE + 1),
-    ]
-    .concat();
-    let (mut client, socket) = tokio::io::duplex(sent.len());
-    client.write_all(&sent).await.unwrap();
-    let (begun, mut received) = (tokio::time::Instant::now(), vec![0; sent.len()]);
-    Coalesced::new(socket, Activity::default())
-        .read_exact(&mut received)
-        .await
-        .unwrap();
-    assert_eq!((begun.elapsed(), received), (10 * RESETS_PAUSE, sent));
+    let begun = Instant::now();
+    read_resets(10 * RESETS_AT_ONCE + 1, Activity::default()).await;
+    assert_eq!(begun.elapsed(), 10 * PAUSE_MIN);
+}
+
+/// With a pause of its own each, 25 connections kept more than a core busy.
+#[tokio::test(start_paused = true)]
+async fn many_connections_reset_no_faster_than_a_few() {
+    for count in [10, 25, 250] {
+        let table = ConnectionTable::new(&Limits::default(), Metrics::default().bounds);
+        let slots: Vec<_> = (0..count).map(|_| table.enter().unwrap()).collect();
+        let begun = Instant::now();
+        let floods = slots
+            .iter()
+            .map(|slot| read_resets(10 * RESETS_AT_ONCE + 1, slot.activity().clone()));
+        floods.collect::<tokio::task::JoinSet<()>>().join_all().await;
+        assert_eq!(
+            begun.elapsed(),
+            PAUSE_MIN + (10 * count - 1) * PAUSES_APART,
+            "{count} connections"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_resets_now_and_then_never_pauses() {
+    let (mut client, socket) = tokio::io::duplex(PREFACE.len());
+    let mut connection = Coalesced::new(socket, Activity::default());
+    for frame in std::iter::once(PREFACE).chain([RESET.as_slice(); 10 * RESETS_AT_ONCE]) {
+        client.write_all(frame).await.unwrap();
+        let sent = Instant::now();
+        connection.read_exact(&mut vec![0; frame.len()]).await.unwrap();
+        assert_eq!(sent.elapsed(), Duration::ZERO);
+        tokio::time::sleep(COUNTED_FOR / 50).await;
+    }
 }

@@ -1,6 +1,7 @@
 //! Tracks the open connections and evicts the one that is idle for longest.
 
 use super::activity::{Activity, Ending};
+use super::reset_pause::LastPause;
 use crate::limits::Limits;
 use crate::metrics::Bounds;
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ struct Inner {
     connections_max: usize,
     cancelled_per_second: u32,
     cancelled_burst: u32,
+    last_pause: LastPause,
     began: Instant,
     open: Mutex<Open>,
     metrics: Bounds,
@@ -55,6 +57,7 @@ impl ConnectionTable {
             connections_max: limits.connections_max,
             cancelled_per_second: limits.cancelled_per_second_max,
             cancelled_burst: limits.cancelled_at_once_max(),
+            last_pause: LastPause::default(),
             began: Instant::now(),
             open: Mutex::default(),
             metrics,
@@ -73,7 +76,11 @@ impl ConnectionTable {
         }
         let number = open.next;
         open.next += 1;
-        let activity = Activity::limited(inner.cancelled_per_second, inner.cancelled_burst);
+        let activity = Activity::limited(
+            inner.cancelled_per_second,
+            inner.cancelled_burst,
+            inner.last_pause.clone(),
+        );
         let quiet_since_ms = Arc::new(AtomicU64::new(self.ms(Instant::now())));
         let entry = Entry {
             activity: activity.clone(),

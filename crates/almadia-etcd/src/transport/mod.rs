@@ -8,6 +8,7 @@ pub(crate) mod connection_info;
 pub(crate) mod connection_table;
 mod idle_timer;
 pub(crate) mod message_reader;
+mod reset_pause;
 mod resets;
 pub(crate) mod response_budget;
 pub(crate) mod stream;

@@ -1,0 +1,83 @@
+//! Pauses the reading of connections that reset many streams.
+//!
+//! Each reset costs a task. In a pause the tasks of the cancelled requests end; otherwise they would pile up. The pauses of all
+//! connections end one after the other, so that a flood costs the same with 10 connections as with 400.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep};
+
+/// Streams that a client may reset within [`COUNTED_FOR`] before a pause.
+pub(super) const RESETS_AT_ONCE: usize = 64;
+
+/// A client that resets a stream now and then never pauses.
+pub(super) const COUNTED_FOR: Duration = Duration::from_secs(1);
+
+/// The shortest pause: thousands of deadlines that pass together are still read within a second.
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// The longest pause, well below the time in which a client expects the answer to a ping.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Between the ends of two pauses: all connections together reset 21,000 streams a second.
+pub(super) const PAUSES_APART: Duration = Duration::from_millis(3);
+
+/// The end of the last pause of all connections. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LastPause(Arc<Mutex<Option<Instant>>>);
+
+impl LastPause {
+    /// Returns the end of a pause that begins now.
+    fn extend(&self, now: Instant) -> Instant {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let end = last.map_or(now, |last| last + PAUSES_APART);
+        *last.insert(end.clamp(now + PAUSE_MIN, now + PAUSE_MAX))
+    }
+}
+
+/// The recent resets of one connection, and its pause.
+#[derive(Debug)]
+pub(super) struct ResetPause {
+    last: LastPause,
+    resets: usize,
+    counted_since: Instant,
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl ResetPause {
+    pub(super) fn new(last: LastPause) -> Self {
+        Self {
+            last,
+            resets: 0,
+            counted_since: Instant::now(),
+            pause: None,
+        }
+    }
+
+    /// Waits for the end of a pause; returns how many resets may be read before the next.
+    pub(super) fn poll_allowed(&mut self, cx: &mut Context<'_>) -> Poll<usize> {
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+            self.pause = None;
+        }
+        Poll::Ready(RESETS_AT_ONCE - self.resets)
+    }
+
+    /// Counts resets that were read, and begins a pause at the bound.
+    pub(super) fn note(&mut self, resets: usize) {
+        if resets == 0 {
+            return;
+        }
+        let now = Instant::now();
+        if now >= self.counted_since + COUNTED_FOR {
+            (self.resets, self.counted_since) = (0, now);
+        }
+        self.resets += resets;
+        if self.resets >= RESETS_AT_ONCE {
+            self.resets = 0;
+            self.pause = Some(Box::pin(tokio::time::sleep_until(self.last.extend(now))));
+        }
+    }
+}
