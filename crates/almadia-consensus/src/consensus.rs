@@ -1,35 +1,36 @@
 //! Offers everything that can be asked of consensus, in types without openraft.
 //!
-//! The parts of [`Consensus`] that report stand in `status.rs`, those that change the membership in `change.rs`.
+//! The parts of [`Consensus`] that report stand in `status.rs`, those that change the membership in `change.rs`, those that
+//! confirm reads in `read_index.rs`.
 
 use crate::elections::{self, RestartVoteDelay};
 use crate::inbound;
 use crate::keeper::{KeeperHandle, NewestView};
-use crate::leader_lease::{LeaderLease, Leads, Said};
+use crate::leader_lease::{self, LeaderLease, Leads, Said};
 use crate::log_storage::LogStorage;
 use crate::membership::MemberInfo;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
-use crate::outbound::{self, Outbound, StateSource};
+use crate::outbound::{self, ControlLinks, Outbound, StateSource};
 use crate::purge_guard::PurgeGuards;
 use crate::raft::{
-    CommittedLeader, Payload, Raft, RejectionResponder, RejectionSink, from_index, to_index, to_position,
+    CommittedLeader, Payload, Raft, RejectionResponder, RejectionSink, from_index, to_position,
 };
+use crate::read_index::{Rounds, SavedTerm};
 use crate::settings::Settings;
 use crate::state_machine::{ApplySink, Checkpoints, StateMachine};
 use crate::status::{self, LastContact, RaftStatus, Standing};
-use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, MemberId, Proposal, Term};
 use almadia_store::{Store, View};
 use almadia_wal::Wal;
 use arc_swap::ArcSwap;
-use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::errors::RaftError;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -76,6 +77,10 @@ pub struct Consensus {
     pub(crate) raft_status: watch::Receiver<RaftStatus>,
     pub(crate) last_contact: LastContact,
     pub(crate) metrics: Arc<RaftMetrics>,
+    pub(crate) runtime: Handle,
+    pub(crate) saved_term: SavedTerm,
+    pub(crate) links: ControlLinks,
+    pub(crate) rounds: Arc<Rounds>,
     view: Arc<ArcSwap<View>>,
     checkpoints: Checkpoints,
     keeper: KeeperHandle,
@@ -113,7 +118,8 @@ impl Consensus {
         let voted = wal.vote();
         let vote_delay = RestartVoteDelay::after_start(voted, Instant::now(), election_max);
         let metrics = Arc::<RaftMetrics>::default();
-        let log = LogStorage::new(wal, metrics.clone());
+        let saved_term = SavedTerm::default();
+        let log = LogStorage::new(wal, saved_term.clone(), metrics.clone());
         let machine = StateMachine::new(store, own, keeper.clone(), sink, metrics.clone());
         let (machine, view) = machine.map_err(ended)?;
         let checkpoints = machine.checkpoints();
@@ -131,7 +137,9 @@ impl Consensus {
             running.clone(),
             said.clone(),
             metrics.clone(),
+            leader_lease::postdating_max(election_max),
         );
+        let links = outbound.links();
         let config = Arc::new(settings.to_openraft().validate().map_err(ended)?);
         let raft = Raft::new(own.0, config, outbound, log, machine)
             .await
@@ -148,6 +156,10 @@ impl Consensus {
             raft_status,
             last_contact,
             metrics,
+            runtime: Handle::current(),
+            saved_term,
+            links,
+            rounds: Arc::default(),
             view,
             checkpoints,
             keeper,
@@ -188,8 +200,10 @@ impl Consensus {
                 let consensus = self.clone();
                 let is_removed = move || consensus.is_removed(from);
                 let (delay, last_contact) = (self.vote_delay, self.last_contact.clone());
+                let term = self.saved_term.clone();
                 drop(tokio::spawn(async move {
-                    inbound::serve_control(raft.clone(), delay, last_contact, is_removed, from, pipe).await;
+                    inbound::serve_control(raft.clone(), delay, last_contact, term, is_removed, from, pipe)
+                        .await;
                     elections::campaign_after_end_of(from, raft).await;
                 }));
             }
@@ -234,49 +248,6 @@ impl Consensus {
             write.responder(responder).await.map_err(ended)?;
         }
         Ok(())
-    }
-
-    /// Confirms by one round to a majority that this member leads, and returns the index that a linearizable read must wait for
-    /// until it is applied. Reads that come together share a round. No disk write.
-    ///
-    /// # Errors
-    /// [`ReadIndexError`].
-    pub async fn read_index(&self) -> Result<LogIndex, ReadIndexError> {
-        if planted(Bug::ReadUnconfirmed) {
-            return Ok(self.progress().committed);
-        }
-        if planted(Bug::OldAnswerCounted) {
-            return Box::pin(self.read_index_fooled()).await;
-        }
-        self.read_index_confirmed().await
-    }
-
-    /// A planted bug: the answer to an earlier round counts for this one.
-    async fn read_index_fooled(&self) -> Result<LogIndex, ReadIndexError> {
-        let fooled = async {
-            while self.lease.leads().is_none() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = fooled => Ok(self.progress().committed),
-            confirmed = self.read_index_confirmed() => confirmed,
-        }
-    }
-
-    async fn read_index_confirmed(&self) -> Result<LogIndex, ReadIndexError> {
-        // In a box: openraft's future is deep, and every caller up to the top would hold it.
-        match Box::pin(self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await {
-            Ok(linearizer) => Ok(to_index(linearizer.read_log_id().index())),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
-                Err(ReadIndexError::NotLeader)
-            }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                Err(ReadIndexError::NotLeader)
-            }
-            Err(RaftError::Fatal(error)) => Err(ended(error).into()),
-        }
     }
 
     /// Confirms without a message that this member leads now; none when only [`Consensus::read_index`] can. It relies on clocks:
@@ -419,6 +390,6 @@ impl Consensus {
     }
 }
 
-fn ended(error: impl std::fmt::Display) -> Ended {
+pub(crate) fn ended(error: impl std::fmt::Display) -> Ended {
     Ended(error.to_string())
 }

@@ -6,6 +6,7 @@ use crate::elections::RestartVoteDelay;
 use crate::keeper::KeeperHandle;
 use crate::network::Pipe;
 use crate::raft::{Raft, RaftSnapshotMeta, RaftVote, Types, from_position};
+use crate::read_index::SavedTerm;
 use crate::state_machine::SnapshotData;
 use crate::status::LastContact;
 use crate::wire::append::{decode_batch, encode_answer};
@@ -39,6 +40,7 @@ pub async fn serve_control(
     raft: Raft,
     delay: RestartVoteDelay,
     last_contact: LastContact,
+    saved_term: SavedTerm,
     is_removed: impl Fn() -> bool + Send + 'static,
     from: MemberId,
     pipe: Pipe,
@@ -56,6 +58,12 @@ pub async fn serve_control(
         if matches!(ask, RequestKind::Vote(_) | RequestKind::PreVote(_)) && is_removed() {
             tracing::info!(peer = %from, "a member that was removed asks for votes; closing its connection");
             return;
+        }
+        if matches!(ask, RequestKind::Heartbeat(ask) if ask.is_for_read && ask.vote.term == saved_term.get().0)
+        {
+            let say = Some(ResponseKind::Heartbeat(WireHeartbeatResponse::default()));
+            let _ = send.send(control::encode(&ControlResponse { number, say })).await;
+            continue;
         }
         let (raft, send, last_contact) = (raft.clone(), send.clone(), last_contact.clone());
         // Each question in a task of its own: a vote waits for the disk, a heartbeat must not.

@@ -25,6 +25,12 @@ use tokio::time::Instant;
 /// The part of a lease that a leader uses.
 const USED_SHARE: u32 = 2;
 
+/// How much later than it was sent openraft may date the batch that a follower has answered: see `outbound/append.rs`. The leader gives up
+/// as much of its part.
+pub fn postdating_max(election_max: Duration) -> Duration {
+    election_max / 20
+}
+
 /// Certainty about leading, at the moment it was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leads {
@@ -79,7 +85,7 @@ impl LeaderLease {
             own,
             metrics: raft.metrics(),
             said,
-            span: election_max / USED_SHARE,
+            span: election_max / USED_SHARE - postdating_max(election_max),
         }
     }
 

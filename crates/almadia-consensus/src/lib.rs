@@ -20,7 +20,8 @@
 //!    has not come when an entry of a later term has will never be applied, and may be proposed again. After a snapshot
 //!    ([`AppliedBatch::skipped`]) nothing is certain about those that wait.
 //! 6. **Read.** For a linearizable read, wait until the index from [`Consensus::read_index`] is applied here, then read
-//!    [`Consensus::view`]. [`Consensus::leader_lease`] saves the round to a majority where clocks allow it.
+//!    [`Consensus::view`]. A follower sends its [`Consensus::saved_term`] to the leader, which calls [`Consensus::read_index_for`].
+//!    [`Consensus::leader_lease`] saves the round to a majority where clocks allow it.
 //! 7. **Maintain.** Nothing is checkpointed or dropped by itself: call [`Consensus::checkpoint`], then [`Consensus::purge`], not
 //!    beyond [`Consensus::purgeable`], and [`Consensus::compact_slice`] while there is more.
 //! 8. **Change members** one step at a time, on top of the [`MembershipView`] that the decision was made from:
@@ -44,7 +45,7 @@
 //! # Where to read on
 //!
 //! `consensus.rs` (the methods) → `state_machine.rs` and `log_storage.rs` (what openraft drives) → `outbound/` and `inbound.rs`
-//! (peers; their frames in `wire/`) → `elections.rs`, `leader_lease.rs`, `purge_guard.rs` (one promise each).
+//! (peers; their frames in `wire/`) → `elections.rs`, `read_index.rs`, `leader_lease.rs`, `purge_guard.rs` (one promise each).
 
 mod change;
 mod consensus;
@@ -59,6 +60,7 @@ mod network;
 mod outbound;
 mod purge_guard;
 mod raft;
+mod read_index;
 mod released;
 mod rng;
 mod settings;

@@ -6,6 +6,7 @@
 use crate::metrics::RaftMetrics;
 use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_entry, from_position, from_vote};
 use crate::raft::{to_entry, to_index, to_position, to_vote};
+use crate::read_index::SavedTerm;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_wal::{Entry, LogId, Wal, WalError};
@@ -26,13 +27,21 @@ const BATCH_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Clone, Debug)]
 pub struct LogStorage {
     wal: Wal,
+    saved_term: SavedTerm,
     metrics: Arc<RaftMetrics>,
 }
 
 impl LogStorage {
     /// openraft's side of a log.
-    pub fn new(wal: Wal, metrics: Arc<RaftMetrics>) -> Self {
-        Self { wal, metrics }
+    pub fn new(wal: Wal, saved_term: SavedTerm, metrics: Arc<RaftMetrics>) -> Self {
+        if let Some(vote) = wal.vote() {
+            saved_term.raise(vote.term);
+        }
+        Self {
+            wal,
+            saved_term,
+            metrics,
+        }
     }
 
     fn bounds(&self, range: &impl RangeBounds<u64>) -> (LogIndex, LogIndex) {
@@ -95,6 +104,7 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
+        self.saved_term.raise(to_vote(vote).term);
         if planted(Bug::VoteBeforeSync) {
             self.wal.save_vote(to_vote(vote), Box::new(|_| {}));
             return Ok(());

@@ -3,12 +3,12 @@
 //! At most [`BATCHES_IN_FLIGHT_MAX`] batches are unanswered. The pipe is kept for the next stream only when every
 //! batch was answered; in any other case it is dropped, so that no late answer is taken for another's.
 //!
-//! **No answer counts for a batch that was sent after the one that it answers.** openraft counts the answer that confirms a
-//! position for every batch that ends there, and takes the time when the last of them was sent for the time at which this peer
-//! still followed. A batch without entries ends where the one before it did: so an answer that was long on its way would prove
-//! that the peer followed a moment ago, and a leader that was replaced long ago would go on answering reads. Here such an answer
-//! confirms only the entries before its batch, even when the later batch was never sent ([`CommitDelay`]). No batch is taken from
-//! openraft between an answer and its count, since both happen in one task.
+//! **No answer counts for a batch that was taken long after the one that it answers.** openraft counts the answer that confirms a
+//! position for every batch that ends there, and takes the time of the last of them for a time at which this peer still followed. A batch
+//! without entries ends where the one before it did: so an answer that was long on its way would prove that the peer followed a moment ago,
+//! and a leader that was replaced long ago would trust its lease. Beyond [`postdating_max`](crate::leader_lease::postdating_max), such an
+//! answer confirms only the entries before its batch, even when the later batch was never sent ([`CommitDelay`]). No batch is taken from
+//! openraft between an answer and its count, since both happen in one task. Reads do not rely on that time.
 
 use super::commit_delay::CommitDelay;
 use super::{AppendStream, PeerClient, RpcError, broken};
@@ -51,6 +51,7 @@ struct Session<'s, S> {
     unanswered: VecDeque<Unanswered>,
     /// The deadline for the answer to the oldest of them.
     deadline: Instant,
+    postdating_max: Duration,
     said: Said,
     counted: Arc<PeerMetrics>,
 }
@@ -58,7 +59,9 @@ struct Session<'s, S> {
 struct Unanswered {
     /// The position before the batch; none for a batch without entries.
     before_entries: Option<RaftLogId>,
-    /// A later batch ends where this one does.
+    end: Option<RaftLogId>,
+    sent: Instant,
+    /// A batch that was taken much later ends where this one does.
     shares_end: bool,
 }
 
@@ -80,7 +83,13 @@ where
     };
     let counters = (client.said.clone(), client.counted.clone());
     let peer = (MemberId(client.target), pipe);
-    let session = Session::begin(&mut client.append, peer, (first, input), counters);
+    let session = Session::begin(
+        &mut client.append,
+        peer,
+        (first, input),
+        counters,
+        client.postdating_max,
+    );
     Ok(futures_util::stream::unfold(Some(session), next).boxed())
 }
 
@@ -93,6 +102,7 @@ where
         (peer, pipe): (MemberId, Pipe),
         (first, input): (AppendEntriesRequest<Types>, S),
         (said, counted): (Said, Arc<PeerMetrics>),
+        postdating_max: Duration,
     ) -> Self {
         let mut session = Self {
             home,
@@ -104,6 +114,7 @@ where
             confirmed: first.prev_log_id,
             unanswered: VecDeque::new(),
             deadline: Instant::now(),
+            postdating_max,
             said,
             counted,
         };
@@ -113,11 +124,15 @@ where
 
     /// Sends or delays openraft's next batch. Its commit index is no lower than that of a delayed one, which it replaces.
     fn take(&mut self, batch: AppendEntriesRequest<Types>) {
-        if let Some(last) = self.unanswered.back_mut() {
-            last.shares_end |= batch.entries.is_empty();
+        let now = Instant::now();
+        if batch.entries.is_empty() {
+            let latest = self.unanswered.iter_mut().rev();
+            for earlier in latest.take_while(|earlier| earlier.end == batch.prev_log_id) {
+                earlier.shares_end |= now >= earlier.sent + self.postdating_max;
+            }
         }
         self.delayed = None;
-        match self.commit_delay.until(&batch, Instant::now()) {
+        match self.commit_delay.until(&batch, now) {
             Some(until) => self.delayed = Some((batch, until)),
             None => self.send(&batch),
         }
@@ -125,11 +140,18 @@ where
 
     fn send(&mut self, batch: &AppendEntriesRequest<Types>) {
         self.said.committed(to_position(batch.leader_commit.as_ref()).0);
+        let sent = Instant::now();
         if self.unanswered.is_empty() {
-            self.deadline = Instant::now() + ANSWER_LIMIT;
+            self.deadline = sent + ANSWER_LIMIT;
         }
         self.unanswered.push_back(Unanswered {
             before_entries: batch.prev_log_id.filter(|_| !batch.entries.is_empty()),
+            end: batch
+                .entries
+                .last()
+                .map(|entry| entry.log_id)
+                .or(batch.prev_log_id),
+            sent,
             shares_end: false,
         });
         self.outgoing = Some(encode_batch(batch));

@@ -48,9 +48,7 @@ impl CommitDelay {
             return None;
         }
         let at = *self.committed_at.get_or_insert(now);
-        // Otherwise a commit may need this follower's answer, which counts only with that of this batch: see `append.rs`.
-        let is_all_committed = batch.leader_commit >= batch.prev_log_id;
-        (self.is_busy && is_all_committed && !is_awaited).then_some(at + COMMIT_DELAY_MAX)
+        (self.is_busy && !is_awaited).then_some(at + COMMIT_DELAY_MAX)
     }
 
     fn awaits(&self, entry: &RaftEntry) -> bool {

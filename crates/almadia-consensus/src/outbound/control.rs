@@ -7,7 +7,7 @@ use crate::network::{DialError, Lane, PIPE_FRAMES_MAX, PeerNetwork, Pipe};
 use crate::wire::control::{ControlRequest, ControlResponse, RequestKind, ResponseKind, decode, encode};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -16,6 +16,26 @@ use tokio::time::Instant;
 const REDIAL: Duration = Duration::from_millis(100);
 
 type Waiting = Arc<Mutex<BTreeMap<u64, oneshot::Sender<ResponseKind>>>>;
+
+/// The link to each peer that openraft has had a client for. Clones share them.
+#[derive(Clone, Default)]
+pub struct ControlLinks(Arc<Mutex<BTreeMap<u64, Arc<ControlLink>>>>);
+
+impl ControlLinks {
+    /// The link to a peer.
+    pub fn get(&self, peer: u64) -> Option<Arc<ControlLink>> {
+        self.lock().get(&peer).cloned()
+    }
+
+    /// The link to a peer; `new` makes the first.
+    pub fn get_or_insert(&self, peer: u64, new: impl FnOnce() -> ControlLink) -> Arc<ControlLink> {
+        self.lock().entry(peer).or_insert_with(|| Arc::new(new())).clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<ControlLink>>> {
+        self.0.lock().expect("no panic while the links are locked")
+    }
+}
 
 /// A shared connection for small questions.
 pub struct ControlLink {

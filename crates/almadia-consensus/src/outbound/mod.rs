@@ -8,7 +8,7 @@ mod commit_delay;
 mod control;
 mod snapshot;
 
-pub use control::ControlLink;
+pub use control::{ControlLink, ControlLinks};
 pub use snapshot::{StateSource, send as send_snapshot};
 
 use crate::leader_lease::Said;
@@ -32,10 +32,9 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,7 +49,8 @@ pub struct Outbound {
     running: Arc<OnceLock<MetricsReceiver>>,
     said: Said,
     metrics: Arc<RaftMetrics>,
-    links: Arc<Mutex<BTreeMap<u64, Arc<ControlLink>>>>,
+    postdating_max: Duration,
+    links: ControlLinks,
 }
 
 impl Outbound {
@@ -62,6 +62,7 @@ impl Outbound {
         running: Arc<OnceLock<MetricsReceiver>>,
         said: Said,
         metrics: Arc<RaftMetrics>,
+        postdating_max: Duration,
     ) -> Self {
         Self {
             own,
@@ -70,8 +71,14 @@ impl Outbound {
             running,
             said,
             metrics,
-            links: Arc::default(),
+            postdating_max,
+            links: ControlLinks::default(),
         }
+    }
+
+    /// The control links of all clients.
+    pub fn links(&self) -> ControlLinks {
+        self.links.clone()
     }
 
     fn client(&self, target: u64, info: &MemberInfo, heartbeats: bool) -> PeerClient {
@@ -88,20 +95,20 @@ impl Outbound {
             known: address,
             running: self.running.clone(),
         };
-        let mut links = self.links.lock().expect("no panic while the links is locked");
-        let link = links
-            .entry(target)
-            .or_insert_with(|| Arc::new(ControlLink::new(peer_address.clone(), self.network.clone())));
+        let control = self.links.get_or_insert(target, || {
+            ControlLink::new(peer_address.clone(), self.network.clone())
+        });
         PeerClient {
             own: self.own,
             target,
             peer_address,
             network: self.network.clone(),
-            control: link.clone(),
+            control,
             state: self.state.clone(),
             said: self.said.clone(),
             counted: self.metrics.peer(MemberId(target)),
             metrics: self.metrics.clone(),
+            postdating_max: self.postdating_max,
             append: None,
             heartbeats,
         }
@@ -157,6 +164,7 @@ pub struct PeerClient {
     said: Said,
     counted: Arc<PeerMetrics>,
     metrics: Arc<RaftMetrics>,
+    postdating_max: Duration,
     /// The append pipe between two streams that ended cleanly.
     append: Option<Pipe>,
     /// Heartbeats go over the control link, so that entries never delay them.
@@ -231,6 +239,7 @@ impl PeerClient {
             vote: (&batch.vote).into(),
             matching: batch.prev_log_id.as_ref().into(),
             committed: batch.leader_commit.as_ref().into(),
+            is_for_read: false,
         });
         match self.ask(ask, RPCTypes::AppendEntries, limit).await? {
             ResponseKind::Heartbeat(say) => match (say.higher, say.conflict, batch.prev_log_id) {

@@ -49,6 +49,9 @@ pub struct WireHeartbeat {
     pub matching: WirePosition,
     #[prost(message, required, tag = "3")]
     pub committed: WirePosition,
+    /// The leader only asks whether this member still has its term. A release that does not know the field answers that too.
+    #[prost(bool, tag = "4")]
+    pub is_for_read: bool,
 }
 
 /// "Take over" (to its target), or "let it" (to the others).

@@ -133,6 +133,7 @@ fn questions() -> Vec<Bytes> {
         vote: VOTE,
         matching: LAST,
         committed: LAST,
+        is_for_read: true,
     };
     let transfer = WireTransfer {
         from: VOTE,

@@ -267,8 +267,13 @@ impl Client {
     /// The receiving half notices a send that fails and ends the conversation. It does the same for a new status: a full pipe to the
     /// previous leader must not block.
     async fn send(&self, pipe: &Pipe, request: Request) {
+        let term = match request {
+            Request::ReadIndex(_) => self.consensus.saved_term().0,
+            Request::Propose(_) | Request::Ask(_) => 0,
+        };
         let frame: Bytes = wire::encode(&ToLeader {
             request: Some(request),
+            term,
         });
         let mut standing = self.standing.clone();
         tokio::select! {

@@ -48,6 +48,7 @@ fn requests() -> Vec<Bytes> {
         .map(|request| {
             encode(&ToLeader {
                 request: Some(request),
+                term: 2,
             })
         })
         .collect()

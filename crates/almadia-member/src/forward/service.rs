@@ -187,14 +187,16 @@ impl Session {
         match wire::decode::<ToLeader>(frame) {
             Ok(ToLeader {
                 request: Some(Request::Propose(propose)),
+                ..
             }) => self.propose(propose).await,
             Ok(ToLeader {
                 request: Some(Request::ReadIndex(number)),
+                term,
             }) => {
-                let (consensus, send) = (self.consensus.clone(), self.send.clone());
-                // Confirming takes a round trip to a majority; proposals behind it must not wait.
+                let (consensus, send, from) = (self.consensus.clone(), self.send.clone(), self.from);
+                // Confirming may take a round trip to a majority; proposals behind it must not wait.
                 tokio::spawn(async move {
-                    let reply = match consensus.read_index().await {
+                    let reply = match consensus.read_index_for(from, Term(term)).await {
                         Ok(index) => Reply::ReadIndex(ReadIndex {
                             number,
                             index: index.0,
@@ -207,6 +209,7 @@ impl Session {
             }
             Ok(ToLeader {
                 request: Some(Request::Ask(Asked { number, bytes })),
+                ..
             }) => {
                 if self.consensus.is_removed(self.from) {
                     tracing::info!(peer = %self.from, "a member that was removed has a question; closing its connection");
@@ -239,7 +242,7 @@ impl Session {
                 });
                 Some(())
             }
-            Ok(ToLeader { request: None }) | Err(_) => {
+            Ok(ToLeader { request: None, .. }) | Err(_) => {
                 tracing::warn!(peer = %self.from, "a forwarded frame cannot be read; closing the connection");
                 None
             }

@@ -13,6 +13,9 @@ use prost::Message;
 pub struct ToLeader {
     #[prost(oneof = "Request", tags = "1, 2, 3")]
     pub request: Option<Request>,
+    /// With a read index: the follower's saved term when it asked. 0 from a release that does not know the field.
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
 }
 
 /// A follower's request.
@@ -121,7 +124,10 @@ pub(crate) async fn ask(
 ) -> Option<LeaderResponseKind> {
     let bytes = LeaderRequest::from(question).encode_bytes();
     let request = Some(Request::Ask(Asked { number, bytes }));
-    pipe.send.send(encode(&ToLeader { request })).await.ok()?;
+    pipe.send
+        .send(encode(&ToLeader { request, term: 0 }))
+        .await
+        .ok()?;
     loop {
         if let Some(Reply::LeaderResponse(answer)) =
             decode::<ToFollower>(pipe.receive.recv().await?).ok()?.reply
@@ -145,9 +151,15 @@ mod tests {
         }];
         let message = ToLeader {
             request: Some(Request::Propose(Propose { term: 2, proposals })),
+            term: 0,
         };
         let golden = b"\x0a\x0c\x08\x02\x12\x08\x0d\x01\0\0\0\x12\x01p";
         assert_eq!(encode(&message).as_ref(), golden);
+        let request = Some(Request::ReadIndex(7));
+        assert_eq!(
+            encode(&ToLeader { request, term: 3 }).as_ref(),
+            b"\x10\x07\x20\x03"
+        );
     }
 
     proptest! {

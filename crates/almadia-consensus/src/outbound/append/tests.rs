@@ -10,6 +10,7 @@ use openraft::EntryPayload;
 use tokio::time::timeout;
 
 const A_WHILE: Duration = Duration::from_secs(1);
+const POSTDATING_MAX: Duration = Duration::from_millis(30);
 const LEADER: MemberId = MemberId(1);
 const PEER: MemberId = MemberId(2);
 
@@ -39,13 +40,33 @@ fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<
     }
 }
 
-/// The results that openraft sees while the peer answers these positions one after the other; none where it sees nothing.
-async fn told(batches: Vec<AppendEntriesRequest<Types>>, answered: &[u64]) -> Vec<Option<u64>> {
+fn apart(
+    pause: Duration,
+    batches: &[AppendEntriesRequest<Types>],
+) -> Vec<(Duration, AppendEntriesRequest<Types>)> {
+    batches.iter().map(|batch| (pause, batch.clone())).collect()
+}
+
+/// The results that openraft sees while the peer answers these positions one after the other; none where it sees nothing. The batches were
+/// all taken before, each after its pause.
+async fn told(batches: Vec<(Duration, AppendEntriesRequest<Types>)>, answered: &[u64]) -> Vec<Option<u64>> {
     let (mut home, (pipe, mut peer)) = (None, Pipe::pair());
     let mut batches = batches.into_iter();
-    let first = batches.next().expect("a batch");
-    let input = stream::iter(batches).chain(stream::pending());
-    let session = Session::begin(&mut home, (PEER, pipe), (first, input), Default::default());
+    let (_, first) = batches.next().expect("a batch");
+    let input = stream::iter(batches).then(|(pause, batch)| async move {
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        batch
+    });
+    let input = input.chain(stream::pending()).boxed();
+    let session = Session::begin(
+        &mut home,
+        (PEER, pipe),
+        (first, input),
+        Default::default(),
+        POSTDATING_MAX,
+    );
     let mut answers = std::pin::pin!(stream::unfold(Some(session), next));
     assert!(
         timeout(A_WHILE, answers.next()).await.is_err(),
@@ -68,24 +89,47 @@ async fn told(batches: Vec<AppendEntriesRequest<Types>>, answered: &[u64]) -> Ve
     told
 }
 
-/// A batch without entries was sent after it: openraft would count this answer for that batch.
+/// A batch without entries was sent long after it: openraft would count this answer for that batch.
 #[tokio::test(start_paused = true)]
 async fn an_answer_waits_for_that_of_a_later_batch_that_ends_where_it_does() {
-    let batches = vec![batch(8, 2), batch(10, 0), batch(10, 0)];
-    assert_eq!(told(batches, &[10, 10, 10]).await, [None, None, Some(10)]);
+    let batches = [batch(8, 2), batch(10, 0), batch(10, 0)];
+    assert_eq!(
+        told(apart(POSTDATING_MAX, &batches), &[10, 10, 10]).await,
+        [None, None, Some(10)]
+    );
+}
+
+/// Otherwise a write would wait up to a round trip more whenever an earlier one is committed meanwhile.
+#[tokio::test(start_paused = true)]
+async fn an_answer_counts_while_all_batches_with_its_end_followed_soon() {
+    let batches = apart(POSTDATING_MAX / 2, &[batch(8, 2), batch(10, 0), batch(10, 0)]);
+    assert_eq!(told(batches[..2].to_vec(), &[10]).await, [Some(10)]);
+    assert_eq!(told(batches, &[10, 10]).await, [None, Some(10)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_answer_is_told_at_once_when_later_batches_go_beyond() {
-    let batches = vec![batch(8, 2), batch(10, 1), batch(11, 4)];
-    assert_eq!(told(batches, &[10, 11, 15]).await, [Some(10), Some(11), Some(15)]);
+    let batches = [batch(8, 2), batch(10, 1), batch(11, 4)];
+    assert_eq!(
+        told(apart(POSTDATING_MAX, &batches), &[10, 11, 15]).await,
+        [Some(10), Some(11), Some(15)]
+    );
 }
 
 /// The second and third commit travel with entries. openraft has noted batches for them all the same.
 #[tokio::test(start_paused = true)]
 async fn a_slow_peer_shows_progress_but_confirms_no_batch_that_was_never_sent() {
     let batches = [(8, 1), (9, 0), (9, 1), (10, 0), (10, 1), (11, 0), (11, 1)];
-    let batches = batches.map(|(after, count)| batch(after, count)).to_vec();
+    let pause = |count| {
+        if count == 0 {
+            POSTDATING_MAX
+        } else {
+            Duration::ZERO
+        }
+    };
+    let batches = batches
+        .map(|(after, count)| (pause(count), batch(after, count)))
+        .to_vec();
     assert_eq!(
         told(batches, &[9, 9, 10, 11, 12]).await,
         [None, Some(9), None, Some(10), Some(12)]
@@ -108,7 +152,7 @@ async fn lone_commits(batches: Vec<(Duration, AppendEntriesRequest<Types>)>) -> 
         }
     });
     let first = (batch(8, 1), input.boxed());
-    let session = Session::begin(&mut home, (PEER, pipe), first, Default::default());
+    let session = Session::begin(&mut home, (PEER, pipe), first, Default::default(), POSTDATING_MAX);
     let mut commits = Vec::new();
     let answering = async {
         while let Some(frame) = peer.receive.recv().await {
@@ -143,10 +187,6 @@ async fn a_commit_waits_only_while_entries_follow_closely_and_the_peer_does_not_
     );
     assert_eq!(lone_commits(rounds(A_WHILE, LEADER)).await, each_at_once);
     assert_eq!(lone_commits(rounds(now, PEER)).await, each_at_once);
-
-    let mut partly = rounds(now, LEADER);
-    partly.last_mut().unwrap().1.leader_commit = Some(at(11));
-    assert_eq!(lone_commits(partly).await, [(9, now), (11, now)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,6 +197,7 @@ async fn a_silent_peer_is_given_up() {
         (PEER, pipe),
         (batch(8, 2), stream::pending()),
         Default::default(),
+        POSTDATING_MAX,
     );
     let mut answers = std::pin::pin!(stream::unfold(Some(session), next));
     assert!(timeout(ANSWER_LIMIT / 2, answers.next()).await.is_err());
@@ -174,6 +215,7 @@ async fn a_pipe_without_open_questions_is_kept() {
         (PEER, pipe),
         (batch(8, 2), stream::empty()),
         Default::default(),
+        POSTDATING_MAX,
     );
     {
         let mut answers = std::pin::pin!(stream::unfold(Some(session), next));

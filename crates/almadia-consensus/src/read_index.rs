@@ -1,0 +1,268 @@
+//! Confirms for a read that no leader of a later term existed when the read began.
+//!
+//! A leader of a later term needs the votes of a majority, and each voter saves that term before it votes. So it is enough that a majority
+//! still has this leader's term at some moment after the read began. The leader is one of them; a follower that asks for the read is
+//! another. The leader asks only as many voters as are missing, and they answer from [`SavedTerm`]. No clock is involved.
+
+use crate::consensus::{Consensus, ReadIndexError, ended};
+use crate::outbound::ControlLinks;
+use crate::raft::{to_index, to_position};
+use crate::wire::WireVote;
+use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat};
+use almadia_command::planted::{Bug, planted};
+use almadia_command::{LogIndex, MemberId, Term};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::LinearizerOption;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::RaftError;
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// When the voters that were asked first have not answered in this time, the others are asked too.
+const ASK_ALL_AFTER: Duration = Duration::from_millis(5);
+
+/// Every so many rounds all voters are asked at once, to learn which answer first.
+const ASK_ALL_EVERY: u64 = 64;
+
+/// Rounds under way at most: the rest of a control link stays free for heartbeats and votes.
+const ROUNDS_MAX: usize = crate::network::PIPE_FRAMES_MAX / 2;
+
+/// The highest term that this member has handed to its log. It has voted in no later one. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SavedTerm(Arc<AtomicU64>);
+
+impl SavedTerm {
+    /// Call it before a vote is saved.
+    pub(crate) fn raise(&self, term: Term) {
+        self.0.fetch_max(term.0, Ordering::SeqCst);
+    }
+
+    pub(crate) fn get(&self) -> Term {
+        Term(self.0.load(Ordering::SeqCst))
+    }
+}
+
+impl Consensus {
+    /// Confirms that this member leads, and returns the index that a linearizable read must wait for until it is applied. It takes one
+    /// round trip to the nearest majority, and no disk write. Call it once for all reads that wait.
+    ///
+    /// # Errors
+    /// [`ReadIndexError`].
+    pub async fn read_index(&self) -> Result<LogIndex, ReadIndexError> {
+        if let Some(index) = self.committed_alone() {
+            return Ok(index);
+        }
+        // On the runtime of consensus, where the links are: from another thread each step of the round would be a wake-up.
+        let consensus = self.clone();
+        let round = async move {
+            consensus
+                .read_index_for(consensus.own, consensus.saved_term())
+                .await
+        };
+        self.runtime.spawn(round).await.map_err(ended)?
+    }
+
+    /// The same for a read on `member`, which had the [`saved_term`](Self::saved_term) `term` after the read began. If that is the
+    /// leader's term, the member counts for the majority: of three members, no other is asked.
+    ///
+    /// # Errors
+    /// [`ReadIndexError`].
+    pub async fn read_index_for(&self, member: MemberId, term: Term) -> Result<LogIndex, ReadIndexError> {
+        if planted(Bug::ReadUnconfirmed) {
+            return Ok(self.progress().committed);
+        }
+        // In a box: the future is deep.
+        let confirmed = Box::pin(self.read_index_confirmed(member, term));
+        if planted(Bug::OldAnswerCounted) {
+            return tokio::select! {
+                biased;
+                () = self.fooled() => Ok(self.progress().committed),
+                confirmed = confirmed => confirmed,
+            };
+        }
+        confirmed.await
+    }
+
+    /// The highest term in which this member may have voted.
+    pub fn saved_term(&self) -> Term {
+        self.saved_term.get()
+    }
+
+    /// The commit index, if this member leads and is the only one. It has applied whatever it acknowledged.
+    fn committed_alone(&self) -> Option<LogIndex> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (index, term) = to_position(metrics.local_committed.as_ref());
+        let is_alone = metrics
+            .membership_config
+            .nodes()
+            .map(|(id, _)| *id)
+            .eq([self.own.0]);
+        // With an entry of its own term committed it knows of all earlier commits.
+        (is_alone && metrics.state.is_leader() && term == self.saved_term()).then_some(index)
+    }
+
+    /// A planted bug: the answer to an earlier round counts for this one.
+    async fn fooled(&self) {
+        while self.leader_lease().is_none() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    async fn read_index_confirmed(
+        &self,
+        member: MemberId,
+        its_term: Term,
+    ) -> Result<LogIndex, ReadIndexError> {
+        // openraft answers at once while a majority follows. Otherwise no round is begun: a member of an earlier release takes the
+        // question for a heartbeat, and would elect no other leader.
+        let while_followed = LinearizerOption::new(None, true);
+        let (index, term) = match self.raft.get_read_linearizer(while_followed).await {
+            Ok(linearizer) => to_position(Some(linearizer.read_log_id().log_id())),
+            Err(RaftError::APIError(_)) => return Err(ReadIndexError::NotLeader),
+            Err(RaftError::Fatal(error)) => return Err(ended(error).into()),
+        };
+        let membership = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            // Metrics that hold all committed entries are one change of the membership behind at most, and those majorities overlap.
+            let last = metrics.last_log_index.map(to_index);
+            if metrics.vote.leader_id.term != term.0 || last < Some(index) {
+                return Err(ReadIndexError::NotLeader);
+            }
+            metrics.membership_config.clone()
+        };
+        let mut in_term = BTreeSet::from([self.own.0]);
+        if its_term == term {
+            in_term.insert(member.0);
+        }
+        let voters = membership.membership().get_joint_config();
+        let has_term = |voter| has_term(&self.links, voter, self.own, term);
+        let limit = Duration::from_millis(self.raft.config().election_timeout_max);
+        match tokio::time::timeout(limit, self.rounds.confirm(voters, in_term, has_term)).await {
+            Ok(true) => Ok(index),
+            Ok(false) | Err(_) => Err(ReadIndexError::NotLeader),
+        }
+    }
+}
+
+/// Asks a voter whether it still has the leader's term.
+async fn has_term(links: &ControlLinks, voter: u64, leader: MemberId, term: Term) -> bool {
+    let Some(link) = links.get(voter) else {
+        return false;
+    };
+    let ask = RequestKind::Heartbeat(WireHeartbeat {
+        vote: WireVote {
+            term: term.0,
+            member: leader.0,
+            committed: true,
+        },
+        is_for_read: true,
+        ..WireHeartbeat::default()
+    });
+    matches!(link.ask(ask).await, Ok(ResponseKind::Heartbeat(say)) if say.higher.is_none())
+}
+
+/// Chooses the voters that each round asks.
+#[derive(Debug)]
+pub(crate) struct Rounds {
+    under_way: Semaphore,
+    count: AtomicU64,
+    /// The voters that last completed a majority stand first.
+    quickest: Mutex<Vec<u64>>,
+}
+
+impl Default for Rounds {
+    fn default() -> Self {
+        Self {
+            under_way: Semaphore::new(ROUNDS_MAX),
+            count: AtomicU64::new(0),
+            quickest: Mutex::default(),
+        }
+    }
+}
+
+impl Rounds {
+    /// Asks voters until those `in_term` are a majority; false when all have answered and they are none.
+    async fn confirm<F: Future<Output = bool>>(
+        &self,
+        voters: &[BTreeSet<u64>],
+        mut in_term: BTreeSet<u64>,
+        has_term: impl Fn(u64) -> F,
+    ) -> bool {
+        if is_majority(voters, &in_term) {
+            return true;
+        }
+        let _permit = self.under_way.acquire().await;
+        let mut unasked = self.quickest_first(voters, &in_term).into_iter();
+        let ask = |voter| {
+            let answer = has_term(voter);
+            async move { answer.await.then_some(voter) }
+        };
+        let mut answers = FuturesUnordered::new();
+        let asks_all = self
+            .count
+            .fetch_add(1, Ordering::Relaxed)
+            .is_multiple_of(ASK_ALL_EVERY);
+        let mut expected = in_term.clone();
+        while (asks_all || !is_majority(voters, &expected))
+            && let Some(voter) = unasked.next()
+        {
+            expected.insert(voter);
+            answers.push(ask(voter));
+        }
+        let mut patience = pin!(tokio::time::sleep(ASK_ALL_AFTER));
+        let mut answered = Vec::new();
+        while !is_majority(voters, &in_term) {
+            let answer = tokio::select! {
+                biased;
+                answer = answers.next() => answer,
+                () = &mut patience, if unasked.len() > 0 => Some(None),
+            };
+            match answer {
+                Some(Some(voter)) => {
+                    in_term.insert(voter);
+                    answered.push(voter);
+                }
+                Some(None) => answers.extend(unasked.by_ref().map(ask)),
+                None => return false,
+            }
+        }
+        let mut quickest = self.quickest();
+        let is_voter = |id: &u64| voters.iter().any(|set| set.contains(id));
+        quickest.retain(|voter| is_voter(voter) && !answered.contains(voter));
+        quickest.splice(..0, answered);
+        true
+    }
+
+    fn quickest_first(&self, voters: &[BTreeSet<u64>], except: &BTreeSet<u64>) -> Vec<u64> {
+        let quickest = self.quickest();
+        let mut others: Vec<u64> = voters
+            .iter()
+            .flat_map(|set| set.difference(except))
+            .copied()
+            .collect();
+        let rank = |voter| quickest.iter().position(|id| *id == voter).unwrap_or(usize::MAX);
+        others.sort_unstable_by_key(|voter| (rank(*voter), *voter));
+        others.dedup();
+        others
+    }
+
+    fn quickest(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.quickest.lock().expect("no panic while it is locked")
+    }
+}
+
+/// `voters` has two sets during joint consensus, and then a majority of each is needed.
+fn is_majority(voters: &[BTreeSet<u64>], members: &BTreeSet<u64>) -> bool {
+    let has_majority = |set: &BTreeSet<u64>| 2 * set.intersection(members).count() > set.len();
+    !voters.is_empty() && voters.iter().all(has_majority)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! Tests which voters a round asks, and which answers confirm it.
+
+use super::*;
+use proptest::prelude::*;
+use std::cell::RefCell;
+use tokio::time::Instant;
+
+const SILENT: Duration = Duration::from_secs(3600);
+
+/// Whether a round is confirmed, which voters it asked, and how long it took. `answer` gives a voter's delay and whether it has the term.
+async fn round(
+    rounds: &Rounds,
+    voters: &[BTreeSet<u64>],
+    in_term: &[u64],
+    answer: impl Fn(u64) -> (Duration, bool),
+) -> (bool, Vec<u64>, Duration) {
+    let (asked, begun) = (RefCell::new(Vec::new()), Instant::now());
+    let has_term = |voter| {
+        asked.borrow_mut().push(voter);
+        let (delay, has_term) = answer(voter);
+        async move {
+            tokio::time::sleep(delay).await;
+            has_term
+        }
+    };
+    let is_confirmed = rounds
+        .confirm(voters, in_term.iter().copied().collect(), has_term)
+        .await;
+    (is_confirmed, asked.into_inner(), begun.elapsed())
+}
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_quickest_voters_are_asked_and_no_more() {
+    let (rounds, three, five) = (Rounds::default(), [(1..=3).collect()], [(1..=5).collect()]);
+    let last_is_quickest = |voter| (ms(6 - voter), true);
+    let asked = async |voters, in_term| round(&rounds, voters, in_term, last_is_quickest).await.1;
+    assert_eq!(asked(&five, &[1]).await, [2, 3, 4, 5], "the first round asks all");
+    assert_eq!(asked(&five, &[1]).await, [5, 4]);
+    assert_eq!(asked(&five, &[1, 2]).await, [5]);
+    assert_eq!(asked(&five, &[1, 5]).await, [4]);
+    assert_eq!(asked(&three, &[1, 3]).await, [0_u64; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_fails_delays_one_round() {
+    for (failure, delay) in [((SILENT, true), ASK_ALL_AFTER), ((ms(1), false), ms(1))] {
+        let (rounds, three) = (Rounds::default(), [(1..=3).collect()]);
+        round(&rounds, &three, &[1], |voter| (ms(voter), true)).await;
+        let answer = |voter| if voter == 2 { failure } else { (ms(3), true) };
+        assert_eq!(
+            round(&rounds, &three, &[1], answer).await,
+            (true, vec![2, 3], delay + ms(3))
+        );
+        assert_eq!(round(&rounds, &three, &[1], answer).await, (true, vec![3], ms(3)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_became_the_quickest_is_found() {
+    let (rounds, three) = (Rounds::default(), [(1..=3).collect()]);
+    round(&rounds, &three, &[1], |voter| (ms(voter), true)).await;
+    let answer = |voter| (ms(4 - voter), true);
+    for _ in 0..ASK_ALL_EVERY {
+        round(&rounds, &three, &[1], answer).await;
+    }
+    assert_eq!(round(&rounds, &three, &[1], answer).await, (true, vec![3], ms(1)));
+}
+
+proptest! {
+    /// With joint consensus, a leader that is no voter any more, and a learner that asks.
+    #[test]
+    fn a_round_is_confirmed_only_by_a_majority_of_each_set(
+        voters in prop::collection::vec(prop::collection::btree_set(0..7_u64, 1..6), 1..3),
+        in_term in prop::collection::vec(0..8_u64, 1..3),
+        answers in prop::array::uniform8((0..20_u64, any::<bool>())),
+    ) {
+        let has_term = |id: &&u64| in_term.contains(id) || answers[**id as usize].1;
+        let expected = voters.iter().all(|set| set.iter().filter(has_term).count() > set.len() / 2);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        let (runtime, rounds) = (runtime.unwrap(), Rounds::default());
+        let answer = |voter| (ms(answers[voter as usize].0), answers[voter as usize].1);
+        // The first round asks all at once, the second does not.
+        for _ in 0..2 {
+            prop_assert_eq!(runtime.block_on(round(&rounds, &voters, &in_term, answer)).0, expected);
+        }
+    }
+}
