@@ -23,6 +23,7 @@ pub mod membership;
 mod metrics;
 pub mod naming;
 pub mod node;
+mod overlap;
 pub mod overview;
 mod phase;
 mod proposer;

@@ -1,12 +1,12 @@
 //! Batches commands and sends them to the log here or to the leader.
 //!
-//! A bounded queue, one batch at a time, and no timer: the commands that queue up during one batch make the next one. Costs are per batch
-//! and not per command, so only one batch enters the log at a time: with many clients batches grow, with one client nothing waits. It never
-//! reads an outcome; [`crate::waiters`] matches outcomes and callers.
+//! The commands that queue up during one batch make the next one; [`crate::overlap`] decides when it leaves. It never reads an outcome;
+//! [`crate::waiters`] matches outcomes and callers.
 
 use crate::forward::client::Outgoing;
 use crate::member::{Applied, ProposeError};
 use crate::metrics::RequestMetrics;
+use crate::overlap::Overlap;
 use crate::waiters::{ProposalResult, Waiters};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{Command, MemberId, Proposal, Term, Ticket};
@@ -24,6 +24,13 @@ pub const QUEUE_MAX: usize = 5000;
 
 /// Commands of one batch at most.
 const BATCH_MAX: usize = 1024;
+
+/// A batch is slow after this time, and the next leaves beside it. Large batches get longer: they wait for processors, not for the network.
+const OVERLAP_AFTER: Duration = Duration::from_millis(1);
+const OVERLAP_AFTER_PER_COMMAND: Duration = Duration::from_micros(30);
+
+/// Batches overlap only while fewer commands than this have no outcome.
+const UNDECIDED_MAX: usize = 2 * BATCH_MAX;
 
 /// The longest wait of a batch for the previous one.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1);
@@ -200,7 +207,7 @@ struct Proposer {
 
 impl Proposer {
     async fn run(mut self, mut queue: mpsc::Receiver<Queued>) {
-        let mut batch = Vec::with_capacity(BATCH_MAX);
+        let (mut batch, mut overlap) = (Vec::with_capacity(BATCH_MAX), Overlap::default());
         while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
             // More commands may have come while consensus ran: they belong to this batch.
             while batch.len() < BATCH_MAX
@@ -220,10 +227,17 @@ impl Proposer {
             let (Some(first), Some(last)) = (ticket(proposals.first()), ticket(proposals.last())) else {
                 continue;
             };
+            let limit = OVERLAP_AFTER + OVERLAP_AFTER_PER_COMMAND * proposals.len() as u32;
             if self.route(standing, proposals).await.is_none() {
                 return;
             }
-            self.settled_or_changed(first..=last).await;
+            let may_overlap = self.waiters.undecided() < UNDECIDED_MAX;
+            let settled = self.settled_or_changed(first..=last);
+            if may_overlap {
+                overlap.wait(limit, settled).await;
+            } else {
+                settled.await;
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! Confirms linearizable reads: one round for all reads that wait.
 //!
-//! The leader confirms by a round trip to a majority, a follower asks the leader; then the read waits until this member has applied
+//! The leader confirms with a majority, a follower asks the leader; then the read waits until this member has applied
 //! everything that was committed at that moment. No disk write, and no work per read except a wake-up.
 
 use crate::apply_events::AppliedUpdates;
 use crate::corruption_check::Quarantine;
 use crate::forward::client::Outgoing;
 use crate::member::ReadError;
+use crate::overlap::Overlap;
 use crate::waiters::Waiters;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
@@ -15,6 +16,7 @@ use almadia_wal::LogId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Reads waiting for a confirmation at most; beyond it the answer is "too many requests".
@@ -22,6 +24,12 @@ pub const QUEUE_MAX: usize = 64 * 1024;
 
 /// The pause after a failed confirmation: a leader without a majority fails at once, and must not be asked in a tight loop.
 const RETRY: Duration = Duration::from_millis(10);
+
+/// A round is slow after this time, and the next begins beside it. Each round under way adds as much, which spreads them over a long round trip.
+const OVERLAP_AFTER: Duration = Duration::from_micros(500);
+
+/// Rounds under way at most.
+const ROUNDS_MAX: usize = 16;
 
 /// A read waiting for its turn.
 type Queued = oneshot::Sender<()>;
@@ -155,6 +163,7 @@ fn watch_recovery(
     recovered
 }
 
+#[derive(Clone)]
 struct Reader {
     consensus: Consensus,
     applied: watch::Receiver<LogIndex>,
@@ -165,27 +174,37 @@ struct Reader {
 }
 
 impl Reader {
-    async fn run(mut self, mut queue: mpsc::Receiver<Queued>) {
+    async fn run(self, mut queue: mpsc::Receiver<Queued>) {
+        let (mut overlap, mut slow_rounds) = (Overlap::default(), JoinSet::new());
         let mut waiting: Vec<Queued> = Vec::new();
         while queue.recv_many(&mut waiting, QUEUE_MAX).await > 0 {
-            let begun = Instant::now();
-            // On a stop the reads are dropped unanswered, which tells their callers.
-            loop {
-                let Some(index) = self.confirm_for(&mut waiting, &mut queue).await else {
-                    return;
-                };
-                match self.wait_applied(index).await {
-                    None => return,
-                    Some(true) => break,
-                    // The index may have belonged to an entry that was lost with its leader: ask again.
-                    Some(false) => {}
-                }
+            let mut round = Box::pin(self.clone().round(std::mem::take(&mut waiting)));
+            let limit = OVERLAP_AFTER * (1 + slow_rounds.len() as u32);
+            if !overlap.wait(limit, &mut round).await {
+                slow_rounds.spawn(round);
             }
-            self.waiters.metrics.confirmations.note(begun.elapsed());
-            for read in waiting.drain(..) {
-                let _ = read.send(());
+            while slow_rounds.try_join_next().is_some() {}
+            if slow_rounds.len() >= ROUNDS_MAX {
+                slow_rounds.join_next().await;
             }
         }
+    }
+
+    /// Confirms these reads and wakes them. On a stop they are dropped unanswered, which tells their callers.
+    async fn round(mut self, mut waiting: Vec<Queued>) -> Option<()> {
+        let begun = Instant::now();
+        loop {
+            let index = self.confirm_for(&mut waiting).await?;
+            // Otherwise the index may have belonged to an entry that was lost with its leader: ask again.
+            if self.wait_applied(index).await? {
+                break;
+            }
+        }
+        self.waiters.metrics.confirmations.note(begun.elapsed());
+        for read in waiting {
+            let _ = read.send(());
+        }
+        Some(())
     }
 
     /// Waits until this member has applied up to `index`; false when the leader changed before, `None` on a stop.
@@ -203,21 +222,13 @@ impl Reader {
     }
 
     /// Asks until a confirmation succeeds or no read waits any more; `None` when the member stops.
-    async fn confirm_for(
-        &mut self,
-        waiting: &mut Vec<Queued>,
-        queue: &mut mpsc::Receiver<Queued>,
-    ) -> Option<LogIndex> {
+    async fn confirm_for(&mut self, waiting: &mut Vec<Queued>) -> Option<LogIndex> {
         loop {
             if let Some(index) = self.confirm().await? {
                 return Some(index);
             }
             tokio::time::sleep(RETRY).await;
             waiting.retain(|read| !read.is_closed());
-            // Reads that came meanwhile may share the next round: it has not begun yet.
-            while let Ok(read) = queue.try_recv() {
-                waiting.push(read);
-            }
             if waiting.is_empty() {
                 return Some(LogIndex(0));
             }

@@ -18,6 +18,7 @@ mod overview;
 mod power_loss;
 mod reconcile;
 mod restoring;
+mod round_trips;
 mod scrubbing;
 mod stopping;
 mod watching;

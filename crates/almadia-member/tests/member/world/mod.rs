@@ -18,8 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// The deployment of all members.
 pub const GROUP: GroupId = GroupId([7; 16]);
@@ -38,6 +39,8 @@ pub struct Links {
     carried: Option<Vec<Carried>>,
     /// Each frame of this lane takes so long.
     slow: Option<(Lane, Duration)>,
+    /// Between members, on connections that are opened from now on.
+    round_trip: Duration,
     /// Machines that are gone: a dial to them gets no answer for a long time.
     vanished: BTreeSet<MemberId>,
 }
@@ -89,12 +92,13 @@ impl PeerNetwork for Wire {
             }
             let (near, near_end) = Pipe::pair();
             let (far, far_end) = Pipe::pair();
-            for (from, to, mut receive, send) in [
+            for (from, to, receive, send) in [
                 (own, to.member, near_end.receive, far.send),
                 (to.member, own, far.receive, near_end.send),
             ] {
                 // Frames cross by a task that is stopped when the link is cut.
                 let seen = links.clone();
+                let mut receive = delayed(receive, shared.round_trip / 2);
                 let pump = tokio::spawn(async move {
                     while let Some(frame) = receive.recv().await {
                         let bytes = frame.len();
@@ -129,6 +133,29 @@ impl PeerNetwork for Wire {
             Ok(near)
         })
     }
+}
+
+/// Passes each frame on after `delay`, however many are on their way.
+fn delayed(mut frames: mpsc::Receiver<Bytes>, delay: Duration) -> mpsc::Receiver<Bytes> {
+    if delay.is_zero() {
+        return frames;
+    }
+    let (depart, mut on_their_way) = mpsc::unbounded_channel();
+    let (arrive, arrived) = mpsc::channel(1);
+    tokio::spawn(async move {
+        while let Some(frame) = frames.recv().await {
+            depart.send((Instant::now() + delay, frame)).ok()?;
+        }
+        Some(())
+    });
+    tokio::spawn(async move {
+        while let Some((due, frame)) = on_their_way.recv().await {
+            tokio::time::sleep_until(due).await;
+            arrive.send(frame).await.ok()?;
+        }
+        Some(())
+    });
+    arrived
 }
 
 /// A cluster in one process.
@@ -265,6 +292,11 @@ impl World {
     pub async fn vanish(&self, id: MemberId) {
         self.links.lock().unwrap().vanished.insert(id);
         self.crash(id).await;
+    }
+
+    /// Sets the round trip between members; call it before they start.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.links.lock().unwrap().round_trip = round_trip;
     }
 
     /// From now on each frame of a lane takes so long.

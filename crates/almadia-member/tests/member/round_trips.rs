@@ -1,0 +1,124 @@
+//! Tests how many round trips a request takes, and which members a read needs.
+
+use crate::world::{World, put};
+use almadia_command::MemberId;
+use almadia_consensus::{Lane, Pipe};
+use almadia_member::Member;
+use bytes::Bytes;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+
+/// A running cluster, its leader, and the others.
+async fn cluster(size: u64, round_trip: Duration) -> (World, MemberId, Vec<MemberId>) {
+    let world = World::new(size);
+    world.set_round_trip(round_trip);
+    world.start_all().await;
+    let leader = world.leader().await;
+    for id in world.ids() {
+        world.member(id).propose(put("k", "v")).await.unwrap();
+        world.member(id).read_barrier().await.unwrap();
+    }
+    let others = world.ids().into_iter().filter(|id| *id != leader).collect();
+    (world, leader, others)
+}
+
+/// Begins a request each millisecond; returns the longest time of those after the first hundred, in round trips.
+async fn slowest<F>(member: Member, request: impl Fn(Member) -> F) -> f64
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let mut requests = Vec::new();
+    for _ in 0..300 {
+        let (begun, request) = (Instant::now(), request(member.clone()));
+        requests.push(tokio::spawn(async move {
+            request.await;
+            begun.elapsed()
+        }));
+        sleep(Duration::from_millis(1)).await;
+    }
+    let times = futures_util::future::try_join_all(requests).await.unwrap();
+    times[100..].iter().max().unwrap().div_duration_f64(ROUND_TRIP)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_does_not_wait_a_round_for_earlier_ones() {
+    let (world, leader, others) = cluster(3, ROUND_TRIP).await;
+    let write = |member: Member| async move { drop(member.propose(put("k", "v")).await.unwrap()) };
+    let (at_leader, at_follower) = tokio::join!(
+        slowest(world.member(leader), write),
+        slowest(world.member(others[0]), write)
+    );
+    assert!((1.0..1.3).contains(&at_leader), "{at_leader}");
+    assert!((2.0..2.3).contains(&at_follower), "{at_follower}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_takes_one_round_trip_on_each_of_three_members() {
+    let (world, ..) = cluster(3, ROUND_TRIP).await;
+    let read = |member: Member| async move { member.read_barrier().await.unwrap() };
+    for id in world.ids() {
+        let round_trips = slowest(world.member(id), read).await;
+        assert!((1.0..1.3).contains(&round_trips), "{round_trips} at {id}");
+    }
+}
+
+/// The leader's lease still holds at that moment; reads do not rely on it.
+#[tokio::test(start_paused = true)]
+async fn a_leader_and_one_of_four_followers_confirm_no_read() {
+    let (world, leader, others) = cluster(5, Duration::ZERO).await;
+    for id in &others[1..] {
+        world.part(leader, *id, true);
+        world.part(others[0], *id, true);
+    }
+    let (leader, follower) = (world.member(leader), world.member(others[0]));
+    let (at_leader, at_follower) = tokio::join!(leader.read_barrier(), follower.read_barrier());
+    assert!(at_leader.is_err() && at_follower.is_err());
+}
+
+/// Sends one frame as a peer, and returns the answer.
+async fn ask(member: &Member, lane: Lane, from: MemberId, frame: &[u8]) -> Bytes {
+    let (mut near, far) = Pipe::pair();
+    member.accept(lane, from, far);
+    near.send.send(Bytes::copy_from_slice(frame)).await.unwrap();
+    near.receive.recv().await.unwrap()
+}
+
+fn term(member: &Member) -> u8 {
+    member.standing().borrow().term.0.try_into().unwrap()
+}
+
+/// A follower of an earlier release names no term.
+#[tokio::test(start_paused = true)]
+async fn a_follower_counts_for_its_read_only_with_the_leader_s_term() {
+    const REFUSED: &[u8] = b"\x18\x07";
+    let (world, id, others) = cluster(3, Duration::ZERO).await;
+    world.isolate(id, true);
+    let leader = world.member(id);
+    let answer = async |frame: &[u8]| ask(&leader, Lane::Forward, others[0], frame).await;
+    assert_eq!(answer(&[0x10, 7]).await, REFUSED);
+    assert_eq!(answer(&[0x10, 7, 0x20, term(&leader) + 1]).await, REFUSED);
+    assert_ne!(answer(&[0x10, 7, 0x20, term(&leader)]).await, REFUSED);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_confirms_no_read_of_an_earlier_term() {
+    const CONFIRMED: &[u8] = b"\x08\x01\x1a\x00";
+    let (world, old, others) = cluster(3, Duration::ZERO).await;
+    let answer = async |term| {
+        // A heartbeat for a read, of member 1 in that term.
+        let frame = [
+            8, 1, 0x22, 14, 0x0a, 6, 8, term, 0x10, 1, 0x18, 1, 0x12, 0, 0x1a, 0, 0x20, 1,
+        ];
+        ask(&world.member(others[0]), Lane::Control, old, &frame).await
+    };
+    let earlier = term(&world.member(old));
+    assert_eq!(answer(earlier).await, CONFIRMED);
+    world.crash(old).await;
+    world.leader().await;
+    assert_ne!(answer(earlier).await, CONFIRMED);
+    world.crash(others[0]).await;
+    world.start(others[0]).await;
+    assert_ne!(answer(earlier).await, CONFIRMED, "nor after a restart");
+}
