@@ -4,7 +4,7 @@
 //! confirm reads in `read_index.rs`.
 
 use crate::elections::{self, RestartVoteDelay};
-use crate::inbound;
+use crate::inbound::{self, Carried};
 use crate::keeper::{KeeperHandle, NewestView};
 use crate::leader_lease::{self, LeaderLease, Leads, Said};
 use crate::log_storage::LogStorage;
@@ -30,7 +30,6 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -77,9 +76,9 @@ pub struct Consensus {
     pub(crate) raft_status: watch::Receiver<RaftStatus>,
     pub(crate) last_contact: LastContact,
     pub(crate) metrics: Arc<RaftMetrics>,
-    pub(crate) runtime: Handle,
+    pub(crate) said: Said,
     pub(crate) saved_term: SavedTerm,
-    pub(crate) links: ControlLinks,
+    pub(crate) read_links: ControlLinks,
     pub(crate) rounds: Arc<Rounds>,
     view: Arc<ArcSwap<View>>,
     checkpoints: Checkpoints,
@@ -139,14 +138,14 @@ impl Consensus {
             metrics.clone(),
             leader_lease::postdating_max(election_max),
         );
-        let links = outbound.links();
+        let read_links = outbound.read_links();
         let config = Arc::new(settings.to_openraft().validate().map_err(ended)?);
         let raft = Raft::new(own.0, config, outbound, log, machine)
             .await
             .map_err(ended)?;
         running.get_or_init(|| raft.metrics());
         elections::campaign_after(&raft, own, voted, vote_delay);
-        let lease = LeaderLease::new(own, &raft, said, election_max);
+        let lease = LeaderLease::new(own, &raft, said.clone(), election_max);
         let last_contact = LastContact::default();
         let (standing, raft_status) = status::follow(&raft, own, metrics.clone(), last_contact.clone());
         Ok(Self {
@@ -156,9 +155,9 @@ impl Consensus {
             raft_status,
             last_contact,
             metrics,
-            runtime: Handle::current(),
+            said,
             saved_term,
-            links,
+            read_links,
             rounds: Arc::default(),
             view,
             checkpoints,
@@ -202,9 +201,19 @@ impl Consensus {
                 let (delay, last_contact) = (self.vote_delay, self.last_contact.clone());
                 let term = self.saved_term.clone();
                 drop(tokio::spawn(async move {
-                    inbound::serve_control(raft.clone(), delay, last_contact, term, is_removed, from, pipe)
-                        .await;
-                    elections::campaign_after_end_of(from, raft).await;
+                    let served = inbound::serve_control(
+                        raft.clone(),
+                        delay,
+                        last_contact,
+                        term,
+                        is_removed,
+                        from,
+                        pipe,
+                    );
+                    // A leader's connection for reads ends together with its other one.
+                    if served.await != Carried::OnlyReads {
+                        elections::campaign_after_end_of(from, raft).await;
+                    }
                 }));
             }
             Lane::Append if *self.takes_no_entries.borrow() => {}

@@ -15,8 +15,8 @@ use crate::wire::control::{
 };
 use crate::wire::snapshot::{Part, Piece, Receipt, Said};
 use crate::wire::{control, snapshot};
-use almadia_command::MemberId;
 use almadia_command::planted::{Bug, planted};
+use almadia_command::{MemberId, Term};
 use almadia_store::disk::{MANIFEST_BYTES_MAX, SnapshotSink};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -34,6 +34,13 @@ use tokio::sync::{mpsc, watch};
 /// has long asked again.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
+/// The questions that a control connection has carried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Carried {
+    OnlyReads,
+    Others,
+}
+
 /// Answers requests until the peer is gone, or asks for votes although it was removed: its next handshake tells it so. Votes wait
 /// for the delay after a restart, unless the leader itself hands over.
 pub async fn serve_control(
@@ -44,8 +51,9 @@ pub async fn serve_control(
     is_removed: impl Fn() -> bool + Send + 'static,
     from: MemberId,
     pipe: Pipe,
-) {
+) -> Carried {
     let Pipe { send, mut receive } = pipe;
+    let mut carried = Carried::OnlyReads;
     while let Some(frame) = receive.recv().await {
         let Ok(ControlRequest {
             number,
@@ -53,14 +61,20 @@ pub async fn serve_control(
         }) = control::decode::<ControlRequest>(frame)
         else {
             tracing::warn!(peer = %from, "a question that cannot be read; closing the control connection");
-            return;
+            break;
+        };
+        let read_term = match ask {
+            RequestKind::Heartbeat(ask) if ask.is_for_read => Some(Term(ask.vote.term)),
+            _ => {
+                carried = Carried::Others;
+                None
+            }
         };
         if matches!(ask, RequestKind::Vote(_) | RequestKind::PreVote(_)) && is_removed() {
             tracing::info!(peer = %from, "a member that was removed asks for votes; closing its connection");
-            return;
+            break;
         }
-        if matches!(ask, RequestKind::Heartbeat(ask) if ask.is_for_read && ask.vote.term == saved_term.get().0)
-        {
+        if read_term == Some(saved_term.get()) {
             let say = Some(ResponseKind::Heartbeat(WireHeartbeatResponse::default()));
             let _ = send.send(control::encode(&ControlResponse { number, say })).await;
             continue;
@@ -91,6 +105,7 @@ pub async fn serve_control(
             let _ = send.send(control::encode(&ControlResponse { number, say })).await;
         });
     }
+    carried
 }
 
 async fn answer(raft: &Raft, ask: RequestKind) -> ResponseKind {

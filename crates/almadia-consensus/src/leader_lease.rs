@@ -58,6 +58,11 @@ impl Said {
         self.0.committed.fetch_max(index.0, Ordering::SeqCst);
     }
 
+    /// The highest commit index that a peer may have learnt from this member.
+    pub fn highest_committed(&self) -> LogIndex {
+        LogIndex(self.0.committed.load(Ordering::SeqCst))
+    }
+
     /// A planted bug takes every answer for one to what was asked just now.
     pub fn answered(&self) {
         *self.0.answered.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
@@ -123,7 +128,7 @@ impl LeaderLease {
         if self.said.0.handed_over.load(Ordering::SeqCst) >= term.0 {
             return None;
         }
-        let committed = LogIndex(self.said.0.committed.load(Ordering::SeqCst));
+        let committed = self.said.highest_committed();
         Some(Leads { term, committed })
     }
 }

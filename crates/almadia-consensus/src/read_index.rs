@@ -3,6 +3,8 @@
 //! A leader of a later term needs the votes of a majority, and each voter saves that term before it votes. So it is enough that a majority
 //! still has this leader's term at some moment after the read began. The leader is one of them; a follower that asks for the read is
 //! another. The leader asks only as many voters as are missing, and they answer from [`SavedTerm`]. No clock is involved.
+//!
+//! A round runs where it is called, over connections of its own: a read needs no thread of consensus on its member.
 
 use crate::consensus::{Consensus, ReadIndexError, ended};
 use crate::outbound::ControlLinks;
@@ -21,16 +23,12 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 /// When the voters that were asked first have not answered in this time, the others are asked too.
 const ASK_ALL_AFTER: Duration = Duration::from_millis(5);
 
 /// Every so many rounds all voters are asked at once, to learn which answer first.
 const ASK_ALL_EVERY: u64 = 64;
-
-/// Rounds under way at most: the rest of a control link stays free for heartbeats and votes.
-const ROUNDS_MAX: usize = crate::network::PIPE_FRAMES_MAX / 2;
 
 /// The highest term that this member has handed to its log. It has voted in no later one. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -54,17 +52,7 @@ impl Consensus {
     /// # Errors
     /// [`ReadIndexError`].
     pub async fn read_index(&self) -> Result<LogIndex, ReadIndexError> {
-        if let Some(index) = self.committed_alone() {
-            return Ok(index);
-        }
-        // On the runtime of consensus, where the links are: from another thread each step of the round would be a wake-up.
-        let consensus = self.clone();
-        let round = async move {
-            consensus
-                .read_index_for(consensus.own, consensus.saved_term())
-                .await
-        };
-        self.runtime.spawn(round).await.map_err(ended)?
+        self.read_index_for(self.own, self.saved_term()).await
     }
 
     /// The same for a read on `member`, which had the [`saved_term`](Self::saved_term) `term` after the read began. If that is the
@@ -76,7 +64,7 @@ impl Consensus {
         if planted(Bug::ReadUnconfirmed) {
             return Ok(self.progress().committed);
         }
-        // In a box: the future is deep.
+        // In a box: every caller up to the top would hold the future.
         let confirmed = Box::pin(self.read_index_confirmed(member, term));
         if planted(Bug::OldAnswerCounted) {
             return tokio::select! {
@@ -93,18 +81,32 @@ impl Consensus {
         self.saved_term.get()
     }
 
-    /// The commit index, if this member leads and is the only one. It has applied whatever it acknowledged.
-    fn committed_alone(&self) -> Option<LogIndex> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let (index, term) = to_position(metrics.local_committed.as_ref());
-        let is_alone = metrics
-            .membership_config
-            .nodes()
-            .map(|(id, _)| *id)
-            .eq([self.own.0]);
-        // With an entry of its own term committed it knows of all earlier commits.
-        (is_alone && metrics.state.is_leader() && term == self.saved_term()).then_some(index)
+    /// An index that covers all that any member has applied, and this leader's term. None unless a majority has answered lately and an
+    /// entry of that term is committed: only then does the leader know of all earlier commits.
+    fn committed_while_followed(&self) -> Option<(LogIndex, Term)> {
+        let (committed, term) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics
+                .state
+                .is_leader()
+                .then(|| to_position(metrics.local_committed.as_ref()))?
+        };
+        // The metrics may be older than what was sent or applied.
+        let index = committed
+            .max(self.said.highest_committed())
+            .max(self.view().applied().0);
+        (term == self.saved_term() && self.is_followed(self.election_max())).then_some((index, term))
+    }
+
+    /// Waits for a majority's answer, for one election timeout at most, and returns the same.
+    async fn committed_once_followed(&self) -> Result<(LogIndex, Term), ReadIndexError> {
+        // In a box: openraft's future is deep.
+        match Box::pin(self.raft.get_read_linearizer(LinearizerOption::new(None, true))).await {
+            Ok(linearizer) => Ok(to_position(Some(linearizer.read_log_id().log_id()))),
+            Err(RaftError::APIError(_)) => Err(ReadIndexError::NotLeader),
+            Err(RaftError::Fatal(error)) => Err(ended(error).into()),
+        }
     }
 
     /// A planted bug: the answer to an earlier round counts for this one.
@@ -119,13 +121,11 @@ impl Consensus {
         member: MemberId,
         its_term: Term,
     ) -> Result<LogIndex, ReadIndexError> {
-        // openraft answers at once while a majority follows. Otherwise no round is begun: a member of an earlier release takes the
-        // question for a heartbeat, and would elect no other leader.
-        let while_followed = LinearizerOption::new(None, true);
-        let (index, term) = match self.raft.get_read_linearizer(while_followed).await {
-            Ok(linearizer) => to_position(Some(linearizer.read_log_id().log_id())),
-            Err(RaftError::APIError(_)) => return Err(ReadIndexError::NotLeader),
-            Err(RaftError::Fatal(error)) => return Err(ended(error).into()),
+        // A leader without a majority begins no round: a member of an earlier release takes the question for a heartbeat, and would
+        // elect no other leader.
+        let (index, term) = match self.committed_while_followed() {
+            Some(committed) => committed,
+            None => self.committed_once_followed().await?,
         };
         let membership = {
             let metrics = self.raft.metrics();
@@ -142,9 +142,13 @@ impl Consensus {
             in_term.insert(member.0);
         }
         let voters = membership.membership().get_joint_config();
-        let has_term = |voter| has_term(&self.links, voter, self.own, term);
-        let limit = Duration::from_millis(self.raft.config().election_timeout_max);
-        match tokio::time::timeout(limit, self.rounds.confirm(voters, in_term, has_term)).await {
+        let has_term = |voter| has_term(&self.read_links, voter, self.own, term);
+        match tokio::time::timeout(
+            self.election_max(),
+            self.rounds.confirm(voters, in_term, has_term),
+        )
+        .await
+        {
             Ok(true) => Ok(index),
             Ok(false) | Err(_) => Err(ReadIndexError::NotLeader),
         }
@@ -169,22 +173,11 @@ async fn has_term(links: &ControlLinks, voter: u64, leader: MemberId, term: Term
 }
 
 /// Chooses the voters that each round asks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Rounds {
-    under_way: Semaphore,
     count: AtomicU64,
     /// The voters that last completed a majority stand first.
     quickest: Mutex<Vec<u64>>,
-}
-
-impl Default for Rounds {
-    fn default() -> Self {
-        Self {
-            under_way: Semaphore::new(ROUNDS_MAX),
-            count: AtomicU64::new(0),
-            quickest: Mutex::default(),
-        }
-    }
 }
 
 impl Rounds {
@@ -198,7 +191,6 @@ impl Rounds {
         if is_majority(voters, &in_term) {
             return true;
         }
-        let _permit = self.under_way.acquire().await;
         let mut unasked = self.quickest_first(voters, &in_term).into_iter();
         let ask = |voter| {
             let answer = has_term(voter);

@@ -119,14 +119,19 @@ impl Consensus {
     /// leader crashed with the rest of the majority, and on an isolated leader. Cheap.
     pub fn has_leader(&self) -> bool {
         // With a majority alive another leader would have been heard by then.
-        let age_max = Duration::from_millis(self.raft.config().election_timeout_max) * 2;
+        let age_max = self.election_max() * 2;
         let standing = *self.standing.borrow();
         standing.leader.is_some()
             && (self.last_contact.is_within(age_max) || standing.leading && self.is_followed(age_max))
     }
 
+    /// The longest election timeout.
+    pub(crate) fn election_max(&self) -> Duration {
+        Duration::from_millis(self.raft.config().election_timeout_max)
+    }
+
     /// Whether a majority has answered this leader within `age_max`.
-    fn is_followed(&self, age_max: Duration) -> bool {
+    pub(crate) fn is_followed(&self, age_max: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = || metrics.membership_config.voter_ids().eq([self.own.0]);

@@ -1,6 +1,6 @@
 //! Sends openraft's requests to peers.
 //!
-//! Each peer has one control link, shared by votes and heartbeats, one append stream, and one snapshot stream when it is needed.
+//! Each peer has one control link for votes and heartbeats, one for reads, one append stream, and one snapshot stream when it is needed.
 //! A peer that cannot be reached is an error, never a vote.
 
 mod append;
@@ -41,7 +41,7 @@ use tokio::time::Instant;
 pub(crate) type RpcError = RPCError<Types>;
 type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>;
 
-/// Makes clients for openraft, one control link per peer.
+/// Makes clients for openraft; those of one peer share their control link.
 pub struct Outbound {
     own: MemberId,
     network: Arc<dyn PeerNetwork>,
@@ -51,6 +51,7 @@ pub struct Outbound {
     metrics: Arc<RaftMetrics>,
     postdating_max: Duration,
     links: ControlLinks,
+    read_links: ControlLinks,
 }
 
 impl Outbound {
@@ -73,12 +74,13 @@ impl Outbound {
             metrics,
             postdating_max,
             links: ControlLinks::default(),
+            read_links: ControlLinks::default(),
         }
     }
 
-    /// The control links of all clients.
-    pub fn links(&self) -> ControlLinks {
-        self.links.clone()
+    /// A second control link to each peer, which only confirms reads.
+    pub fn read_links(&self) -> ControlLinks {
+        self.read_links.clone()
     }
 
     fn client(&self, target: u64, info: &MemberInfo, heartbeats: bool) -> PeerClient {
@@ -95,9 +97,9 @@ impl Outbound {
             known: address,
             running: self.running.clone(),
         };
-        let control = self.links.get_or_insert(target, || {
-            ControlLink::new(peer_address.clone(), self.network.clone())
-        });
+        let new_link = || ControlLink::new(peer_address.clone(), self.network.clone());
+        let control = self.links.get_or_insert(target, new_link);
+        self.read_links.get_or_insert(target, new_link);
         PeerClient {
             own: self.own,
             target,
