@@ -205,14 +205,14 @@ impl Consensus {
                         raft.clone(),
                         delay,
                         last_contact,
-                        term,
+                        term.clone(),
                         is_removed,
                         from,
                         pipe,
                     );
                     // A leader's connection for reads ends together with its other one.
                     if served.await != Carried::OnlyReads {
-                        elections::campaign_after_end_of(from, raft).await;
+                        elections::campaign_after_end_of(from, raft, term).await;
                     }
                 }));
             }

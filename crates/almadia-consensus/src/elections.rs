@@ -6,6 +6,7 @@
 //! openraft does the rest: it campaigns after an election timeout, and asks for pre-votes first.
 
 use crate::raft::{MetricsReceiver, Raft, Types};
+use crate::read_index::SavedTerm;
 use almadia_command::MemberId;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
@@ -77,7 +78,7 @@ async fn is_only_voter(mut metrics: MetricsReceiver, own: MemberId) {
 /// A silent leader may only be slow, so a follower waits for the lease and then for its election timeout. The kernel of a process
 /// that has ended closes its connections at once: then only the lease must be waited for. Pre-votes are asked as ever, so a
 /// connection that broke for another reason unseats no leader.
-pub async fn campaign_after_end_of(peer: MemberId, raft: Raft) {
+pub async fn campaign_after_end_of(peer: MemberId, raft: Raft, saved_term: SavedTerm) {
     let metrics = raft.metrics();
     let seen = {
         let metrics = metrics.borrow_watched();
@@ -88,7 +89,8 @@ pub async fn campaign_after_end_of(peer: MemberId, raft: Raft) {
     };
     let lease = Duration::from_millis(raft.config().election_timeout_max);
     tokio::time::sleep(lease + MARGIN + APART * turn).await;
-    let is_replaced = led_by(peer, &metrics.borrow_watched()) != Some(term);
+    // While a vote for an earlier candidate is synced, the metrics still show the old leader.
+    let is_replaced = saved_term.get().0 > term || led_by(peer, &metrics.borrow_watched()) != Some(term);
     if !is_replaced && let Err(error) = raft.trigger().elect(true).await {
         tracing::debug!(%error, "consensus has ended meanwhile");
     }
