@@ -1,7 +1,7 @@
 //! Pauses the reading of connections that reset many streams.
 //!
 //! Each reset costs a task. In a pause the tasks of the cancelled requests end; otherwise they would pile up. The pauses of all
-//! connections end one after the other, so that a flood costs the same with 10 connections as with 400.
+//! connections end one after the other, so that a flood costs the same with 10 connections as with 300.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +21,7 @@ pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest pause, well below the time in which a client expects the answer to a ping.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Between the ends of two pauses: all connections together reset 21,000 streams a second.
+/// Between the ends of two pauses: all connections together reset 21,000 streams a second, or 64 each if that is more.
 pub(super) const PAUSES_APART: Duration = Duration::from_millis(3);
 
 /// The end of the last pause of all connections. Cheap to clone.
