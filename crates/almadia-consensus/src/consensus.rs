@@ -393,6 +393,7 @@ impl Consensus {
 
     /// Ends consensus: no vote, no entry and no answer after it returns.
     pub async fn shutdown(&self) {
+        self.saved_term.end();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "consensus did not end cleanly");
         }

@@ -72,6 +72,11 @@ impl Said {
     pub fn hands_over(&self, term: Term) {
         self.0.handed_over.fetch_max(term.0, Ordering::SeqCst);
     }
+
+    /// Whether a peer was asked to take over from the leader of `term`.
+    pub fn has_handed_over(&self, term: Term) -> bool {
+        self.0.handed_over.load(Ordering::SeqCst) >= term.0
+    }
 }
 
 /// Reads openraft's metrics and sends nothing. Cheap to clone.
@@ -125,7 +130,7 @@ impl LeaderLease {
             term
         };
         // After the look at the time: a later transfer does not concern earlier requests.
-        if self.said.0.handed_over.load(Ordering::SeqCst) >= term.0 {
+        if self.said.has_handed_over(term) {
             return None;
         }
         let committed = self.said.highest_committed();

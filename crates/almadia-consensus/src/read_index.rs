@@ -1,14 +1,15 @@
-//! Confirms for a read that no leader of a later term existed when the read began.
+//! Confirms that no leader of a later term existed when a read began.
 //!
 //! A leader of a later term needs the votes of a majority, and each voter saves that term before it votes. So it is enough that a majority
 //! still has this leader's term at some moment after the read began. The leader is one of them; a follower that asks for the read is
 //! another. The leader asks only as many voters as are missing, and they answer from [`SavedTerm`]. No clock is involved.
 //!
-//! A round runs where it is called, over connections of its own: a read needs no thread of consensus on its member.
+//! A round runs where it is called, over connections of its own. Each lives on the runtime that needed it first: with three members,
+//! that of the clients.
 
 use crate::consensus::{Consensus, ReadIndexError, ended};
 use crate::outbound::ControlLinks;
-use crate::raft::{to_index, to_position};
+use crate::raft::{RaftStoredMembership, to_index, to_position};
 use crate::wire::WireVote;
 use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat};
 use almadia_command::planted::{Bug, planted};
@@ -23,12 +24,16 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// When the voters that were asked first have not answered in this time, the others are asked too.
 const ASK_ALL_AFTER: Duration = Duration::from_millis(5);
 
 /// Every so many rounds all voters are asked at once, to learn which answer first.
 const ASK_ALL_EVERY: u64 = 64;
+
+/// Rounds under way at most: a link takes only so many questions, and some may belong to rounds that are over.
+const ROUNDS_MAX: usize = crate::network::PIPE_FRAMES_MAX / 2;
 
 /// The highest term that this member has handed to its log. It has voted in no later one. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +43,11 @@ impl SavedTerm {
     /// Call it before a vote is saved.
     pub(crate) fn raise(&self, term: Term) {
         self.0.fetch_max(term.0, Ordering::SeqCst);
+    }
+
+    /// Confirms no term any more: the next start of this member may vote in any.
+    pub(crate) fn end(&self) {
+        self.raise(Term(u64::MAX));
     }
 
     pub(crate) fn get(&self) -> Term {
@@ -96,7 +106,8 @@ impl Consensus {
         let index = committed
             .max(self.said.highest_committed())
             .max(self.view().applied().0);
-        (term == self.saved_term() && self.is_followed(self.election_max())).then_some((index, term))
+        let leads = term == self.saved_term() && !self.said.has_handed_over(term);
+        (leads && self.is_followed(self.election_max())).then_some((index, term))
     }
 
     /// Waits for a majority's answer, for one election timeout at most, and returns the same.
@@ -106,6 +117,30 @@ impl Consensus {
             Ok(linearizer) => Ok(to_position(Some(linearizer.read_log_id().log_id()))),
             Err(RaftError::APIError(_)) => Err(ReadIndexError::NotLeader),
             Err(RaftError::Fatal(error)) => Err(ended(error).into()),
+        }
+    }
+
+    /// The membership of this leader, from metrics that hold the entry at `index`. It is one change behind at most, and the majorities
+    /// before and after a change overlap.
+    async fn membership_at(
+        &self,
+        index: LogIndex,
+        term: Term,
+    ) -> Result<Arc<RaftStoredMembership>, ReadIndexError> {
+        let mut metrics = self.raft.metrics();
+        loop {
+            {
+                let metrics = metrics.borrow_and_update();
+                if metrics.vote.leader_id.term > term.0 {
+                    return Err(ReadIndexError::NotLeader);
+                }
+                if metrics.vote.leader_id.term == term.0
+                    && metrics.last_log_index.map(to_index) >= Some(index)
+                {
+                    return Ok(metrics.membership_config.clone());
+                }
+            }
+            metrics.changed().await.map_err(ended)?;
         }
     }
 
@@ -121,22 +156,13 @@ impl Consensus {
         member: MemberId,
         its_term: Term,
     ) -> Result<LogIndex, ReadIndexError> {
-        // A leader without a majority begins no round: a member of an earlier release takes the question for a heartbeat, and would
+        // A leader that has no majority or hands over begins no round: a member of an earlier release takes the question for a heartbeat, and would
         // elect no other leader.
         let (index, term) = match self.committed_while_followed() {
             Some(committed) => committed,
             None => self.committed_once_followed().await?,
         };
-        let membership = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            // Metrics that hold all committed entries are one change of the membership behind at most, and those majorities overlap.
-            let last = metrics.last_log_index.map(to_index);
-            if metrics.vote.leader_id.term != term.0 || last < Some(index) {
-                return Err(ReadIndexError::NotLeader);
-            }
-            metrics.membership_config.clone()
-        };
+        let membership = self.membership_at(index, term).await?;
         let mut in_term = BTreeSet::from([self.own.0]);
         if its_term == term {
             in_term.insert(member.0);
@@ -173,11 +199,22 @@ async fn has_term(links: &ControlLinks, voter: u64, leader: MemberId, term: Term
 }
 
 /// Chooses the voters that each round asks.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Rounds {
+    under_way: Semaphore,
     count: AtomicU64,
     /// The voters that last completed a majority stand first.
     quickest: Mutex<Vec<u64>>,
+}
+
+impl Default for Rounds {
+    fn default() -> Self {
+        Self {
+            under_way: Semaphore::new(ROUNDS_MAX),
+            count: AtomicU64::new(0),
+            quickest: Mutex::default(),
+        }
+    }
 }
 
 impl Rounds {
@@ -191,6 +228,7 @@ impl Rounds {
         if is_majority(voters, &in_term) {
             return true;
         }
+        let _permit = self.under_way.acquire().await;
         let mut unasked = self.quickest_first(voters, &in_term).into_iter();
         let ask = |voter| {
             let answer = has_term(voter);

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Reads waiting for a confirmation at most; beyond it the answer is "too many requests".
+/// Reads waiting for their round at most; beyond it the answer is "too many requests".
 pub const QUEUE_MAX: usize = 64 * 1024;
 
 /// The pause after a failed confirmation: a leader without a majority fails at once, and must not be asked in a tight loop.

@@ -70,6 +70,15 @@ async fn a_voter_that_became_the_quickest_is_found() {
     assert_eq!(round(&rounds, &three, &[1], answer).await, (true, vec![3], ms(1)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn more_rounds_than_a_link_takes_wait() {
+    let (rounds, three, begun) = (Rounds::default(), [(1..=3).collect()], Instant::now());
+    let many = (0..3 * ROUNDS_MAX).map(|_| round(&rounds, &three, &[1], |_| (ms(1), true)));
+    let done = futures_util::future::join_all(many).await;
+    assert!(done.iter().all(|(is_confirmed, ..)| *is_confirmed));
+    assert_eq!(begun.elapsed(), ms(3));
+}
+
 proptest! {
     /// With joint consensus, a leader that is no voter any more, and a learner that asks.
     #[test]

@@ -102,17 +102,38 @@ async fn a_follower_counts_for_its_read_only_with_the_leader_s_term() {
     assert_ne!(answer(&[0x10, 7, 0x20, term(&leader)]).await, REFUSED);
 }
 
+/// A heartbeat for a read, of member 1 in that term.
+fn question(term: u8) -> Vec<u8> {
+    [
+        b"\x08\x01\x22\x0e\x0a\x06\x08".as_slice(),
+        &[term],
+        b"\x10\x01\x18\x01\x12\0\x1a\0\x20\x01",
+    ]
+    .concat()
+}
+
+const CONFIRMED: &[u8] = b"\x08\x01\x1a\x00";
+
+/// Its next start in the same process may vote in a later term while the connection is still open.
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_has_stopped_confirms_no_read() {
+    let (world, leader, others) = cluster(3, Duration::ZERO).await;
+    let (voter, (mut near, far)) = (world.member(others[0]), Pipe::pair());
+    voter.accept(Lane::Control, leader, far);
+    let question = Bytes::from(question(term(&voter)));
+    let mut answer = async || {
+        near.send.send(question.clone()).await.unwrap();
+        near.receive.recv().await.unwrap()
+    };
+    assert_eq!(answer().await, CONFIRMED);
+    world.crash(others[0]).await;
+    assert_ne!(answer().await, CONFIRMED);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_voter_confirms_no_read_of_an_earlier_term() {
-    const CONFIRMED: &[u8] = b"\x08\x01\x1a\x00";
     let (world, old, others) = cluster(3, Duration::ZERO).await;
-    let answer = async |term| {
-        // A heartbeat for a read, of member 1 in that term.
-        let frame = [
-            8, 1, 0x22, 14, 0x0a, 6, 8, term, 0x10, 1, 0x18, 1, 0x12, 0, 0x1a, 0, 0x20, 1,
-        ];
-        ask(&world.member(others[0]), Lane::Control, old, &frame).await
-    };
+    let answer = async |term| ask(&world.member(others[0]), Lane::Control, old, &question(term)).await;
     let earlier = term(&world.member(old));
     assert_eq!(answer(earlier).await, CONFIRMED);
     world.crash(old).await;
