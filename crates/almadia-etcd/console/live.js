@@ -1,4 +1,4 @@
-// The stream of looks, by fetch, since an EventSource cannot say who is signed in. When it ends, the next member is asked.
+// The stream of looks, by fetch, since an EventSource cannot say who is signed in. When it breaks, the next member is asked.
 
 import { address, headers, refused, turnTo } from "./api.js";
 import { look, nameOf, state, welcome } from "./state.js";
@@ -84,7 +84,8 @@ export async function begin(tell) {
     const waiting = how === "refused" || how === "forbidden" ? 3_600_000 : pause;
     await new Promise((resolve) => { wake = resolve; setTimeout(resolve, waiting); });
     pause = Math.min(pause * 2, AGAIN_MAX);
-    if (how === "lost" || how === "ended") await findMember();
+    // A member that ends the stream may be well: it does so when access control is switched on.
+    if (how === "lost") await findMember();
   }
 }
 
