@@ -13,7 +13,7 @@ use crate::overview::OverviewState;
 use crate::proposer::Proposals;
 use crate::reads::Reads;
 use crate::storage::MemberStorage;
-use almadia_command::{ClusterId, Command, Kind, LogIndex, MemberId, Term};
+use almadia_command::{ClusterId, Command, Kind, LogIndex, MemberId, OperationKind, Term, Txn};
 use almadia_consensus::{ClusterMember, Consensus, FRAME_BYTES_MAX, Lane, Pipe};
 use almadia_store::{Outcome, View, WatchHub};
 use std::fmt;
@@ -148,6 +148,11 @@ pub struct Status {
     pub members: Vec<ClusterMember>,
 }
 
+fn is_nested(txn: &Txn) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    operations.any(|operation| matches!(operation.kind, Some(OperationKind::Txn(_))))
+}
+
 impl Member {
     /// Has a command applied, wherever the leader is, and waits for the outcome. A change of leader in between is invisible: the command is
     /// applied exactly once or not at all, or the answer is "timed out".
@@ -168,7 +173,9 @@ impl Member {
             return Err(ProposeError::TooLarge);
         }
         // A transaction that is nested so deeply that its bytes cannot be decoded must never enter the log.
-        if matches!(&command.kind, Some(Kind::Txn(_))) && Command::decode_bytes(bytes.clone()).is_err() {
+        if matches!(&command.kind, Some(Kind::Txn(txn)) if is_nested(txn))
+            && Command::decode_bytes(bytes.clone()).is_err()
+        {
             return Err(ProposeError::Malformed);
         }
         let mut applied = self.inner.proposals.try_propose(bytes).await?;

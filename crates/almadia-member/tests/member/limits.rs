@@ -3,7 +3,7 @@
 //! Commands that store data are refused before anything breaks, the others go on, and free space is all it takes to recover.
 
 use crate::world::{World, delete, get, put};
-use almadia_command::{Command, Compact, Kind, LeaseGrant, MemberId};
+use almadia_command::{Command, Compact, Kind, LeaseGrant, MemberId, Operation, OperationKind, Txn};
 use almadia_member::{COMMAND_BYTES_MAX, Limits, Member, MemoryBudget, ProposeError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,6 +57,33 @@ async fn a_command_that_fits_no_frame_is_refused() {
     let refused = member.propose(put_of(bytes + 1)).await.unwrap_err();
     assert!(matches!(refused, ProposeError::TooLarge), "{refused}");
     member.propose(put("k", "v")).await.unwrap();
+}
+
+/// No member could decode it from the log.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_is_nested_too_deeply_is_refused() {
+    let world = World::new(1);
+    world.start_all().await;
+    let member = world.member(world.leader().await);
+    for is_in_success in [true, false] {
+        let wrap = |inner| {
+            let mut txn = Txn::default();
+            let branch = if is_in_success {
+                &mut txn.success
+            } else {
+                &mut txn.failure
+            };
+            let kind = Some(OperationKind::Txn(inner));
+            branch.push(Operation { kind });
+            txn
+        };
+        let nested = |levels| Kind::Txn((0..levels).fold(Txn::default(), |txn, _| wrap(txn))).into();
+        assert_eq!(
+            member.propose(nested(60)).await.unwrap_err(),
+            ProposeError::Malformed
+        );
+        member.propose(nested(40)).await.unwrap();
+    }
 }
 
 /// Commands that store data are refused, and all others are accepted.
