@@ -36,6 +36,11 @@ pub trait Backend:
     /// [`ReadError`] when that cannot be known within the member's request timeout.
     fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
 
+    /// The member's request timeout, if the two above are sure to keep it.
+    fn request_limit(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns when a serializable read is safe: when the member shows no less than before it was restarted.
     ///
     /// # Errors
@@ -106,6 +111,10 @@ impl Backend for Member {
 
     fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
         Self::read_barrier(self)
+    }
+
+    fn request_limit(&self) -> Option<Duration> {
+        Some(Self::request_limit(self))
     }
 
     fn log(&self, from: LogIndex, limit: usize) -> impl Future<Output = Result<LogPage, String>> + Send {

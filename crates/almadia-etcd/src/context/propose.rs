@@ -8,6 +8,7 @@ use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
 use almadia_command::{Command, Kind};
 use almadia_store::{Answer, AuthRefusal, Refusal, View};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -78,13 +79,25 @@ impl<B: Backend> Shared<B> {
 
     async fn decided(&self, command: Command) -> Result<Applied, ProposeError> {
         let waits_for_space = matches!(&command.kind, Some(Kind::Compact(compact)) if compact.physical);
-        let proposed = self.backend.propose(command);
+        let proposed = pin!(self.backend.propose(command));
         if waits_for_space {
             request_trace::waits();
             return proposed.await;
         }
-        let decided = tokio::time::timeout(self.config.request_timeout, proposed).await;
-        decided.unwrap_or(Err(ProposeError::TimedOut))
+        self.within_timeout(proposed, ProposeError::TimedOut).await
+    }
+
+    /// Waits for the member within the request timeout. A member that keeps to it needs no second timer.
+    async fn within_timeout<T, E>(
+        &self,
+        answer: Pin<&mut impl Future<Output = Result<T, E>>>,
+        late: E,
+    ) -> Result<T, E> {
+        let limit = self.config.request_timeout;
+        if self.backend.request_limit().is_some_and(|own| own <= limit) {
+            return answer.await;
+        }
+        tokio::time::timeout(limit, answer).await.unwrap_or(Err(late))
     }
 
     /// The view that a read may be served from.
@@ -100,9 +113,9 @@ impl<B: Backend> Shared<B> {
     /// Returns when the view holds everything acknowledged so far.
     pub(crate) async fn read_barrier(&self) -> Result<(), ApiError> {
         let begun = Instant::now();
-        let barrier = self.backend.read_barrier();
-        let confirmed = tokio::time::timeout(self.config.request_timeout, barrier).await;
+        let barrier = pin!(self.backend.read_barrier());
+        let confirmed = self.within_timeout(barrier, ReadError::TimedOut).await;
         request_trace::confirmed(begun);
-        Ok(confirmed.unwrap_or(Err(ReadError::TimedOut))?)
+        Ok(confirmed?)
     }
 }

@@ -166,7 +166,8 @@ impl Member {
         self.inner.membership.removed.send_replace(true);
     }
 
-    pub(super) fn request_limit(&self) -> Duration {
+    /// The longest wait for an outcome or a confirmation.
+    pub fn request_limit(&self) -> Duration {
         self.inner.membership.request_limit
     }
 
