@@ -14,14 +14,14 @@ use crate::services::{
     admin, auth, cluster, election, health, kv, lease, lock, maintenance, reflection, watch,
 };
 use crate::slow::{self, Answered, request_trace};
-use crate::transport::activity::{UnderWay, under_way};
+use crate::transport::activity::{UnderWay, Working, under_way};
 use crate::transport::connection::Protocol;
-use crate::transport::connection_info::From;
 use crate::transport::connection_info::Served;
 use crate::transport::connection_table::ConnectionTable;
 use crate::transport::wire::is_grpc;
 use almadia_member::Phase;
 use std::convert::Infallible;
+use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -158,116 +158,112 @@ impl<B: Backend> Service<http::Request<Body>> for Edge<B> {
                 Ok(response)
             });
         }
-        Box::pin(async move {
-            let response = answer_counted(shared, request).await;
-            drop(working);
-            Ok(response)
-        })
+        Box::pin(answer(shared, request, working))
     }
 }
 
 /// A service at work on a request: its response, or nothing where it has no such method.
 type Answering<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> + Send + 'a>>;
 
-/// [`answer_counted`] for the JSON gateway, which must not import the router.
+/// [`answer`] for the JSON gateway, which must not import the router.
 fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>) -> web::GrpcResponse {
-    Box::pin(answer_counted(shared, request))
+    Box::pin(async move {
+        let Ok(response) = answer(shared, request, None).await;
+        response
+    })
 }
 
-/// Answers a gRPC request and counts it; the gateway's as well as those from a connection.
-async fn answer_counted<B: Backend>(
+/// Answers a gRPC request, counts it and times it; the gateway's as well as those from a connection.
+///
+/// One future for all of that: each level of them keeps its own copy of the request, and with many clients that memory misses the cache.
+async fn answer<B: Backend>(
     shared: Arc<Shared<B>>,
     request: http::Request<Body>,
-) -> http::Response<Body> {
-    let method = shared.metrics.begin(request.uri().path());
-    let is_stream = method.is_some_and(Method::is_stream);
-    let connection = under_way(request.extensions()).filter(|_| is_stream);
-    let open = connection.map(UnderWay::open);
-    if let Err(status) = shared.metrics.note_version(request.headers(), is_stream) {
-        let response = status.into_http();
-        return match method {
-            Some(method) => method.note(response, open),
-            None => response,
-        };
-    }
-    let Some(method) = method else {
-        return answer(Arc::clone(&shared), request).await;
+    _working: Option<Working>,
+) -> Result<http::Response<Body>, Infallible> {
+    let (method, uri, call) = begin(&shared, request);
+    let call = match (call, method) {
+        (Ok(call), _) => call,
+        (Err(status), Some(method)) => return Ok(method.note(status.into_http(), None)),
+        (Err(status), None) => return Ok(status.into_http()),
     };
-    let unanswered = method.unanswered();
-    let response = if is_stream {
-        answer(Arc::clone(&shared), request).await
-    } else {
-        answer_timed(Arc::clone(&shared), method, request).await
-    };
-    unanswered.end();
-    method.note(response, open)
-}
-
-/// Answers a request that is no stream, and notes how long that takes.
-async fn answer_timed<B: Backend>(
-    shared: Arc<Shared<B>>,
-    method: &Method,
-    request: http::Request<Body>,
-) -> http::Response<Body> {
+    let client = call.address();
+    let stream_connection = call
+        .connection()
+        .filter(|_| method.is_some_and(Method::is_stream));
+    let open = stream_connection.map(UnderWay::open);
+    let unanswered = method.map(Method::unanswered);
     let begun = Instant::now();
-    let client = request.extensions().get::<From>().map(|from| from.0);
-    let answer = answer(Arc::clone(&shared), request);
-    let (response, trace) = request_trace::followed(answer).await;
-    let answered = Instant::now();
-    method.note_answer(&response, &trace, begun, answered);
-    let answered = Answered {
-        method: method.name(),
-        client,
-        trace,
-        begun,
-        answered,
+    let answering =
+        route(&shared, uri.path(), call).unwrap_or_else(|status| Box::pin(ready(Some(status.into_http()))));
+    let (response, trace) = request_trace::followed(answering).await;
+    let mut response = response.unwrap_or_else(|| unserved(uri.path()).into_http());
+    let Some((method, unanswered)) = method.zip(unanswered) else {
+        return Ok(response);
     };
-    slow::follow(&shared.slow, &shared.backend, answered, response)
+    if !method.is_stream() {
+        let answered = Instant::now();
+        method.note_answer(&response, &trace, begun, answered);
+        let answered = Answered {
+            method: method.name(),
+            client,
+            trace,
+            begun,
+            answered,
+        };
+        response = slow::follow(&shared.slow, &shared.backend, answered, response);
+    }
+    unanswered.end();
+    Ok(method.note(response, open))
 }
 
-async fn answer<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>) -> http::Response<Body> {
-    let (
-        http::request::Parts {
-            uri,
-            headers,
-            extensions,
-            ..
-        },
-        body,
-    ) = request.into_parts();
-    let path = uri.path();
-    let Some((service, method)) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) else {
-        return Status::unimplemented(format!("malformed method name: {path:?}")).into_http();
-    };
-    let call = Call::new(headers, extensions, body);
-    if !is_for_learners(service, method)
-        && let Err(error) = shared.refuse_as_learner(false)
-    {
-        return Status::from(error).into_http();
-    }
+/// Counts the begin of a request, and frees its headers.
+fn begin<B: Backend>(
+    shared: &Shared<B>,
+    request: http::Request<Body>,
+) -> (Option<&Method>, http::Uri, Result<Call, Status>) {
+    let (parts, body) = request.into_parts();
+    let method = shared.metrics.begin(parts.uri.path());
+    let is_stream = method.is_some_and(Method::is_stream);
+    let noted = shared.metrics.note_version(&parts.headers, is_stream);
+    let call = noted.map(|()| Call::new(&parts.headers, &parts.extensions, body));
+    (method, parts.uri, call)
+}
+
+/// The service and the method that a path names.
+fn names(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix('/')?.rsplit_once('/')
+}
+
+/// Passes a call to its service.
+fn route<'a, B: Backend>(
+    shared: &'a Arc<Shared<B>>,
+    path: &'a str,
+    call: Call,
+) -> Result<Answering<'a>, Status> {
+    let (service, method) = names(path).ok_or_else(|| unserved(path))?;
+    shared.refuse_as_learner(is_for_learners(service, method))?;
     // For every method, also those that this member could answer alone: it may be partitioned from the others.
     if call.wants_leader() && !shared.backend.has_leader() {
-        return Status::from(ApiError::NoLeader).into_http();
+        return Err(ApiError::NoLeader.into());
     }
     // Each in a box of its own: one future for all would be as large as the largest, and moved as a whole for each request.
-    let answered: Answering<'_> = match service {
-        "etcdserverpb.KV" => Box::pin(kv::serve(&shared, method, call)),
-        "etcdserverpb.Watch" => Box::pin(watch::serve(&shared, method, call)),
-        "etcdserverpb.Lease" => Box::pin(lease::serve(&shared, method, call)),
-        "etcdserverpb.Cluster" => Box::pin(cluster::serve(&shared, method, call)),
-        "etcdserverpb.Maintenance" => Box::pin(maintenance::serve(&shared, method, call)),
-        "etcdserverpb.Auth" => Box::pin(auth::serve(&shared, method, call)),
-        "v3lockpb.Lock" => Box::pin(lock::serve(&shared, method, call)),
-        "v3electionpb.Election" => Box::pin(election::serve(&shared, method, call)),
-        "almadia.v1.Admin" => Box::pin(admin::serve(&shared, method, call)),
-        "grpc.health.v1.Health" => Box::pin(health::serve(&shared, method, call)),
+    Ok(match service {
+        "etcdserverpb.KV" => Box::pin(kv::serve(shared, method, call)),
+        "etcdserverpb.Watch" => Box::pin(watch::serve(shared, method, call)),
+        "etcdserverpb.Lease" => Box::pin(lease::serve(shared, method, call)),
+        "etcdserverpb.Cluster" => Box::pin(cluster::serve(shared, method, call)),
+        "etcdserverpb.Maintenance" => Box::pin(maintenance::serve(shared, method, call)),
+        "etcdserverpb.Auth" => Box::pin(auth::serve(shared, method, call)),
+        "v3lockpb.Lock" => Box::pin(lock::serve(shared, method, call)),
+        "v3electionpb.Election" => Box::pin(election::serve(shared, method, call)),
+        "almadia.v1.Admin" => Box::pin(admin::serve(shared, method, call)),
+        "grpc.health.v1.Health" => Box::pin(health::serve(shared, method, call)),
         "grpc.reflection.v1.ServerReflection" | "grpc.reflection.v1alpha.ServerReflection" => {
-            Box::pin(reflection::serve(&shared, method, call))
+            Box::pin(reflection::serve(shared, method, call))
         }
-        _ => return unserved(service, method).into_http(),
-    };
-    let answered = answered.await;
-    answered.unwrap_or_else(|| unserved(service, method).into_http())
+        _ => return Err(unserved(path)),
+    })
 }
 
 /// Methods that learners serve, as in etcd. Of `Range` only serializable reads, which its own code checks. Services
@@ -281,7 +277,10 @@ fn is_for_learners(service: &str, method: &str) -> bool {
 }
 
 /// An unknown method or service, in grpc-go's words.
-fn unserved(service: &str, method: &str) -> Status {
+fn unserved(path: &str) -> Status {
+    let Some((service, method)) = names(path) else {
+        return Status::unimplemented(format!("malformed method name: {path:?}"));
+    };
     if METHODS.iter().any(|(name, _)| *name == service) {
         Status::unimplemented(format!("unknown method {method} for service {service}"))
     } else {

@@ -3,58 +3,81 @@
 use super::{Caller, Shared};
 use crate::backend::Backend;
 use crate::messages::position::{self, Position};
+use crate::proto::BACKUP_JOB;
 use crate::slow::request_trace;
-use crate::transport::activity::{Activity, UnderWay, Working, under_way};
+use crate::transport::activity::{Activity, UnderWay, Working};
 use crate::transport::chunked_body::{self, PIECE_BYTES};
-use crate::transport::message_reader::{MessageReader, Messages, read_one};
+use crate::transport::message_reader::{Encoding, MessageReader, Messages, read_one};
 use crate::transport::wire::{self, Answer};
 use prost::Message;
 use std::borrow::Borrow;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http;
+use tonic::codegen::http::{self, HeaderName};
 
-/// A request on its way to its method.
+/// Request metadata: the client wants an error from a member without a leader.
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+
+/// A request on its way to its method, with what its headers and its connection say.
 pub(crate) struct Call {
-    headers: http::HeaderMap,
-    extensions: http::Extensions,
     body: Body,
+    encoding: Encoding,
+    caller: Caller,
+    activity: Option<Activity>,
+    wants_leader: bool,
+    wants_position: bool,
+    is_from_backup_job: bool,
 }
 
 impl Call {
     /// The request of a method of the gRPC services.
-    pub(crate) fn new(headers: http::HeaderMap, extensions: http::Extensions, body: Body) -> Self {
+    pub(crate) fn new(headers: &http::HeaderMap, extensions: &http::Extensions, body: Body) -> Self {
         Self {
-            headers,
-            extensions,
             body,
+            encoding: Encoding::of(headers),
+            caller: Caller::of(headers, extensions),
+            activity: extensions.get().cloned(),
+            wants_leader: headers.get(HAS_LEADER).is_some_and(|value| value == "true"),
+            wants_position: position::is_asked_for(headers),
+            is_from_backup_job: headers.contains_key(const { HeaderName::from_static(BACKUP_JOB) }),
         }
+    }
+
+    /// The requests in flight on its connection.
+    pub(crate) fn connection(&self) -> Option<&UnderWay> {
+        self.activity.as_ref().map(Activity::under_way)
+    }
+
+    /// Where its connection comes from.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        self.caller.address
     }
 
     /// Counts a stream as in flight on its connection until the guard is dropped.
     pub(crate) fn begin_stream(&self) -> Option<Working> {
-        under_way(&self.extensions).map(UnderWay::begin)
+        self.connection().map(UnderWay::begin)
     }
 
     /// Whether the client wants an error from a member without a leader.
     pub(crate) fn wants_leader(&self) -> bool {
-        self.headers.get("hasleader").is_some_and(|value| value == "true")
+        self.wants_leader
     }
 
     /// Whether the client is `almadia`: every release of it asks for log positions, and no client of etcd does.
     pub(crate) fn is_from_almadia(&self) -> bool {
-        position::is_asked_for(&self.headers)
+        self.wants_position
     }
 
     /// Whether the client is `almadia backup`.
     pub(crate) fn is_from_backup_job(&self) -> bool {
-        self.headers.contains_key(crate::proto::BACKUP_JOB)
+        self.is_from_backup_job
     }
 
     /// The identity that the request claims.
     pub(crate) fn caller(&self) -> Caller {
-        Caller::of(&self.headers, &self.extensions)
+        self.caller.clone()
     }
 
     /// Runs a unary method: reads its request, sends its response.
@@ -70,25 +93,23 @@ impl Call {
         A: Answer,
         R: Future<Output = Result<Replied<A>, Status>>,
     {
-        let (context, caller) = (shared.borrow(), self.caller());
-        let mut reader = MessageReader::new(
-            &self.headers,
-            self.body,
-            context.message_bounds.clone(),
-            under_way(&self.extensions).cloned(),
-            true,
-        );
-        let read = read_one(&mut reader, || context.is_unauthenticated(&caller)).await;
-        drop(reader);
+        let context = shared.borrow();
+        // In a block, so that the method's future gets the reader's memory.
+        let read = {
+            let connection = self.connection().cloned();
+            let bounds = context.message_bounds.clone();
+            let mut reader = MessageReader::new(self.encoding, self.body, bounds, connection, true);
+            read_one(&mut reader, || context.is_unauthenticated(&self.caller)).await
+        };
         let replied = match read {
-            Ok(message) => method(shared, caller, message).await,
+            Ok(message) => method(shared, self.caller, message).await,
             Err(status) => Err(status),
         };
         match replied {
             Ok(replied) => {
-                let mut response = context.respond(replied.answer, self.extensions.get());
+                let mut response = context.respond(replied.answer, self.activity.as_ref());
                 if let Some(position) = replied.position
-                    && position::is_asked_for(&self.headers)
+                    && self.wants_position
                 {
                     position.write(&context.backend.status(), response.headers_mut());
                 }
@@ -119,9 +140,9 @@ impl Call {
     }
 
     fn reader<B>(self, shared: &Shared<B>, is_awaited: bool) -> MessageReader {
-        let connection = under_way(&self.extensions).cloned();
+        let connection = self.connection().cloned();
         MessageReader::new(
-            &self.headers,
+            self.encoding,
             self.body,
             shared.message_bounds.clone(),
             connection,

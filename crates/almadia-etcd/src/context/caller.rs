@@ -10,9 +10,12 @@ use crate::transport::connection_info::{CertificateName, From};
 use almadia_command::Actor;
 use almadia_store::{AuthRefusal, Need, View};
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use tonic::codegen::http::{Extensions, HeaderMap};
+use tonic::codegen::http::header::AUTHORIZATION;
+use tonic::codegen::http::{Extensions, HeaderMap, HeaderName};
+
+const TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// The identity that a request claims.
 #[derive(Clone, Default)]
@@ -22,7 +25,7 @@ pub(crate) struct Caller {
     /// Ignored when there is a token.
     certificate: Option<String>,
     /// Where the connection comes from.
-    address: Option<IpAddr>,
+    pub(super) address: Option<SocketAddr>,
 }
 
 /// Written by hand, so that no token gets into a log.
@@ -40,26 +43,26 @@ impl fmt::Debug for Caller {
 impl Caller {
     /// From a request's metadata and connection. HTTP clients send the token as `authorization`, with or without `Bearer`.
     pub(crate) fn of(headers: &HeaderMap, extensions: &Extensions) -> Self {
-        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        let authorization = || headers.get(AUTHORIZATION)?.to_str().ok();
         let bearer = |value: &str| value.strip_prefix("Bearer ").unwrap_or(value).to_owned();
-        let token = match headers.get("token") {
+        let token = match headers.get(TOKEN) {
             // A token that is no text is invalid; ignoring it would make the request anonymous instead.
             Some(token) => Some(String::from_utf8_lossy(token.as_bytes()).into_owned()),
-            None => text("authorization").map(bearer),
+            None => authorization().map(bearer),
         };
         // A proxying gateway presents its own certificate, not its client's.
-        let is_proxied = headers.contains_key("grpcgateway-accept");
-        let certificate = extensions.get::<CertificateName>().filter(|_| !is_proxied);
+        let is_proxied = || headers.contains_key("grpcgateway-accept");
+        let certificate = extensions.get::<CertificateName>().filter(|_| !is_proxied());
         Self {
             token,
             certificate: certificate.map(|name| name.0.clone()),
-            address: extensions.get::<From>().map(|from| from.0.ip()),
+            address: extensions.get::<From>().map(|from| from.0),
         }
     }
 
     /// Where it comes from, if that is an address.
     pub(crate) fn address(&self) -> Option<IpAddr> {
-        self.address
+        self.address.map(|address| address.ip())
     }
 
     /// Whether the caller claims any identity.

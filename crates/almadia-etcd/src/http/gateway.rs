@@ -11,7 +11,7 @@ use crate::backend::Backend;
 use crate::context::{Caller, Shared};
 use crate::transport::activity::Activity;
 use crate::transport::activity::under_way;
-use crate::transport::message_reader::MessageReader;
+use crate::transport::message_reader::{Encoding, MessageReader};
 use bytes::BytesMut;
 use std::sync::Arc;
 use tonic::body::Body;
@@ -54,7 +54,7 @@ pub(super) async fn serve<B: Backend>(
     let caller = Caller::of(&headers, &parts.extensions);
     let connection = under_way(&parts.extensions).cloned();
     let reader = MessageReader::new(
-        &headers,
+        Encoding::of(&headers),
         body,
         shared.message_bounds.clone(),
         connection,

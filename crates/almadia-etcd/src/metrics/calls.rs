@@ -5,6 +5,7 @@ use super::requests::{Requests, Timed};
 use crate::proto::METHODS;
 use crate::slow::request_trace::RequestTrace;
 use crate::transport::activity::Open;
+use crate::transport::wire::STATUS;
 use almadia_metrics::{Counter, Family, Histogram, MetricsWriter, metrics};
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -40,9 +41,6 @@ const CODES: [&str; 17] = [
 
 /// A call that its client gave up.
 const CANCELED: usize = 1;
-
-/// Where an answer says how it went: in its headers when it is nothing but a refusal, else behind its messages.
-const STATUS: &str = "grpc-status";
 
 const UNARY: &str = "unary";
 

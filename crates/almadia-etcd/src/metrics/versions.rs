@@ -3,10 +3,10 @@
 use crate::error::ApiError;
 use almadia_metrics::{Counter, Family, MetricsWriter, metrics};
 use std::sync::OnceLock;
-use tonic::codegen::http::HeaderMap;
+use tonic::codegen::http::{HeaderMap, HeaderName};
 
 /// etcd's name of the header.
-const HEADER: &str = "client-api-version";
+const HEADER: HeaderName = HeaderName::from_static("client-api-version");
 
 /// Versions told apart, and how long their text may be: what clients say must not grow the list for ever.
 const VERSIONS_MAX: usize = 32;

@@ -1,6 +1,6 @@
 //! Traces one request: timestamps and key, for the log of slow requests.
 //!
-//! The trace belongs to the request's task; without one (streams, tests) nothing is recorded.
+//! The trace belongs to the request's task; without one (a stream that has begun, tests) nothing is recorded.
 
 use almadia_command::LogIndex;
 use bytes::Bytes;

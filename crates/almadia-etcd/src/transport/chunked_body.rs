@@ -6,7 +6,9 @@
 
 use crate::transport::activity::{Activity, Ending};
 use crate::transport::response_budget::ResponsePermit;
-use crate::transport::wire::{Answer, EncodeBuffer, FRAMES_BYTES, PREFIX_BYTES, Segment, grpc_response};
+use crate::transport::wire::{
+    Answer, EncodeBuffer, FRAMES_BYTES, PREFIX_BYTES, Segment, grpc_response, success,
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use http_body::Frame;
 use std::collections::VecDeque;
@@ -17,7 +19,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http::{HeaderMap, HeaderValue, Response};
+use tonic::codegen::http::Response;
 
 /// Larger responses are chunked. HTTP/2's library takes one chunk per stream before the client has room for it. A
 /// backup's messages, 32 KiB and their framing, are just below.
@@ -139,9 +141,7 @@ impl http_body::Body for Pieces {
         *guard = None;
         drop(guard);
         self.is_over = true;
-        let mut trailers = HeaderMap::new();
-        trailers.insert("grpc-status", HeaderValue::from_static("0"));
-        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+        Poll::Ready(Some(Ok(success())))
     }
 }
 

@@ -22,7 +22,7 @@ use tokio::time::Sleep;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Body as _;
-use tonic::codegen::http::HeaderMap;
+use tonic::codegen::http::{HeaderMap, HeaderName};
 
 /// Bounds that the messages of all requests share.
 #[derive(Debug)]
@@ -39,15 +39,16 @@ pub(crate) struct MessageBounds {
 
 /// The compression of messages, by the request's headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Encoding {
+pub(crate) enum Encoding {
     Identity,
     Gzip,
     Unknown(String),
 }
 
 impl Encoding {
-    fn of(headers: &HeaderMap) -> Self {
-        let name = headers.get("grpc-encoding").and_then(|value| value.to_str().ok());
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+        let name = headers.get(ENCODING).and_then(|value| value.to_str().ok());
         match name.unwrap_or("") {
             "" | "identity" => Self::Identity,
             "gzip" => Self::Gzip,
@@ -79,9 +80,9 @@ struct Held {
 }
 
 impl MessageReader {
-    /// Of a request with these headers and this body; `is_awaited` when its first message must come in time.
+    /// Of a request with this body; `is_awaited` when its first message must come in time.
     pub(crate) fn new(
-        headers: &HeaderMap,
+        encoding: Encoding,
         body: Body,
         bounds: Arc<MessageBounds>,
         connection: Option<UnderWay>,
@@ -89,7 +90,7 @@ impl MessageReader {
     ) -> Self {
         Self {
             body,
-            encoding: Encoding::of(headers),
+            encoding,
             held: Held {
                 bounds: bounds.clone(),
                 connection: None,

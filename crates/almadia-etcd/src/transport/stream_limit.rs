@@ -4,6 +4,7 @@
 //! protects the memory.
 
 use crate::metrics::Bounds;
+use futures_util::FutureExt as _;
 use hyper::rt::Executor;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,9 +77,7 @@ where
 {
     fn execute(&self, stream: F) {
         let open = self.enter();
-        tokio::spawn(async move {
-            stream.await;
-            drop(open);
-        });
+        // An async block would have room for the stream twice.
+        tokio::spawn(stream.map(move |_| drop(open)));
     }
 }

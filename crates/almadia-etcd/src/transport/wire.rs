@@ -5,12 +5,17 @@
 use crate::transport::response_budget::ResponsePermit;
 use almadia_store::Record;
 use bytes::{BufMut, Bytes, BytesMut};
+use http_body::Frame;
 use prost::Message;
 use std::collections::VecDeque;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, EncodeBody, EncodeBuf, Encoder};
-use tonic::codegen::{http, tokio_stream};
+use tonic::codegen::http;
+
+/// Where a response says how the call went: in its headers when it is nothing but a refusal, else behind its messages.
+pub(crate) const STATUS: http::HeaderName = http::HeaderName::from_static("grpc-status");
 
 /// Compression flag and length, before each message.
 pub(crate) const PREFIX_BYTES: usize = 5;
@@ -108,46 +113,53 @@ impl<M: Message + 'static> Answer for Plain<M> {
     }
 }
 
-/// Encodes one response into a buffer of exactly its size.
-struct AnswerEncoder<A> {
-    bytes: usize,
-    answer: std::marker::PhantomData<fn(A)>,
+/// The body of a response with one small message. Of unknown length, as gRPC's responses are.
+struct Single {
+    message: Option<Bytes>,
+    is_over: bool,
 }
 
-impl<A: Answer> Encoder for AnswerEncoder<A> {
-    type Item = A;
+impl http_body::Body for Single {
+    type Data = Bytes;
     type Error = Status;
 
-    fn encode(&mut self, answer: A, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        answer.encode(into);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(self.bytes, usize::MAX)
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = match self.message.take() {
+            Some(message) => Frame::data(message),
+            None if std::mem::replace(&mut self.is_over, true) => return Poll::Ready(None),
+            None => success(),
+        };
+        Poll::Ready(Some(Ok(frame)))
     }
 }
 
-/// The HTTP response for one message.
+/// The trailers of a response without an error.
+pub(super) fn success() -> Frame<Bytes> {
+    let mut trailers = http::HeaderMap::with_capacity(1);
+    trailers.insert(STATUS, const { http::HeaderValue::from_static("0") });
+    Frame::trailers(trailers)
+}
+
+/// The HTTP response for one message, which must be shorter than 4 GiB.
 pub fn respond<A: Answer>(answer: A) -> http::Response<Body> {
-    let encoder = AnswerEncoder {
-        bytes: PREFIX_BYTES + answer.encoded_len(),
-        answer: std::marker::PhantomData,
-    };
-    let body = EncodeBody::new_server(
-        encoder,
-        tokio_stream::once(Ok(answer)),
-        None,
-        Default::default(),
-        None,
-    );
-    grpc_response(Body::new(body))
+    let len = answer.encoded_len();
+    let mut message = Vec::with_capacity(PREFIX_BYTES + len);
+    message.put_u8(0);
+    message.put_u32(u32::try_from(len).expect("large responses are chunked"));
+    answer.encode(&mut message);
+    grpc_response(Body::new(Single {
+        message: Some(message.into()),
+        is_over: false,
+    }))
 }
 
 /// A response that carries gRPC messages.
 pub fn grpc_response(body: Body) -> http::Response<Body> {
     let mut response = http::Response::new(body);
-    let grpc = http::HeaderValue::from_static("application/grpc");
+    let grpc = const { http::HeaderValue::from_static("application/grpc") };
     response.headers_mut().insert(http::header::CONTENT_TYPE, grpc);
     response
 }
