@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::task::AbortHandle;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
@@ -46,6 +47,14 @@ struct Pieces {
     untaken: Arc<Mutex<Option<Untaken>>>,
     taken: Arc<AtomicU64>,
     is_over: bool,
+    /// The task of [`watch_over`].
+    timer: AbortHandle,
+}
+
+impl Drop for Pieces {
+    fn drop(&mut self) {
+        self.timer.abort();
+    }
 }
 
 /// The HTTP response for a large message; cut off when the client reads nothing for `patience`.
@@ -79,7 +88,7 @@ pub(crate) fn body(
         _permit: permit,
     })));
     let taken = Arc::new(AtomicU64::new(0));
-    tokio::spawn(watch_over(
+    let timer = tokio::spawn(watch_over(
         Arc::downgrade(&untaken),
         taken.clone(),
         connection,
@@ -89,6 +98,7 @@ pub(crate) fn body(
         untaken,
         taken,
         is_over: false,
+        timer: timer.abort_handle(),
     })
 }
 
@@ -209,5 +219,26 @@ impl Rest {
             encoded.whole.pop_front();
         }
         Some(piece)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http_body::Body as _;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_leaves_no_task_behind() {
+        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+        let text = || Rest::of_text(vec![0; 3 * PIECE_BYTES].into());
+        let [mut read, unread] = [(); 2].map(|()| body(text(), None, None, Duration::from_secs(60)));
+        while std::future::poll_fn(|context| Pin::new(&mut read).poll_frame(context))
+            .await
+            .is_some()
+        {}
+        assert_eq!(tasks(), 2);
+        drop((read, unread));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert_eq!(tasks(), 0);
     }
 }
