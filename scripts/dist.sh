@@ -4,6 +4,7 @@
 #   dist.sh [amd64] [arm64]   default: both
 #   REGISTRY=HOST[/PATH]      where the chart looks for its images (default: localhost)
 #   BASE=IMAGE                an image with a shell; with it the client's image is made too
+#   TRAIN=0                   without profile-guided optimisation: half the time, and a slower program
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/lib/tools.sh
@@ -22,6 +23,7 @@ for word in "${@,,}"; do
 done
 registry=${REGISTRY:-localhost}
 is_registry "$registry" || fail "REGISTRY is \"$registry\": give HOST[:PORT][/PATH] in lower case"
+[[ ${TRAIN:-1} = [01] ]] || fail "TRAIN is \"$TRAIN\": give 0 or 1"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 need_packages buildah=buildah readelf=binutils python3=python3 dpkg-deb=dpkg
 need_helm
@@ -32,6 +34,11 @@ out=$work/dist
 images=(server etcd ${BASE:+client})
 
 buildah() { command buildah --root "$work/images" --runroot "$work/run" --storage-driver vfs "$@"; }
+
+# build_program PROCESSOR: only a program that runs on this machine can be trained.
+build_program() {
+    if [ "$1" = "$(uname -m)" ] && [ "${TRAIN:-1}" = 1 ]; then scripts/dist/build-trained.sh; else scripts/build-musl.sh "$1"; fi
+}
 
 # make_shared PROGRAM: the files that all architectures have.
 make_shared() {
@@ -83,11 +90,13 @@ make_charts() {
 }
 
 mkdir "$out"
-native=$(scripts/build-musl.sh)
+for architecture in "${!programs[@]}"; do
+    programs[$architecture]=$(build_program "${processors[$architecture]}")
+    is_static "${programs[$architecture]}" || fail "${programs[$architecture]} is not static"
+done
+native=${programs[$(dpkg --print-architecture)]:-$(scripts/build-musl.sh)}
 make_shared "$native"
 for architecture in "${!programs[@]}"; do
-    programs[$architecture]=$(scripts/build-musl.sh "${processors[$architecture]}")
-    is_static "${programs[$architecture]}" || fail "${programs[$architecture]} is not static"
     make_packages "$architecture"
     add_images "$architecture"
 done

@@ -26,10 +26,10 @@ def free_url(scheme="http"):
 
 
 class Member(contextlib.AbstractContextManager):
-    def __init__(self, *command, name="first", certificate=None):
+    def __init__(self, *command, name="first", certificate=None, peer_scheme="http"):
         self.scratch = tempfile.TemporaryDirectory(dir=os.environ.get("DATA_DIR", "/var/tmp"))
         self.root, self.process, self.token = Path(self.scratch.name), None, {}
-        self.url, self.peer = free_url("https" if certificate else "http"), free_url()
+        self.url, self.peer = free_url("https" if certificate else "http"), free_url(peer_scheme)
         tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=certificate))
         self.http = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls)
         self.name, self.cluster = name, f"{name}={self.peer}"
