@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source scripts/lib/tools.sh
-rustup component add llvm-tools >&2 || unavailable "rustup's llvm-tools cannot be had; TRAIN=0 builds without them"
+rustup component add llvm-tools >&2 || unavailable "training needs rustup's llvm-tools, which cannot be had"
 merge=$(dirname "$(rustc --print target-libdir)")/bin/llvm-profdata
 profiles=$(realpath -m "${CARGO_TARGET_DIR:-target}/profiles")
 rm -rf "$profiles"
@@ -18,6 +18,9 @@ build() {
 }
 
 counting=$(build "-Cprofile-generate=$profiles")
-ALMADIA=$counting scripts/dist/train.py >&2
+# If the training fails, it must not be taken for a release.
+mkdir -p "$profiles"
+mv "$counting" "$profiles/almadia"
+ALMADIA=$profiles/almadia scripts/dist/train.py >&2
 "$merge" merge --output "$profiles/all.profdata" "$profiles"/*.profraw
 build "-Cprofile-use=$profiles/all.profdata"

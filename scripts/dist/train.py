@@ -5,6 +5,7 @@ The compiler makes code small and slow if it never ran here. So work that must b
 """
 
 import contextlib
+import os
 import signal
 import subprocess
 import sys
@@ -17,14 +18,17 @@ from lib.member import ALMADIA, Member
 LOADS = ["put", "get", "serializable-get", "txn", "range", "list", "kube", "keepalive", "watch"]
 
 
-def almadia(*arguments):
-    done = subprocess.run([ALMADIA, *map(str, arguments)], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
-    if done.returncode:
-        sys.exit(f"train: almadia {' '.join(map(str, arguments))} has failed: {done.stderr[-2000:]}")
+def almadia(*arguments, attempts=1):
+    for _ in range(attempts):
+        done = subprocess.run([ALMADIA, *map(str, arguments)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        if not done.returncode:
+            return
+    sys.exit(f"train: almadia {' '.join(map(str, arguments))} has failed:\n{done.stdout[-4000:]}")
 
 
 def bench(*arguments):
-    almadia("bench", "--rounds=1", "--warm-up=1ms", "--duration=300ms", "--timeout=1m", *arguments)
+    """On a busy machine a stall of the disk may outlast so short a measurement, which then fails."""
+    almadia("bench", "--rounds=1", "--warm-up=1ms", "--duration=300ms", "--timeout=1m", *arguments, attempts=3)
 
 
 def stop(member):
@@ -77,8 +81,13 @@ def train_large_store():
 
 
 def main():
+    # Settings of this machine's own member and clients: ETCD_CONFIG_FILE would start a member on its data.
+    for name in list(os.environ):
+        if name.startswith(("ALMADIA_", "ETCD_", "ETCDCTL_", "LLVM_PROFILE_")):
+            del os.environ[name]
     # Ends the members, too.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("train: stopped"))
+    for number in [signal.SIGTERM, signal.SIGHUP]:
+        signal.signal(number, lambda *_: sys.exit("train: stopped"))
     train_cluster()
     with tempfile.TemporaryDirectory() as directory:
         almadia("cert", "ca", "--dir", directory)
