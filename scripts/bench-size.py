@@ -222,22 +222,33 @@ def move(server, options):
 
 
 def stream(server, options):
+    """All sides in turns: the speed of a shared machine changes from one second to the next."""
+    if server != "almadia":
+        return
+    with contextlib.ExitStack() as stack:
+        members = {side: stack.enter_context(Member(side)) for side in SERVERS}
+        for member in members.values():
+            member.start()
+            member.bench("get", 10_000, 9000, 1)
+        for client in [curl_stream, etcdctl_stream] if "etcd" in SERVERS else [curl_stream]:
+            if any(len(subprocess.check_output(client(member))) < 10_000 * 9000 for member in members.values()):
+                sys.exit(f"{client.__name__} has not received all keys")
+            before = [member.cpu_seconds() for member in members.values()]
+            rounds = [[timed(*client(member))[0] for member in members.values()] for _ in range(21)]
+            for (side, member), cpu, seconds in zip(members.items(), before, zip(*rounds)):
+                cpu = (member.cpu_seconds() - cpu) / len(rounds)
+                yield f"{client.__name__} from {side}: median {1000 * statistics.median(seconds):.0f} ms, CPU of the member {1000 * cpu:.0f} ms"
+
+
+def curl_stream(member):
     # A RangeRequest for all keys, in gRPC's framing.
-    request = bytes([0, 0, 0, 0, 6, 0x0A, 1, 0, 0x12, 1, 0])
-    with Member(server) as member:
-        member.start()
-        member.bench("get", 10_000, 9000, 1)
-        (member.root / "request").write_bytes(request)
-        clients = {"curl": ["curl", "--silent", "--noproxy", "*", "--http2-prior-knowledge", "--header", "content-type: application/grpc", "--header", "te: trailers",
-                            "--data-binary", f"@{member.root}/request", f"{member.url}/etcdserverpb.KV/RangeStream"]}
-        if "etcd" in SERVERS:
-            clients["etcdctl"] = [f"{os.environ['ETCD_BIN']}/etcdctl", f"--endpoints={member.url}", "get", "--stream", "--prefix", "", "--write-out=protobuf"]
-        for client, command in clients.items():
-            if len(subprocess.check_output(command)) < 10_000 * 9000:
-                sys.exit(f"{client} has not received all keys")
-            before = member.cpu_seconds()
-            seconds = [timed(*command)[0] for _ in range(21)]
-            yield f"{client}: median {1000 * statistics.median(seconds):.0f} ms, CPU of the member {1000 * (member.cpu_seconds() - before) / len(seconds):.0f} ms"
+    (member.root / "request").write_bytes(bytes([0, 0, 0, 0, 6, 0x0A, 1, 0, 0x12, 1, 0]))
+    return ["curl", "--silent", "--noproxy", "*", "--http2-prior-knowledge", "--header", "content-type: application/grpc", "--header", "te: trailers",
+            "--data-binary", f"@{member.root}/request", f"{member.url}/etcdserverpb.KV/RangeStream"]
+
+
+def etcdctl_stream(member):
+    return [f"{os.environ['ETCD_BIN']}/etcdctl", f"--endpoints={member.url}", "get", "--stream", "--prefix", "", "--write-out=protobuf"]
 
 
 def main():
