@@ -90,6 +90,39 @@ fn a_cluster_that_was_given_up_stays_so() {
     after(manner, 2, &events, 2).heal(&all(2));
 }
 
+/// The third member accepts a cluster, loses its disk, and forms another with the first. When it is silent and the first has lost its disk,
+/// too, the earlier cluster is taken up again. No member that takes part has known the other one, so this is allowed.
+#[test]
+fn a_member_may_have_accepted_another_cluster_on_a_lost_disk() {
+    use Event::{ConverseAll, Crash, Decide, Deliver, Found, Renew, Start};
+    let accepted = [
+        Crash(0),
+        ConverseAll,
+        Decide(1),
+        Deliver(0),
+        Deliver(0),
+        Deliver(0),
+        Crash(1),
+    ];
+    let other = [Renew(0), Renew(2), ConverseAll, Found(0)];
+    let again = [Renew(0), Start(1), Crash(2), ConverseAll, Found(0)];
+    let manner = Manner {
+        by_majority: true,
+        ..Manner::default()
+    };
+    let mut world = after(manner, 3, &[&accepted[..], &other, &again].concat(), 3);
+    let earlier = world.machines[1]
+        .promises
+        .accepted
+        .as_ref()
+        .unwrap()
+        .found
+        .cluster;
+    assert_eq!(world.machines[0].promises.known, earlier);
+    assert!(world.clusters().iter().any(|other| *other != earlier));
+    world.heal(&all(3));
+}
+
 proptest! {
     #![proptest_config(Config { cases: 3000, ..Config::default() })]
 

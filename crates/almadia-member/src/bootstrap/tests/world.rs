@@ -126,8 +126,8 @@ pub(super) struct World {
     owners: BTreeMap<u64, (usize, u64)>,
     wipes: Vec<u64>,
     next_id: u64,
-    /// The members that have accepted each cluster, with the number of disks that each had lost by then.
-    accepts: BTreeMap<ClusterId, BTreeMap<usize, u64>>,
+    /// The members that have accepted in each ballot, with the number of disks that each had lost by then.
+    accepts: BTreeMap<Ballot, BTreeMap<usize, u64>>,
     /// The first cluster that a majority has accepted, and its ballot.
     fact: Option<(Ballot, ClusterId)>,
     /// The first cluster to which a majority has belonged, so that it may have served; its members, with the same number.
@@ -506,15 +506,17 @@ impl World {
         );
     }
 
-    /// A member that belonged to a cluster that may have served, and has accepted another one, must have lost its disk in between.
-    fn excuse(&self, cluster: ClusterId) {
+    /// A member that belonged to a cluster that may have served, and counts in the ballot for another one, must have lost its disk in
+    /// between, whichever came first.
+    fn excuse(&self, accepted: &Accepted) {
+        let cluster = accepted.found.cluster;
         let Some((_, belonged)) = self.served.as_ref().filter(|(served, _)| *served != cluster) else {
             return;
         };
-        for (member, lost) in &self.accepts[&cluster] {
-            let before = belonged.get(member);
-            assert!(
-                before.is_none_or(|before| before < lost),
+        for (member, lost) in &self.accepts[&accepted.ballot] {
+            assert_ne!(
+                belonged.get(member),
+                Some(lost),
                 "m{member} knew of the first cluster"
             );
         }
@@ -531,7 +533,7 @@ impl World {
         let Some(promises) = promises else { return false };
         self.keep(member, |kept| *kept = promises);
         let lost = self.wipes[member];
-        let accepts = self.accepts.entry(accepted.found.cluster).or_default();
+        let accepts = self.accepts.entry(accepted.ballot).or_default();
         accepts.insert(member, lost);
         true
     }
@@ -579,7 +581,7 @@ impl World {
         let Some(learned) = bootstrap_state.learn(&accepted.found) else {
             return false;
         };
-        self.excuse(cluster);
+        self.excuse(accepted);
         match learned {
             Learned::Belongs(identity) => self.belong(member, identity),
             Learned::Knows(promises) => self.keep(member, |kept| *kept = promises),
