@@ -13,7 +13,7 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-from lib.member import ALMADIA, Member
+from lib.member import ALMADIA, Member, start_cluster
 
 LOADS = ["put", "get", "serializable-get", "txn", "range", "list", "kube", "keepalive", "watch"]
 
@@ -47,13 +47,7 @@ def train_cluster(certificates=None):
         flags += [f"--peer-trusted-ca-file={ca}"]
         client, tls = [f"--cacert={ca}"], {"certificate": ca, "peer_scheme": "https"}
     with contextlib.ExitStack() as stack:
-        members = [stack.enter_context(Member(ALMADIA, "server", *flags, name=name, **tls)) for name in "abc"]
-        cluster = ",".join(member.cluster for member in members)
-        for member in members:
-            member.cluster = cluster
-            member.spawn()
-        for member in members:
-            member.wait()
+        members = start_cluster(stack, 3, ALMADIA, "server", *flags, **tls)
         client += ["--endpoints=" + ",".join(member.url for member in members)]
         loads = [*LOADS, *client, "--keys=20000", "--watchers=100"]
         bench(*loads, "--clients=1,256")

@@ -14,7 +14,7 @@ import time
 import urllib.error
 from pathlib import Path
 
-from lib.member import ALMADIA, Member
+from lib.member import ALMADIA, Member, start_cluster
 
 ETCD, WORK = Path(sys.argv[1]), Path(os.environ["DATA_DIR"])
 ETCDUTL = shutil.which(ETCD.with_name("etcdutl")) or "etcdctl"
@@ -138,17 +138,6 @@ def restore(stack, tool, file, *flags):
     return member
 
 
-def start(stack, size, *command, **settings):
-    members = [stack.enter_context(Member(*command, name=f"m{number}", **settings)) for number in range(size)]
-    cluster = ",".join(member.cluster for member in members)
-    for member in members:
-        member.cluster = cluster
-        member.spawn()
-    for member in members:
-        member.wait()
-    return members
-
-
 def leader_first(members):
     statuses = {member: member.call("maintenance/status") for member in members}
     return sorted(members, key=lambda member: statuses[member].get("leader") != statuses[member]["header"]["member_id"])
@@ -160,7 +149,7 @@ def migrate(old, new):
 
 def snapshots(stack):
     """there and back by snapshots, also from the data directory and with a raised revision"""
-    [old] = start(stack, 1, ETCD)
+    [old] = start_cluster(stack, 1, ETCD)
     compacted = fill(old)
     alarm = {"alarm": "NOSPACE", "memberID": "5"}
     old.call("maintenance/alarm", action="ACTIVATE", **alarm)
@@ -199,8 +188,8 @@ def live(stack):
     key, certificate, log = WORK / "key.pem", WORK / "certificate.pem", WORK / "migrate.log"
     run("openssl", "req", "-x509", "-newkey=rsa:2048", "-nodes", f"-keyout={key}", f"-out={certificate}", "-subj=/O=test",
         "-addext=subjectAltName=IP:127.0.0.1", "-addext=basicConstraints=CA:FALSE")
-    old = leader_first(start(stack, 3, ETCD, f"--cert-file={certificate}", f"--key-file={key}", certificate=certificate))
-    new = leader_first(start(stack, 3, ALMADIA, "server"))
+    old = leader_first(start_cluster(stack, 3, ETCD, f"--cert-file={certificate}", f"--key-file={key}", certificate=certificate))
+    new = leader_first(start_cluster(stack, 3, ALMADIA, "server"))
     source, target, command = old[2], new[2], [*migrate(old, new), f"--from-cacert={certificate}", ROOT]
     fill(source)
     acknowledged, is_over = [], threading.Event()
@@ -264,7 +253,7 @@ def live(stack):
 
 def no_cut_over(stack):
     """etcd takes writes after a cut-over that was killed or found a difference"""
-    old, new = start(stack, 1, ETCD), start(stack, 3, ALMADIA, "server")
+    old, new = start_cluster(stack, 1, ETCD), start_cluster(stack, 3, ALMADIA, "server")
     [source], command = old, migrate(old, new)
     run(*migrate(new, old), error="the way back")
     new[2].kill()

@@ -84,3 +84,14 @@ class Member(contextlib.AbstractContextManager):
 
     def revision(self):
         return int(self.call("kv/range", key="AA==")["header"]["revision"])
+
+
+def start_cluster(stack, size, *command, **settings):
+    members = [stack.enter_context(Member(*command, name=f"m{number}", **settings)) for number in range(size)]
+    cluster = ",".join(member.cluster for member in members)
+    for member in members:
+        member.cluster = cluster
+        member.spawn()
+    for member in members:
+        member.wait()
+    return members
