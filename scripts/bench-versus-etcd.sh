@@ -4,6 +4,7 @@
 #
 #   ETCD_BIN=DIR/bin scripts/bench-versus-etcd.sh                       all loads, 3 members each
 #   ETCD_BIN=DIR/bin scripts/bench-versus-etcd.sh put --clients 64      what to measure: arguments of almadia bench
+#   ETCD_BIN=DIR/bin scripts/bench-versus-etcd.sh put --target any      clients on all members instead of the leader
 #   ETCD_BIN=DIR/bin FULL=1 scripts/bench-versus-etcd.sh compaction --rounds 1
 #
 # Loads:        put get serializable-get range txn list count mix kube keepalive watch all

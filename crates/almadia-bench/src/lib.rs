@@ -3,10 +3,12 @@
 //! A `Kind` of load becomes a `Slice` on a `Target`; slices become a `Summary`, summaries a table. A `Disturbance` becomes a
 //! `Course`: writes before it and during it. `engine` generates the load itself. It reports figures and does not judge them.
 
+mod command;
 mod disturbance;
 pub mod engine;
 mod failover;
 mod flags;
+mod kubernetes;
 mod message;
 mod process;
 mod report;
@@ -23,11 +25,13 @@ mod workload;
 use std::process::ExitCode;
 use std::time::Duration;
 
+pub use self::command::BenchCommand;
 use self::flags::{SingleFlags, Word, words};
 use self::target::Receiver;
 use almadia_client::error::CommandError;
 use almadia_client::global::{Global, duration};
 use almadia_client::login::LoginArguments;
+use almadia_client::output::Report;
 
 /// The largest value: a message must fit the initial window of an HTTP/2 stream.
 const VALUE_BYTES_MAX: u64 = 60_000;
@@ -50,6 +54,8 @@ Examples:
       --versus $B --versus-pids 21,22,23 --versus-name etcd
   almadia bench watch --watchers 100 --rate 200 --pids 11,12,13
   almadia bench compaction --revisions 1000000          write latency during a compaction
+  almadia bench put --target any                        clients on all members
+  almadia bench kubernetes --nodes 5000                 the load of a Kubernetes cluster
   almadia bench failover --pids 11,12,13                write outage after the leader is killed"
 )]
 pub struct BenchArguments {
@@ -93,7 +99,8 @@ pub struct BenchArguments {
     /// Fixed request rate per second [default: unlimited; for watch: 200, or fewer with many watchers].
     #[arg(long, value_name = "N", value_parser = rate)]
     pub rate: Option<f64>,
-    /// Number of connections [default: 1 for 1 client, 4 for up to 64, 8 for up to 256, otherwise 16].
+    /// Number of connections [default: 1 for 1 client, 4 for up to 64, 8 for up to 256, otherwise 16; with
+    /// --target any, rounded up to a multiple of the number of endpoints].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub connections: Option<u16>,
     /// Number of load generator threads.
@@ -158,6 +165,10 @@ pub fn run_as(arguments: &BenchArguments, global: &Global, login: &LoginArgument
         Some(Special::Failover(arguments)) => failover::run(arguments, global, login),
         None => run::run(arguments, global, login),
     };
+    finish(outcome, global)
+}
+
+fn finish(outcome: Result<Report, CommandError>, global: &Global) -> ExitCode {
     let printed = outcome.and_then(|report| {
         report.print(global.output)?;
         Ok::<u8, CommandError>(report.exit_code)

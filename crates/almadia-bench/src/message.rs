@@ -11,6 +11,8 @@ pub const PUT: Method = Method::unary("/etcdserverpb.KV/Put");
 pub const RANGE: Method = Method::unary("/etcdserverpb.KV/Range");
 /// Transactions.
 pub const TXN: Method = Method::unary("/etcdserverpb.KV/Txn");
+/// Compaction.
+pub const COMPACT: Method = Method::unary("/etcdserverpb.KV/Compact");
 /// Watches.
 pub const WATCH: Method = Method::subscription("/etcdserverpb.Watch/Watch");
 /// Grants a lease.
@@ -70,6 +72,12 @@ pub fn put_with_lease(out: &mut Vec<u8>, key: &[u8], value: &[u8], lease: u64) {
 /// Appends a `TxnRequest`: if the key was last written at `revision` (0: if it does not exist), write it, else read it.
 /// `lease` 0 is none.
 pub fn guarded_put(out: &mut Vec<u8>, key: &[u8], revision: u64, value: &[u8], lease: u64) {
+    put_if(out, key, revision, value, lease);
+    otherwise_read(out, key);
+}
+
+/// Like [`guarded_put`], but reads nothing if the guard fails.
+pub fn put_if(out: &mut Vec<u8>, key: &[u8], revision: u64, value: &[u8], lease: u64) {
     guarded(out, key, revision, |operation| {
         nested(operation, 2, |request| match lease {
             0 => put(request, key, value),
@@ -83,6 +91,7 @@ pub fn guarded_delete(out: &mut Vec<u8>, key: &[u8], revision: u64) {
     guarded(out, key, revision, |operation| {
         nested(operation, 3, |request| bytes(request, 1, key));
     });
+    otherwise_read(out, key);
 }
 
 fn guarded(out: &mut Vec<u8>, key: &[u8], revision: u64, then: impl FnOnce(&mut Vec<u8>)) {
@@ -93,6 +102,9 @@ fn guarded(out: &mut Vec<u8>, key: &[u8], revision: u64, then: impl FnOnce(&mut 
         number(compare, 6, revision);
     });
     nested(out, 2, then);
+}
+
+fn otherwise_read(out: &mut Vec<u8>, key: &[u8]) {
     nested(out, 3, |operation| {
         nested(operation, 1, |request| bytes(request, 1, key));
     });
@@ -103,6 +115,11 @@ pub fn put_in_txn(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     nested(out, 2, |operation| {
         nested(operation, 2, |request| put(request, key, value))
     });
+}
+
+/// Appends a `CompactionRequest` that does not wait for the physical compaction.
+pub fn compact(out: &mut Vec<u8>, revision: u64) {
+    number(out, 1, revision);
 }
 
 /// Appends a `LeaseGrantRequest`; `id` 0 lets the server choose.
@@ -199,9 +216,62 @@ pub fn events(answer: &[u8]) -> impl Iterator<Item = Event<'_>> {
     })
 }
 
+/// The fields of a `KeyValue` that the benchmark needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pair<'a> {
+    pub key: &'a [u8],
+    pub mod_revision: u64,
+    pub value: &'a [u8],
+}
+
+impl<'a> Pair<'a> {
+    fn read(message: &'a [u8]) -> Self {
+        let mut pair = Self::default();
+        for field in fields(message) {
+            match field {
+                (1, Field::Bytes(key)) => pair.key = key,
+                (3, Field::Number(revision)) => pair.mod_revision = revision,
+                (5, Field::Bytes(value)) => pair.value = value,
+                _ => {}
+            }
+        }
+        pair
+    }
+}
+
+/// An event of a watch with `prev_kv`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Change<'a> {
+    pub is_delete: bool,
+    pub pair: Pair<'a>,
+    /// The mod revision of the previous pair; 0 if the key was created.
+    pub previous_revision: u64,
+}
+
+/// Like [`events`], with their types, keys and previous revisions.
+pub fn changes(answer: &[u8]) -> impl Iterator<Item = Change<'_>> {
+    all_bytes(answer, 11).map(|event| {
+        let mut change = Change::default();
+        for field in fields(event) {
+            match field {
+                (1, Field::Number(kind)) => change.is_delete = kind == 1,
+                (2, Field::Bytes(pair)) => change.pair = Pair::read(pair),
+                (3, Field::Bytes(previous)) => change.previous_revision = find_number(previous, 3),
+                _ => {}
+            }
+        }
+        change
+    })
+}
+
+/// The pair that a guarded transaction has read in its other branch; empty when there was none.
+pub fn found_pair(answer: &[u8]) -> Pair<'_> {
+    Pair::read(find_bytes(find_bytes(find_bytes(answer, 3), 1), 2))
+}
+
 /// The mod revision of the pair that a guarded transaction has read in its other branch; 0 when there was none.
 pub fn found_revision(answer: &[u8]) -> u64 {
-    find_number(find_bytes(find_bytes(find_bytes(answer, 3), 1), 2), 3)
+    found_pair(answer).mod_revision
 }
 
 /// `header.revision` of any response; 0 when it is missing.

@@ -128,9 +128,14 @@ impl Bench<'_> {
         targets.try_for_each(|target| self.foreground.block_on(target.log_in()))
     }
 
+    fn connections_of(&self, clients: usize) -> usize {
+        self.arguments
+            .even_connections_of(clients, self.targets[0].addresses.len())
+    }
+
     /// Host and port of each of the connections of `clients` clients.
     fn places(&self, target: &Target, clients: usize) -> Result<Vec<Address>, CommandError> {
-        let connections = target.connections(self.arguments.target, self.arguments.connections_of(clients));
+        let connections = target.connections(self.arguments.target, self.connections_of(clients));
         self.foreground.block_on(connections)
     }
 
@@ -230,7 +235,7 @@ impl Bench<'_> {
         Cell {
             workload,
             clients,
-            connections: self.arguments.connections_of(clients),
+            connections: self.connections_of(clients),
             sides: sides.collect(),
             ratios,
         }

@@ -5,6 +5,7 @@ use std::time::Instant;
 use super::BenchArguments;
 use super::disturbance::Disturbance;
 use super::flags::Word;
+use super::target::Receiver;
 use super::watchers::Watching;
 use super::workload::kind::Kind;
 use super::workload::values::Values;
@@ -75,6 +76,15 @@ impl BenchArguments {
     /// Connections for this many clients.
     pub fn connections_of(&self, clients: usize) -> usize {
         connections(self.connections, clients)
+    }
+
+    /// The same, but with `--target any` the default is rounded up, so that all members get the same share of the clients.
+    pub(crate) fn even_connections_of(&self, clients: usize, members_count: usize) -> usize {
+        let count = self.connections_of(clients);
+        match (self.target, self.connections) {
+            (Receiver::Any, None) => count.next_multiple_of(members_count).min(clients),
+            _ => count,
+        }
     }
 
     /// Connections for this many watchers.
@@ -223,6 +233,14 @@ mod tests {
         assert_eq!(kube.disturbances(), [Disturbance::Compaction]);
         assert_eq!(kube.watching(shapes[0]).ranges.len(), 2);
         assert_eq!(arguments(&["slow-watcher"]).shapes().expect("possible"), []);
+    }
+
+    #[test]
+    fn all_members_get_the_same_number_of_connections() {
+        let counts = |words| [1, 64, 1024].map(|clients| arguments(words).even_connections_of(clients, 3));
+        assert_eq!(counts(&[]), [1, 4, 16]);
+        assert_eq!(counts(&["--target=any"]), [1, 6, 18]);
+        assert_eq!(counts(&["--target=any", "--connections=4"]), [1, 4, 4]);
     }
 
     #[test]

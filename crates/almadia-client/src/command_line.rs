@@ -14,8 +14,9 @@ use crate::read;
 /// Flags that etcdctl lacks. After the command of `lock` they belong to that command.
 const ALMADIA_FLAGS: [&str; 4] = ["-o", "--output", "--timeout", "--wait"];
 
-/// Commands that etcdctl lacks and that would make its `t` for `txn` and `u` for `user` ambiguous.
-const UNABBREVIATED: [&str; 2] = ["top", "undo"];
+/// Commands that etcdctl lacks and that would make its `t` for `txn` and `u` for `user` ambiguous, or hide the workload in
+/// `bench kube`.
+const UNABBREVIATED: [&str; 3] = ["top", "undo", "kubernetes"];
 
 /// A command line in clap's form.
 #[derive(Debug, PartialEq, Eq)]

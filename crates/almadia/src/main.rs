@@ -106,7 +106,7 @@ Examples:
     /// Return keys or a Kubernetes namespace to an earlier state.
     Undo(Box<almadia_backup::UndoArguments>),
     /// Benchmark an Almadia or etcd cluster, or compare two clusters.
-    Bench(Box<almadia_bench::BenchArguments>),
+    Bench(Box<almadia_bench::BenchCommand>),
     /// Generate and inspect TLS certificates.
     #[command(subcommand)]
     Cert(cert::CertCommand),
@@ -168,7 +168,7 @@ fn run(program: Program) -> ExitCode {
         }
         Command::History(arguments) => almadia_backup::run_history(&arguments, &program.global, log_in),
         Command::Undo(arguments) => almadia_backup::run_undo(&arguments, &program.global, log_in),
-        Command::Bench(arguments) => almadia_bench::run_as(&arguments, &program.global, &program.login),
+        Command::Bench(command) => command.run(&program.global, &program.login),
         Command::Backup(arguments) => almadia_backup::run(&arguments, &program.global, &program.login),
         Command::RenewSecrets(arguments) => almadia_client::finish(renew_secrets::run(arguments)),
         Command::ManPages { directory } => {
@@ -197,6 +197,12 @@ mod tests {
         Program::command().debug_assert();
         Etcdutl::command().debug_assert();
         command_line::lenient(Program::command(), Dialect::Etcd).debug_assert();
+    }
+
+    #[test]
+    fn the_workload_kube_does_not_abbreviate_the_command_kubernetes() {
+        let words = ["bench".into(), "kube".into()];
+        assert!(command_line::normalize(&Program::command(), &words, Dialect::Etcd).is_none());
     }
 
     /// Promise: flags of the client may stand before or after the command.

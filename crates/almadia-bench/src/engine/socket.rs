@@ -2,7 +2,7 @@
 //!
 //! One read takes everything that has arrived, and one write sends everything that is queued. It waits only while connecting.
 
-use std::io::{Error, ErrorKind, Read, Write};
+use std::io::{BufReader, Error, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
@@ -61,7 +61,8 @@ enum Wire {
 /// A socket with TLS.
 #[derive(Debug)]
 struct Secured {
-    stream: TcpStream,
+    /// Buffered, because rustls reads only 4 KiB at a time.
+    stream: BufReader<TcpStream>,
     session: rustls::ClientConnection,
 }
 
@@ -155,7 +156,7 @@ impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.wire {
             Wire::Plain(stream) => stream.as_fd(),
-            Wire::Tls(secured) => secured.stream.as_fd(),
+            Wire::Tls(secured) => secured.stream.get_ref().as_fd(),
         }
     }
 }
@@ -217,6 +218,7 @@ fn shake_hands(mut stream: TcpStream, address: &Address) -> std::io::Result<Secu
                 .map_or(failure, Error::other)
         })?;
     }
+    let stream = BufReader::with_capacity(READ_BYTES / 2, stream);
     Ok(Secured { stream, session })
 }
 
@@ -260,7 +262,7 @@ impl Wire {
 impl Secured {
     fn push(&mut self) -> std::io::Result<()> {
         while self.session.wants_write() {
-            match self.session.write_tls(&mut self.stream) {
+            match self.session.write_tls(self.stream.get_mut()) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 written => written.map(|_| ())?,
             }
@@ -268,17 +270,26 @@ impl Secured {
         Ok(())
     }
 
-    /// The decrypted data that have arrived; "would block" when there are none.
+    /// The decrypted data that have arrived; "would block" when there are none. Unless it fills `into`, no complete record stays
+    /// in a buffer, where `poll` would not see it.
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        loop {
-            match self.session.reader().read(into) {
+        let mut len = 0;
+        while len < into.len() {
+            match self.session.reader().read(&mut into[len..]) {
+                Ok(0) => break,
+                Ok(more) => {
+                    len += more;
+                    continue;
+                }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                read => return read,
+                Err(error) => return Err(error),
             }
-            if self.session.read_tls(&mut self.stream)? == 0 {
-                return Ok(0);
+            let is_drained = len > 0 && self.stream.buffer().is_empty();
+            if is_drained || self.session.read_tls(&mut self.stream)? == 0 {
+                break;
             }
             self.session.process_new_packets().map_err(Error::other)?;
         }
+        Ok(len)
     }
 }

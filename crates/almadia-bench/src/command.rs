@@ -1,0 +1,62 @@
+//! Parses and runs the whole command line of `almadia bench`.
+//!
+//! `BenchArguments` and `Special` are exhaustive public types, so further subcommands are added here.
+
+use std::process::ExitCode;
+
+use almadia_client::global::Global;
+use almadia_client::login::LoginArguments;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+
+use crate::BenchArguments;
+use crate::kubernetes::{self, KubernetesArguments};
+
+const KUBERNETES: &str = "kubernetes";
+
+/// The arguments of `almadia bench`, with all its subcommands.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BenchCommand(Selection);
+
+#[derive(Clone, Debug)]
+enum Selection {
+    Workloads(Box<BenchArguments>),
+    Kubernetes(KubernetesArguments),
+}
+
+impl BenchCommand {
+    /// Runs the benchmark as a user that needs read and write permission for the prefix `almadia-bench`.
+    pub fn run(&self, global: &Global, login: &LoginArguments) -> ExitCode {
+        match &self.0 {
+            Selection::Workloads(arguments) => crate::run_as(arguments, global, login),
+            Selection::Kubernetes(arguments) => {
+                crate::finish(kubernetes::run(arguments, global, login), global)
+            }
+        }
+    }
+}
+
+impl Args for BenchCommand {
+    fn augment_args(command: Command) -> Command {
+        BenchArguments::augment_args(command)
+            .subcommand(KubernetesArguments::augment_args(Command::new(KUBERNETES)))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for BenchCommand {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(match matches.subcommand_matches(KUBERNETES) {
+            Some(matches) => Selection::Kubernetes(KubernetesArguments::from_arg_matches(matches)?),
+            None => Selection::Workloads(Box::new(BenchArguments::from_arg_matches(matches)?)),
+        }))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}

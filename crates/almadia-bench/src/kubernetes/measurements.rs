@@ -1,0 +1,238 @@
+//! Collects latencies and counts, for each interval and for the whole run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+
+/// Longer latencies count as this.
+const LATENCY_US_MAX: u64 = 3_600_000_000;
+/// Further texts of errors count as "other".
+const ERROR_KINDS_MAX: usize = 32;
+
+/// A row of the report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RequestKind {
+    NodeLeaseUpdate,
+    PodCreate,
+    PodUpdate,
+    PodDelete,
+    EventCreate,
+    Get,
+    LeaseGrant,
+    Compaction,
+}
+
+impl RequestKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NodeLeaseUpdate => "node_lease_update",
+            Self::PodCreate => "pod_create",
+            Self::PodUpdate => "pod_update",
+            Self::PodDelete => "pod_delete",
+            Self::EventCreate => "event_create",
+            Self::Get => "get",
+            Self::LeaseGrant => "lease_grant",
+            Self::Compaction => "compaction",
+        }
+    }
+
+    /// Whether it is a guarded write.
+    pub fn is_write(self) -> bool {
+        !matches!(self, Self::Get | Self::LeaseGrant | Self::Compaction)
+    }
+}
+
+/// How a request has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Completion {
+    Succeeded,
+    /// No attempt succeeded in time.
+    Failed,
+    /// It was never sent, because the backlog was too long.
+    Dropped,
+}
+
+/// The measurements of a span of time. Requests count when they end.
+pub struct Period {
+    pub start: Duration,
+    pub end: Duration,
+    /// Includes the time until a request failed or was dropped, so that giving up cannot improve a percentile.
+    pub latencies_us: BTreeMap<RequestKind, Histogram<u64>>,
+    pub watch_lags_us: Histogram<u64>,
+    /// Acknowledged guarded writes.
+    pub writes_count: u64,
+    pub compactions_count: u64,
+    pub events_count: u64,
+    pub conflicts_count: u64,
+    pub failed_count: u64,
+    pub dropped_count: u64,
+    /// The longest time without an acknowledged write.
+    pub gap_max: Duration,
+    /// Failed attempts and interrupted watches, by reason.
+    pub errors: BTreeMap<String, u64>,
+}
+
+impl Period {
+    fn new(start: Duration) -> Self {
+        Self {
+            start,
+            end: start,
+            latencies_us: BTreeMap::new(),
+            watch_lags_us: histogram(),
+            writes_count: 0,
+            compactions_count: 0,
+            events_count: 0,
+            conflicts_count: 0,
+            failed_count: 0,
+            dropped_count: 0,
+            gap_max: Duration::ZERO,
+            errors: BTreeMap::new(),
+        }
+    }
+
+    /// The latencies of all guarded writes.
+    pub fn write_latencies_us(&self) -> Histogram<u64> {
+        let writes = self.latencies_us.iter().filter(|(kind, _)| kind.is_write());
+        writes.fold(histogram(), |sum, (_, latencies)| sum + latencies)
+    }
+
+    pub fn writes_per_second(&self) -> f64 {
+        self.writes_count as f64 / (self.end - self.start).as_secs_f64()
+    }
+
+    fn append(&mut self, next: &Self) {
+        self.end = next.end;
+        for (kind, latencies) in &next.latencies_us {
+            *self.latencies_us.entry(*kind).or_insert_with(histogram) += latencies;
+        }
+        self.watch_lags_us += &next.watch_lags_us;
+        self.writes_count += next.writes_count;
+        self.compactions_count += next.compactions_count;
+        self.events_count += next.events_count;
+        self.conflicts_count += next.conflicts_count;
+        self.failed_count += next.failed_count;
+        self.dropped_count += next.dropped_count;
+        self.gap_max = self.gap_max.max(next.gap_max);
+        for (reason, count) in &next.errors {
+            self.add_errors(reason, *count);
+        }
+    }
+
+    fn add_errors(&mut self, reason: &str, count: u64) {
+        let is_listed = self.errors.len() < ERROR_KINDS_MAX || self.errors.contains_key(reason);
+        *self
+            .errors
+            .entry(if is_listed { reason } else { "other" }.to_owned())
+            .or_default() += count;
+    }
+}
+
+/// The measurements of a run.
+pub struct Measurements {
+    /// All finished intervals.
+    pub total: Period,
+    interval: Period,
+    /// When a write was last acknowledged; `None` once no more writes are expected.
+    last_write: Option<Duration>,
+}
+
+impl Measurements {
+    pub fn new() -> Self {
+        Self {
+            total: Period::new(Duration::ZERO),
+            interval: Period::new(Duration::ZERO),
+            last_write: Some(Duration::ZERO),
+        }
+    }
+
+    pub fn record_request(
+        &mut self,
+        kind: RequestKind,
+        completion: Completion,
+        due: Duration,
+        now: Duration,
+    ) {
+        let latencies = self.interval.latencies_us.entry(kind).or_insert_with(histogram);
+        latencies.saturating_record(now.saturating_sub(due).as_micros() as u64);
+        match completion {
+            Completion::Succeeded if kind.is_write() => {
+                self.interval.writes_count += 1;
+                self.record_gap(now);
+                self.last_write = Some(now);
+            }
+            Completion::Succeeded => {
+                self.interval.compactions_count += u64::from(kind == RequestKind::Compaction)
+            }
+            Completion::Failed => self.interval.failed_count += 1,
+            Completion::Dropped => self.interval.dropped_count += 1,
+        }
+    }
+
+    /// A deletion has no `lag`, because it has no value with a stamp.
+    pub fn record_event(&mut self, lag: Option<Duration>) {
+        self.interval.events_count += 1;
+        if let Some(lag) = lag {
+            self.interval
+                .watch_lags_us
+                .saturating_record(lag.as_micros() as u64);
+        }
+    }
+
+    pub fn record_conflict(&mut self) {
+        self.interval.conflicts_count += 1;
+    }
+
+    pub fn record_error(&mut self, reason: &str) {
+        self.interval.add_errors(reason, 1);
+    }
+
+    /// Ends the last gap, so that the wait for the watchers does not count as one.
+    pub fn end_writes(&mut self, now: Duration) {
+        self.record_gap(now);
+        self.last_write = None;
+    }
+
+    /// Adds the current interval to the total, and returns it.
+    pub fn end_interval(&mut self, now: Duration) -> Period {
+        self.record_gap(now);
+        self.interval.end = now;
+        self.total.append(&self.interval);
+        std::mem::replace(&mut self.interval, Period::new(now))
+    }
+
+    fn record_gap(&mut self, now: Duration) {
+        let gap = now.saturating_sub(self.last_write.unwrap_or(now));
+        self.interval.gap_max = self.interval.gap_max.max(gap);
+    }
+}
+
+fn histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1, LATENCY_US_MAX, 2).expect("the bounds are valid")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_acknowledged_write_ends_a_gap() {
+        let at = Duration::from_secs;
+        let mut measurements = Measurements::new();
+        measurements.record_request(RequestKind::PodUpdate, Completion::Succeeded, at(0), at(1));
+        measurements.record_request(RequestKind::Get, Completion::Succeeded, at(1), at(2));
+        measurements.record_request(RequestKind::PodUpdate, Completion::Dropped, at(1), at(3));
+        assert_eq!(measurements.end_interval(at(4)).gap_max, at(3));
+        measurements.end_writes(at(6));
+        measurements.end_interval(at(20));
+        let total = measurements.total;
+        assert_eq!(
+            (
+                total.gap_max,
+                total.writes_count,
+                total.write_latencies_us().len()
+            ),
+            (at(5), 1, 2)
+        );
+    }
+}

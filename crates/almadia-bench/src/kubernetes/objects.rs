@@ -1,0 +1,134 @@
+//! Defines the keys, numbers and values of the simulated Kubernetes objects.
+
+use super::KubernetesArguments;
+use crate::workload::values::{Random, Values};
+use crate::workload::{self, STAMP_BYTES};
+
+/// The prefix of all objects.
+pub const PREFIX: &[u8] = b"almadia-bench-kubernetes/";
+/// The first key after them.
+pub const PREFIX_END: &[u8] = b"almadia-bench-kubernetes0";
+
+const PODS_PER_NODE: u64 = 2;
+const NODE_LEASE_BYTES: usize = 600;
+const EVENT_BYTES: usize = 500;
+/// The length of the number that `workload::key` writes.
+const NUMBER_DIGITS: usize = 10;
+
+/// A kind of object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource {
+    NodeLease,
+    Pod,
+    Event,
+    /// Is listed and read, but never changed.
+    Filler,
+}
+
+impl Resource {
+    /// The resources that exist before the load starts.
+    pub const PRELOADED: [Self; 3] = [Self::Filler, Self::Pod, Self::NodeLease];
+
+    fn prefix(self) -> &'static [u8] {
+        match self {
+            Self::NodeLease => b"almadia-bench-kubernetes/leases/node-",
+            Self::Pod => b"almadia-bench-kubernetes/pods/default/pod-",
+            Self::Event => b"almadia-bench-kubernetes/events/default/pod-",
+            Self::Filler => b"almadia-bench-kubernetes/secrets/default/",
+        }
+    }
+
+    /// The number of preloaded objects.
+    pub fn count(self, arguments: &KubernetesArguments) -> u64 {
+        match self {
+            Self::NodeLease => arguments.nodes,
+            Self::Pod => arguments.nodes * PODS_PER_NODE,
+            Self::Event => 0,
+            Self::Filler => arguments
+                .objects
+                .saturating_sub(arguments.nodes * (1 + PODS_PER_NODE)),
+        }
+    }
+
+    pub fn value_bytes(self, arguments: &KubernetesArguments) -> usize {
+        match self {
+            Self::NodeLease => NODE_LEASE_BYTES,
+            Self::Pod => arguments.pod_bytes as usize,
+            Self::Event => EVENT_BYTES,
+            Self::Filler => arguments.object_bytes as usize,
+        }
+    }
+
+    /// Replaces `key` with an object's key. Like a generated name it has a random suffix, which limits prefix compression.
+    pub fn write_key(self, number: u64, key: &mut Vec<u8>) {
+        key.clear();
+        workload::key(key, self.prefix(), number);
+        key.push(b'-');
+        key.extend(Random(number).next().to_le_bytes().map(|byte| b'a' + byte % 26));
+    }
+
+    pub fn key(self, number: u64) -> Vec<u8> {
+        let mut key = Vec::new();
+        self.write_key(number, &mut key);
+        key
+    }
+
+    /// The number in a key; `None` for a key of another resource.
+    pub fn number_of(self, key: &[u8]) -> Option<u64> {
+        let digits = key.strip_prefix(self.prefix())?.get(..NUMBER_DIGITS)?;
+        str::from_utf8(digits).ok()?.parse().ok()
+    }
+}
+
+/// The mod revisions of the objects that change, as an API server caches them; 0 for an object that does not exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RevisionCache {
+    node_leases: Vec<u64>,
+    pods: Vec<u64>,
+}
+
+impl RevisionCache {
+    pub fn new(arguments: &KubernetesArguments) -> Self {
+        Self {
+            node_leases: vec![0; Resource::NodeLease.count(arguments) as usize],
+            pods: vec![0; Resource::Pod.count(arguments) as usize],
+        }
+    }
+
+    pub fn get(&mut self, resource: Resource, number: u64) -> u64 {
+        self.slot(resource, number).map_or(0, |revision| *revision)
+    }
+
+    /// Does nothing for an object that is never updated.
+    pub fn set(&mut self, resource: Resource, number: u64, revision: u64) {
+        if let Some(slot) = self.slot(resource, number) {
+            *slot = revision;
+        }
+    }
+
+    fn slot(&mut self, resource: Resource, number: u64) -> Option<&mut u64> {
+        match resource {
+            Resource::NodeLease => self.node_leases.get_mut(number as usize),
+            Resource::Pod => self.pods.get_mut(number as usize),
+            Resource::Event | Resource::Filler => None,
+        }
+    }
+}
+
+/// Fills a value with `stamp` and random bytes. A compressible value is half random, so it cannot compress better than 2:1.
+pub fn fill_value(value: &mut [u8], stamp: u64, is_compressible: bool, random: &mut Random) {
+    let constant_len = if is_compressible {
+        value.len() / 2
+    } else {
+        STAMP_BYTES
+    };
+    let (constant, rest) = value.split_at_mut(constant_len);
+    constant.fill(b' ');
+    constant[..STAMP_BYTES].copy_from_slice(&stamp.to_le_bytes());
+    Values::Random.fill(random, rest);
+}
+
+/// The stamp of a value; 0 if the value is too short.
+pub fn stamp_of(value: &[u8]) -> u64 {
+    value.first_chunk().map_or(0, |stamp| u64::from_le_bytes(*stamp))
+}
