@@ -349,6 +349,11 @@ pub trait ClusterBackend {
     /// Whether this member is a learner; asked at every request, so it must be cheap.
     fn is_learner(&self) -> bool;
 
+    /// Whether this member serves only what etcd's learners serve, unlike a read replica. It must be cheap too.
+    fn is_restricted_learner(&self) -> bool {
+        self.is_learner()
+    }
+
     /// A peer that runs a release with fewer commands than this one, or does not answer.
     fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {
         async { None }
@@ -423,6 +428,10 @@ impl ClusterBackend for Member {
 
     fn is_learner(&self) -> bool {
         Self::is_learner(self)
+    }
+
+    fn is_restricted_learner(&self) -> bool {
+        Self::is_restricted_learner(self)
     }
 
     fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {

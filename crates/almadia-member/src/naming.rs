@@ -11,6 +11,9 @@ pub const MEMBERS_MAX: u32 = 9;
 /// The ordinal's place in a pattern.
 const PLACE: &str = "%d";
 
+/// Separates the set's name from the ordinal in the name of a read replica.
+const REPLICA_INFIX: &str = "-replica-";
+
 /// A family of names and addresses. Equal on all members of a set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
@@ -74,24 +77,35 @@ impl Naming {
         Ok(naming)
     }
 
+    /// Returns the family of the voters that the read replica `own_name` belongs to, and the replica's ordinal.
+    ///
+    /// # Errors
+    /// [`NamingError`].
+    pub fn for_replica(own_name: &str, pattern: &str) -> Result<(Self, u32), NamingError> {
+        let voter = match split(first_label(pattern)) {
+            Some((before, after)) => format!("{before}0{after}"),
+            None => format!("{}-0", set_of_replica(own_name)?),
+        };
+        let naming = Self::new(&voter, pattern)?;
+        let ordinal = naming.parse_replica(own_name)?;
+        Ok((naming, ordinal))
+    }
+
+    /// The ordinal in the name of a read replica of this set, which is `SET-replica-N`.
+    pub fn replica_ordinal(&self, name: &str) -> Option<u32> {
+        self.parse_replica(name).ok()
+    }
+
+    fn parse_replica(&self, name: &str) -> Result<u32, NamingError> {
+        parse_ordinal(name, &format!("{}{REPLICA_INFIX}", self.set_name()), "")
+    }
+
     /// The ordinal in a name of this family.
     ///
     /// # Errors
     /// [`NamingError::Name`] or [`NamingError::TooHigh`].
     pub fn own(&self, name: &str) -> Result<u32, NamingError> {
-        let wrong = || NamingError::Name {
-            name: name.to_owned(),
-            expected: format!("{}{PLACE}{}", self.name.0, self.name.1),
-        };
-        let (before, after) = &self.name;
-        let digits = name.strip_prefix(before.as_str());
-        let digits = digits.and_then(|rest| rest.strip_suffix(after.as_str()));
-        let ordinal = digits.and_then(number).ok_or_else(wrong)?;
-        let low = u32::try_from(ordinal).ok().filter(|low| *low < MEMBERS_MAX);
-        low.ok_or_else(|| NamingError::TooHigh {
-            name: name.to_owned(),
-            ordinal,
-        })
+        parse_ordinal(name, &self.name.0, &self.name.1)
     }
 
     /// The ordinal in a name, if the name is one of this family.
@@ -132,6 +146,34 @@ pub fn before_ordinal(name: &str) -> Result<String, NamingError> {
     let (before, digits) = name.rsplit_once('-').ok_or_else(wrong)?;
     number(digits).filter(|_| !before.is_empty()).ok_or_else(wrong)?;
     Ok(format!("{before}-"))
+}
+
+/// The name of the set that a read replica belongs to, by the replica's name.
+///
+/// # Errors
+/// [`NamingError::Name`].
+pub fn set_of_replica(name: &str) -> Result<&str, NamingError> {
+    let set = name.rsplit_once(REPLICA_INFIX).map(|(set, _)| set);
+    set.filter(|set| !set.is_empty())
+        .ok_or_else(|| NamingError::Name {
+            name: name.to_owned(),
+            expected: format!("NAME{REPLICA_INFIX}{PLACE}"),
+        })
+}
+
+fn parse_ordinal(name: &str, before: &str, after: &str) -> Result<u32, NamingError> {
+    let wrong = || NamingError::Name {
+        name: name.to_owned(),
+        expected: format!("{before}{PLACE}{after}"),
+    };
+    let digits = name.strip_prefix(before);
+    let digits = digits.and_then(|rest| rest.strip_suffix(after));
+    let ordinal = digits.and_then(number).ok_or_else(wrong)?;
+    let low = u32::try_from(ordinal).ok().filter(|low| *low < MEMBERS_MAX);
+    low.ok_or_else(|| NamingError::TooHigh {
+        name: name.to_owned(),
+        ordinal,
+    })
 }
 
 /// The text before and after the ordinal's place; `None` unless there is one place and no other percent sign.

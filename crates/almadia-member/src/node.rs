@@ -23,6 +23,7 @@ use crate::identity::{Identity, IdentityError};
 use crate::limits::Limits;
 use crate::member::Member;
 use crate::membership::ChangeRules;
+use crate::membership::read_replica::ReadReplica;
 use crate::membership::reconcile::{EligibleMembers, Reconciling};
 use crate::naming::Naming;
 use crate::start::MemberOptions;
@@ -196,6 +197,7 @@ pub struct Opened {
     recovery: Option<Recovery>,
     published_name: Option<String>,
     start_options: StartOptions,
+    is_read_replica: bool,
 }
 
 /// A member that peers can reach, and that asks them for a cluster.
@@ -242,6 +244,20 @@ impl Opened {
         self
     }
 
+    /// Sets `--read-replica`: the member serves all requests as a learner. In a set, its name must be that of a replica
+    /// ([`Naming::replica_ordinal`]), and the target size that it starts with is the number of replicas.
+    #[must_use]
+    pub fn with_read_replica(mut self, is_read_replica: bool) -> Self {
+        self.is_read_replica = is_read_replica;
+        self
+    }
+
+    fn replica_ordinal(&self) -> Option<u32> {
+        let set = self.options.set.as_ref().filter(|_| self.is_read_replica)?;
+        set.replica_ordinal(&self.options.name)
+            .filter(|_| self.options.is_unattended)
+    }
+
     /// Makes the member reachable: [`Joining::acceptor`] takes the connections of peers, `network` dials them.
     ///
     /// # Errors
@@ -286,6 +302,7 @@ impl Joining {
         mut storage: Box<dyn StorageDriver>,
     ) -> Result<Node, NodeError> {
         let identity = self.join(&*target_size).await?;
+        let replica_ordinal = self.opened.replica_ordinal();
         let Opened {
             options,
             disk,
@@ -294,6 +311,7 @@ impl Joining {
             recovery,
             published_name,
             start_options,
+            is_read_replica,
             ..
         } = self.opened;
         peer_identity.belongs_to(identity.cluster, identity.member);
@@ -319,12 +337,18 @@ impl Joining {
         let member = Member::start_with(parts, start_options).await?;
         peer_identity.require_version(member.reads_cluster_version());
         member.check_changes_by(options.change_rules);
+        let mut wished = target_size.size();
+        if is_read_replica {
+            member.serve_as(ReadReplica::new(replica_ordinal, wished));
+            // A replica does not know the target size of the voters.
+            wished = watch::channel(None).1;
+        }
         if options.is_unattended {
             member.reconcile(Reconciling {
                 roll: options
                     .set
                     .map_or(EligibleMembers::List(options.initial), EligibleMembers::Set),
-                wished: target_size.size(),
+                wished,
             });
         }
         self.acceptor.hand_over(&member);
@@ -347,8 +371,14 @@ impl Joining {
         }
         let set = opened.options.set.as_ref();
         if let Some(naming) = set.filter(|_| !opened.identity.is_founded()) {
-            // Members that are no founders may know of a cluster.
-            bootstrap.ask_also(naming.first(known(target_size).await));
+            let size = known(target_size).await;
+            match opened.replica_ordinal() {
+                // It would leave again at once.
+                Some(ordinal) if ordinal >= size => wait_until_included(target_size, ordinal).await,
+                Some(_) => {}
+                // Members that are no founders may know of a cluster.
+                None => bootstrap.ask_also(naming.first(size)),
+            }
         }
         // In a set, which ends the task with a start that is given up.
         let mut tasks = JoinSet::new();
@@ -400,6 +430,7 @@ impl Node {
             recovery,
             published_name: None,
             start_options: StartOptions::default(),
+            is_read_replica: false,
         })
     }
 
@@ -445,7 +476,7 @@ impl Node {
                 () = self.member.is_wanted(), if !planted(Bug::ScaleDownNeverCancelled) => {}
                 () = late => warn!(
                     target_size = self.member.wished_size(),
-                    "timed out waiting to be removed from the cluster; stopping anyway. This member \
+                    "timed out waiting to be removed from the cluster; stopping anyway. A voter \
                      counts toward the quorum until it is removed"
                 ),
             }
@@ -548,6 +579,22 @@ async fn known(target_size: &dyn TargetSize) -> u32 {
         }
     };
     size.unwrap_or(0)
+}
+
+async fn wait_until_included(target_size: &dyn TargetSize, ordinal: u32) {
+    warn!(
+        ordinal,
+        "waiting for the target size to include this read replica; check --target-size"
+    );
+    if target_size
+        .size()
+        .wait_for(|size| *size > Some(ordinal))
+        .await
+        .is_err()
+    {
+        // No task is left that could change it.
+        std::future::pending::<()>().await;
+    }
 }
 
 fn draw_from(random: &Random) -> Box<dyn FnMut() -> u64 + Send> {

@@ -129,6 +129,7 @@ pub struct CheckedConfig {
     pub(crate) start_warnings: Vec<String>,
     pub(crate) force_new_cluster: ForceNewCluster,
     pub(crate) leader_priority: u32,
+    pub(crate) is_read_replica: bool,
     pub(crate) cluster_version_max: ClusterVersion,
     /// `--name`, where DNS discovery has replaced the name in `config`.
     pub(crate) published_name: Option<String>,
@@ -142,6 +143,7 @@ impl CheckedConfig {
             start_warnings: Vec::new(),
             force_new_cluster: ForceNewCluster::default(),
             leader_priority: 0,
+            is_read_replica: false,
             cluster_version_max: ClusterVersion::LATEST,
             published_name: None,
         }
@@ -158,6 +160,13 @@ impl CheckedConfig {
     #[must_use]
     pub fn with_max_cluster_version(mut self, version: ClusterVersion) -> Self {
         self.cluster_version_max = version;
+        self
+    }
+
+    /// The same with `--read-replica`: the member serves all client requests although it is a learner.
+    #[must_use]
+    pub fn with_read_replica(mut self, is_read_replica: bool) -> Self {
+        self.is_read_replica = is_read_replica;
         self
     }
 
@@ -287,7 +296,9 @@ impl ServerConfig {
     /// The first thing that is wrong.
     pub fn check(&self) -> Result<CheckedConfig, ConfigError> {
         check_name(&self.name)?;
-        if let Some(ordinals) = &self.ordinals {
+        if let Some(ordinals) = &self.ordinals
+            && !self.is_replica_of_set()
+        {
             ordinals.check().map_err(|reason| ConfigError::Ordinal {
                 name: self.name.clone(),
                 reason,
@@ -323,6 +334,13 @@ impl ServerConfig {
     /// The timers of consensus.
     pub fn settings(&self) -> Settings {
         Settings::from_etcd(self.election_ms, self.heartbeat_ms)
+    }
+
+    /// True for a read replica of a set. Its ordinal and target size count replicas, so `--cluster-size` does not limit them.
+    pub(crate) fn is_replica_of_set(&self) -> bool {
+        self.ordinals
+            .as_ref()
+            .is_some_and(|set| set.naming.replica_ordinal(&self.name).is_some())
     }
 
     /// The first members, or all that a set can have.

@@ -279,6 +279,7 @@ impl Server {
         let options = node_options(config, peers, &budgets);
         let opened = Node::open_with(options, disk.clone(), random, &checked.force_new_cluster)?
             .with_published_name(checked.published_name.clone())
+            .with_read_replica(checked.is_read_replica)
             .with_wall_clock(Arc::new(unix_time_ms))
             .with_max_cluster_version(checked.cluster_version_max);
         // Only now, so that a directory with an unusable identity stays unchanged.

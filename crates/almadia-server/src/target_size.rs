@@ -10,6 +10,7 @@ pub use crate::released::WishedSize;
 pub use statefulset::{size_after, size_of};
 
 use crate::config::{Ordinals, ServerConfig, TargetSizeSource};
+use almadia_member::naming::MEMBERS_MAX;
 use almadia_member::node::TargetSize;
 use std::pin::Pin;
 use std::time::Duration;
@@ -32,6 +33,7 @@ impl TargetSizeWatch {
     /// The size that a member is configured with: without ordinals it is that of `--initial-cluster`.
     pub(crate) fn new(config: &ServerConfig) -> Self {
         match &config.ordinals {
+            Some(ordinals) if config.is_replica_of_set() => Self::of(ordinals.wished.clone(), MEMBERS_MAX),
             Some(ordinals) => Self::follow(ordinals),
             None => Self::fixed(u32::try_from(config.initial_cluster.len()).expect("a handful of members")),
         }

@@ -157,7 +157,7 @@ impl<B: Backend> Shared<B> {
 
     /// Rejects a request while this member is a learner, unless learners serve it: a learner may be far behind.
     pub(crate) fn refuse_as_learner(&self, is_for_learners: bool) -> Result<(), ApiError> {
-        if !is_for_learners && self.backend.is_learner() {
+        if !is_for_learners && self.backend.is_restricted_learner() {
             return Err(ApiError::NotForLearner);
         }
         Ok(())

@@ -219,7 +219,9 @@ impl Check {
             }
             Self::SerializableRead => shared.readable_view(true).await.map(drop).map_err(text),
             Self::LinearizableRead => shared.readable_view(false).await.map(drop).map_err(text),
-            Self::NonLearner if shared.backend.is_learner() => Err("not supported for learner".to_owned()),
+            Self::NonLearner if shared.backend.is_restricted_learner() => {
+                Err("not supported for learner".to_owned())
+            }
             Self::NonLearner => Ok(()),
         }
     }

@@ -67,6 +67,10 @@ impl ChangeService {
                 sleep(PAUSE).await;
                 continue;
             }
+            if matches!(change, Change::Promote(id) if self.reconciler.is_replica(&membership, MemberId(*id)))
+            {
+                return Some(ChangeResponse::refused(MembershipRefusal::NotLearner));
+            }
             match self.situation(&membership, rules, |situation| situation.decide(change)) {
                 Decision::Write(what, member) => match self.write(author, &membership, what).await {
                     Ok(index) => return Some(ChangeResponse::done(index, member)),

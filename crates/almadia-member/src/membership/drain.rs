@@ -81,7 +81,9 @@ impl Member {
     /// Returns once the target size includes this member.
     pub async fn is_wanted(&self) {
         let reconciling = self.inner.membership.reconciler_state().reconciling();
-        let Some(mut target_size) = reconciling.map(|reconciling| reconciling.wished.clone()) else {
+        let of_voters = reconciling.map(|reconciling| &reconciling.wished);
+        let of_replicas = self.read_replica().map(|replica| &replica.target_size);
+        let Some(mut target_size) = of_replicas.or(of_voters).cloned() else {
             return;
         };
         while self.is_surplus() {
@@ -104,6 +106,10 @@ pub(super) async fn leave(member: &Member) {
         if !member.is_surplus() {
             continue;
         }
+        if member.read_replica().is_some() {
+            leave_as_replica(member, clients).await;
+            continue;
+        }
         let serves_clients = clients.are_served();
         let leave = Leave {
             member: member.id().0,
@@ -121,5 +127,14 @@ pub(super) async fn leave(member: &Member) {
             () = sleep(REPEAT) => {}
             () = clients.reach(|drain_state| *drain_state == DrainState::Drained), if serves_clients => {}
         }
+    }
+}
+
+/// No quorum needs a read replica, so it waits for no turn: it drains its clients and requests its own removal.
+async fn leave_as_replica(member: &Member, clients: &Clients) {
+    clients.begin_to_part();
+    let removal = Change::Remove(member.id().0);
+    if !clients.are_served() && member.ask_for(bytes::Bytes::new(), removal).await.is_ok() {
+        member.note_removed();
     }
 }

@@ -212,6 +212,9 @@ impl Around<'_> {
 
     fn came(&self, one: &ClusterMember, before: &[ClusterMember]) -> String {
         let who = self.who(one);
+        if self.is_replica(one) {
+            return format!("{who} joined as a read replica");
+        }
         if !one.info.is_unattended {
             let role = if one.info.voter_to_be || one.votes {
                 "; it will be promoted to voter once it has caught up"
@@ -249,6 +252,7 @@ impl Around<'_> {
             .reconciling
             .and_then(|reconciling| *reconciling.wished.borrow());
         match (self.rank(one), target_size) {
+            _ if self.is_replica(one) => format!("read replica {who} was removed"),
             _ if self.removed_by_hand == Some(one.id) => format!("{who} was removed manually"),
             (Some(rank), Some(target_size)) if target_size > 0 && rank >= target_size => {
                 format!("{who} has left the cluster: the target size is {target_size}")
@@ -271,6 +275,10 @@ impl Around<'_> {
 
     fn roll(&self) -> Option<&EligibleMembers> {
         self.reconciling.map(|reconciling| &reconciling.roll)
+    }
+
+    fn is_replica(&self, one: &ClusterMember) -> bool {
+        self.roll().is_some_and(|roll| roll.is_replica(one))
     }
 
     fn rank(&self, one: &ClusterMember) -> Option<u32> {

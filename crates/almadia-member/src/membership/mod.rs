@@ -11,6 +11,7 @@ mod drain;
 mod history;
 pub(crate) mod maintenance;
 pub(crate) mod own;
+pub(crate) mod read_replica;
 pub mod reconcile;
 pub mod removal_check;
 pub(crate) mod request;

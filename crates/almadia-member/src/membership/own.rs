@@ -2,13 +2,14 @@
 
 use super::change_service::ChangeService;
 use super::drain::Clients;
+use super::read_replica::ReadReplica;
 use super::reconcile::{ReconcileCounters, ReconcilerState, Reconciling};
 use super::request::ChangeRules;
 use crate::identity::draw_id;
 use crate::member::Member;
 use almadia_command::{ClusterId, MemberId};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -28,6 +29,7 @@ pub(crate) struct OwnMembership {
     removed: watch::Sender<bool>,
     reconciler_state: Arc<ReconcilerState>,
     clients: Clients,
+    read_replica: OnceLock<ReadReplica>,
 }
 
 impl OwnMembership {
@@ -51,6 +53,7 @@ impl OwnMembership {
             removed: watch::Sender::new(false),
             reconciler_state: changes.reconciler().reconciler_state().clone(),
             clients: Clients::default(),
+            read_replica: OnceLock::new(),
         }
     }
 
@@ -96,7 +99,7 @@ impl Member {
         self.inner.membership.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// True while this member is a learner, by the newest membership applied here: it serves only what learners serve. Cheap for voters.
+    /// True while this member is a learner, by the newest membership applied here. Cheap for voters.
     pub fn is_learner(&self) -> bool {
         // A vote is permanent: a voter never becomes a learner again.
         if self.inner.membership.has_vote.load(Ordering::Relaxed) {
@@ -137,8 +140,21 @@ impl Member {
         self.inner.membership.reconciler_state.open(reconciling);
     }
 
+    /// Makes this member a read replica. Called once, before it serves clients.
+    pub(crate) fn serve_as(&self, replica: ReadReplica) {
+        let is_new = self.inner.membership.read_replica.set(replica).is_ok();
+        assert!(is_new, "a member becomes a read replica once");
+    }
+
+    pub(super) fn read_replica(&self) -> Option<&ReadReplica> {
+        self.inner.membership.read_replica.get()
+    }
+
     /// True when the target size excludes this member, so that it must leave for good.
     pub fn is_surplus(&self) -> bool {
+        if let Some(replica) = self.read_replica() {
+            return replica.is_surplus();
+        }
         let Some(reconciling) = self.inner.membership.reconciler_state.reconciling() else {
             return false;
         };

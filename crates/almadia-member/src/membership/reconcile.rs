@@ -1,12 +1,13 @@
 //! Brings the membership to its target size: admits, promotes, replaces and removes members.
 //!
-//! The leader does this, one step at a time. [`plan`] alone decides the next step; this file observes and acts. Every member has a
+//! The leader does this, one step at a time. [`plan`] and [`replicas`] decide; this file observes and acts. Every member has a
 //! [`ReconcilerState`], where empty data directories ask for admission; only the leader's counts. This module opens no socket and does not
 //! know the source of the target size.
 
 mod cluster_status;
 mod eligible;
 pub(crate) mod plan;
+mod replicas;
 mod state;
 
 pub use cluster_status::{ClusterStatus, MemberStatus};
@@ -18,10 +19,12 @@ pub use crate::released::membership::reconcile::*;
 pub(crate) use state::ReconcilerState;
 
 use super::request::{ChangeResponse, JoinRequest, Leave};
+use super::rules::share_one;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{ChangeError, Consensus, MemberChange, MemberInfo, MemberProgress, MembershipView};
 use plan::{Observed, PendingMember, Reason, Seen, Step, Why};
+use replicas::ObservedReplicas;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -77,7 +80,13 @@ impl Reconciler {
                 return;
             };
             let observed = self.observe(reconciling, &membership);
+            self.reconciler_state.forget_admitted(&observed);
             let mut step = plan::next(&observed);
+            // A leader without a quorum cannot tell whether a replica is down or the leader itself is cut off.
+            if self.consensus.has_leader() {
+                let replicas = self.observe_replicas(&reconciling.roll, &membership, &observed, led_for);
+                step = replicas.next(&step).unwrap_or(step);
+            }
             // Silence means nothing before the running members had time to answer this leader.
             if led_for < self.silent_max && step != Step::Settle {
                 step = Step::Rest;
@@ -99,11 +108,19 @@ impl Reconciler {
             instance: seek.instance,
             has_asked_since: false,
         };
-        if pending_member.rank.is_some() {
+        let membership = self.consensus.membership_view();
+        let is_replica = reconciling.roll.is_replica_name(&seek.name);
+        if is_replica && let Some(owner) = url_owner(&membership, seek) {
+            return Some(Reason::Conflict(seek.name.clone(), owner).to_string());
+        }
+        if is_replica || pending_member.rank.is_some() {
             self.reconciler_state.ask(&pending_member, &seek.peer_urls);
         }
-        let membership = self.consensus.membership_view();
-        let reason = plan::obstacle(&self.observe(reconciling, &membership), &pending_member);
+        let observed = self.observe(reconciling, &membership);
+        let reason = match is_replica {
+            true => replicas::obstacle(&observed, &pending_member),
+            false => plan::obstacle(&observed, &pending_member),
+        };
         if let Some(reason @ (Reason::Stranger(_) | Reason::BeyondTargetSize(..))) = &reason {
             let reason = reason.to_string();
             if self.reconciler_state.history().refuse(&reason) {
@@ -132,6 +149,13 @@ impl Reconciler {
         }
     }
 
+    /// True when this member is a read replica that the leader has admitted.
+    pub(crate) fn is_replica(&self, membership: &MembershipView, id: MemberId) -> bool {
+        let found = membership.members.iter().find(|one| one.member.id == id);
+        let known = found.zip(self.reconciler_state.reconciling());
+        known.is_some_and(|(one, reconciling)| reconciling.roll.is_replica(&one.member))
+    }
+
     fn is_committed(&self, membership: &MembershipView) -> bool {
         membership.index <= self.consensus.progress().committed
     }
@@ -148,6 +172,26 @@ impl Reconciler {
             is_fresh: self.reconciler_state.is_fresh(membership.index),
             target_size: *reconciling.wished.borrow(),
             pending_members,
+        }
+    }
+
+    fn observe_replicas<'a>(
+        &self,
+        roll: &EligibleMembers,
+        membership: &MembershipView,
+        observed: &'a Observed,
+        led_for: Duration,
+    ) -> ObservedReplicas<'a> {
+        // A replica that has never responded to this leader has had at least this long to do so.
+        let awaited_for = led_for.min(self.reconciler_state.unchanged_for(membership.index));
+        let replicas = membership
+            .members
+            .iter()
+            .filter(|one| roll.is_replica(&one.member));
+        let replicas = replicas.map(|one| (one.member.id, one.silent_for.unwrap_or(awaited_for)));
+        ObservedReplicas {
+            observed,
+            replicas: replicas.collect(),
         }
     }
 
@@ -202,7 +246,10 @@ impl Reconciler {
                 let Some(peer_urls) = self.reconciler_state.urls(pending_member) else {
                     return false;
                 };
+                // Only its name marks a read replica, so the first entry must have it. Voters publish theirs when they start.
+                let replica_name = pending_member.rank.is_none().then(|| pending_member.name.clone());
                 let info = MemberInfo {
+                    name: replica_name.unwrap_or_default(),
                     peer_urls,
                     instance: pending_member.instance,
                     is_unattended: true,
@@ -234,6 +281,14 @@ impl Reconciler {
     }
 }
 
+/// A member of another name that has one of the requested peer URLs.
+fn url_owner(membership: &MembershipView, request: &JoinRequest) -> Option<MemberId> {
+    let mut members = membership.members.iter().map(|one| &one.member);
+    let owner = members
+        .find(|one| one.info.name != request.name && share_one(&one.info.peer_urls, &request.peer_urls));
+    owner.map(|owner| owner.id)
+}
+
 /// Describes a step for people. The history has its result.
 fn tell(step: &Step, observed: &Observed) -> String {
     let find = |id: &MemberId| observed.members.iter().find(|one| one.id == *id);
@@ -255,6 +310,7 @@ fn tell(step: &Step, observed: &Observed) -> String {
             "removing learner {}: a member with the same name and a new data directory has superseded it",
             who(id)
         ),
+        Step::Remove(id, Why::Unreachable) => format!("removing unreachable read replica {}", who(id)),
         Step::HandOver(to) => format!(
             "transferring leadership to {} because this member is about to be removed",
             who(to)

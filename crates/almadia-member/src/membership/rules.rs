@@ -277,7 +277,7 @@ fn majority(count: usize) -> usize {
 }
 
 /// A trailing slash does not make another address.
-fn share_one(left: &[String], right: &[String]) -> bool {
+pub(super) fn share_one(left: &[String], right: &[String]) -> bool {
     let bare = |url: &String| url.trim_end_matches('/').to_owned();
     left.iter()
         .any(|one| right.iter().any(|other| bare(one) == bare(other)))

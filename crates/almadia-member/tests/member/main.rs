@@ -15,6 +15,7 @@ mod fairness;
 mod health;
 mod leader_lease;
 mod leaderless;
+mod learners;
 mod leases;
 mod limits;
 mod lost_quorum;

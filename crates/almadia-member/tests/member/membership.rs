@@ -41,12 +41,12 @@ fn listed(member: &Member, id: MemberId) -> Option<ClusterMember> {
 }
 
 /// Asks again while the members are still getting to know each other.
-async fn add(member: &Member, number: u64, is_learner: bool) -> Changed {
+pub async fn add(member: &Member, number: u64, is_learner: bool) -> Changed {
     member.add_member(url(number), is_learner).await.unwrap()
 }
 
 /// Has an empty disk admitted and started.
-async fn join(world: &mut World, through: &Member, added: MemberId, number: u64) -> Member {
+pub async fn join(world: &mut World, through: &Member, added: MemberId, number: u64) -> Member {
     let instance = MemberId(number + 7_000_000);
     let admitted = through.admit(ask(instance, number)).await;
     assert_eq!(

@@ -6,7 +6,7 @@ use super::auth_token::AuthToken;
 use super::log::{LogFormat, LogOutput};
 use super::table::{self, Treatment};
 use super::values::{Values, asks_for_nothing};
-use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, tls};
+use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, read_replica, tls};
 use almadia_client::read;
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_etcd::proto::almadia_v1::Quota;
@@ -115,6 +115,7 @@ impl Settings {
         let mut warnings = values.warnings.clone();
         warnings.extend(ignored(values));
         let mut server = server(values, &mut warnings)?;
+        read_replica::check(values, &server)?;
         let edge = edge(values, &server, &mut warnings)?;
         // One more is accepted, to make room or to be told; the listener's own bound is only there for those.
         server.client_connections_max = edge
@@ -124,6 +125,7 @@ impl Settings {
         let checked = server
             .check()
             .map_err(|error| ConfigError::new(error.to_string()))?
+            .with_read_replica(values.switch("read-replica", false)?)
             .with_force_new_cluster(force_new_cluster(values)?)
             .with_max_cluster_version(max_cluster_version(values)?)
             .with_leader_priority(leader_priority::read(values, &server.name)?);
@@ -231,7 +233,7 @@ fn server(values: &Values, warnings: &mut Vec<String>) -> Result<ServerConfig, C
     let listen_client = listen.map_or(&defaults.listen_client_urls, |listen| &listen.client);
     let listen_client_urls = urls(values, "listen-client-urls", listen_client);
     let cluster = match &set {
-        Some(set) => Some(set.ordinals.initial_cluster()),
+        Some(set) => Some(set.initial_cluster()),
         None => listed(values)?,
     };
     let advertise_peer_urls = advertise_peer(values, &name, cluster.as_deref(), &listen_peer_urls);
@@ -494,7 +496,7 @@ fn checked_group(values: &Values) -> Result<GroupId, ConfigError> {
 /// A member that is not a bootstrap member only ever joins, whatever the setting is.
 fn initial_state(values: &Values, may_found: bool) -> Result<InitialState, ConfigError> {
     match values.written("initial-cluster-state").unwrap_or("new") {
-        "new" if may_found => Ok(InitialState::New),
+        "new" if may_found && !values.switch("read-replica", false)? => Ok(InitialState::New),
         "new" => Ok(InitialState::Existing),
         "existing" => Ok(InitialState::Existing),
         _ => Err(values.complain("initial-cluster-state", "must be new or existing")),

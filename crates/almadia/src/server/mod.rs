@@ -18,6 +18,7 @@ mod leader_priority;
 mod log;
 mod metrics;
 mod ordinals;
+mod read_replica;
 #[cfg(test)]
 mod reference;
 mod run;

@@ -2,9 +2,10 @@
 //!
 //! It checks their form and that they fit together; it resolves no names and reads no files.
 
-use super::ConfigError;
 use super::values::Values;
-use almadia_member::naming::{MEMBERS_MAX, Naming, before_ordinal};
+use super::{ConfigError, read_replica};
+use almadia_member::bootstrap::InitialPeer;
+use almadia_member::naming::{MEMBERS_MAX, Naming, before_ordinal, set_of_replica};
 use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};
 use almadia_server::tls::TlsSettings;
 use almadia_server::url::{ClientUrl, Url};
@@ -26,6 +27,8 @@ pub struct Set {
     pub listen: Listen,
     /// The host of its peer URL.
     host: String,
+    /// A read replica has a name and a peer URL outside the pattern.
+    replica: Option<InitialPeer>,
     is_tls_for_clients: bool,
 }
 
@@ -39,6 +42,19 @@ pub struct Listen {
 }
 
 impl Set {
+    /// The members that this one contacts at its first start, and itself.
+    pub(super) fn initial_cluster(&self) -> Vec<InitialPeer> {
+        let Some(replica) = &self.replica else {
+            return self.ordinals.initial_cluster();
+        };
+        let mut peers = self
+            .ordinals
+            .naming
+            .first(self.ordinals.size.min(MEMBERS_MAX - 1));
+        peers.push(replica.clone());
+        peers
+    }
+
     /// The URL for clients of this member: the host of its peer URL, and the first port that it listens on.
     pub fn client_url(&self, listen: &[String]) -> String {
         let net = listen.iter().find_map(|text| match ClientUrl::parse(text) {
@@ -70,16 +86,21 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
         return Err(values.complain("initial-cluster", &advice));
     }
     let name = own_name(values)?;
-    let naming = Naming::new(&name, &pattern);
-    let naming = naming.map_err(|error| ConfigError::new(format!("--{setting}: {error}")))?;
-    let own = naming
-        .own(&name)
-        .map_err(|error| ConfigError::new(format!("--name: {error}")))?;
+    let replica = read_replica::own_peer(values, &name)?;
+    let named = match replica {
+        Some(_) => Naming::for_replica(&name, &pattern),
+        None => Naming::new(&name, &pattern).and_then(|naming| naming.own(&name).map(|own| (naming, own))),
+    };
+    let (naming, own) = named.map_err(|error| ConfigError::new(format!("--{setting}: {error}")))?;
     let size = size(values)?;
     let source = target_size_source(values, &name)?;
     let (is_tls, is_tls_for_clients) = (tls.peer.is_configured(), tls.client.is_configured());
     let all = |is_tls: bool, port: u16| vec![format!("{}://[::]:{port}", scheme(is_tls))];
-    let own_url = Url::parse(&naming.peer(own).peer_urls[0]);
+    let (setting, own_peer) = match &replica {
+        Some(replica) => ("initial-advertise-peer-urls", replica.clone()),
+        None => (setting, naming.peer(own)),
+    };
+    let own_url = Url::parse(&own_peer.peer_urls[0]);
     let own_url = own_url.map_err(|error| values.complain(setting, error))?;
     Ok(Some(Set {
         name,
@@ -94,6 +115,7 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
             client: all(is_tls_for_clients, CLIENT_PORT),
         },
         host: own_url.host,
+        replica,
         is_tls_for_clients,
     }))
 }
@@ -117,7 +139,11 @@ fn pattern(values: &Values, tls: &TlsSettings) -> Result<Option<(&'static str, S
                 let allowed = "must be a domain without scheme or port, such as almadia.NAMESPACE.svc";
                 return Err(values.complain("peer-domain", allowed));
             }
-            let prefix = before_ordinal(&own_name(values)?);
+            let name = own_name(values)?;
+            let prefix = match values.switch("read-replica", false)? {
+                true => set_of_replica(&name).map(|set| format!("{set}-")),
+                false => before_ordinal(&name),
+            };
             let prefix = prefix.map_err(|error| ConfigError::new(format!("--name: {error}")))?;
             let port = values.number("peer-port", 1..=u16::MAX)?.unwrap_or(PEER_PORT);
             let scheme = scheme(tls.peer.is_configured());
@@ -237,6 +263,51 @@ mod tests {
         assert_eq!(names, ["almadia-0", "almadia-1", "almadia-2"]);
         assert!(config.is_unattended && config.initial_state == InitialState::New);
         assert_eq!(config.ordinals.unwrap().wished, TargetSizeSource::Fixed);
+    }
+
+    const REPLICA: &str = "--read-replica --initial-advertise-peer-urls http://own:7000";
+
+    #[test]
+    fn a_read_replica_finds_the_voters_by_its_name() {
+        for (set, voter) in [
+            ("--peer-domain d --cluster-size 1", "http://a-0.d:2380"),
+            ("--peer-pattern http://a%d:1 --cluster-size 9", "http://a0:1"),
+            ("--peer-pattern http://h:100%d --cluster-size 3", "http://h:1000"),
+        ] {
+            let config = load(&format!("{REPLICA} --name a-replica-4 {set}")).server;
+            assert_eq!(config.initial_cluster[0].peer_urls, [voter]);
+            assert_eq!(config.initial_state, InitialState::Existing);
+            assert_eq!(config.listen_peer_urls, ["http://[::]:7000"]);
+            assert_eq!(config.advertise_client_urls, ["http://own:2379"]);
+        }
+    }
+
+    #[test]
+    fn invalid_settings_of_a_read_replica_are_rejected() {
+        let set = "--peer-pattern http://a-%d:1 --cluster-size 3";
+        for (flags, words) in [
+            ("--name a-0", "expected a-replica-%d"),
+            ("--name b-replica-0", "expected a-replica-%d"),
+            ("--name a-replica-9", "too high"),
+            ("--name a-replica-0 --force-new-cluster", "--force-new-cluster"),
+            (
+                "--name a-replica-0 --force-new-cluster-from a-replica-0@1",
+                "--force-new-cluster",
+            ),
+        ] {
+            refused(&format!("{REPLICA} {set} {flags}"), POD, words);
+        }
+        refused(&format!("{REPLICA} --peer-domain d"), POD, "NAME-replica-%d");
+        refused(
+            &format!("--read-replica {set}"),
+            POD,
+            "--initial-advertise-peer-urls",
+        );
+        refused(
+            "--read-replica --unattended-admission",
+            POD,
+            "--unattended-admission",
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 use crate::bootstrap::InitialPeer;
 use crate::naming::Naming;
+use almadia_consensus::ClusterMember;
 use tokio::sync::watch;
 
 /// The target of the membership.
@@ -38,6 +39,15 @@ impl EligibleMembers {
             Self::Set(naming) => position(&naming.first(u32::MAX), is_there),
             Self::List(list) => position(list, is_there),
         }
+    }
+
+    pub(crate) fn is_replica_name(&self, name: &str) -> bool {
+        matches!(self, Self::Set(naming) if naming.replica_ordinal(name).is_some())
+    }
+
+    /// True for a read replica that the leader has admitted. A learner that an operator added is left to the operator.
+    pub(crate) fn is_replica(&self, member: &ClusterMember) -> bool {
+        member.is_learner && member.info.is_unattended && self.is_replica_name(&member.info.name)
     }
 
     /// The name of the member with this rank.

@@ -60,7 +60,7 @@ pub struct Seen {
 pub struct PendingMember {
     /// Its name.
     pub name: String,
-    /// Its rank.
+    /// Its rank; a read replica has none.
     pub rank: Option<u32>,
     /// The number drawn for it.
     pub instance: u64,
@@ -101,6 +101,8 @@ pub enum Why {
     Surplus(u32),
     /// It never got a vote, and another data directory with its name is there instead: one that asks, or a member.
     Superseded,
+    /// It is a read replica that has not responded for a long time.
+    Unreachable,
 }
 
 /// Why no step is possible.
@@ -120,6 +122,8 @@ pub enum Reason {
     SizeUnknown(String),
     /// No member of this cluster can have this name.
     Stranger(String),
+    /// This member, which a read replica cannot replace, has its name or its peer URL.
+    Conflict(String, MemberId),
     /// The leader would not reach a majority after the change of this member.
     Unhealthy(String),
     /// It must leave, runs, and does not know it: this leader's target size may be outdated.
@@ -306,7 +310,7 @@ impl Observed {
         })
     }
 
-    fn is_let_in(&self, pending_member: &PendingMember) -> bool {
+    pub(super) fn is_let_in(&self, pending_member: &PendingMember) -> bool {
         // A directory that has just received its id may ask once more with that id.
         let same = |one: &Seen| {
             (one.instance != 0 && one.instance == pending_member.instance)
@@ -381,6 +385,9 @@ impl fmt::Display for Reason {
                 write!(f, "{name} cannot join until the target size is known")
             }
             Self::Stranger(name) => write!(f, "{name} is not a valid member name for this cluster"),
+            Self::Conflict(name, id) => {
+                write!(f, "{name} cannot join: member {id} has the same name or peer URL")
+            }
             Self::Unhealthy(name) => {
                 write!(
                     f,

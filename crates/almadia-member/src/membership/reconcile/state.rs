@@ -2,7 +2,7 @@
 //!
 //! All of it is lost with the process; the log has everything that counts.
 
-use super::plan::{PendingMember, Step};
+use super::plan::{Observed, PendingMember, Step};
 use super::{Reconciling, Since, is_worth_telling};
 use crate::membership::history::History;
 use crate::membership::request::Leave;
@@ -131,6 +131,13 @@ impl ReconcilerState {
             .collect()
     }
 
+    /// Drops the requests that were granted. Otherwise, a member that leaves right after it joined would be admitted again.
+    pub(super) fn forget_admitted(&self, observed: &Observed) {
+        self.notes()
+            .asking
+            .retain(|_, asking| !observed.is_let_in(&asking.pending_member));
+    }
+
     /// Notes a member's report that it is beyond the target size.
     pub(super) fn leaves(&self, leave: &Leave) {
         let mut notes = self.notes();
@@ -159,7 +166,12 @@ impl ReconcilerState {
 
     /// True while the membership is so young that a new member may still be on its way.
     pub(super) fn is_fresh(&self, index: LogIndex) -> bool {
-        since(&mut self.notes().membership, index) < COMING_MAX
+        self.unchanged_for(index) < COMING_MAX
+    }
+
+    /// The time since the membership entry at `index` was first seen as the newest.
+    pub(super) fn unchanged_for(&self, index: LogIndex) -> Duration {
+        since(&mut self.notes().membership, index)
     }
 
     /// The duration of this member's leadership in this term.

@@ -3,6 +3,7 @@
 //! The sets bootstrap, join, grow, shrink and heal by themselves (C1, C2, C3, C14, C16, C17, C30).
 
 mod pods;
+mod replicas;
 
 use crate::world::{get, put};
 use almadia_disk::MemDisk;

@@ -8,7 +8,7 @@ use almadia_command::ClusterId;
 use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_disk::MemDisk;
 use almadia_member::Member;
-use almadia_member::bootstrap::InitialState;
+use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::identity::Identity;
 use almadia_member::naming::Naming;
 use almadia_member::node::{Ending, Joining, Node, NodeOptions, PeerAcceptor, PeerIdentity, Random};
@@ -21,6 +21,9 @@ use tokio::time::{sleep, timeout};
 
 /// The limit of every wait, in simulated time.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The pod with the number `REPLICA + n` is read replica `n`.
+pub const REPLICA: u32 = 100;
 
 /// Counts processes: a pod that is started again is another one.
 pub type Run = u64;
@@ -109,6 +112,7 @@ pub struct Pods {
     naming: Naming,
     founders: u32,
     target_size: watch::Sender<Option<u32>>,
+    replica_count: watch::Sender<Option<u32>>,
     /// While true, members have clients to drain.
     has_clients: watch::Sender<bool>,
     random: Random,
@@ -123,6 +127,7 @@ impl Pods {
             naming: Naming::new("m-0", "http://m-%d.pods:2380").unwrap(),
             founders,
             target_size: watch::Sender::new(Some(founders)),
+            replica_count: watch::Sender::new(Some(2)),
             has_clients: watch::Sender::new(false),
             random: random(),
         }
@@ -143,6 +148,11 @@ impl Pods {
         self.target_size.send_replace(Some(size));
     }
 
+    /// Sets the target size of the read replicas, which is 2 at first.
+    pub fn set_replica_count(&self, count: u32) {
+        self.replica_count.send_replace(Some(count));
+    }
+
     /// Starts a pod on its volume, under its name.
     pub fn start(&mut self, ordinal: u32) -> Run {
         let disk = self.disks.entry(ordinal).or_default().clone();
@@ -151,7 +161,10 @@ impl Pods {
 
     /// Starts a pod with some volume.
     pub fn start_on(&mut self, ordinal: u32, disk: MemDisk) -> Result<Run, String> {
-        let own = self.naming.peer(ordinal);
+        let (own, target_size) = match ordinal.checked_sub(REPLICA) {
+            Some(ordinal) => (replica_peer(ordinal), &self.replica_count),
+            None => (self.naming.peer(ordinal), &self.target_size),
+        };
         let mut initial = self.naming.first(self.founders);
         let is_founder = ordinal < self.founders;
         if !is_founder {
@@ -174,19 +187,14 @@ impl Pods {
         };
         let opened = Node::open(options, Arc::new(disk), self.random.clone());
         let opened = opened.map_err(|error| error.to_string())?;
+        let opened = opened.with_read_replica(ordinal >= REPLICA);
         let identity = opened.peer_identity().clone();
         let net = self.net.clone();
         let joining = opened.connect(Arc::new(Wire { run, net }));
         let joining = joining.map_err(|error| error.to_string())?;
         let acceptor = joining.acceptor().clone();
         let clients = self.has_clients.subscribe();
-        let live = live(
-            joining,
-            run,
-            self.net.clone(),
-            self.target_size.subscribe(),
-            clients,
-        );
+        let live = live(joining, run, self.net.clone(), target_size.subscribe(), clients);
         let running = Running {
             ordinal,
             identity,
@@ -312,7 +320,10 @@ impl Pods {
                 let first = namesakes.next();
                 namesakes.next().is_none() && first.is_some_and(|one| one.votes && Some(one.id) == own)
             };
-            members.len() == size as usize && (0..size).all(votes)
+            let others = members
+                .iter()
+                .filter(|one| one.votes || !one.info.name.contains("replica"));
+            others.count() == size as usize && (0..size).all(votes)
         })
         .await;
     }
@@ -354,6 +365,13 @@ impl Pods {
             }
             !is_hit && !pump.is_finished()
         });
+    }
+}
+
+fn replica_peer(ordinal: u32) -> InitialPeer {
+    InitialPeer {
+        name: format!("m-replica-{ordinal}"),
+        peer_urls: vec![format!("http://m-replica-{ordinal}.replicas:2380")],
     }
 }
 

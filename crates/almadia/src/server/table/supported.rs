@@ -196,6 +196,12 @@ const SELF_MANAGED_CLUSTERS: &[Setting] = &[
     )
     .defaults_to("true with --peer-domain or --peer-pattern, otherwise false"),
     switch(
+        "read-replica",
+        "Join as a learner that serves all client requests, including watches and linearizable reads. With \
+         --peer-domain or --peer-pattern, a member named SET-replica-N joins automatically, and --target-size is \
+         the number of read replicas. Otherwise, first run `member add --learner`",
+    ),
+    switch(
         "leader-label",
         "Set the label almadia/leader=true on this member's pod while it is the leader, so that a Service \
          can select it. Requires POD_NAME, POD_NAMESPACE and permission to patch the pod",

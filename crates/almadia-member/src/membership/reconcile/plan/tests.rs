@@ -400,6 +400,7 @@ proptest! {
                         prop_assert!(observed.target_size == Some(target_size) && target_size > 0 && one.rank >= Some(target_size));
                         prop_assert!(!one.is_heard || one.is_leaving && !one.serves_clients);
                     }
+                    Why::Unreachable => panic!("only read replicas expire"),
                     Why::Superseded => {
                         prop_assert!(!one.is_heard && !one.votes && one.is_unattended);
                         let asks = |other: &PendingMember| other.rank == one.rank && other.has_asked_since;

@@ -1,0 +1,121 @@
+//! Decides when the leader admits and removes the read replicas of a self-managed cluster.
+//!
+//! A replica is an automatically admitted learner named `SET-replica-N`. That name has no rank, so the plan for the voters neither
+//! promotes it nor waits for it, also on a leader whose release has no read replicas.
+
+use super::plan::{Observed, PendingMember, Reason, Seen, Step, Why};
+use almadia_command::MemberId;
+use std::time::Duration;
+
+/// A replica that is unreachable for this long is removed, because it cannot leave by itself and holds back the cluster version.
+/// If it returns, it joins as a new member.
+pub(super) const UNREACHABLE_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// The leader's observations of the replicas.
+pub(super) struct ObservedReplicas<'a> {
+    pub(super) observed: &'a Observed,
+    /// Each replica, with the time for which it has not responded.
+    pub(super) replicas: Vec<(MemberId, Duration)>,
+}
+
+impl ObservedReplicas<'_> {
+    /// The step to take instead of `for_voters`, if any. Replicas do not wait for each other to catch up.
+    pub(super) fn next(&self, for_voters: &Step) -> Option<Step> {
+        match for_voters {
+            // These waits end only after the membership has been unchanged for a while, which a crashing replica would prevent.
+            Step::Wait(Reason::UnderWay | Reason::Coming(_)) => None,
+            Step::Rest | Step::Wait(_) => self.expire().or_else(|| self.admit()),
+            _ => None,
+        }
+    }
+
+    fn expire(&self) -> Option<Step> {
+        let (id, _) = self
+            .replicas
+            .iter()
+            .find(|(_, silent_for)| *silent_for >= UNREACHABLE_MAX)?;
+        Some(Step::Remove(*id, Why::Unreachable))
+    }
+
+    fn admit(&self) -> Option<Step> {
+        // The only requests without a rank that the leader keeps are those of replicas.
+        let is_waiting = |one: &&PendingMember| one.rank.is_none() && !self.observed.is_let_in(one);
+        let mut waiting = self.observed.pending_members.iter().filter(is_waiting);
+        waiting.find_map(|new| match predecessor(self.observed, new) {
+            None => Some(Step::Admit(new.clone())),
+            Some(old) => {
+                let is_replica = self.replicas.iter().any(|(id, _)| *id == old.id);
+                (is_replica && !old.is_heard && new.has_asked_since)
+                    .then_some(Step::Remove(old.id, Why::Superseded))
+            }
+        })
+    }
+}
+
+/// Why this replica is not admitted now; `None` when it is, or is about to be.
+pub(super) fn obstacle(observed: &Observed, new: &PendingMember) -> Option<Reason> {
+    let old = predecessor(observed, new).filter(|_| !observed.is_let_in(new))?;
+    if old.votes || !old.is_unattended {
+        return Some(Reason::Conflict(new.name.clone(), old.id));
+    }
+    old.is_heard
+        .then(|| Reason::PredecessorReachable(new.name.clone()))
+}
+
+fn predecessor<'a>(observed: &'a Observed, new: &PendingMember) -> Option<&'a Seen> {
+    observed.members.iter().find(|one| one.name == new.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_of_the_voters_come_first() {
+        let observed = ObservedReplicas {
+            observed: &Observed::default(),
+            replicas: vec![(MemberId(7), UNREACHABLE_MAX)],
+        };
+        for busy in [
+            Step::Settle,
+            Step::Wait(Reason::UnderWay),
+            Step::Wait(Reason::Coming(String::new())),
+        ] {
+            assert_eq!(observed.next(&busy), None);
+        }
+        for idle in [Step::Rest, Step::Wait(Reason::CatchingUp(String::new()))] {
+            assert_eq!(
+                observed.next(&idle),
+                Some(Step::Remove(MemberId(7), Why::Unreachable))
+            );
+        }
+    }
+
+    #[test]
+    fn neither_a_voter_nor_the_successor_of_a_late_request_is_replaced() {
+        for (votes, has_asked_since, is_replaced) in
+            [(false, true, true), (true, true, false), (false, false, false)]
+        {
+            let old = Seen {
+                id: MemberId(7),
+                votes,
+                ..Seen::default()
+            };
+            let replicas = Vec::from_iter((!votes).then_some((old.id, Duration::ZERO)));
+            let observed = &Observed {
+                members: vec![old],
+                pending_members: vec![PendingMember {
+                    instance: 8,
+                    has_asked_since,
+                    ..PendingMember::default()
+                }],
+                ..Observed::default()
+            };
+            let expected = is_replaced.then_some(Step::Remove(MemberId(7), Why::Superseded));
+            assert_eq!(
+                ObservedReplicas { observed, replicas }.next(&Step::Rest),
+                expected
+            );
+        }
+    }
+}

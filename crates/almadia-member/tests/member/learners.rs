@@ -1,0 +1,73 @@
+//! Tests that reads on a learner are linearizable, and that voters never depend on a learner.
+
+use crate::membership::{add, join};
+use crate::world::{World, drop_log, get, put};
+use almadia_command::MemberId;
+use almadia_member::Member;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Three voters and a learner. Returns the leader, the followers and the learner.
+async fn cluster() -> (World, Member, Vec<MemberId>, Member) {
+    let mut world = World::new(3);
+    world.start_all().await;
+    let leader = world.member(world.leader().await);
+    let followers = world.ids().into_iter().filter(|id| *id != leader.id()).collect();
+    let id = add(&leader, 1, true).await.member;
+    let learner = join(&mut world, &leader, id, 1).await;
+    sleep(Duration::from_secs(5)).await;
+    leader.propose(put("k", "old")).await.unwrap();
+    assert_eq!(get(&learner, "k").await.unwrap(), b"old");
+    (world, leader, followers, learner)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordinary_learner_stays_restricted() {
+    let (_world, leader, _, learner) = cluster().await;
+    assert!(learner.is_restricted_learner() && !leader.is_restricted_learner());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_isolated_learner_confirms_no_read() {
+    let (world, leader, _, learner) = cluster().await;
+    world.isolate(learner.id(), true);
+    leader.propose(put("k", "new")).await.unwrap();
+    assert!(learner.read_barrier().await.is_err());
+    world.isolate(learner.id(), false);
+    assert_eq!(get(&learner, "k").await.unwrap(), b"new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learner_and_a_deposed_leader_are_no_quorum() {
+    let (world, leader, followers, learner) = cluster().await;
+    let partition = |cut| {
+        for id in &followers {
+            world.part(leader.id(), *id, cut);
+            world.part(learner.id(), *id, cut);
+        }
+    };
+    partition(true);
+    // The leader has not noticed anything yet, so it would confirm the read of a follower.
+    let (at_learner, at_leader) = tokio::join!(learner.read_barrier(), leader.read_barrier());
+    assert!(at_learner.is_err() && at_leader.is_err());
+    world.member(followers[0]).propose(put("k", "new")).await.unwrap();
+    assert!(learner.read_barrier().await.is_err());
+    assert!(learner.propose(put("other", "v")).await.is_err());
+    partition(false);
+    assert_eq!(get(&learner, "k").await.unwrap(), b"new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vanished_learner_holds_back_neither_two_voters_nor_their_log() {
+    let (world, leader, followers, learner) = cluster().await;
+    world.vanish(learner.id()).await;
+    world.crash(followers[0]).await;
+    for _ in 0..100 {
+        leader.propose(put("k", "new")).await.unwrap();
+    }
+    assert_eq!(get(&leader, "k").await.unwrap(), b"new");
+    drop_log(&leader).await;
+    let learner = world.start(learner.id()).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(get(&learner, "k").await.unwrap(), b"new");
+}

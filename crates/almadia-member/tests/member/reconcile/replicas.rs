@@ -1,0 +1,154 @@
+//! Tests how read replicas join and leave a self-managed cluster.
+
+use super::A_WHILE;
+use super::pods::{Pods, REPLICA, Run};
+use crate::world::{get, put};
+use almadia_command::MemberId;
+use almadia_member::Member;
+use almadia_member::bootstrap::{Admission, Admittance, Ask};
+use almadia_member::identity::Identity;
+use almadia_member::membership::MembershipRefusal;
+use almadia_member::node::Ending;
+use std::time::Duration;
+use tokio::time::sleep;
+
+async fn serving(pods: &Pods, pod: u32) -> Member {
+    let serves = |pods: &Pods| pods.member(pod).is_some_and(|one| !one.is_restricted_learner());
+    pods.until("the replica serves", serves).await;
+    pods.member(pod).unwrap()
+}
+
+async fn start(pods: &mut Pods, pod: u32) -> (Run, Member) {
+    (pods.start(pod), serving(pods, pod).await)
+}
+
+fn learners(pods: &Pods) -> Vec<MemberId> {
+    let members = pods.leader().unwrap().members().into_iter();
+    members.filter(|one| one.is_learner).map(|one| one.id).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_joins_serves_and_is_never_promoted() {
+    let mut pods = Pods::new(3);
+    for pod in [REPLICA, 0, 1, 2] {
+        pods.start(pod);
+    }
+    let replica = serving(&pods, REPLICA).await;
+    replica.propose(put("k", "forwarded")).await.unwrap();
+    pods.put("k", "newer").await;
+    assert_eq!(get(&replica, "k").await.unwrap(), b"newer");
+    pods.set_target_size(5);
+    pods.kill(0).await;
+    sleep(A_WHILE).await;
+    let promoted = replica.promote_member(replica.id()).await;
+    assert_eq!(promoted, Err(MembershipRefusal::NotLearner.into()));
+    assert_eq!(learners(&pods), [replica.id()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_disk_replaces_a_replica_only_when_that_is_unreachable() {
+    let mut pods = Pods::of(3).await;
+    pods.put("k", "v").await;
+    let (run, old) = start(&mut pods, REPLICA).await;
+    sleep(A_WHILE).await;
+    pods.wipe(REPLICA);
+    pods.start(REPLICA);
+    sleep(A_WHILE).await;
+    assert_eq!(learners(&pods), [old.id()]);
+    pods.end(run).await;
+    let new = serving(&pods, REPLICA).await;
+    assert_ne!(new.id(), old.id());
+    assert_eq!(learners(&pods), [new.id()]);
+    assert_eq!(get(&new, "k").await.unwrap(), b"v");
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_drain_and_leave_when_scaled_down_and_return_when_scaled_up() {
+    let mut pods = Pods::of(1).await;
+    let runs = [
+        start(&mut pods, REPLICA).await.0,
+        start(&mut pods, REPLICA + 1).await.0,
+    ];
+    for count in [1, 0] {
+        pods.have_clients(true);
+        pods.set_replica_count(count);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(
+            learners(&pods).len(),
+            count as usize + 1,
+            "requests are in flight"
+        );
+        pods.have_clients(false);
+        assert_eq!(pods.end_of(runs[count as usize]).await, Ending::ScaledDown);
+        assert_eq!(learners(&pods).len(), count as usize);
+        assert_eq!(Identity::load(&pods.disks[&(REPLICA + count)]).unwrap(), None);
+    }
+    let run = pods.start(REPLICA);
+    sleep(A_WHILE).await;
+    assert_eq!((learners(&pods), pods.ending(run)), (vec![], None));
+    pods.set_replica_count(1);
+    serving(&pods, REPLICA).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_replica_is_removed_after_ten_minutes_and_can_join_again() {
+    for has_new_leader in [false, true] {
+        let mut pods = Pods::of(1).await;
+        let (run, dead) = start(&mut pods, REPLICA).await;
+        let (_, alive) = start(&mut pods, REPLICA + 1).await;
+        pods.end(run).await;
+        if has_new_leader {
+            pods.kill(0).await;
+            pods.start(0);
+        }
+        sleep(Duration::from_secs(590)).await;
+        assert!(learners(&pods).contains(&dead.id()));
+        sleep(A_WHILE).await;
+        assert_eq!(learners(&pods), [alive.id()]);
+        let run = pods.start(REPLICA);
+        assert_eq!(pods.end_of(run).await, Ending::Removed);
+        start(&mut pods, REPLICA).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_are_replaced_and_scaled_beside_a_dead_and_a_running_replica() {
+    let mut pods = Pods::of(3).await;
+    start(&mut pods, REPLICA).await;
+    let (_, replica) = start(&mut pods, REPLICA + 1).await;
+    pods.kill(REPLICA).await;
+    pods.kill(1).await;
+    pods.wipe(1);
+    for pod in [1, 3, 4] {
+        pods.start(pod);
+    }
+    for size in [3, 5, 1] {
+        pods.set_target_size(size);
+        pods.size_is(size).await;
+        replica.propose(put("k", "v")).await.unwrap();
+        assert_eq!(learners(&pods).len(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_of_another_set_or_with_a_used_peer_url_is_rejected() {
+    let pods = Pods::of(1).await;
+    sleep(A_WHILE).await;
+    for (name, url, words) in [
+        ("other-replica-0", "http://free:2380", "not a valid member name"),
+        ("m-replica-0", "http://m-0.pods:2380", "same name or peer URL"),
+    ] {
+        let ask = Ask {
+            member: MemberId(7),
+            name: name.to_owned(),
+            peer_urls: vec![url.to_owned()],
+        };
+        let response = pods.leader().unwrap().admit(ask).await;
+        assert!(
+            matches!(&response, Admittance::Waits(why) if why.contains(words)),
+            "{response:?}"
+        );
+        sleep(A_WHILE).await;
+        assert_eq!(learners(&pods), []);
+    }
+}

@@ -1,0 +1,42 @@
+//! Reads and checks the settings of a read replica.
+
+use super::ConfigError;
+use super::values::Values;
+use almadia_client::read;
+use almadia_member::bootstrap::InitialPeer;
+use almadia_server::config::ServerConfig;
+
+const FLAG: &str = "read-replica";
+
+/// The name and peer URLs of a set's read replica; `None` for any other member of the set.
+pub(super) fn own_peer(values: &Values, name: &str) -> Result<Option<InitialPeer>, ConfigError> {
+    if !values.switch(FLAG, false)? {
+        return Ok(None);
+    }
+    let peer_urls = read::split_urls(values.written("initial-advertise-peer-urls").unwrap_or_default());
+    if peer_urls.is_empty() {
+        return Err(values.complain(FLAG, "requires --initial-advertise-peer-urls"));
+    }
+    Ok(Some(InitialPeer {
+        name: name.to_owned(),
+        peer_urls,
+    }))
+}
+
+/// Rejects the settings that would make a read replica a voter.
+pub(super) fn check(values: &Values, server: &ServerConfig) -> Result<(), ConfigError> {
+    if !values.switch(FLAG, false)? {
+        return Ok(());
+    }
+    if server.is_unattended && server.ordinals.is_none() {
+        let reason = "requires --peer-domain or --peer-pattern when --unattended-admission is set";
+        return Err(values.complain(FLAG, reason));
+    }
+    let survivor = values
+        .written("force-new-cluster-from")
+        .and_then(|text| text.trim().rsplit_once('@'));
+    if values.switch("force-new-cluster", false)? || survivor.is_some_and(|(name, _)| name == server.name) {
+        return Err(values.complain(FLAG, "cannot be combined with --force-new-cluster"));
+    }
+    Ok(())
+}
