@@ -229,6 +229,15 @@ leaderService:
   # `patch` on those pods. Clients rarely need it, because every member accepts every request
   enabled: false
 
+readReplicas:
+  # -- Create a StatefulSet and a Service `…-replica` for read replicas: members that serve all requests but never vote.
+  # They share the other settings of the voters, such as TLS, persistence and placement
+  enabled: false
+  # -- Number of read replicas, at most 9. It can be changed at any time; scale to 0 before disabling them
+  replicaCount: 2
+  # -- Resource requests and limits of each read replica; defaults to `resources`
+  resources: {}
+
 persistence:
   # -- Give each member a persistent volume. If disabled, a recreated pod joins automatically as a new member
   enabled: true

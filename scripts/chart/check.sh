@@ -43,7 +43,7 @@ for one in "${helms[@]}"; do
 done
 
 # `helm upgrade --reuse-values` from the first release has none of the newer defaults.
-render --set backup=null,leaderPriority=null,recovery=null,restore=null,s3=null,auth.rbac=null,extraObjects=null,guardQuorum=null,tls.days=null | cmp - <(render) || fail "earlier values render otherwise"
+render --set backup=null,leaderPriority=null,readReplicas=null,recovery=null,restore=null,s3=null,auth.rbac=null,extraObjects=null,guardQuorum=null,tls.days=null | cmp - <(render) || fail "earlier values render otherwise"
 render --set replicaCount=null --show-only templates/statefulset.yaml >"$work/unscaled"
 if grep -q 'replicas:' "$work/unscaled"; then fail "replicaCount null sets replicas"; fi
 render --set backup.enabled=true,disasterRecovery.enabled=false,disasterRecovery.cronjob.snapshotHistoryLimit=1,disasterRecovery.pvc.subPath=a |
@@ -64,6 +64,13 @@ done
 # Without a quorum no pod is ready, so a changed pod template would never roll out.
 render --set recovery.survivor=almadia-1@5c1f0e6d2a9b7733 | diff <(render) - | grep '^[<>]' | grep -v '^> *#' >"$work/survivor" || true
 [ "$(tr -d ' "' <"$work/survivor")" = ">force-new-cluster-from:almadia-1@5c1f0e6d2a9b7733" ] || fail "recovery.survivor changes: $(cat "$work/survivor")"
+
+# Read replicas restart no voter, and inherit no setting that only voters can have.
+voters() { render --set tls.selfSigned=true --show-only templates/statefulset.yaml "$@"; }
+voters --set readReplicas.enabled=true | cmp - <(voters) || fail "readReplicas changes the voters"
+replicas() { render --set readReplicas.enabled=true --show-only templates/read-replicas.yaml "$@"; }
+replicas --set 'raft.targetSize=file,replicaCount=5,restore.from=s3://a,leaderService.enabled=true,leaderPriority={1},service.type=NodePort,service.nodePort=30000' |
+    cmp - <(replicas --set raft.targetSize=fixed) || fail "read replicas inherit a setting of the voters"
 
 # restore_over READY PLACE: an upgrade of a release that was restored from s3://a. `_live` stands in for the cluster.
 restore_over() {

@@ -19,10 +19,19 @@ almadia.fullname, almadia.peers, almadia.labels, almadia.selectorLabels, almadia
 {{/* The headless Service, in which the members find each other. */}}
 {{- define "almadia.peers" -}}{{ include "almadia.fullname" . }}-peers{{- end -}}
 
+{{/* The StatefulSet and client Service of the read replicas, and their headless Service. The server expects the first name. */}}
+{{- define "almadia.replica" -}}{{ include "almadia.fullname" . }}-replica{{- end -}}
+{{- define "almadia.replicaPeers" -}}{{ include "almadia.replica" . }}-peers{{- end -}}
+
+{{/* These three describe the voters, or the read replicas while read-replicas.yaml renders the same templates for those. */}}
+{{- define "almadia.setName" -}}{{ include (ternary "almadia.fullname" "almadia.replica" (not .IsReplica)) . }}{{- end -}}
+{{- define "almadia.setPeers" -}}{{ include "almadia.setName" . }}-peers{{- end -}}
+{{- define "almadia.setComponent" -}}{{ ternary "member" "replica" (not .IsReplica) }}{{- end -}}
+
 {{- define "almadia.selectorLabels" -}}
 app.kubernetes.io/name: {{ include "almadia.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
-app.kubernetes.io/component: member
+app.kubernetes.io/component: {{ include "almadia.setComponent" . }}
 {{- end -}}
 
 {{/* Labels of every object. */}}

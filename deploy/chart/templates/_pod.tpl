@@ -12,6 +12,10 @@
 - --peer-port={{ int .Values.raft.peers.port }}
 {{- end }}
 - --target-size={{ include "almadia.targetSize" . }}
+{{- if .IsReplica }}
+- --read-replica
+- --initial-advertise-peer-urls={{ ternary "https" "http" (not (empty $peer.secret)) }}://$(POD_NAME).{{ include "almadia.replicaPeers" . }}.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain }}:{{ int .Values.raft.peers.port }}
+{{- end }}
 {{- if .Values.leaderService.enabled }}
 - --leader-label
 {{- end }}

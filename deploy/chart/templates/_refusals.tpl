@@ -119,6 +119,11 @@
 {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) -}}
 {{- fail (printf "invalid object name %q: set fullnameOverride to a name that starts with a letter and contains only a-z, 0-9 and -" $name) -}}
 {{- end -}}
+{{- if .Values.readReplicas.enabled -}}
+{{- /* A StatefulSet with a name of more than 52 characters cannot create pods. */ -}}
+{{- if gt (len $name) 44 }}{{ fail (printf "the name %q is too long for readReplicas: it must have at most 44 characters" $name) }}{{ end -}}
+{{- if kindIs "invalid" .Values.readReplicas.replicaCount }}{{ fail "readReplicas.replicaCount is required: set it to a number from 0 to 9" }}{{ end -}}
+{{- end -}}
 {{- $stop := add 10 .Values.preStopSleepSeconds | int -}}
 {{- if gt $stop (int .Values.terminationGracePeriodSeconds) -}}
 {{- fail (printf "terminationGracePeriodSeconds (%d) must be at least %d: preStopSleepSeconds plus 10 seconds for the shutdown" (int .Values.terminationGracePeriodSeconds) $stop) -}}

@@ -5,6 +5,14 @@
 {{- $peers := list -}}
 {{- $server := concat (list "localhost" "127.0.0.1") (default list .Values.tls.extraHosts) -}}
 {{- $short := list $name (printf "%s-leader" $name) (include "almadia.peers" .) (printf "*.%s" (include "almadia.peers" .)) -}}
+{{- $replicas := list -}}
+{{- if .Values.readReplicas.enabled -}}
+{{- $domain := include "almadia.replicaPeers" . -}}
+{{- $short = concat $short (list (include "almadia.replica" .) (print "*." $domain)) -}}
+{{- range until 9 -}}
+{{- $replicas = append $replicas (printf "%s-%d.%s.%s.svc.%s" (include "almadia.replica" $) . $domain $.Release.Namespace $.Values.clusterDomain) -}}
+{{- end -}}
+{{- end -}}
 {{- range $short -}}
 {{- $inNamespace := printf "%s.%s" . $.Release.Namespace -}}
 {{- $server = concat $server (list . $inNamespace (printf "%s.svc" $inNamespace) (printf "%s.svc.%s" $inNamespace $.Values.clusterDomain)) -}}
@@ -12,7 +20,7 @@
 {{- $pattern := printf "%s-%%d.%s.%s.svc.%s" $name (include "almadia.peers" .) .Release.Namespace .Values.clusterDomain -}}
 {{- with .Values.raft.peers.pattern }}{{ $pattern = regexFind "//[^:/]+" . | trimPrefix "//" }}{{ end -}}
 {{- range until 9 }}{{ $peers = append $peers (replace "%d" (toString .) $pattern) }}{{ end -}}
-{{- dict "server" (concat $server $peers | uniq) "peer" $peers "root" list | toYaml -}}
+{{- dict "server" (concat $server $peers | uniq) "peer" (concat $peers $replicas) "root" list | toYaml -}}
 {{- end }}
 
 {{- define "almadia.certManager" -}}

@@ -1,4 +1,14 @@
 {{- include "almadia.values" . }}
+{{- /* Selects the voters and the read replicas. */}}
+{{- define "almadia.allMembers" -}}
+matchLabels:
+{{- if .Values.readReplicas.enabled }}
+  {{- omit (include "almadia.selectorLabels" . | fromYaml) "app.kubernetes.io/component" | toYaml | nindent 2 }}
+matchExpressions: [{ key: app.kubernetes.io/component, operator: In, values: [member, replica] }]
+{{- else }}
+  {{- include "almadia.selectorLabels" . | nindent 2 }}
+{{- end }}
+{{- end }}
 {{- define "almadia.networkPolicy" -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -11,8 +21,7 @@ metadata:
   {{- end }}
 spec:
   podSelector:
-    matchLabels:
-      {{- include "almadia.selectorLabels" . | nindent 6 }}
+    {{- include "almadia.allMembers" . | nindent 4 }}
   policyTypes: [Ingress]
   ingress:
     # Peer traffic between members.
@@ -22,8 +31,7 @@ spec:
         - { port: {{ int .Values.containerPorts.client }} }
       from:
         - podSelector:
-            matchLabels:
-              {{- include "almadia.selectorLabels" . | nindent 14 }}
+            {{- include "almadia.allMembers" . | nindent 12 }}
     - ports:
         - { port: {{ int .Values.containerPorts.client }} }
       {{- if not .Values.networkPolicy.allowExternal }}
@@ -72,6 +80,9 @@ spec:
   policyTypes: [Egress]
   egress:
     - to: [{ podSelector: { matchLabels: {{ toJson $members }} } }]
+    {{- if .Values.readReplicas.enabled }}
+    - to: [{ podSelector: { matchLabels: {{ include "almadia.componentLabels" (dict "root" . "component" "replica") | fromYaml | toJson }} } }]
+    {{- end }}
     # DNS, the Kubernetes API, and an S3 store.
     - ports:
         - { port: 53, protocol: UDP }

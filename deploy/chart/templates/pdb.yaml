@@ -4,7 +4,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "almadia.fullname" . }}
+  name: {{ include "almadia.setName" . }}
   labels:
     {{- include "almadia.labels" . | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" .) }}

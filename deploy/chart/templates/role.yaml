@@ -14,7 +14,7 @@ rules:
   {{- if eq .Values.raft.targetSize "statefulset" }}
   - apiGroups: [apps]
     resources: [statefulsets]
-    resourceNames: [{{ include "almadia.fullname" . }}]
+    resourceNames: [{{ include "almadia.fullname" . }}{{ if .Values.readReplicas.enabled }}, {{ include "almadia.replica" . }}{{ end }}]
     verbs: [get, watch]
   {{- end }}
   {{- if .Values.leaderService.enabled }}

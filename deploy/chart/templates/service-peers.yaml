@@ -4,7 +4,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "almadia.peers" . }}
+  name: {{ include "almadia.setPeers" . }}
   labels:
     {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "peers")) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" . "own" .Values.service.headless.annotations) }}

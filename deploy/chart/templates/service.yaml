@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "almadia.fullname" . }}
+  name: {{ include "almadia.setName" . }}
   labels:
     {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "client")) | nindent 4 }}
   {{- with include "almadia.annotations" (dict "root" . "own" .Values.service.annotations) }}

@@ -21,7 +21,8 @@ spec:
       path: /metrics
       interval: {{ .Values.monitoring.serviceMonitor.interval }}
       {{- $job := list }}
-      {{- with .Values.monitoring.job }}{{ $job = list (dict "targetLabel" "job" "replacement" .) }}{{ end }}
+      {{- /* The alerts compare the membership with the targets of one job, so the read replicas must be in that job. */}}
+      {{- with or .Values.monitoring.job (and .Values.readReplicas.enabled (include "almadia.peers" .)) }}{{ $job = list (dict "targetLabel" "job" "replacement" .) }}{{ end }}
       {{- with concat $job .Values.monitoring.serviceMonitor.relabelings }}
       relabelings:
         {{- toYaml . | nindent 8 }}

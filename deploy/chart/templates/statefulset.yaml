@@ -7,20 +7,21 @@
 {{- $restore := include "almadia.restore" . | fromYaml -}}
 {{- $volumes := concat $secrets.volumes $restore.volumes (default list .Values.extraVolumes) -}}
 {{- $byFile := eq .Values.raft.targetSize "file" -}}
+{{- $isFixed := and (eq .Values.raft.targetSize "fixed") (not .IsReplica) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "almadia.fullname" . }}
+  name: {{ include "almadia.setName" . }}
   labels:
-    {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" "member")) | nindent 4 }}
-  {{- with include "almadia.annotations" (dict "root" . "own" (dict "almadia/pod-checksum" "POD-CHECKSUM")) }}
+    {{- include "almadia.labelsWith" (dict "root" . "own" (dict "app.kubernetes.io/component" (include "almadia.setComponent" .))) | nindent 4 }}
+  {{- with include "almadia.annotations" (dict "root" . "own" (ternary (dict "almadia/pod-checksum" "POD-CHECKSUM") dict (not .IsReplica))) }}
   {{- trim . | nindent 2 }}
   {{- end }}
 spec:
   {{- if not .Values._omitsReplicas }}
   replicas: {{ int .Values.replicaCount }}
   {{- end }}
-  serviceName: {{ include "almadia.peers" . }}
+  serviceName: {{ include "almadia.setPeers" . }}
   podManagementPolicy: {{ .Values.podManagementPolicy }}
   minReadySeconds: {{ int .Values.minReadySeconds }}
   updateStrategy:
@@ -39,12 +40,12 @@ spec:
         {{- with .Values.podLabels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- if or .Values.podAnnotations (eq .Values.raft.targetSize "fixed") }}
+      {{- if or .Values.podAnnotations $isFixed }}
       annotations:
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-        {{- if eq .Values.raft.targetSize "fixed" }}
+        {{- if $isFixed }}
         # A fixed size is read only at startup, so changing it must restart the members.
         almadia/cluster-size: {{ include "almadia.size" . | quote }}
         {{- end }}
