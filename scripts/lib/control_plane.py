@@ -38,13 +38,18 @@ def conda_program(name: str, package: str) -> str:
 
 
 class ControlPlane:
-    """`start` runs the programs, and leaving the `with` block kills them. `flags` are for the API server."""
+    """`start` runs the programs, and leaving the `with` block kills them. `flags` are for the API server.
 
-    def __init__(self, cluster: Cluster, *, controllers: bool = True, flags: Sequence[str] = ()) -> None:
+    The API server connects to `endpoints`, by default to all members.
+    """
+
+    def __init__(
+        self, cluster: Cluster, *, controllers: bool = True, flags: Sequence[str] = (), endpoints: str | None = None
+    ) -> None:
         self.cluster, self.directory = cluster, cluster.root / "kubernetes"
         self.port, self.token = free_port(), secrets.token_hex()
         self.url = f"https://{LOOPBACK}:{self.port}"
-        self._controllers, self._flags = controllers, flags
+        self._controllers, self._flags, self._endpoints = controllers, flags, endpoints
         self._stack = contextlib.ExitStack()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._certificate, self._kubeconfig = self.directory / "certs/apiserver.crt", self.directory / "kubeconfig"
@@ -60,7 +65,8 @@ class ControlPlane:
     def start(self) -> None:
         """Returns when the API server is ready and the controllers have acted."""
         self._write_settings()
-        flags = [f"--etcd-servers={self.cluster.endpoints}", "--cert-dir=certs", "--token-auth-file=tokens.csv"]
+        flags = [f"--etcd-servers={self._endpoints or self.cluster.endpoints}"]
+        flags += ["--cert-dir=certs", "--token-auth-file=tokens.csv"]
         flags += [f"--secure-port={self.port}", f"--bind-address={LOOPBACK}", f"--advertise-address={LOOPBACK}"]
         flags += ["--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"]
         flags += [f"--service-account-issuer={self.url}", "--service-cluster-ip-range=10.0.0.0/24"]
