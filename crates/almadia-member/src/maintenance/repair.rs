@@ -15,7 +15,7 @@ use prost::Message;
 use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Positions in one request at most.
 const POSITIONS_MAX: usize = 1024;
@@ -28,6 +28,19 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause after a failed repair doubles up to this: each attempt visits all keys.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// When every peer has responded without a deletion for this long, the repair gives up its time and author. One response is not
+/// enough, because the peer may be catching up or may have failed to read its own disk.
+const PROVENANCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The result of one attempt to repair all damage.
+enum RepairAttempt {
+    Repaired,
+    /// The disk failed, or a peer that may have the missing records did not respond.
+    Failed,
+    /// Every peer responded, and none has these records.
+    NotOnPeers(Vec<Position>),
+}
 
 /// Records by position; in a request, without their bytes.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -74,33 +87,51 @@ impl Maintenance {
     /// Repairs the segments in which a read has failed.
     pub(super) async fn repair(&self) -> Result<(), Ended> {
         let mut pause = TICK;
+        // The records that no peer has, and since when.
+        let mut lost: Option<(Vec<Position>, Instant)> = None;
         loop {
             sleep(pause).await;
-            let is_whole = !self.consensus.view().has_damage() || self.repair_once().await?;
-            pause = if is_whole { TICK } else { PAUSE_MAX.min(pause * 2) };
+            pause = PAUSE_MAX.min(pause * 2);
+            match self.repair_once().await? {
+                RepairAttempt::Repaired => (pause, lost) = (TICK, None),
+                RepairAttempt::Failed => lost = None,
+                RepairAttempt::NotOnPeers(positions) => {
+                    lost.take_if(|(earlier, _)| *earlier != positions);
+                    let (_, since) = lost.get_or_insert_with(|| (positions.clone(), Instant::now()));
+                    if self.consensus.members().len() == 1 || since.elapsed() >= PROVENANCE_TIMEOUT {
+                        self.on_keeper(move |keeper, _| keeper.abandon_provenance(&positions))
+                            .await?;
+                    }
+                }
+            }
         }
     }
 
-    /// False when it makes no more progress.
-    async fn repair_once(&self) -> Result<bool, Ended> {
+    /// Fetches records and rewrites segments for as long as that makes progress.
+    async fn repair_once(&self) -> Result<RepairAttempt, Ended> {
+        if !self.consensus.view().has_damage() {
+            return Ok(RepairAttempt::Repaired);
+        }
+        let mut have_all_responded = true;
         let (mut fetched, mut asked) = (Vec::new(), Vec::new());
         loop {
             match self
                 .on_keeper(|keeper, view| keeper.repair_damaged(view, fetched))
                 .await?
             {
-                Ok(missing) if missing.is_empty() => return Ok(true),
+                Ok(missing) if missing.is_empty() => return Ok(RepairAttempt::Repaired),
                 Ok(missing) if missing != asked => asked = missing,
                 Ok(_) => break,
                 Err(error) => {
                     tracing::error!(%error, "failed to rewrite a corrupt segment file; retrying. Check the disk and its free space");
-                    return Ok(false);
+                    return Ok(RepairAttempt::Failed);
                 }
             }
             fetched = Vec::new();
             let mut missing = asked.iter().copied().collect();
             for peer in self.consensus.members().iter().filter(|peer| peer.id != self.own) {
-                self.fetch(address_of(peer), &mut missing, &mut fetched).await;
+                let response = self.fetch(address_of(peer), &mut missing, &mut fetched).await;
+                have_all_responded &= response.is_some();
             }
             if fetched.is_empty() {
                 break;
@@ -111,23 +142,29 @@ impl Maintenance {
             "failed to fetch the records of a corrupt block from any peer; retrying. If there are no \
              peers, overwrite the affected keys and compact, or restore a backup"
         );
-        Ok(false)
+        Ok(match have_all_responded {
+            true => RepairAttempt::NotOnPeers(asked),
+            false => RepairAttempt::Failed,
+        })
     }
 
-    /// Moves records from `missing` to `fetched` for as long as the peer sends any.
+    /// Moves the records that the peer has from `missing` to `fetched`. Returns `None` if the peer fails to respond.
     async fn fetch(
         &self,
         peer: PeerAddress,
         missing: &mut BTreeSet<Position>,
         fetched: &mut Vec<Record>,
     ) -> Option<()> {
-        missing.first()?;
+        if missing.is_empty() {
+            return Some(());
+        }
+        let mut pending = Vec::from_iter(missing.iter().copied());
         let mut pipe = timeout(PEER_TIMEOUT, self.network.dial(peer, Lane::Forward))
             .await
             .ok()?
             .ok()?;
         for number in 1.. {
-            let records = missing
+            let records = pending
                 .iter()
                 .take(POSITIONS_MAX)
                 .map(|position| WireRecord::new(*position, &[], &[]))
@@ -138,7 +175,7 @@ impl Maintenance {
                 LeaderRequestKind::ReadRecords(Records { records }),
             );
             let LeaderResponseKind::Records(sent) = timeout(PEER_TIMEOUT, asked).await.ok()?? else {
-                break;
+                return None;
             };
             let before = missing.len();
             fetched.extend(
@@ -147,7 +184,12 @@ impl Maintenance {
                     .filter_map(WireRecord::record)
                     .filter(|record| missing.remove(&record.position())),
             );
-            if missing.is_empty() || missing.len() == before {
+            if missing.len() == before {
+                // The peer has none of these, but it may have later ones.
+                pending.drain(..pending.len().min(POSITIONS_MAX));
+            }
+            pending.retain(|position| missing.contains(position));
+            if pending.is_empty() {
                 break;
             }
         }

@@ -1,10 +1,11 @@
 //! Tests members with damage in records that they no longer have in memory.
 
-use crate::world::{Tasks, World, put};
-use almadia_command::{Command, Compact, Kind, MemberId, Put, Range};
+use crate::world::{Tasks, World, delete, put};
+use almadia_command::{Command, Compact, Kind, MemberId, Put, Range, Revision};
 use almadia_disk::Disk;
 use almadia_member::Member;
 use almadia_store::{Paging, Refusal};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -89,4 +90,55 @@ async fn a_lone_member_ends_rather_than_skip_a_command() {
         .await
         .unwrap();
     assert!(ended.0.contains("failed to read a value from disk"), "{ended}");
+}
+
+/// Members that have evicted a deletion at revision 3. Its block is damaged on the first `damaged_count` of them.
+async fn damaged_deletion(size: u64, damaged_count: usize) -> (World, Member) {
+    let (world, origin) = (World::new(size), tokio::time::Instant::now());
+    for id in world.ids() {
+        let clock = move || 1_800_000_000_000 + origin.elapsed().as_millis() as u64;
+        world.set_wall_clock(id, Arc::new(clock));
+        world.start_with(id, Tasks::paged(Paging::eager(1))).await;
+    }
+    let leader = world.member(world.leader().await);
+    sleep(Duration::from_secs(10)).await;
+    for command in [put("old", "value"), delete("old")] {
+        leader.propose(command).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert!(is_deletion_dated(&leader));
+    for id in world.ids().into_iter().take(damaged_count) {
+        let names = world.disk(id).list("seg").unwrap().into_iter();
+        let name = names.filter(|name| name.ends_with(".seg")).max().unwrap();
+        world.disk(id).flip_bit(&format!("seg/{name}"), 40, 0);
+    }
+    let member = world.member(world.ids()[0]);
+    assert!(!is_deletion_dated(&member) && member.view().has_damage());
+    (world, member)
+}
+
+fn is_deletion_dated(member: &Member) -> bool {
+    member.view().provenance(Revision(3)).time_ms > 0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_waits_for_the_only_peer_that_has_the_time_of_a_deletion() {
+    let (world, member) = damaged_deletion(3, 2).await;
+    world.isolate(world.ids()[2], true);
+    sleep(Duration::from_secs(120)).await;
+    world.isolate(world.ids()[2], false);
+    sleep(Duration::from_secs(30)).await;
+    assert!(is_deletion_dated(&member) && !member.view().has_damage());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_gives_up_the_time_of_a_deletion_that_no_peer_has() {
+    for (size, seconds) in [(1, 5), (3, 120)] {
+        let (_world, member) = damaged_deletion(size, 3).await;
+        sleep(Duration::from_secs(seconds)).await;
+        assert!(
+            !is_deletion_dated(&member) && !member.view().has_damage(),
+            "{size} members"
+        );
+    }
 }

@@ -15,9 +15,6 @@ use crate::bounds::{Bounds, End};
 use crate::paging::Paged;
 use crate::record::{Position, Record, end_of};
 
-/// After this many requests a repair continues without the tombstones that it needs only for their provenance.
-const PROVENANCE_REQUESTS_MAX: u32 = 3;
-
 /// The result of one call of [`Keeper::scrub`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scrubbed {
@@ -65,7 +62,8 @@ impl Keeper {
     }
 
     /// Repairs the segments that [`View::has_damage`] reports. Returns the positions of records that neither memory nor an intact block
-    /// has: call it again with those records, from a peer's [`View::records_at`], as `supplied`.
+    /// has: call it again with those records, from a peer's [`View::records_at`], as `supplied`. If no peer has them, see
+    /// [`Keeper::abandon_provenance`].
     ///
     /// # Errors
     /// A failing disk; the call may be repeated.
@@ -100,19 +98,23 @@ impl Keeper {
             {
                 match self.repair(generation, view, &mut missing) {
                     Ok(()) => tracing::warn!(file = segment.name(), "repaired a corrupt segment file"),
-                    Err(_) if !missing.is_empty() => {
-                        let mut repairs = pager.repairs();
-                        repairs.requests = repairs.requests.saturating_add(1);
-                        return Ok(missing);
-                    }
+                    Err(_) if !missing.is_empty() => return Ok(missing),
                     Err(error) => return Err(error),
                 }
             }
             pager.repairs().damaged.remove(&generation);
         }
         pager.repairs().supplied.clear();
-        pager.repairs().requests = 0;
+        pager.repairs().abandoned.clear();
         Ok(missing)
+    }
+
+    /// Lets the current repair continue without the time and author of the deletions at these positions. Call it only for positions
+    /// that no peer can supply, because the loss is permanent. The repair still waits for missing values.
+    pub fn abandon_provenance(&mut self, positions: &[Position]) {
+        if let Some(pager) = &self.pager {
+            pager.repairs().abandoned.extend(positions);
+        }
     }
 
     /// By generation, so that new and removed segments do not disturb the round.
@@ -236,8 +238,8 @@ fn retained(
         }
     }
     *missing = evicted(&wanted);
-    let may_ask = |paged: &Paged| paged.pager.repairs().requests < PROVENANCE_REQUESTS_MAX;
-    if !missing.is_empty() || view.paged.as_ref().is_some_and(may_ask) {
+    let is_awaited = |paged: &Paged| !unread.is_subset(&paged.pager.repairs().abandoned);
+    if !missing.is_empty() || view.paged.as_ref().is_some_and(is_awaited) {
         *missing = unread.into_iter().collect();
     }
     if !missing.is_empty() {

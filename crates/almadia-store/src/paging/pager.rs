@@ -35,8 +35,8 @@ pub(crate) struct Repairs {
     pub(crate) damaged: BTreeSet<u64>,
     /// Records of damaged blocks that peers have sent. Emptied when all damage is repaired.
     pub(crate) supplied: BTreeMap<Position, Record>,
-    /// How often the current repair has asked for records.
-    pub(crate) requests: u32,
+    /// Positions whose provenance the current repair no longer waits for.
+    pub(crate) abandoned: BTreeSet<Position>,
 }
 
 #[derive(Clone, Debug)]

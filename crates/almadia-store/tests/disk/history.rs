@@ -378,25 +378,72 @@ fn provenance_does_not_count_as_garbage() {
     assert!(dated.disk.list("seg").unwrap().contains(&first));
 }
 
+/// A store in which the segments with the deletions at revisions 6 to 9 are damaged, and the view of an intact peer.
+fn damaged_deletions() -> (Dated, Arc<View>) {
+    let mut options = small();
+    options.small_segments_max = 100;
+    let mut peer = Dated::open(MemDisk::new(), options, &Paging::eager(1));
+    peer.enter(raise()).unwrap();
+    let keys = ["a", "b", "c", "d"];
+    for key in keys {
+        peer.apply(put(key, b"v"));
+    }
+    peer.settle();
+    let names = keys.map(|key| {
+        peer.apply(delete(key));
+        peer.settle();
+        let names = peer.disk.list("seg").unwrap().into_iter();
+        names.filter(|name| name.ends_with(".seg")).max().unwrap()
+    });
+    let mut dated = Dated::open(peer.disk.copy(), small(), &Paging::eager(1));
+    for name in names {
+        let file = dated.disk.open(&format!("seg/{name}"));
+        file.unwrap().write_at(30, b"rot").unwrap();
+    }
+    assert_eq!(dated_deletions(&dated.store.publish()), [false; 4]);
+    (dated, peer.settle())
+}
+
+fn dated_deletions(view: &View) -> [bool; 4] {
+    [6, 7, 8, 9].map(|revision| view.provenance(Revision(revision)) != Provenance::default())
+}
+
+/// Repairs with all records that the peer has, and returns the state after a restart.
+fn repair_from(mut dated: Dated, peer: &View) -> Arc<View> {
+    let (view, mut missing) = (dated.store.publish(), Vec::new());
+    for _ in 0..5 {
+        let supplied = peer.records_at(missing).collect();
+        missing = dated.keeper.repair_damaged(&view, supplied).unwrap();
+    }
+    assert!(!view.has_damage());
+    Dated::open(dated.disk.copy(), small(), &Paging::eager(1)).settle()
+}
+
+#[test]
+fn a_repair_of_many_segments_keeps_the_provenance_of_deletions() {
+    let (dated, peer) = damaged_deletions();
+    let view = repair_from(dated, &peer);
+    for revision in (6..=9).map(Revision) {
+        assert_eq!(view.provenance(revision), peer.provenance(revision));
+    }
+}
+
+#[test]
+fn a_repair_keeps_the_provenance_of_deletions_after_unanswered_requests() {
+    let (mut dated, peer) = damaged_deletions();
+    let view = dated.store.publish();
+    for _ in 0..20 {
+        dated.keeper.repair_damaged(&view, Vec::new()).unwrap();
+    }
+    assert_eq!(dated_deletions(&repair_from(dated, &peer)), [true; 4]);
+}
+
 /// A member without peers must not wait for ever for what only the history needs.
 #[test]
-fn a_repair_gives_up_on_the_provenance_of_a_tombstone() {
-    let mut dated = Dated::raised();
-    dated.apply(put("k", b"v"));
-    dated.settle();
-    dated.apply(delete("k"));
-    dated.settle();
-    let mut dated = Dated::open(dated.disk.copy(), small(), &Paging::eager(1));
-    let name = dated.disk.list("seg").unwrap().into_iter().max().unwrap();
-    dated
-        .disk
-        .open(&format!("seg/{name}"))
-        .unwrap()
-        .write_at(30, b"rot")
-        .unwrap();
-    let view = dated.store.publish();
-    assert_eq!(view.provenance(Revision(3)), Provenance::default());
-    let requests = [(); 4].map(|()| dated.keeper.repair_damaged(&view, Vec::new()).unwrap().len());
-    assert_eq!(requests, [1, 1, 1, 0]);
-    assert_eq!(dated.settle().history(b"k", None).count(), 2);
+fn a_repair_gives_up_only_abandoned_provenance() {
+    let (mut dated, peer) = damaged_deletions();
+    dated.keeper.abandon_provenance(&[(Revision(7), 0)]);
+    let view = repair_from(dated, &peer);
+    assert_eq!(dated_deletions(&view), [true, false, true, true]);
+    assert_eq!(view.history(b"b", None).count(), 2);
 }
