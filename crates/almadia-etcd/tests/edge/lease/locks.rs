@@ -1,7 +1,10 @@
 //! Tests the Lock service (B7.1, B7.3).
 
 use super::*;
+use crate::double::Trouble;
+use almadia_etcd::ProposeError;
 use almadia_etcd::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
 fn lock_request(name: &str, lease: i64) -> LockRequest {
@@ -177,6 +180,34 @@ async fn b7_1_a_caller_that_goes_away() {
         "lock: l/7, revision 6",
     ];
     play("b7_1_a_caller_that_goes_away", scenario, &expected).await;
+}
+
+/// An abandoned key does not block the lock, even if the cluster is at first too busy to delete it.
+#[tokio::test]
+async fn an_abandoned_key_is_deleted_after_an_overload() {
+    let scene = Scene::new().await;
+    let mut stage = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    for lease in [5, 6, 7] {
+        stage.grant(lease, 9000).await;
+    }
+    stage.lock("l", 5).await;
+    let second = stage.queue_up("l", 6).await;
+    let third = stage.queue_up("l", 7).await;
+    scene.double.set_trouble(Trouble {
+        propose: Some(ProposeError::Busy),
+        ..Trouble::default()
+    });
+    scene.double.proposals.store(0, Ordering::Relaxed);
+    second.abort();
+    let rejections = tokio::time::timeout(PATIENCE, async {
+        while scene.double.proposals.load(Ordering::Relaxed) < 3 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    });
+    rejections.await.expect("the deletion is retried");
+    scene.double.set_trouble(Trouble::default());
+    stage.unlock("l/5").await;
+    assert_eq!(outcome(third).await, "lock: l/7, revision 6");
 }
 
 /// B7.1: without a lease the server grants one of 60 s; its id is in the key.
