@@ -25,7 +25,7 @@ pub(crate) struct ArchivedHistory {
 }
 
 impl ArchivedHistory {
-    pub(super) fn new(archive: Archive, timeline: Option<u32>) -> Result<Self, CommandError> {
+    pub(crate) fn new(archive: Archive, timeline: Option<u32>) -> Result<Self, CommandError> {
         let mut intervals = archive.intervals();
         if let Some(number) = timeline {
             intervals.retain(|interval| interval.first.timeline.number == number);
@@ -46,7 +46,7 @@ impl ArchivedHistory {
         })
     }
 
-    pub(super) fn restrict_to(&mut self, cluster_id: u64, lineage: u64) -> Result<(), CommandError> {
+    pub(crate) fn restrict_to(&mut self, cluster_id: u64, lineage: u64) -> Result<(), CommandError> {
         self.archive.check_cluster(cluster_id, lineage)?;
         let is_related = |timeline: Timeline| {
             timeline.cluster_id == cluster_id || lineage != 0 && timeline.lineage == lineage
@@ -63,7 +63,7 @@ impl ArchivedHistory {
         lasts.filter(is_own).map(|last| last.revision).max()
     }
 
-    pub(super) async fn resolve(&self, target: Target, timeline: Option<u32>) -> Result<Point, CommandError> {
+    pub(crate) async fn resolve(&self, target: Target, timeline: Option<u32>) -> Result<Point, CommandError> {
         let scope = Scope {
             timeline: timeline.or(self.scope.timeline),
             ..self.scope

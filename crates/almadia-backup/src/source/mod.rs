@@ -1,6 +1,6 @@
 //! Gives `history` and `undo` one view of the cluster's history and of an archive.
 
-mod archived;
+pub(crate) mod archived;
 pub(crate) mod command;
 mod live;
 pub(crate) mod pager;

@@ -1,5 +1,7 @@
 //! Shows the history of keys and undoes changes, with and without an archive.
 
+mod namespace;
+
 use crate::deployment::{Deployment, PROGRAM, STABLE_LEADER, failed, succeeded};
 use serde_json::{Value, json};
 use std::process::{Child, Command, Output, Stdio};
@@ -47,6 +49,26 @@ impl Site {
 
     async fn put(&self, key: &str, value: &str) -> i64 {
         self.0.client(0).await.put(key, value).await.unwrap()
+    }
+
+    /// Starts to archive all keys but the excluded ones in the directory `archive`, and waits for the first snapshot.
+    async fn follow(&self, excluded: &str) -> Follower {
+        let mut command = self.command(&format!("backup follow archive --exclude {excluded}"));
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let follower = Follower(command.spawn().unwrap());
+        self.until_archived("/any", "").await;
+        follower
+    }
+
+    /// Waits until the archived history of the key contains the text.
+    async fn until_archived(&self, key: &str, text: &str) {
+        let check = || match self.run(&format!("history {key} --from archive")) {
+            output if output.status.success() && String::from_utf8_lossy(&output.stdout).contains(text) => {
+                Ok(())
+            }
+            output => Err(format!("{output:?}")),
+        };
+        self.0.until(check).await;
     }
 
     /// The keys under `/app/` as `KEY=VALUE` words.
@@ -170,30 +192,13 @@ impl Drop for Follower {
 async fn an_archive_outlasts_the_compaction() {
     let site = Site::start(&[]).await;
     site.put("/app/config", "first").await;
-    let mut follow = site.command("backup follow archive --exclude /app/beat");
-    let follower = Follower(
-        follow
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap(),
-    );
+    let follower = site.follow("/app/beat").await;
     let history = "history /app/config --from archive --values";
-    let archived = |text: &'static str| {
-        let site = &site;
-        site.0.until(move || match site.run(history) {
-            output if output.status.success() && String::from_utf8_lossy(&output.stdout).contains(text) => {
-                Ok(())
-            }
-            output => Err(format!("{output:?}")),
-        })
-    };
-    archived("").await;
     site.put("/app/beat", "1").await;
     let revision = site.put("/app/config", "second").await;
     site.put("/app/beat", "2").await;
     site.run_all(&["del /app/config"]);
-    archived("delete /app/config").await;
+    site.until_archived("/app/config", "delete /app/config").await;
     drop(follower);
     site.run_all(&[&format!("compact {}", revision + 2)]);
 

@@ -1,6 +1,7 @@
 //! Writes archives of generated histories, and compares what the reader returns with those histories.
 
 mod chains;
+mod origin;
 mod reading;
 
 use std::path::PathBuf;

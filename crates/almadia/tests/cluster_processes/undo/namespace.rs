@@ -1,0 +1,74 @@
+//! Undoes the deletion of a Kubernetes namespace, whose objects are written without an API server.
+
+use super::{Site, summary};
+use serde_json::json;
+
+const NAMESPACE: &str = "/registry/namespaces/shop";
+const CONFIG_MAP: &str = "/registry/configmaps/shop/settings";
+const SECRET: &str = "/registry/secrets/shop/password";
+const OBJECT: &str = r#"{"metadata":{}}"#;
+const CHANGED_OBJECT: &str = r#"{"metadata":{},"data":{}}"#;
+const DELETE_ALL: &str = "del /registry/ --prefix";
+
+/// A cluster with the namespace and its two objects, and its revision.
+async fn shop() -> (Site, i64) {
+    let site = Site::start(&[]).await;
+    site.put(NAMESPACE, OBJECT).await;
+    site.put(CONFIG_MAP, OBJECT).await;
+    let revision = site.put(SECRET, OBJECT).await;
+    (site, revision)
+}
+
+fn undo_to(revision: i64) -> String {
+    format!("undo --kubernetes-namespace shop --to-revision {revision} --yes")
+}
+
+async fn keys(site: &Site) -> Vec<String> {
+    let contents = site.0.client(0).await.contents("/registry/").await.unwrap();
+    contents
+        .pairs
+        .iter()
+        .map(|pair| pair.key.escape_ascii().to_string())
+        .collect()
+}
+
+/// Promise: the outdated version of an excluded key, which the archive's snapshot has, is never restored.
+#[tokio::test]
+async fn excluded_keys_are_not_restored() {
+    let (site, _) = shop().await;
+    let follower = site.follow("/registry/secrets/").await;
+    site.put(SECRET, CHANGED_OBJECT).await;
+    let revision = site.put(CONFIG_MAP, CHANGED_OBJECT).await;
+    site.run_all(&[DELETE_ALL]);
+    site.until_archived(NAMESPACE, &format!("delete {NAMESPACE}"))
+        .await;
+    drop(follower);
+    site.run_all(&[&format!("{} --from archive", undo_to(revision))]);
+    assert_eq!(keys(&site).await, [CONFIG_MAP, NAMESPACE]);
+}
+
+/// Promise: `--plan-revision` restores only the objects that were missing at that revision and are still missing.
+#[tokio::test]
+async fn changes_after_the_plan_revision_are_kept() {
+    let (site, revision) = shop().await;
+    site.run_all(&[DELETE_ALL]);
+    let planned = site.put(SECRET, OBJECT).await;
+    site.run_all(&[&format!("del {SECRET}")]);
+    site.put(CONFIG_MAP, CHANGED_OBJECT).await;
+    let lines = site.json(&format!("{} --plan-revision {planned}", undo_to(revision)), 0);
+    assert_eq!(keys(&site).await, [CONFIG_MAP, NAMESPACE]);
+    assert_eq!(summary(&lines, &["restored", "kept"]), json!([1, 2]));
+}
+
+/// Promise: the advice for reversing an undo deletes the namespace only if the undo created it.
+#[tokio::test]
+async fn only_a_restored_namespace_is_advised_to_be_deleted() {
+    let (site, revision) = shop().await;
+    let undo = || summary(&site.json(&undo_to(revision), 0), &["restored", "undo_command"]);
+    site.run_all(&[DELETE_ALL]);
+    assert_eq!(undo(), json!([3, "kubectl delete namespace shop"]));
+    site.run_all(&[DELETE_ALL]);
+    site.put(NAMESPACE, OBJECT).await;
+    let advice = "# the namespace existed already: delete only the restored objects, with kubectl";
+    assert_eq!(undo(), json!([2, advice]));
+}
