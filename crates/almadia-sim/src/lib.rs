@@ -19,4 +19,5 @@ pub mod scenario;
 pub mod shrink;
 pub mod theme;
 pub mod trace;
+pub mod watchdog;
 pub mod world;

@@ -2,7 +2,7 @@
 
 use almadia_sim::jobs::Share;
 use almadia_sim::pace::core_us;
-use almadia_sim::report::{Floors, Sum, print_failure, print_timeline};
+use almadia_sim::report::{Floors, Sum, print_batch_failure, print_failure, print_timeline};
 use almadia_sim::run::{Plan, is_same_again, run};
 use almadia_sim::scenario::{ALL, Scenario};
 use std::process::ExitCode;
@@ -69,6 +69,7 @@ fn main() -> ExitCode {
         return again(&arguments);
     }
     almadia_sim::panics::keep();
+    almadia_sim::watchdog::start();
     let done = if arguments.has("mutants") {
         mutants(&arguments)
     } else if arguments.has("bugs") {
@@ -193,7 +194,10 @@ fn run_seeds(arguments: &Arguments, share: Share) -> Result<(Sum, bool), String>
         }
         if !report.failures.is_empty() {
             is_good = false;
-            print_failure(&plan, &report);
+            match count {
+                1 => print_failure(&plan, &report),
+                _ => print_batch_failure(&plan, &report),
+            }
         } else if (seed - first + 1).is_multiple_of(20) {
             println!(
                 "{} seeds, {:.0} s",
@@ -283,7 +287,7 @@ fn regressions() -> bool {
             println!("  {parting}");
         }
         if !report.failures.is_empty() {
-            print_failure(&plan, &report);
+            print_batch_failure(&plan, &report);
         }
         is_good &= same.is_ok() && report.failures.is_empty();
     }

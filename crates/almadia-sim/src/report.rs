@@ -5,7 +5,7 @@ use crate::faults::KINDS;
 use crate::history::{Call, Outcome};
 use crate::pace::Pace;
 use crate::run::{Plan, Report};
-use crate::shrink::shrink;
+use crate::shrink::shrink_within;
 use almadia_command::planted::Mutant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -13,6 +13,10 @@ use std::fmt;
 
 /// Lines of the timeline printed with a failure.
 const LINES_SHOWN: usize = 80;
+
+/// In a batch, shrinking a failure stops after this much simulated time, which takes about half a minute. Shrinking a long run
+/// fully takes longer than a whole batch.
+const BATCH_SHRINK_MS_MAX: u64 = 1_600_000;
 
 /// The sum over runs.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -185,6 +189,15 @@ fn timeline(lines: &[(u64, String)], lines_max: usize) -> String {
 
 /// Prints a failure: its seed, its fewest faults, its timeline.
 pub fn print_failure(plan: &Plan, report: &Report) {
+    print_shrunk(plan, report, u64::MAX);
+}
+
+/// Like [`print_failure`], but limits the shrinking, because other seeds are waiting.
+pub fn print_batch_failure(plan: &Plan, report: &Report) {
+    print_shrunk(plan, report, BATCH_SHRINK_MS_MAX);
+}
+
+fn print_shrunk(plan: &Plan, report: &Report, budget_ms: u64) {
     let Some(first) = report.failures.first() else {
         return;
     };
@@ -194,7 +207,8 @@ pub fn print_failure(plan: &Plan, report: &Report) {
         headline(plan, first),
         command(plan, planted_bug())
     );
-    let (smallest, small_report) = shrink(plan, first);
+    println!("  searching for fewer faults that cause the same failure");
+    let (smallest, small_report) = shrink_within(plan, first, budget_ms);
     let shown = small_report.as_ref().unwrap_or(report);
     let all = plan.faults.len();
     print!("{}", account(&smallest, all, &shown.timeline, &shown.failures));
@@ -206,6 +220,17 @@ fn headline(plan: &Plan, first: &Failure) -> String {
         "seed {seed} FAILED with {size} members: {}: {}",
         first.check, first.text
     )
+}
+
+/// Says how to repeat any plan, including one that was not drawn from its seed.
+pub(crate) fn reproduction(plan: &Plan) -> String {
+    if *plan == Plan::draw(plan.seed, plan.until_ms) {
+        return format!("reproduce with: {}", command(plan, planted_bug()));
+    }
+    let bug = planted_bug().map_or(String::new(), |bug| format!("--bug {} and ", bug.name()));
+    let mut lines = vec![format!("in a scenario or a shrunk plan, with {bug}these faults:")];
+    lines.extend(plan.faults.iter().map(ToString::to_string));
+    lines.join("\n    ")
 }
 
 /// The command that repeats a plan.

@@ -11,6 +11,7 @@ use crate::faults::{self, Applier, Planned};
 use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
 use crate::theme::Theme;
 use crate::trace::Trace;
+use crate::watchdog;
 use crate::world::host::Event;
 use crate::world::set::{PODS_MAX, SPARE};
 use crate::world::{Beginning, World};
@@ -221,6 +222,10 @@ pub fn is_same_again(plan: &Plan, report: &Report) -> Result<(), String> {
 }
 
 fn run_into(plan: &Plan, trace: Trace) -> Report {
+    watchdog::watch(plan, || simulate(plan, trace))
+}
+
+fn simulate(plan: &Plan, trace: Trace) -> Report {
     let mut chance = Chance::new(plan.seed, "manner");
     let beginning = Beginning {
         seed: plan.seed,
@@ -254,6 +259,8 @@ fn run_into(plan: &Plan, trace: Trace) -> Report {
 impl Run {
     /// Advances everything by one step.
     fn step(&mut self) {
+        watchdog::note_time(self.world.now_ms());
+        self.applier.members.update(&self.observer);
         self.applier.turn(&mut self.world);
         if self.applier.last_fault_ms() == Some(self.world.now_ms()) || !self.applier.is_idle() {
             self.observer.note_disturbance();

@@ -8,8 +8,14 @@ const RUNS_MAX: usize = 80;
 
 /// Returns the smallest plan found that still fails the same check, and its report.
 pub fn shrink(plan: &Plan, failure: &Failure) -> (Plan, Option<Report>) {
+    shrink_within(plan, failure, u64::MAX)
+}
+
+/// Like [`shrink`], but starts no further run once `budget_ms` have been simulated.
+pub(crate) fn shrink_within(plan: &Plan, failure: &Failure, mut budget_ms: u64) -> (Plan, Option<Report>) {
     shrink_by(plan, failure.at_ms, |candidate| {
-        let report = run(candidate);
+        let report = (budget_ms > 0).then(|| run(candidate))?;
+        budget_ms = budget_ms.saturating_sub(report.simulated_ms);
         let is_same = report.failures.iter().any(|one| one.check == failure.check);
         is_same.then_some(report)
     })

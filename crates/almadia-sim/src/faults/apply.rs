@@ -1,6 +1,7 @@
 //! Applies faults to a simulated cluster, and ends those that last for a time.
 
 use super::operator::{Job, Operator, Wish};
+use super::quorum::KnownMembers;
 use super::{Fault, Planned};
 use crate::chance::Chance;
 use crate::history::Disturbance;
@@ -83,6 +84,7 @@ pub struct Applier {
     pub(super) sick: Option<usize>,
     /// An entry was committed. Stored here, because no member can be asked while none runs.
     pub(super) has_committed: bool,
+    pub(crate) members: KnownMembers,
     members_min: usize,
     /// Machines that had members at the start of the run.
     size: usize,
@@ -113,6 +115,7 @@ impl Applier {
             inspected: BTreeSet::new(),
             sick: None,
             has_committed: false,
+            members: KnownMembers::default(),
             members_min: 3,
             size: world.hosts.iter().filter(|host| host.power != Power::Off).count(),
             began_ms: Vec::new(),
@@ -437,12 +440,16 @@ impl Applier {
         true
     }
 
-    /// Whether the cluster can lose this machine: all others are healthy voters, and the ID of its member is known.
+    /// Whether the cluster can lose this machine: its member is a voter, and the others are undamaged and have a quorum.
     fn may_damage(&self, world: &World, machine: usize) -> bool {
+        let voters = self.members.voters(world);
         world.set.is_none()
             && self.damaged.is_empty()
             && self.operator.is_idle()
-            && world.hosts[machine].member_id().is_some()
+            && world.hosts[machine]
+                .member_id()
+                .is_some_and(|id| voters.is_voter(id))
+            && self.members.survive_loss_of(world, machine)
             && !is_member_joining(world)
     }
 
@@ -532,6 +539,7 @@ impl Applier {
         };
         if world.set.is_some()
             || on <= self.members_min
+            || self.members.voters(world).count_without(id) < self.members_min
             || !self.operator.is_idle()
             || !self.damaged.is_empty()
         {

@@ -7,6 +7,7 @@ mod directed;
 mod draw;
 mod operator;
 mod platform;
+mod quorum;
 mod sets;
 mod sick;
 mod themes;

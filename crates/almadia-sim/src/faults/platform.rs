@@ -114,6 +114,9 @@ impl Applier {
         {
             return false;
         }
+        if self.has_committed && !self.members.survive_loss_of(world, set.place(ordinal)) {
+            return false;
+        }
         match self.sick {
             Some(sick) => sick == ordinal,
             // During bootstrap no write has been acknowledged yet.

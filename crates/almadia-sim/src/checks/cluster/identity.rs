@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The disk of each id, and the cluster.
 #[derive(Default)]
 pub struct Identities {
-    volumes: BTreeMap<MemberId, (usize, u64)>,
+    pub(super) volumes: BTreeMap<MemberId, (usize, u64)>,
     cluster: Option<ClusterId>,
 }
 

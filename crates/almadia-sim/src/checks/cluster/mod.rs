@@ -317,9 +317,6 @@ impl Observer {
             let result = self.reachable.is_dead(dead, now_ms);
             self.note("replaced", now_ms, glimpse.host, result);
         }
-        if glimpse.view.has_damage() {
-            self.reference.note_damage();
-        }
         let host = glimpse.host;
         let Some(seen) = self.seen.get_mut(&host) else {
             return;
@@ -375,6 +372,16 @@ impl Observer {
     /// What is known to be committed.
     pub fn committed_len(&self) -> u64 {
         self.committed.len()
+    }
+
+    /// The voters of the newest committed membership: two sets during a joint change.
+    pub(crate) fn voters(&self) -> &[BTreeSet<MemberId>] {
+        self.memberships.voters()
+    }
+
+    /// The name of the volume of every member that has ever started.
+    pub(crate) fn volumes(&self) -> &BTreeMap<MemberId, (usize, u64)> {
+        &self.identities.volumes
     }
 
     /// Whether these are a majority of the voters, by each of the sets that decide.

@@ -52,8 +52,6 @@ pub struct Reference {
     member_sums: BTreeMap<u64, MemberSum>,
     /// The time of each command's changes, by index, once the cluster keeps times.
     times_ms: BTreeMap<u64, u64>,
-    /// A member has had a damaged segment. Its repair may give up the provenance of deletions, and snapshots pass that on.
-    has_seen_damage: bool,
     changes: Vec<Change>,
     /// Every committed membership entry, in order.
     membership_entries: Vec<Entry>,
@@ -68,7 +66,6 @@ impl Default for Reference {
             sums: vec![sum],
             member_sums: BTreeMap::new(),
             times_ms: BTreeMap::new(),
-            has_seen_damage: false,
             changes: Vec::new(),
             membership_entries: Vec::new(),
         }
@@ -91,10 +88,6 @@ impl Reference {
     /// The last committed revision.
     pub(super) fn revision(&self) -> i64 {
         self.store.revision().0
-    }
-
-    pub(super) fn note_damage(&mut self) {
-        self.has_seen_damage = true;
     }
 
     /// The committed state.
@@ -193,10 +186,7 @@ impl Reference {
             let changes = changes
                 .iter()
                 .take_while(|record| record.mod_revision() <= newest)
-                .map(|record| {
-                    let is_kept = !(self.has_seen_damage && record.is_tombstone());
-                    (key_value(record), record.provenance().filter(|_| is_kept))
-                });
+                .map(|record| (key_value(record), record.provenance()));
             let keys = |revision| {
                 let stored = |record: &Record| (key_value(record), None);
                 view.range(&everything_at(revision))

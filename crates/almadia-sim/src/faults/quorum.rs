@@ -1,0 +1,100 @@
+//! Decides whether a cluster keeps its quorum when one machine loses its data.
+//!
+//! No cluster recovers from a lost quorum by itself, so a fault that causes one would be a false alarm. Only voters count, not
+//! machines: a machine may run a learner, or a member that has not learned of its removal.
+
+use crate::checks::cluster::Observer;
+use crate::world::World;
+use crate::world::set::leader;
+use almadia_command::MemberId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The observer's knowledge of the members, which is available even while none of them runs.
+#[derive(Default)]
+pub(crate) struct KnownMembers {
+    committed_voters: Vec<BTreeSet<MemberId>>,
+    volumes: BTreeMap<MemberId, (usize, u64)>,
+}
+
+impl KnownMembers {
+    /// Runs at every step, so it copies only after a change.
+    pub(crate) fn update(&mut self, observer: &Observer) {
+        if self.committed_voters != observer.voters() || self.volumes != *observer.volumes() {
+            self.committed_voters = observer.voters().to_vec();
+            self.volumes.clone_from(observer.volumes());
+        }
+    }
+
+    /// The committed voters, and the leader's, which may be newer.
+    pub(super) fn voters(&self, world: &World) -> VoterSets {
+        let newest = leader(&world.hosts).map(|leader| {
+            let voters = leader.members().into_iter().filter(|member| member.votes);
+            voters.map(|member| member.id).collect()
+        });
+        VoterSets(self.committed_voters.iter().cloned().chain(newest).collect())
+    }
+
+    /// Whether the other machines, running or not, have the volumes of a quorum.
+    pub(super) fn survive_loss_of(&self, world: &World, machine: usize) -> bool {
+        let others = world.hosts.iter().filter(|host| host.index != machine);
+        let kept: BTreeSet<_> = others.map(|host| host.volume_name()).collect();
+        let survivors = self.volumes.iter().filter(|(_, volume)| kept.contains(*volume));
+        self.voters(world)
+            .is_quorum(&survivors.map(|(id, _)| *id).collect())
+    }
+}
+
+/// The sets of voters that each need a majority: one, or more while the membership changes.
+#[derive(Debug)]
+pub(super) struct VoterSets(Vec<BTreeSet<MemberId>>);
+
+impl VoterSets {
+    pub(super) fn is_voter(&self, id: MemberId) -> bool {
+        !self.0.is_empty() && self.0.iter().all(|set| set.contains(&id))
+    }
+
+    /// The size of the smallest set after the removal of this member.
+    pub(super) fn count_without(&self, id: MemberId) -> usize {
+        let counts = self
+            .0
+            .iter()
+            .map(|set| set.len() - usize::from(set.contains(&id)));
+        counts.min().unwrap_or(0)
+    }
+
+    fn is_quorum(&self, ids: &BTreeSet<MemberId>) -> bool {
+        self.0
+            .iter()
+            .all(|set| set.intersection(ids).count() * 2 > set.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(numbers: &[u64]) -> BTreeSet<MemberId> {
+        numbers.iter().copied().map(MemberId).collect()
+    }
+
+    #[test]
+    fn the_survivors_must_be_a_majority_of_every_set() {
+        let survivors = ids(&[2, 3]);
+        let check =
+            |sets: &[&[u64]]| VoterSets(sets.iter().copied().map(ids).collect()).is_quorum(&survivors);
+        assert!(check(&[&[1, 2, 3]]));
+        assert!(!check(&[&[1, 2]]), "3 is a learner or was removed");
+        assert!(
+            !check(&[&[1, 2], &[1, 2, 3]]),
+            "the promotion of 3 is not committed"
+        );
+        assert!(!check(&[&[1, 2, 3, 4]]), "4 has never started");
+    }
+
+    #[test]
+    fn a_member_that_is_being_removed_does_not_count() {
+        let sets = VoterSets(vec![ids(&[1, 2, 3, 4]), ids(&[1, 2, 3])]);
+        assert_eq!([1, 4].map(|id| sets.count_without(MemberId(id))), [2, 3]);
+        assert_eq!([1, 4].map(|id| sets.is_voter(MemberId(id))), [true, false]);
+    }
+}
