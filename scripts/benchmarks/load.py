@@ -45,10 +45,14 @@ class Load:
     """One `almadia bench` in the background. Leaving the `with` block kills it."""
 
     def __init__(self, workloads: Sequence[str], endpoints: str, *flags: str, **options: object) -> None:
-        """An option such as `value_bytes=64` becomes the flag `--value-bytes=64`."""
+        """An option such as `value_bytes=64` becomes the flag `--value-bytes=64`, unless it is None.
+
+        The option `binary` selects the program instead.
+        """
+        binary = str(options.pop("binary", ALMADIA))
         settings = {"endpoints": endpoints, "rounds": 1, "timeout": "2m", "output": "json"} | options
-        command = [ALMADIA, "bench", *workloads, *flags]
-        command += [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()]
+        command = [binary, "bench", *workloads, *flags]
+        command += [f"--{name.replace('_', '-')}={value}" for name, value in settings.items() if value is not None]
         self.process = subprocess.Popen(
             command, env=environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
         )

@@ -58,7 +58,21 @@ def almadia(*arguments: object, env: Mapping[str, str] | None = None) -> Finishe
 
 
 def cpu_seconds(pid: int | None) -> float:
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return _stat_cpu_seconds(Path(f"/proc/{pid}/stat").read_text())
+
+
+def thread_cpu_seconds(pid: int | None) -> dict[str, float]:
+    """Returns the CPU time of each running thread, by "NAME/ID"."""
+    threads = {}
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(OSError):
+            stat = (task / "stat").read_text()
+            threads[f"{stat.partition('(')[2].rpartition(')')[0]}/{task.name}"] = _stat_cpu_seconds(stat)
+    return threads
+
+
+def _stat_cpu_seconds(stat: str) -> float:
+    user, system = stat.rpartition(")")[2].split()[11:13]
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 

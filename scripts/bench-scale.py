@@ -1,0 +1,43 @@
+#!/usr/bin/env python3
+"""Measures Almadia as the store of a large Kubernetes cluster, and prints Markdown tables.
+
+  soak          three members with TLS, through a backup, leader changes, restarts and a member's replacement
+  large-member  one member whose data is much larger than its memory budget, and its restart
+  write-cost    the latency of puts at a fixed rate, and the CPU time of each thread
+
+DATA_DIR names a directory on a real disk. A wrong result exits with 1, and a missed goal with 75.
+docs/guides/bench.md explains the measurements.
+"""
+
+import sys
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parent / "benchmarks"))
+from harness import note
+from scale_options import parse_options
+from scale_report import report
+from scale_run import large_member, soak
+from write_cost import write_cost
+
+from lib.outcome import make_timeouts_retryable, retryable
+
+BENCHMARKS = {"soak": soak, "large-member": large_member, "write-cost": write_cost}
+
+
+def main() -> None:
+    make_timeouts_retryable()
+    missed = []
+    for options in parse_options(__doc__):
+        note(f"{options.name}: results are in {options.out}")
+        rows = report(options.out) if options.report_only else BENCHMARKS[options.name](options)
+        missed += [row.measurement for row in rows if row.is_met is False and not options.short]
+    if missed:
+        retryable("missed the goal of: " + "; ".join(missed))
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -1,0 +1,128 @@
+"""Samples the resources of members, and writes and reads files with one JSON record per line."""
+
+import collections
+import contextlib
+import http.client
+import json
+import os
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from processes import cpu_seconds, thread_cpu_seconds
+
+from lib.cluster import Cluster
+from lib.member import Member
+
+Record = dict[str, Any]
+
+# What a call or a read of /proc raises while the member is down, starting or exiting.
+UNAVAILABLE = (OSError, http.client.HTTPException, ValueError, LookupError)
+CALL_TIMEOUT_SECONDS = 3
+
+
+class Journal:
+    """Appends each record to a file at once, so that a run that is killed keeps its samples."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._lock = threading.Lock()
+
+    def add(self, kind: str, /, **fields: object) -> None:
+        with self._lock, self._path.open("a") as file:
+            file.write(json.dumps({"type": kind, "unix_seconds": time.time()} | fields, default=str) + "\n")
+
+
+def read_records(*paths: Path) -> dict[str, list[Record]]:
+    """Returns the records by type. A missing file and an incomplete line are skipped."""
+    records = collections.defaultdict(list)
+    for path in filter(Path.exists, paths):
+        for line in path.read_text(errors="replace").splitlines():
+            with contextlib.suppress(ValueError):
+                record = json.loads(line)
+                records[record["type"]].append(record)
+    return records
+
+
+def highest_term(cluster: Cluster) -> int:
+    """Returns 0 if no member responds."""
+    term = 0
+    for member in cluster.responsive():
+        with contextlib.suppress(*UNAVAILABLE):
+            term = max(term, int(member.call("maintenance/status", CALL_TIMEOUT_SECONDS)["raftTerm"]))
+    return term
+
+
+@contextlib.contextmanager
+def sampling(cluster: Cluster, generator_pid: int, journal: Journal, interval_seconds: float) -> Iterator[None]:
+    """Samples the members, the generator and this script in the background."""
+    stop = threading.Event()
+
+    def sample_all() -> None:
+        while not stop.wait(interval_seconds):
+            for member in cluster:
+                with contextlib.suppress(*UNAVAILABLE, AttributeError):  # Another thread may clear `member.process`.
+                    journal.add("sample", name=member.name, **_process_sample(member.pid), **_member_sample(member))
+            for name, pid in {"generator": generator_pid, "script": os.getpid()}.items():
+                with contextlib.suppress(*UNAVAILABLE):
+                    journal.add("sample", name=name, **_process_sample(pid))
+
+    thread = threading.Thread(target=sample_all, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+def _process_sample(pid: int | None) -> Record:
+    return {
+        "unix_seconds": time.time(),
+        "pid": pid,
+        "rss_bytes": _process_field(pid, "status", "VmRSS") << 10,
+        "rss_peak_bytes": _process_field(pid, "status", "VmHWM") << 10,
+        "cpu_seconds": cpu_seconds(pid),
+        "thread_cpu_seconds": thread_cpu_seconds(pid),
+    }
+
+
+def _process_field(pid: int | None, file: str, label: str) -> int:
+    return int(Path(f"/proc/{pid}/{file}").read_text().split(f"\n{label}:")[1].split()[0])
+
+
+def _member_sample(member: Member) -> Record:
+    sample: Record = {"disk_bytes": _directory_bytes(member.data_dir)}
+    with contextlib.suppress(OSError):
+        sample["written_bytes"] = _process_field(member.pid, "io", "write_bytes")
+        sample["read_bytes"] = _process_field(member.pid, "io", "read_bytes")
+    with contextlib.suppress(*UNAVAILABLE):
+        status = member.call("maintenance/status", CALL_TIMEOUT_SECONDS)
+        sample |= {"term": int(status["raftTerm"]), "is_leader": status.get("leader") == status["header"]["member_id"]}
+        metrics = _metrics(member)
+        sample["peer_sent_bytes"] = metrics["etcd_network_peer_sent_bytes_total"]
+        sample["client_sent_bytes"] = metrics["etcd_network_client_grpc_sent_bytes_total"]
+        sample["metrics"] = {name: value for name, value in metrics.items() if name.startswith("almadia_") and value}
+    return sample
+
+
+def _metrics(member: Member) -> dict[str, float]:
+    """Returns each metric as the sum over its labels, without the buckets of histograms."""
+    sums: dict[str, float] = collections.defaultdict(float)
+    with member.http.open(f"{member.url}/metrics", timeout=CALL_TIMEOUT_SECONDS) as response:
+        for line in response.read().decode().splitlines():
+            if line and not line.startswith("#") and "_bucket{" not in line:
+                series, _, value = line.rpartition(" ")
+                sums[series.partition("{")[0]] += float(value)
+    return sums
+
+
+def _directory_bytes(directory: Path) -> int:
+    total = 0
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                total += os.stat(os.path.join(parent, name)).st_blocks * 512
+    return total
