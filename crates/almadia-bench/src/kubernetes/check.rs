@@ -78,6 +78,7 @@ impl WatchCheck {
         }
     }
 
+    /// The violations found so far.
     pub fn violations(&self) -> &Violations {
         &self.violations
     }
@@ -98,6 +99,7 @@ impl WatchCheck {
             .saturating_sub(self.watchers[watcher].revision)
     }
 
+    /// The backlog of the slowest watcher.
     pub fn backlog_max(&self) -> u64 {
         (0..self.watchers.len())
             .map(|watcher| self.backlog(watcher))
@@ -105,6 +107,7 @@ impl WatchCheck {
             .unwrap_or(0)
     }
 
+    /// Records a write that every watcher must receive.
     pub fn acknowledge(&mut self, revision: u64, fingerprint: u32) {
         self.acknowledged_revision = self.acknowledged_revision.max(revision);
         self.report(revision, Some(fingerprint));

@@ -31,6 +31,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
+    /// A dialer for connections that carry up to `streams_count` calls at once.
     pub fn new(probe: Probe, streams_count: usize) -> Self {
         Self {
             probe,

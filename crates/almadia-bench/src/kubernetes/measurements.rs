@@ -24,6 +24,7 @@ pub enum RequestKind {
 }
 
 impl RequestKind {
+    /// Its field in the JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::NodeLeaseUpdate => "node_lease_update",
@@ -97,6 +98,7 @@ impl Period {
         writes.fold(histogram(), |sum, (_, latencies)| sum + latencies)
     }
 
+    /// The rate of acknowledged guarded writes.
     pub fn writes_per_second(&self) -> f64 {
         self.writes_count as f64 / (self.end - self.start).as_secs_f64()
     }
@@ -138,6 +140,7 @@ pub struct Measurements {
 }
 
 impl Measurements {
+    /// Starts the first interval at time zero.
     pub fn new() -> Self {
         Self {
             total: Period::new(Duration::ZERO),
@@ -146,6 +149,7 @@ impl Measurements {
         }
     }
 
+    /// Records a request once, after its last attempt.
     pub fn record_request(
         &mut self,
         kind: RequestKind,
@@ -179,10 +183,12 @@ impl Measurements {
         }
     }
 
+    /// Counts an attempt whose guard failed because of another write.
     pub fn record_conflict(&mut self) {
         self.interval.conflicts_count += 1;
     }
 
+    /// Counts a failed attempt or an interrupted watch.
     pub fn record_error(&mut self, reason: &str) {
         self.interval.add_errors(reason, 1);
     }

@@ -50,6 +50,7 @@ impl Resource {
         }
     }
 
+    /// The size of each value, including its stamp.
     pub fn value_bytes(self, arguments: &KubernetesArguments) -> usize {
         match self {
             Self::NodeLease => NODE_LEASE_BYTES,
@@ -67,6 +68,7 @@ impl Resource {
         key.extend(Random(number).next().to_le_bytes().map(|byte| b'a' + byte % 26));
     }
 
+    /// Like `write_key`, but allocates.
     pub fn key(self, number: u64) -> Vec<u8> {
         let mut key = Vec::new();
         self.write_key(number, &mut key);
@@ -88,6 +90,7 @@ pub struct RevisionCache {
 }
 
 impl RevisionCache {
+    /// A cache in which no object exists.
     pub fn new(arguments: &KubernetesArguments) -> Self {
         Self {
             node_leases: vec![0; Resource::NodeLease.count(arguments) as usize],
@@ -95,6 +98,7 @@ impl RevisionCache {
         }
     }
 
+    /// Returns 0 for an object that is never updated.
     pub fn get(&mut self, resource: Resource, number: u64) -> u64 {
         self.slot(resource, number).map_or(0, |revision| *revision)
     }

@@ -36,6 +36,7 @@ struct Endpoint {
 }
 
 impl ConnectionPool {
+    /// A pool without connections; `reconnect` opens them.
     pub fn new(endpoints_count: usize, message_bytes_max: usize) -> Self {
         let endpoint = |_| Endpoint {
             dialer: Dialer::new(Probe::Write, IN_FLIGHT_MAX),
@@ -53,10 +54,12 @@ impl ConnectionPool {
         }
     }
 
+    /// The socket of each endpoint, in order; `None` while it is disconnected.
     pub fn sockets(&self) -> impl Iterator<Item = Option<&Socket>> {
         self.endpoints.iter().map(|endpoint| endpoint.socket.as_ref())
     }
 
+    /// Whether no request is in flight.
     pub fn is_idle(&self) -> bool {
         self.endpoints
             .iter()

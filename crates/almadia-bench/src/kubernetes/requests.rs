@@ -36,6 +36,7 @@ pub struct Request {
 }
 
 impl Request {
+    /// A request before its first attempt.
     pub fn new(action: Action, due: Duration) -> Self {
         Self {
             action,
@@ -44,6 +45,7 @@ impl Request {
         }
     }
 
+    /// Its row in the report. The put of a pod counts as an update until its guard is known.
     pub fn kind(&self) -> RequestKind {
         match self.action {
             Action::Put(Resource::NodeLease, _) => RequestKind::NodeLeaseUpdate,
@@ -212,7 +214,7 @@ impl<'a> StorageClient<'a> {
         let is_first_attempt = request.guard.is_none();
         self.events_count += u64::from(is_event && is_first_attempt);
         match *request.guard.get_or_insert(self.cache.get(resource, number)) {
-            // kube-apiserver's creation reads nothing. Only a retry needs to know who has created the key.
+            // kube-apiserver's creation reads nothing. Only a retry needs to know which write has created the key.
             0 if is_first_attempt => message::put_if(out, &self.key, 0, &self.value, lease),
             guard => message::guarded_put(out, &self.key, guard, &self.value, lease),
         }

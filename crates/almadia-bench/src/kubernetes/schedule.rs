@@ -33,6 +33,7 @@ pub struct Schedule<'a> {
 }
 
 impl<'a> Schedule<'a> {
+    /// `seed` must differ between runs, because it determines the names of events.
     pub fn new(arguments: &'a KubernetesArguments, seed: u64) -> Self {
         Self {
             arguments,

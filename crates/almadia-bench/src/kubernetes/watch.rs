@@ -28,6 +28,7 @@ pub struct ApiServerWatch {
 }
 
 impl ApiServerWatch {
+    /// A closed watch. `number` selects its home endpoint and its watcher in the check.
     pub fn new(number: usize) -> Self {
         Self {
             number,
@@ -39,6 +40,7 @@ impl ApiServerWatch {
         }
     }
 
+    /// `None` while the watch is closed.
     pub fn socket(&self) -> Option<&Socket> {
         self.socket.as_ref()
     }
