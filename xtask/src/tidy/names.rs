@@ -11,8 +11,6 @@ const REPLACED: &[(&str, &str)] = &[
     ("epoch", "term"),
     ("master", "leader"),
     ("slave", "follower"),
-    ("replica", "member"),
-    ("replicas", "members"),
     ("mgr", "a noun that describes the job"),
     ("util", "the name of the mechanism"),
     ("utils", "the name of the mechanism"),
@@ -105,7 +103,7 @@ mod tests {
     fn declared_names_use_the_glossary() {
         check_source("fn f() {\n    let mut last_epoch = 1;\n}\n", &[2]);
         check_source(
-            "struct QueueMgr;\nenum RaftEpoch {}\nconst REPLICA_COUNT: u8 = 3;\n",
+            "struct QueueMgr;\nenum RaftEpoch {}\nconst SLAVE_COUNT: u8 = 3;\n",
             &[1, 2, 3],
         );
         check_source("mod utils;\n", &[1]);

@@ -1,4 +1,4 @@
-//! Tests that reads on a learner are linearizable, and that voters never depend on a learner.
+//! Tests what learners serve, and that they count towards no quorum.
 
 use crate::membership::{add, join};
 use crate::world::{World, drop_log, get, put};
