@@ -319,16 +319,18 @@ fn put_over(live: Option<&Record>, put: &Put, (main, sub): Position, provenance:
     } else {
         &put.value
     };
+    let live = live.map(Record::parts);
     let lease = if put.ignore_lease {
-        live.map_or(LeaseId(0), Record::lease)
+        live.map_or(LeaseId(0), |live| live.lease)
     } else {
         LeaseId(put.lease)
     };
     let parts = RecordParts {
         main,
         sub,
-        create_revision: live.map_or(main, Record::create_revision),
-        version: live.map_or(0, Record::version) + i64::from(live.is_none() || !planted(Bug::VersionStays)),
+        create_revision: live.map_or(main, |live| live.create_revision),
+        version: live.map_or(0, |live| live.version)
+            + i64::from(live.is_none() || !planted(Bug::VersionStays)),
         lease,
         tombstone: false,
         key: &put.key,

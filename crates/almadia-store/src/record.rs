@@ -8,6 +8,7 @@
 use crate::provenance::Provenance;
 use almadia_command::{LeaseId, Revision};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
+use std::cell::Cell;
 use std::fmt;
 use std::ops::Range;
 use triomphe::ThinArc;
@@ -120,9 +121,10 @@ impl Record {
         assert!(!parts.key.is_empty(), "a record has a key");
         let parts = if parts.tombstone { bare(parts) } else { parts };
         let provenance = if parts.sub == 0 { provenance } else { &[] };
-        let mut bytes = encode(&parts, provenance.len());
-        bytes.extend_from_slice(provenance);
-        Self::with_bytes(&parts, &bytes, provenance.len())
+        with_encoded(&parts, |bytes| {
+            bytes.extend_from_slice(provenance);
+            Self::with_bytes(&parts, bytes, provenance.len())
+        })
     }
 
     /// Makes a record from stored bytes and the fields that were stored next to them.
@@ -217,9 +219,10 @@ impl Record {
             return Self::from_parts(parts);
         }
         let value = &encoded_len.to_le_bytes();
-        let mut encoded = encode(&RecordParts { value, ..parts }, 0);
-        encoded[0] = STUB;
-        Self::with_bytes(&parts, &encoded, 0)
+        with_encoded(&RecordParts { value, ..parts }, |encoded| {
+            encoded[0] = STUB;
+            Self::with_bytes(&parts, encoded, 0)
+        })
     }
 
     /// A copy with these [`Record::provenance_bytes`], which only the first record of a revision keeps.
@@ -483,9 +486,17 @@ fn put_number(tag: u8, number: i64, into: &mut Vec<u8>) {
     }
 }
 
-/// The result has capacity for `spare_bytes` more.
-fn encode(parts: &RecordParts<'_>, spare_bytes: usize) -> Vec<u8> {
-    let mut encoded = Vec::with_capacity(encoded_len(parts) + spare_bytes);
+/// Passes the encoding of `parts` to `finish`, in a buffer that is reused: a new allocation would miss the cache.
+fn with_encoded(parts: &RecordParts<'_>, finish: impl FnOnce(&mut Vec<u8>) -> Record) -> Record {
+    /// A larger buffer is freed after its use.
+    const KEPT_BYTES_MAX: usize = 64 * 1024;
+    /// Room for a usual provenance.
+    const SPARE_BYTES: usize = 256;
+    thread_local!(static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) });
+
+    let mut encoded = BUFFER.take();
+    encoded.clear();
+    encoded.reserve(encoded_len(parts) + SPARE_BYTES);
     put_bytes(KEY, parts.key, &mut encoded);
     put_number(CREATE_REVISION, parts.create_revision.0, &mut encoded);
     put_number(MOD_REVISION, parts.main.0, &mut encoded);
@@ -494,7 +505,11 @@ fn encode(parts: &RecordParts<'_>, spare_bytes: usize) -> Vec<u8> {
         put_bytes(VALUE, parts.value, &mut encoded);
     }
     put_number(LEASE, parts.lease.0, &mut encoded);
-    encoded
+    let record = finish(&mut encoded);
+    if encoded.capacity() <= KEPT_BYTES_MAX {
+        BUFFER.set(encoded);
+    }
+    record
 }
 
 /// Reads fields in the order in which [`encode`] writes them.
@@ -512,6 +527,7 @@ impl Reader<'_> {
         matches
     }
 
+    #[inline(always)]
     fn number(&mut self, tag: u8) -> Option<i64> {
         if !self.tag(tag) {
             return Some(0);
@@ -519,6 +535,7 @@ impl Reader<'_> {
         decode_varint(&mut self.rest).ok().map(|number| number as i64)
     }
 
+    #[inline(always)]
     fn bytes(&mut self, tag: u8) -> Option<Range<usize>> {
         let start = self.all.len() - self.rest.len();
         if !self.tag(tag) {

@@ -158,19 +158,21 @@ impl Base {
                 freed.note_dropped(Version::Evicted(older));
                 self.inline &= !(1 << slot);
             }
-            if self.older.get(slot).is_none() {
+            let Some(history) = self.older.get(slot) else {
                 continue;
-            }
+            };
+            // A search unpacks evicted versions, and most keys of a leaf have nothing to trim.
+            let seen_at =
+                |revision, is_needed: bool| is_needed.then(|| self.before(slot, end_of(revision)))?;
             // The version that a read at the compacted revision sees stays, unless it is a tombstone.
-            let dropped = self
-                .before(slot, end_of(trim.compacted))
-                .map(|seen| match seen.is_tombstone() {
-                    true => end_of(trim.compacted),
-                    false => seen.position(),
-                });
+            let dropped = seen_at(trim.compacted, history.oldest() <= trim.compacted).map(|seen| match seen
+                .is_tombstone()
+            {
+                true => end_of(trim.compacted),
+                false => seen.position(),
+            });
             // A record stays as long as its successor is in the revision log: watchers ask for it as the previous version.
-            let evicted = self
-                .before(slot, end_of(trim.evictable))
+            let evicted = seen_at(trim.evictable, history.has_record_before(end_of(trim.evictable)))
                 .map(|seen| seen.position());
             self.older.place(slot).take_if(|history| {
                 if let Some(end) = dropped.filter(|end| history.has_version_before(*end)) {

@@ -4,6 +4,7 @@ use super::sweep::Freed;
 use super::version::{Metadata, Version};
 use crate::record::{Position, Record};
 use crate::sequence::Sequence;
+use almadia_command::Revision;
 use triomphe::{Arc, ThinArc};
 
 /// Up to this many records, a copy is cheaper than a tree. A key with more older versions gets a shared sequence, so that a put to a
@@ -21,6 +22,8 @@ pub(super) struct History {
     resident: Resident,
     /// The encoded length of all versions.
     bytes: u64,
+    /// The revision of the first version.
+    oldest: Revision,
 }
 
 /// Packed metadata of consecutive versions. Never empty.
@@ -48,7 +51,7 @@ impl History {
 
     /// Adds a record that is newer than all versions here.
     pub(super) fn push(&mut self, record: Record) {
-        self.bytes += record.encoded_len();
+        self.account(Version::Resident(&record));
         self.resident.push(record);
     }
 
@@ -68,7 +71,7 @@ impl History {
             before = open.iter().last().unwrap_or_default();
         }
         for version in versions {
-            self.bytes += Version::Evicted(version).encoded_len();
+            self.account(Version::Evicted(version));
             version.pack(&before, &mut bytes);
             before = version;
             if bytes.len() >= CHUNK_BYTES {
@@ -98,10 +101,27 @@ impl History {
     }
 
     pub(super) fn has_version_before(&self, end: Position) -> bool {
+        self.first_position().is_some_and(|first| first < end)
+    }
+
+    pub(super) fn oldest(&self) -> Revision {
+        self.oldest
+    }
+
+    fn first_position(&self) -> Option<Position> {
         match self.full.as_ref().map(|full| &full[0]).or(self.open.as_ref()) {
-            Some(oldest) => oldest.begins_before(end),
-            None => self.has_record_before(end),
+            Some(chunk) => chunk.iter().next().map(|version| version.position()),
+            None => self.resident.first().map(Record::position),
         }
+    }
+
+    /// Counts a version that is added. No version has an encoded length of 0.
+    fn account(&mut self, version: Version<'_>) {
+        self.oldest = match self.bytes {
+            0 => version.revision(),
+            _ => self.oldest.min(version.revision()),
+        };
+        self.bytes += version.encoded_len();
     }
 
     pub(super) fn has_record_before(&self, end: Position) -> bool {
@@ -122,6 +142,7 @@ impl History {
             freed.note_dropped(Version::Resident(&record));
         }
         self.bytes -= freed.bytes - freed_before;
+        self.oldest = self.first_position().unwrap_or_default().0;
     }
 
     /// Keeps only the metadata of the records before `end`.

@@ -9,8 +9,8 @@ use crate::usage::Usage;
 use std::hint::black_box;
 use triomphe::Arc;
 
-/// Children of an inner node at most.
-pub(super) const INNER_MAX: usize = 32;
+/// Children of an inner node at most. A copy of the node changes the reference count of each.
+pub(super) const INNER_MAX: usize = 16;
 
 /// A subtree. All leaves have the same depth.
 #[derive(Clone)]
@@ -29,8 +29,8 @@ pub(super) struct Inner {
     bytes: [(u64, u64); INNER_MAX],
     /// What each child may hold; undefined from the number of children on.
     holds: [Holds; INNER_MAX],
-    /// One fewer than children.
-    separators: Separators,
+    /// One fewer than children. Copies of the node share them.
+    separators: Arc<Separators>,
 }
 
 impl Node {
@@ -89,7 +89,7 @@ impl Inner {
             counts: [Counts::default(); INNER_MAX],
             bytes: [(0, 0); INNER_MAX],
             holds: [Holds::default(); INNER_MAX],
-            separators: Separators::default(),
+            separators: Arc::default(),
         };
         inner.children.push(child);
         inner.recount(0);
@@ -180,7 +180,7 @@ impl Inner {
         self.holds.copy_within(at + 1..len, at + 2);
         self.children.insert(at + 1, child);
         self.recount(at + 1);
-        self.separators.insert(at, separator);
+        Arc::make_mut(&mut self.separators).insert(at, separator);
     }
 
     pub(super) fn push(&mut self, separator: &[u8], child: Node) {
@@ -192,7 +192,7 @@ impl Inner {
         let separator = if self.len() == 1 {
             Vec::new()
         } else {
-            self.separators.remove(at.saturating_sub(1))
+            Arc::make_mut(&mut self.separators).remove(at.saturating_sub(1))
         };
         let len = self.len();
         self.counts.copy_within(at + 1..len, at);
@@ -204,7 +204,7 @@ impl Inner {
 
     /// Removes the children from `at` on, with the key that separates them from those that stay.
     pub(super) fn split_off(&mut self, at: usize) -> (Vec<u8>, Self) {
-        let (middle, separators) = self.separators.split_at(at - 1);
+        let (middle, separators) = Arc::make_mut(&mut self.separators).split_at(at - 1);
         let children = self.children.split_off(at);
         let mut counts = [Counts::default(); INNER_MAX];
         counts[..children.len()].copy_from_slice(&self.counts[at..at + children.len()]);
@@ -219,7 +219,7 @@ impl Inner {
                 counts,
                 bytes,
                 holds,
-                separators,
+                separators: Arc::new(separators),
             },
         )
     }
@@ -230,6 +230,6 @@ impl Inner {
         self.bytes[len..len + right.len()].copy_from_slice(&right.bytes[..right.len()]);
         self.holds[len..len + right.len()].copy_from_slice(&right.holds[..right.len()]);
         self.children.append(right.children.clone());
-        self.separators.append(separator, &right.separators);
+        Arc::make_mut(&mut self.separators).append(separator, &right.separators);
     }
 }

@@ -1,10 +1,17 @@
-//! Stores the keys that separate an inner node's children in one allocation.
+//! Stores the keys that separate an inner node's children, and searches them.
+
+use super::node::INNER_MAX;
+use super::rows::shared;
 
 /// Ascending keys. Key `i` is above every key of child `i` and not above any key of child `i + 1`.
 #[derive(Clone, Default)]
 pub(super) struct Separators {
     bytes: Vec<u8>,
     ends: Vec<u32>,
+    /// The length of the prefix that all keys share.
+    prefix_len: usize,
+    /// The [`head`] of each key after that prefix. Most searches compare only these.
+    heads: [u64; INNER_MAX],
 }
 
 impl Separators {
@@ -19,16 +26,25 @@ impl Separators {
 
     /// The child with the range that contains `key`.
     pub(super) fn child_of(&self, key: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.ends.len());
-        while low < high {
-            let middle = (low + high) / 2;
-            if self.get(middle) <= key {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
+        let prefix = &self.bytes[..self.prefix_len];
+        let Some(suffix) = key.strip_prefix(prefix) else {
+            return if key < prefix { 0 } else { self.len() };
+        };
+        let (heads, sought) = (&self.heads[..self.len()], head(suffix));
+        let mut at = heads.iter().filter(|head| **head < sought).count();
+        while heads.get(at) == Some(&sought) && self.get(at) <= key {
+            at += 1;
         }
-        low
+        at
+    }
+
+    /// Must follow each change of the keys.
+    fn update_heads(&mut self) {
+        let last = self.len().checked_sub(1);
+        self.prefix_len = last.map_or(0, |last| shared(self.get(0), self.get(last)).len());
+        for at in 0..self.len() {
+            self.heads[at] = head(&self.get(at)[self.prefix_len..]);
+        }
     }
 
     pub(super) fn insert(&mut self, at: usize, separator: &[u8]) {
@@ -40,6 +56,7 @@ impl Separators {
         for end in &mut self.ends[at..] {
             *end += added;
         }
+        self.update_heads();
     }
 
     pub(super) fn push(&mut self, separator: &[u8]) {
@@ -54,6 +71,7 @@ impl Separators {
         for end in &mut self.ends[at..] {
             *end -= removed.len() as u32;
         }
+        self.update_heads();
         removed
     }
 
@@ -67,6 +85,7 @@ impl Separators {
         let kept = self.ends[at] as usize - middle.len();
         self.bytes.truncate(kept);
         self.ends.truncate(at);
+        self.update_heads();
         (middle, right)
     }
 
@@ -79,11 +98,18 @@ impl Separators {
     }
 }
 
+/// The first eight bytes, padded with zeros. Of two keys, the one with the lower head is the lower one.
+fn head(key: &[u8]) -> u64 {
+    match key.first_chunk() {
+        Some(bytes) => u64::from_be_bytes(*bytes),
+        None => (key.iter().rev()).fold(0, |head, byte| head >> 8 | u64::from(*byte) << 56),
+    }
+}
+
 /// The shortest key that is above `left` and not above `right`, given that `left < right`.
 pub(super) fn between<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
     assert!(left < right, "keys in a leaf ascend");
-    let common = left.iter().zip(right).take_while(|(a, b)| a == b).count();
-    &right[..=common]
+    &right[..=shared(left, right).len()]
 }
 
 #[cfg(test)]
@@ -120,6 +146,20 @@ mod tests {
             .map(|key| separators.child_of(key))
             .to_vec();
         assert_eq!(found, [0, 1, 1, 2, 2]);
+    }
+
+    proptest::proptest! {
+        /// Mostly zeros, so that keys share prefixes and heads, and end where the padding begins.
+        #[test]
+        fn a_search_agrees_with_comparing_whole_keys(
+            keys in proptest::collection::btree_set("\0{0,10}[\0a]{0,3}", 0..INNER_MAX),
+            sought in "\0{0,10}[\0ab]{0,4}",
+        ) {
+            let mut separators = Separators::default();
+            keys.iter().for_each(|key| separators.push(key.as_bytes()));
+            let expected = keys.iter().filter(|key| **key <= sought).count();
+            assert_eq!(separators.child_of(sought.as_bytes()), expected);
+        }
     }
 
     #[test]
