@@ -86,6 +86,9 @@ pub trait DiskFile: Send + Sync + Debug {
 
     /// Writes all bytes at `offset`, growing the file where needed.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
+    /// Hints that these bytes were appended to a large file. Writing it back piece by piece keeps its final sync from
+    /// occupying the device while the WAL waits. It makes nothing durable.
+    fn start_writeback(&self, _appended: std::ops::Range<u64>) {}
     /// Makes the written bytes durable (`fdatasync`).
     fn sync_data(&self) -> Result<(), DiskError>;
     /// Makes bytes and length durable (`fsync`).

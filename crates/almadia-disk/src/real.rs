@@ -238,6 +238,17 @@ impl DiskFile for RealFile {
             .map_err(failed("write", &self.name))
     }
 
+    /// Linux starts the writeback of dirty pages on this advice. `sync_file_range` would need `unsafe`.
+    #[cfg(target_os = "linux")]
+    fn start_writeback(&self, appended: std::ops::Range<u64>) {
+        const PIECE_BYTES: u64 = 1024 * 1024;
+        let [start, end] = [appended.start, appended.end].map(|offset| offset - offset % PIECE_BYTES);
+        if let len @ Some(_) = std::num::NonZeroU64::new(end.saturating_sub(start)) {
+            // The final sync reports any error.
+            let _ = rustix::fs::fadvise(&self.file, start, len, rustix::fs::Advice::DontNeed);
+        }
+    }
+
     fn sync_data(&self) -> Result<(), DiskError> {
         self.file.sync_data().map_err(failed("sync", &self.name))
     }

@@ -191,7 +191,7 @@ pub(crate) fn has_leftovers(state: &View) -> bool {
 /// Whether the revision log is too long, and only a checkpoint can shorten it.
 pub(crate) fn needs_checkpoint(state: &View) -> bool {
     state.paged.as_ref().is_some_and(|paged| {
-        state.revlog_bytes >= paged.pager.paging.recent_bytes()
+        state.revlog_bytes >= paged.pager.paging.revlog_bytes_max(state.sizes.live_bytes)
             && state.revision > paged.segments.revision
             && !has_new_segments(state)
             && !can_release(state)

@@ -33,7 +33,8 @@ pub(super) const RECORD_OVERHEAD_BYTES: u64 = 13;
 /// segment, as `merging_is_bounded` simulates it; without the rule, 21 times.)
 const MERGE_MIN: usize = 4;
 
-/// A segment with this many bytes before compression is not worth a merge, until there are [`SEGMENTS_MANY`]: each is an open file.
+/// A segment with this many bytes before compression is not worth a merge, until [`SEGMENTS_MANY`] are less than half full:
+/// each is an open file.
 const MERGED_RAW_BYTES_MAX: u64 = 4 << 20;
 const SEGMENTS_MANY: usize = 256;
 
@@ -340,12 +341,9 @@ fn find_segment(segments: &[SegmentInfo], revision: Revision) -> Option<&Segment
 /// The neighbours to merge, when there are too many small ones: the run that removes the most segments per byte written.
 fn merge_run(segments: &[SegmentInfo], options: &Options) -> Option<Range<usize>> {
     let small_max = options.segment_bytes / 2;
-    let small = segments
-        .iter()
-        .filter(|segment| segment.bytes < small_max)
-        .filter(|segment| segment.counts.raw_bytes < MERGED_RAW_BYTES_MAX || segments.len() > SEGMENTS_MANY)
-        .count();
-    if small <= options.small_segments_max {
+    let small = || segments.iter().filter(|segment| segment.bytes < small_max);
+    let tiny = small().filter(|segment| segment.counts.raw_bytes < MERGED_RAW_BYTES_MAX);
+    if tiny.count() <= options.small_segments_max && small().count() <= SEGMENTS_MANY {
         return None;
     }
     best_run(segments, options, |run, bytes| {

@@ -18,8 +18,11 @@ use crate::record::{Record, RecordError};
 use crate::restore::{Restorer, Run};
 use crate::{RestoreError, RestoredState, Store};
 
-/// Records are sorted and inserted in runs of this size; two runs are in memory at a time.
-const RUN_BYTES_MAX: u64 = 8 << 20;
+/// Records are sorted and inserted in runs; two runs are in memory at a time. A run is this fraction of the files,
+/// within these bounds, because the sweep after each run visits all keys that change often.
+const RUN_SHARE: u64 = 128;
+const RUN_BYTES_MIN: u64 = 8 << 20;
+const RUN_BYTES_MAX: u64 = 64 << 20;
 
 /// Builds the store that `manifest` defines. With `threads` above 1, one thread reads while another inserts; the result is the same.
 pub(super) fn load(
@@ -74,7 +77,11 @@ fn read_runs(
     paging: Option<&Arc<Paging>>,
     take: &mut dyn FnMut(Run) -> Result<(), KeeperError>,
 ) -> Result<Vec<Arc<OpenSegment>>, KeeperError> {
-    let bytes_max = paging.map_or(RUN_BYTES_MAX, |paging| paging.recent_bytes().min(RUN_BYTES_MAX));
+    let file_bytes = (manifest.segments.iter()).fold(0, |sum, segment| segment.bytes.saturating_add(sum));
+    let run_bytes = (file_bytes / RUN_SHARE).clamp(RUN_BYTES_MIN, RUN_BYTES_MAX);
+    let bytes_max = paging.map_or(run_bytes, |paging| {
+        paging.revlog_bytes_max(file_bytes).min(run_bytes)
+    });
     let (mut open, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
     let mut add = |record: Record| {
         bytes += record.memory_bytes();

@@ -1,4 +1,4 @@
-//! Writes a segment block by block, with at most one block in memory.
+//! Writes a segment block by block, with only a few blocks in memory.
 
 use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskError, DiskFile};
@@ -8,6 +8,9 @@ use super::block::{BlockMaker, Stored};
 use super::lookup::{BlockPlace, OpenSegment};
 use super::names;
 use super::segment::{Counts, FIRST_FORMAT_VERSION, FORMAT_VERSION, Footer, SegmentInfo, header};
+
+/// Blocks are written in runs of about this many uncompressed blocks' size: the kernel's cost is mostly per call.
+const BLOCKS_PER_WRITE: usize = 16;
 
 /// A segment under a temporary name. If it is not finished, the next open removes it.
 pub(super) struct SegmentWriter {
@@ -23,7 +26,8 @@ pub(super) struct SegmentWriter {
     blocks: Vec<BlockPlace>,
     raw: Vec<u8>,
     block_bytes: usize,
-    block: Vec<u8>,
+    /// Closed blocks that follow `end`.
+    unwritten: Vec<u8>,
     maker: BlockMaker,
 }
 
@@ -41,7 +45,7 @@ impl SegmentWriter {
             blocks: Vec::new(),
             raw: Vec::with_capacity(block_bytes * 2),
             block_bytes,
-            block: header(FIRST_FORMAT_VERSION),
+            unwritten: header(FIRST_FORMAT_VERSION),
             maker: BlockMaker::new(),
         };
         writer
@@ -61,7 +65,7 @@ impl SegmentWriter {
                 main: record.main,
                 sub: record.sub,
                 len: 0,
-                offset: self.end,
+                offset: self.end + self.unwritten.len() as u64,
             });
         }
         self.last = Some(record.place());
@@ -85,9 +89,9 @@ impl SegmentWriter {
         }
     }
 
-    /// Bytes in the file so far, plus those that wait for their block to be full.
+    /// Bytes in the file so far, plus those that wait to be written.
     pub(super) fn len_bytes(&self) -> u64 {
-        self.end + self.raw.len() as u64
+        self.end + (self.unwritten.len() + self.raw.len()) as u64
     }
 
     /// The revision of the last record.
@@ -121,6 +125,9 @@ impl SegmentWriter {
         if !self.raw.is_empty() {
             self.close_block()?;
         }
+        if !self.unwritten.is_empty() {
+            self.write_out()?;
+        }
         let offsets = self.blocks.iter().map(|block| block.offset).collect();
         let footer = Footer {
             first: self.blocks[0].main,
@@ -132,7 +139,7 @@ impl SegmentWriter {
             // A header ends in its own checksum, so every header gives the file the same running checksum.
             self.file.write_at(0, &header(self.version))?;
         }
-        self.block = footer.encode(self.checksum, self.version);
+        self.unwritten = footer.encode(self.checksum, self.version);
         self.write_out()?;
         if !planted(Bug::SegmentNotSynced) {
             self.file.sync_all()?;
@@ -149,21 +156,27 @@ impl SegmentWriter {
     }
 
     fn close_block(&mut self) -> Result<(), DiskError> {
-        self.maker.put(&self.raw, &mut self.block);
+        let start = self.unwritten.len();
+        self.maker.put(&self.raw, &mut self.unwritten);
         let place = self
             .blocks
             .last_mut()
             .expect("a block begins with its first record");
-        place.len = u32::try_from(self.block.len()).expect("a block is shorter than 4 GiB");
+        place.len = u32::try_from(self.unwritten.len() - start).expect("a block is shorter than 4 GiB");
         self.raw.clear();
-        self.write_out()
+        if self.unwritten.len() >= BLOCKS_PER_WRITE * self.block_bytes {
+            let start = self.end;
+            self.write_out()?;
+            self.file.start_writeback(start..self.end);
+        }
+        Ok(())
     }
 
     fn write_out(&mut self) -> Result<(), DiskError> {
-        self.file.write_at(self.end, &self.block)?;
-        self.end += self.block.len() as u64;
-        self.checksum = crc32c::crc32c_append(self.checksum, &self.block);
-        self.block.clear();
+        self.file.write_at(self.end, &self.unwritten)?;
+        self.end += self.unwritten.len() as u64;
+        self.checksum = crc32c::crc32c_append(self.checksum, &self.unwritten);
+        self.unwritten.clear();
         Ok(())
     }
 }

@@ -180,6 +180,7 @@ impl SnapshotSink {
         };
         target.write_at(offset, bytes)?;
         let end = offset + bytes.len() as u64;
+        target.start_writeback(offset..end);
         let checksum = crc32c::crc32c_append(arriving.checksum, bytes);
         if end < wanted.bytes {
             (arriving.bytes, arriving.checksum) = (end, checksum);

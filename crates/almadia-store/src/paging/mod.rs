@@ -22,6 +22,10 @@ const STORE_FIFTHS: u64 = 3;
 /// The revision log keeps this much in memory before its older records are evicted, or a sixteenth of the budget if that is less.
 const RECENT_BYTES_MAX: u64 = 16 << 20;
 
+/// In a large store the revision log keeps up to a sixteenth of the live data, but no more than this. Each eviction visits
+/// all keys that change often and makes a segment, so a large store needs fewer and larger ones.
+const LARGE_RECENT_BYTES_MAX: u64 = 64 << 20;
+
 /// Approximate memory of a superseded version in a history.
 const VERSION_BYTES: u64 = 6;
 
@@ -119,8 +123,13 @@ impl Paging {
     }
 
     pub(crate) fn recent_bytes(&self) -> u64 {
-        self.eager_bytes
-            .unwrap_or(RECENT_BYTES_MAX.min(self.budget_bytes() / 16))
+        self.revlog_bytes_max(0)
+    }
+
+    /// The memory of the revision log at which its older records are evicted, in a store with this much live data.
+    pub(crate) fn revlog_bytes_max(&self, live_bytes: u64) -> u64 {
+        let bytes = (live_bytes / 16).clamp(RECENT_BYTES_MAX, LARGE_RECENT_BYTES_MAX);
+        self.eager_bytes.unwrap_or(bytes.min(self.budget_bytes() / 16))
     }
 
     /// A start keeps at most this many bytes of the newest records in memory.
@@ -199,9 +208,11 @@ impl View {
         } else {
             0
         };
-        let recent_bytes = paging.recent_bytes();
-        paged
-            .pager
-            .resize_cache(value_bytes.saturating_sub(recent_bytes).max(recent_bytes / 2));
+        let revlog_bytes = paging.revlog_bytes_max(self.sizes.live_bytes);
+        paged.pager.resize_cache(
+            value_bytes
+                .saturating_sub(revlog_bytes)
+                .max(paging.recent_bytes() / 2),
+        );
     }
 }
