@@ -51,6 +51,9 @@ pub trait Backend:
         }
     }
 
+    /// Counts a write that a quota rejected before it was submitted.
+    fn count_quota_rejection(&self) {}
+
     /// Returns when [`Backend::view`] holds everything that was acknowledged before the call.
     ///
     /// # Errors
@@ -163,6 +166,10 @@ impl Backend for Member {
         client: ClientId,
     ) -> impl Future<Output = Result<Applied, SubmitError>> + Send {
         Self::submit(self, entry, client)
+    }
+
+    fn count_quota_rejection(&self) {
+        Self::count_quota_rejection(self);
     }
 
     fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send {

@@ -212,6 +212,11 @@ impl Member {
         Ok(applied)
     }
 
+    /// Counts a write that a quota rejected before it was submitted.
+    pub fn count_quota_rejection(&self) {
+        self.inner.proposals.admission().count_refusal(&self.view());
+    }
+
     /// Asks the leader, which may be this member, and retries when no response comes: a repeated request must do no harm.
     ///
     /// # Errors

@@ -22,6 +22,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 18;
 /// Proposals of one command at most, while users and roles change faster than it is applied.
 const TRIES_MAX: usize = 4;
 
+/// Rejecting a write takes about as long as sending this many bytes.
+const REJECTION_TURN_BYTES: u64 = 64 * 1024;
+
 /// A new cluster raises its version just after its first election. A control command waits for that in so many steps.
 const NEW_CLUSTER_CHECKS: u32 = 40;
 const NEW_CLUSTER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -157,6 +160,10 @@ impl<B: Backend> Shared<B> {
         if request_bytes.saturating_add(ENTRY_OVERHEAD_BYTES) > self.config.request_bytes_max {
             return Err(ApiError::RequestTooLarge.into());
         }
+        if has_quotas && self.backend.view().quota_exceeded_by(&entry.command).is_some() {
+            // Boxed, so that the future of every write does not contain this rare one.
+            Box::pin(self.confirm_over_quota(caller, &entry.command, request_bytes)).await?;
+        }
         let mut tries = if caller.has_name() { TRIES_MAX } else { 1 };
         let Applied { outcome, index, term } = loop {
             tries -= 1;
@@ -166,6 +173,7 @@ impl<B: Backend> Shared<B> {
                 false => std::mem::take(&mut entry),
             };
             let principal = caller.principal(attempt.command.actor.as_ref());
+            self.pacer.note_request(|| principal.client);
             let attempt = attempt.with_author(principal.author.clone());
             let applied = self.decided(attempt, principal.client).await?;
             if tries == 0 || !is_outdated(&applied) {
@@ -193,6 +201,27 @@ impl<B: Backend> Shared<B> {
             header: self.header(outcome.revision, term),
             position: Position { index, term },
         })
+    }
+
+    /// Rejects a command that is certain to exceed a quota, so that a full tenant's writes cost the log nothing. Such a
+    /// command changes nothing, so it can be decided like a linearizable read. All others are decided at apply.
+    async fn confirm_over_quota(
+        &self,
+        caller: &Caller,
+        command: &Command,
+        request_bytes: usize,
+    ) -> Result<(), WriteError> {
+        // Without a turn, a client that retries at once would take more processor time than before it was rejected.
+        let client = caller.principal(command.actor.as_ref()).client;
+        let turn = self
+            .pacer
+            .turn(client, REJECTION_TURN_BYTES + request_bytes as u64);
+        request_trace::queued(pin!(turn)).await;
+        let Some(exceeded) = self.readable_view(false).await?.quota_exceeded_by(command) else {
+            return Ok(());
+        };
+        self.backend.count_quota_rejection();
+        Err(WriteError::of_prefix(ApiError::NoSpace, exceeded))
     }
 
     async fn decided(&self, entry: Entry, client: ClientId) -> Result<Applied, SubmitError> {

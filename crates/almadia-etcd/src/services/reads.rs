@@ -78,6 +78,8 @@ impl Reads {
         if let Some(client) = paced_client {
             let turn = shared.pacer.turn(client, keys.saturating_mul(PACED_KEY_BYTES));
             request_trace::queued(pin!(turn)).await;
+        } else {
+            shared.pacer.note_request(|| shared.principal(caller).client);
         }
         let bytes = self
             .loaded_bytes(shared, paced_client.unwrap_or_default())

@@ -2,7 +2,10 @@
 //!
 //! The runtime runs ready tasks in order, so a client with a thousand busy streams would get a thousand turns for each
 //! turn of another client. Work that moves many bytes therefore takes a turn from a [`FairQueue`], which releases one
-//! *lap* of bytes each time the runtime has run its other tasks. A lap never waits for a timer or for a client.
+//! *lap* of bytes each time the runtime has run its other tasks. A lap never waits for a client.
+//!
+//! That alone keeps every core busy, and a small request then waits for a core at each of its thread switches. So while
+//! another user makes small requests, there is a pause between two laps.
 
 use almadia_command::Priority;
 use almadia_member::ClientId;
@@ -10,9 +13,12 @@ use almadia_member::fair_queue::FairQueue;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
@@ -26,9 +32,19 @@ const TURN_BYTES: u64 = 64 * 1024;
 /// Added to the size of a frame, for the work that any frame causes.
 const FRAME_OVERHEAD_BYTES: u64 = 1024;
 
+/// The pause between two laps, which tokio rounds up to its next millisecond.
+const LAP_PAUSE: Duration = Duration::from_millis(1);
+
+/// Laps have pauses for this long after a small request of another user.
+const PAUSING_FOR: Duration = Duration::from_millis(20);
+
 /// The turns of all clients of a member. Each stream waits for at most one, which bounds the queue. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Pacer(Arc<Mutex<Laps>>);
+pub(crate) struct Pacer {
+    laps: Arc<Mutex<Laps>>,
+    /// Whether the current lap is used up, for readers without the lock.
+    is_saturated: Arc<AtomicBool>,
+}
 
 #[derive(Debug)]
 struct Laps {
@@ -36,16 +52,35 @@ struct Laps {
     /// While this is below `lap_bytes`, nothing waits and no task runs the laps.
     spent_bytes: u64,
     waiting: FairQueue<(u64, oneshot::Sender<()>)>,
+    /// The user that asked for the latest turn.
+    last_user: u64,
+    pausing_until: Option<Instant>,
 }
 
 impl Pacer {
     /// For a runtime with this many threads.
     pub(crate) fn new(threads: usize) -> Self {
-        Self(Arc::new(Mutex::new(Laps {
+        let laps = Laps {
             lap_bytes: LAP_BYTES_PER_THREAD * threads.max(1) as u64,
             spent_bytes: 0,
             waiting: FairQueue::new(0),
-        })))
+            last_user: 0,
+            pausing_until: None,
+        };
+        Self {
+            laps: Arc::new(Mutex::new(laps)),
+            is_saturated: Arc::default(),
+        }
+    }
+
+    /// Notes a request that takes no turn. `client` is called only under load.
+    pub(crate) fn note_request(&self, client: impl FnOnce() -> ClientId) {
+        if self.is_saturated.load(Ordering::Relaxed) {
+            let (user, mut laps) = (client().user, self.laps());
+            if user != laps.last_user {
+                laps.pausing_until = Some(Instant::now() + PAUSING_FOR);
+            }
+        }
     }
 
     /// Waits for the turn of work that is worth `bytes`.
@@ -72,6 +107,7 @@ impl Pacer {
     /// `None` if the work fits into the current lap.
     fn request(&self, client: ClientId, bytes: u64) -> Option<oneshot::Receiver<()>> {
         let mut laps = self.laps();
+        laps.last_user = client.user;
         if laps.spent_bytes >= laps.lap_bytes {
             let (tx, rx) = oneshot::channel();
             laps.waiting.push(Priority::Normal, client, bytes, (bytes, tx));
@@ -79,6 +115,7 @@ impl Pacer {
         }
         laps.spent_bytes = laps.spent_bytes.saturating_add(bytes);
         if laps.spent_bytes >= laps.lap_bytes {
+            self.is_saturated.store(true, Ordering::Relaxed);
             drop(laps);
             tokio::spawn(self.clone().run());
         }
@@ -88,15 +125,22 @@ impl Pacer {
     /// Runs laps until one is not used up.
     async fn run(self) {
         loop {
-            tokio::task::yield_now().await;
-            if !self.laps().begin() {
+            let pausing_until = self.laps().pausing_until;
+            if pausing_until.is_some_and(|until| Instant::now() < until) {
+                tokio::time::sleep(LAP_PAUSE).await;
+            } else {
+                tokio::task::yield_now().await;
+            }
+            let mut laps = self.laps();
+            if !laps.begin() {
+                self.is_saturated.store(false, Ordering::Relaxed);
                 return;
             }
         }
     }
 
     fn laps(&self) -> MutexGuard<'_, Laps> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.laps.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -167,8 +211,20 @@ mod tests {
     use super::*;
     use crate::transport::chunked_body::{self, Rest};
     use http_body::Body as _;
-    use std::time::Duration;
     use tokio::task::JoinSet;
+
+    #[tokio::test(start_paused = true)]
+    async fn laps_pause_only_for_a_while_after_a_request_of_another_user() {
+        for (user, expected) in [("flood", Duration::ZERO), ("quiet", PAUSING_FOR)] {
+            let (pacer, flood, started_at) = (Pacer::new(1), ClientId::new("flood", 0), Instant::now());
+            pacer.turn(flood, LAP_BYTES_PER_THREAD).await;
+            pacer.note_request(|| ClientId::new(user, 1));
+            for _ in 0..100 {
+                pacer.turn(flood, LAP_BYTES_PER_THREAD).await;
+            }
+            assert_eq!(started_at.elapsed(), expected);
+        }
+    }
 
     /// Promise: a user's streams together get the same share as the single stream of another user.
     #[tokio::test]

@@ -102,7 +102,7 @@ impl View {
 
 impl QuotaTable {
     /// The rules that the command would exceed if all its puts created keys below them; inner rules first.
-    fn at_risk(&self, kind: &Kind) -> Vec<usize> {
+    pub(super) fn at_risk(&self, kind: &Kind) -> Vec<usize> {
         let (growth, mut at_risk) = (growth_max(kind), Vec::new());
         for_each_put(kind, &mut |put| {
             let is_at_risk = |at: &usize| self.exceeded(*at, self.used_at_most(*at, growth)).is_some();

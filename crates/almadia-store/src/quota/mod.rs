@@ -4,6 +4,7 @@
 //! updated by every version that enters the index, also while a store is loaded.
 
 mod enforce;
+mod preview;
 #[cfg(test)]
 mod tests;
 

@@ -23,17 +23,23 @@ fn state_with(quotas: &[Quota]) -> View {
     state
 }
 
-/// Applies a command; the error names the quota that rejected it.
+/// Applies a command; the error names the quota that rejected it. The preview must predict the same.
 fn run(state: &mut View, kind: Kind) -> Result<(), String> {
     state.applied.0.0 += 1;
     let before = (state.revision, state.hash, state.sizes());
+    let predicted = state.quota_exceeded_by(&kind.clone().into());
     match apply(state, Term(1), &kind.clone().into(), Heard::Yes) {
-        Ok(_) => Ok(()),
+        Ok(_) => {
+            assert_eq!(predicted, None);
+            Ok(())
+        }
         Err(refusal) => {
             assert!(matches!(refusal, Refusal::NoSpace), "{refusal:?}");
             assert_eq!((state.revision, state.hash, state.sizes()), before);
             let exceeded = state.exceeded_quota(Some(state.applied.0), None);
             assert_eq!(state.exceeded_quota(None, Some(&kind)), exceeded);
+            let is_tried = !matches!(&kind, Kind::Txn(txn) if preview::has_range(txn));
+            assert_eq!(predicted, exceeded.clone().filter(|_| is_tried));
             Err(exceeded.map_or("alarm".to_owned(), |exceeded| exceeded.to_string()))
         }
     }

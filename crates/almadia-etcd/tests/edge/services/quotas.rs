@@ -41,7 +41,10 @@ async fn a_write_over_its_quota_names_the_prefix_until_the_quota_is_deleted() {
     assert_eq!((status.used_keys, status.used_bytes), (1, 9));
     let listed = quotas.list(pb::QuotaListRequest::default()).await.unwrap();
     assert_eq!(listed.into_inner().quotas, [status]);
+    let applied = || almadia_etcd::Backend::view(&*scene.double).applied();
+    let before = applied();
     let rejected = scene.kv.put(put("/a/2")).await.unwrap_err();
+    assert_eq!(applied(), before, "the write took no log entry");
     assert_eq!(rejected.code(), Code::ResourceExhausted);
     assert!(
         rejected.message().contains("quota exceeded for prefix \"/a/\""),

@@ -1,0 +1,32 @@
+//! Finds out whether a quota would reject a command, without changing the store.
+
+use super::QuotaExceeded;
+use crate::apply::{self, Heard};
+use crate::view::View;
+use almadia_command::{Command, Kind, OperationKind, Txn};
+
+impl View {
+    /// The quota that would reject `command` if it were applied to this view. `None` also for a transaction with a
+    /// range, because trying it may take long.
+    pub fn quota_exceeded_by(&self, command: &Command) -> Option<QuotaExceeded> {
+        let kind = command.kind.as_ref()?;
+        if self.quotas.at_risk(kind).is_empty() || matches!(kind, Kind::Txn(txn) if has_range(txn)) {
+            return None;
+        }
+        let mut trial = self.clone();
+        trial.quotas.rejections = Default::default();
+        apply::apply_command(&mut trial, self.applied.1, command, &[], Heard::Yes).err()?;
+        trial.quotas.rejections.pop_back().map(|(_, exceeded)| exceeded)
+    }
+}
+
+pub(super) fn has_range(txn: &Txn) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    txn.compares.iter().any(|compare| !compare.range_end.is_empty())
+        || operations.any(|operation| match &operation.kind {
+            Some(OperationKind::Range(range)) => !range.range_end.is_empty(),
+            Some(OperationKind::DeleteRange(delete)) => !delete.range_end.is_empty(),
+            Some(OperationKind::Txn(nested)) => has_range(nested),
+            Some(OperationKind::Put(_)) | None => false,
+        })
+}
