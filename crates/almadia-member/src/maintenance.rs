@@ -5,6 +5,7 @@
 mod reclaim;
 mod repair;
 mod reserve;
+mod retention;
 
 pub(crate) use repair::{Records, send_records};
 
@@ -19,6 +20,7 @@ use almadia_store::View;
 use almadia_store::disk::{Keeper, Scrubbed};
 use almadia_wal::{Wal, WalError};
 use reserve::{ConsumerLog, DiskReading, DiskReserve};
+use retention::LogRetention;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,12 +35,6 @@ const CHECKPOINT_AGE: Duration = Duration::from_secs(60);
 /// A checkpoint is made at the latest after this many bytes of log: a restart replays them, and the log keeps up to twice as many. A lower
 /// bound would make more small segments, which a later merge writes once more.
 const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
-
-/// Entries that are kept before the applied index for lagging followers; a follower that lags further gets a snapshot.
-const KEPT_ENTRIES: u64 = 10_000;
-
-/// The same in bytes, by the average size of an entry, so that large entries do not keep gigabytes of log.
-const KEPT_BYTES: u64 = 32 * 1024 * 1024;
 
 /// The pause between two segments when the member verifies their checksums again.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
@@ -188,9 +184,17 @@ impl Maintenance {
         last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max
     }
 
-    fn kept_entries(&self) -> u64 {
+    /// The last entry that no lagging member needs.
+    fn unneeded_by_peers(&self, applied: LogIndex) -> LogIndex {
         let counters = self.wal.counters();
-        kept_entries(counters.bytes, counters.entries)
+        let retention = LogRetention {
+            applied,
+            average_entry_bytes: counters.bytes / counters.entries.max(1),
+            snapshot_bytes: self.sizes.disk_bytes.get(),
+            free_bytes: self.sizes.free_bytes.get(),
+        };
+        let purgeable = retention.purgeable(self.consensus.replicated().into_iter().map(|(_, last)| last));
+        purgeable.min(self.consensus.purgeable().unwrap_or(applied))
     }
 
     /// Verifies one segment again: a damaged one is repaired while memory or peers still have its records.
@@ -220,20 +224,10 @@ impl Maintenance {
             return Ok(());
         };
         // A late follower then gets a snapshot; that is better than a log that cannot continue.
-        let (kept, needed) = if self.gate.is_disk_low() {
-            (0, None)
-        } else {
-            (
-                self.kept_entries(),
-                Some(
-                    self.consensus
-                        .purgeable()
-                        .map_or(previous, |needed| needed.min(previous)),
-                ),
-            )
+        let upto = match self.gate.is_disk_low() {
+            true => index.min(progress.applied),
+            false => index.min(previous).min(self.unneeded_by_peers(progress.applied)),
         };
-        let retention_start = LogIndex(progress.applied.0.saturating_sub(kept));
-        let upto = index.min(retention_start).min(needed.unwrap_or(retention_start));
         assert!(
             upto <= index && upto <= progress.applied,
             "only entries that are applied and in both kept checkpoints are purged"
@@ -450,22 +444,9 @@ fn volume_share(space: Space) -> u64 {
     FREE_BYTES_MIN.min(space.total_bytes / 20)
 }
 
-/// The number of entries to keep before the applied index, by the average size so far.
-fn kept_entries(bytes: u64, entries: u64) -> u64 {
-    let average_bytes = (bytes / entries.max(1)).max(1);
-    KEPT_ENTRIES.min(KEPT_BYTES / average_bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn large_entries_keep_fewer_of_them() {
-        assert_eq!(kept_entries(0, 0), KEPT_ENTRIES);
-        assert_eq!(kept_entries(300 * 1000, 1000), KEPT_ENTRIES);
-        assert_eq!(kept_entries(1024 * 1024 * 100, 100), 32);
-    }
 
     const MIB: u64 = 1024 * 1024;
 
