@@ -72,15 +72,24 @@ impl Proposal {
     /// # Errors
     /// [`ProposalError`] when they are too short or do not match `checksum`.
     pub fn from_parts(bytes: Bytes, checksum: u32) -> Result<Self, ProposalError> {
-        if bytes.len() < HEADER_BYTES {
-            return Err(ProposalError::Short(bytes.len()));
-        }
-        let computed = crc32c::crc32c(&bytes);
+        let proposal = Self::from_verified_parts(bytes, checksum)?;
+        let computed = crc32c::crc32c(&proposal.bytes);
         if computed != checksum {
             return Err(ProposalError::Checksum {
                 found: checksum,
                 computed,
             });
+        }
+        Ok(proposal)
+    }
+
+    /// Takes bytes that are already known to match `checksum`, without reading them.
+    ///
+    /// # Errors
+    /// [`ProposalError::Short`].
+    pub fn from_verified_parts(bytes: Bytes, checksum: u32) -> Result<Self, ProposalError> {
+        if bytes.len() < HEADER_BYTES {
+            return Err(ProposalError::Short(bytes.len()));
         }
         Ok(Self { bytes, checksum })
     }

@@ -3,10 +3,13 @@
 //! More methods of [`Consensus`] are in `status.rs` (status), `change.rs` (membership changes), `read_index.rs` (reads) and
 //! `health_monitor.rs` (health).
 
+use crate::applier::ApplySink;
+use crate::batch_delay::BatchDelay;
 use crate::clock::WallClock;
 use crate::cluster_version::VersionState;
 use crate::elections::{self, RestartVoteDelay};
 use crate::error::{Ended, ended};
+use crate::group_commit::{GroupCommit, ProposalBatch};
 use crate::inbound::{self, ControlService, ControlTraffic};
 use crate::keeper::{KeeperHandle, NewestView};
 use crate::leader_lease::{Announcements, LeaderLease, Leads};
@@ -16,12 +19,12 @@ use crate::member_info::MemberInfo;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
 use crate::outbound::{self, ControlLinks, Outbound, StateSource};
-use crate::raft::{CommittedLeader, Payload, RejectionResponder, RejectionSink, from_index};
+use crate::raft::{RejectionSink, from_index};
 use crate::read_rounds::ReadRounds;
 use crate::saved_term::SavedTerm;
 use crate::settings::Settings;
 use crate::standing::{self, LastContact, RaftStatus, Standing};
-use crate::state_machine::{ApplySink, Checkpoints, Raft, StateMachine};
+use crate::state_machine::{Checkpoints, Raft, StateMachine};
 use almadia_command::{ClusterVersion, LogIndex, MemberId, Proposal, Term};
 use almadia_store::{Store, View};
 use almadia_wal::Wal;
@@ -31,6 +34,7 @@ use openraft::errors::RaftError;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -60,6 +64,10 @@ pub struct StartOptions {
     pub wall_clock: Option<WallClock>,
     /// The cluster version is not raised above this while this member belongs to the cluster. The default is the latest.
     pub cluster_version_max: ClusterVersion,
+    /// Where large batches are applied. It needs timers. The default is the runtime of consensus.
+    pub apply_runtime: Option<Handle>,
+    /// How long a batch of writes may wait for further writes.
+    pub batch_delay: BatchDelay,
 }
 
 impl Default for StartOptions {
@@ -67,6 +75,8 @@ impl Default for StartOptions {
         Self {
             wall_clock: None,
             cluster_version_max: ClusterVersion::LATEST,
+            apply_runtime: None,
+            batch_delay: BatchDelay::default(),
         }
     }
 }
@@ -87,6 +97,7 @@ pub struct Consensus {
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) versions: Arc<VersionState>,
     view: Arc<ArcSwap<View>>,
+    group_commit: GroupCommit,
     checkpoints: Checkpoints,
     keeper: KeeperHandle,
     network: Arc<dyn PeerNetwork>,
@@ -119,35 +130,33 @@ impl Consensus {
     ) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
         Box::pin(async move {
             let liveness = Arc::new(Liveness::new(parts.settings));
-            if let Some(wall_clock) = options.wall_clock {
+            if let Some(wall_clock) = options.wall_clock.clone() {
                 liveness.clock.set_wall_clock(wall_clock);
             }
-            let versions = VersionState::new(options.cluster_version_max);
-            let consensus = Self::assemble(parts, liveness, versions).await?;
+            let consensus = Self::assemble(parts, liveness, options).await?;
             tokio::spawn(consensus.clone().keep_time());
             tokio::spawn(consensus.clone().keep_version());
             Ok(consensus)
         })
     }
 
-    async fn assemble(parts: Parts, liveness: Arc<Liveness>, versions: VersionState) -> Result<Self, Ended> {
+    async fn assemble(parts: Parts, liveness: Arc<Liveness>, options: StartOptions) -> Result<Self, Ended> {
         let (own, settings, wal) = (parts.own, parts.settings, parts.wal);
         let (keeper, network) = (parts.keeper, parts.network);
         let voted = wal.vote();
         let vote_delay = RestartVoteDelay::after_start(voted, Instant::now(), liveness.lease);
         let (metrics, saved_term) = (Arc::<RaftMetrics>::default(), SavedTerm::default());
-        let machine = StateMachine::new(parts.store, own, keeper.clone(), parts.sink, metrics.clone());
+        let (store, runtime) = (parts.store, options.apply_runtime.unwrap_or_else(Handle::current));
+        let machine = StateMachine::new(store, own, keeper.clone(), parts.sink, metrics.clone(), runtime);
         let (machine, view) = machine.map_err(ended)?;
-        let checkpoint = machine.newest_checkpoint();
         let log = LogStorage::new(
             wal,
-            checkpoint,
+            machine.newest_checkpoint(),
             saved_term.clone(),
             metrics.clone(),
             liveness.clone(),
         );
-        let checkpoints = machine.checkpoints();
-        let views = view.clone();
+        let (checkpoints, views) = (machine.checkpoints(), view.clone());
         let state = StateSource::new(keeper.clone(), NewestView::new(move || views.load_full()));
         let (announced, running) = (Announcements::default(), Arc::<OnceLock<_>>::default());
         let outbound = Outbound::new(
@@ -177,6 +186,7 @@ impl Consensus {
         let (standing, raft_status) =
             standing::follow(&raft, own, metrics.clone(), last_contact.clone(), term);
         Ok(Self {
+            group_commit: GroupCommit::start(raft.clone(), options.batch_delay),
             raft,
             own,
             standing,
@@ -188,7 +198,7 @@ impl Consensus {
             read_links,
             rounds: Arc::default(),
             liveness,
-            versions: Arc::new(versions),
+            versions: Arc::new(VersionState::new(options.cluster_version_max)),
             view,
             checkpoints,
             keeper,
@@ -273,7 +283,7 @@ impl Consensus {
         }
     }
 
-    /// Appends proposals to the log of this member as leader of `term`, in order. It waits while too much of the log is unsynced,
+    /// Queues proposals for the log of this member as leader of `term`, in order. It waits while too much of the log is unsynced,
     /// and in a new cluster until the leader has decided on the cluster version.
     ///
     /// `rejections` receives those that were certainly not appended, because this member does not lead in that term. The outcome of
@@ -295,15 +305,17 @@ impl Consensus {
             }
             return Ok(());
         }
-        for proposal in proposals {
-            let responder = RejectionResponder::new(proposal.ticket(), rejections.clone());
-            let write = self
-                .raft
-                .write(Payload(proposal))
-                .with_leader(CommittedLeader::new(term.0));
-            write.responder(responder).await.map_err(ended)?;
-        }
-        Ok(())
+        let batch = ProposalBatch {
+            proposals: proposals.into_iter().collect(),
+            term,
+            rejections: rejections.clone(),
+        };
+        self.group_commit.submit(batch).await
+    }
+
+    /// How long a batch of writes may wait for further writes.
+    pub fn batch_delay(&self) -> BatchDelay {
+        self.group_commit.delay
     }
 
     /// Waits until the log has capacity; false when this member stops leading in `term` before that.
@@ -395,8 +407,7 @@ impl Consensus {
     /// [`Ended`] when consensus has ended.
     pub async fn compact_slice(&self, revisions_max: usize) -> Result<bool, Ended> {
         let slice = self.raft.with_state_machine(move |machine: &mut StateMachine| {
-            let more = machine.compact_slice(revisions_max);
-            Box::pin(async move { more })
+            Box::pin(machine.compact_slice(revisions_max))
         });
         slice.await.map_err(ended)
     }

@@ -1,7 +1,7 @@
 //! Converts log entries between openraft's form and the WAL's.
 
 use crate::raft::{Payload, RaftEntry, from_position, to_index};
-use almadia_command::{LogIndex, Proposal, Term};
+use almadia_command::{LogIndex, Proposal, ProposalError, Term};
 use openraft::EntryPayload;
 
 /// One of openraft's entries as the log keeps it. Cheap: the proposal's bytes are shared.
@@ -27,11 +27,26 @@ pub fn to_entry(entry: &RaftEntry) -> almadia_wal::Entry {
     }
 }
 
-/// The reverse of [`to_entry`], for entries from the log or from a peer.
+/// The reverse of [`to_entry`], for entries from a peer.
 ///
 /// # Errors
 /// When the bytes do not match their checksum or cannot be decoded.
 pub fn from_entry(entry: almadia_wal::Entry) -> Result<RaftEntry, BadEntry> {
+    convert(entry, Proposal::from_parts)
+}
+
+/// The same for entries from the WAL, which verifies those that it reads from disk.
+///
+/// # Errors
+/// When the bytes cannot be decoded.
+pub fn from_wal_entry(entry: almadia_wal::Entry) -> Result<RaftEntry, BadEntry> {
+    convert(entry, Proposal::from_verified_parts)
+}
+
+fn convert(
+    entry: almadia_wal::Entry,
+    to_proposal: impl Fn(bytes::Bytes, u32) -> Result<Proposal, ProposalError>,
+) -> Result<RaftEntry, BadEntry> {
     use almadia_wal::EntryKind;
     let bad = |reason: String| BadEntry {
         index: entry.index,
@@ -40,7 +55,7 @@ pub fn from_entry(entry: almadia_wal::Entry) -> Result<RaftEntry, BadEntry> {
     let payload = match entry.kind {
         EntryKind::Blank => EntryPayload::Blank,
         EntryKind::Command => {
-            let proposal = Proposal::from_parts(entry.data.clone(), entry.checksum);
+            let proposal = to_proposal(entry.data, entry.checksum);
             EntryPayload::Normal(Payload(proposal.map_err(|error| bad(error.to_string()))?))
         }
         EntryKind::Membership => {

@@ -41,16 +41,19 @@
 //! | [`Consensus::checkpoint`] returns | the checkpoint is synced, unless a warning was logged; the log before it may be purged |
 //! | [`Consensus::send_state_to`] returns | the receiver has synced the whole state and serves it |
 //!
-//! Batches arrive in order, each once, on one task: [`ApplySink::applied`] must return at once, or nothing more is applied. Every
+//! Batches arrive in order, each once, one at a time: [`ApplySink::applied`] must return at once, or nothing more is applied. Every
 //! method may be called on any member at any time; those for leaders do nothing or return an error elsewhere.
 //!
 //! # Where to read on
 //!
-//! `consensus.rs` (the methods) → `state_machine.rs` and `log_storage.rs` (what openraft drives) → `outbound/` and `inbound.rs`
+//! `consensus.rs` (the methods) → `group_commit.rs` (into the log) → `state_machine.rs`, `applier.rs` and `log_storage.rs` (what
+//! openraft drives) → `outbound/` and `inbound.rs`
 //! (peers; their frames in `wire/`) → `elections.rs`, `read_index.rs`, `leader_lease.rs`, `purge_guard.rs` (one promise each) →
 //! `liveness/` and `health_monitor.rs` (slow disks and links) → `clock/` and `cluster_version/` (the time and the version in the
 //! log).
 
+mod applier;
+mod batch_delay;
 mod change;
 mod clock;
 mod cluster_version;
@@ -58,6 +61,7 @@ mod consensus;
 mod elections;
 mod entry;
 mod error;
+mod group_commit;
 mod health_monitor;
 mod inbound;
 mod keeper;
@@ -87,6 +91,8 @@ mod state_machine;
 mod status;
 mod wire;
 
+pub use applier::{AppliedBatch, ApplySink, OwnOutcome};
+pub use batch_delay::BatchDelay;
 pub use change::{AppliedMembership, ChangeError, MemberChange, MemberProgress, MembershipView};
 pub use clock::{ClusterClock, WallClock};
 pub use cluster_version::ClusterVersionStatus;
@@ -112,6 +118,5 @@ pub use rng::{seed_rng, stir_rng};
 pub use settings::Settings;
 pub use sole_voter::SoleVoter;
 pub use standing::{RaftStatus, Role, Standing};
-pub use state_machine::{AppliedBatch, ApplySink, OwnOutcome};
 pub use status::Progress;
 pub use wire::inspect::{brings_own_term, vote_given, vote_question};

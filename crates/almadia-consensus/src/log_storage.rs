@@ -3,7 +3,7 @@
 //! Entries are readable in memory when `append` returns. The log's thread reports to openraft when they are synced. Votes,
 //! truncations and purges go through the same queue in the same order.
 
-use crate::entry::{from_entry, to_entry};
+use crate::entry::{from_wal_entry, to_entry};
 use crate::liveness::Liveness;
 use crate::metrics::RaftMetrics;
 use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_position, from_vote};
@@ -13,7 +13,7 @@ use crate::state_machine::NewestCheckpoint;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_wal::{Entry, LogId, Vote, Wal, WalError};
-use futures_util::{Stream, StreamExt};
+use futures_util::Stream;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use std::fmt::Debug;
@@ -86,7 +86,7 @@ impl LogStorage {
 fn from_entries(entries: Result<Vec<Entry>, WalError>) -> Result<Vec<RaftEntry>, io::Error> {
     let entries = entries.map_err(io::Error::other)?.into_iter();
     entries
-        .map(|entry| from_entry(entry).map_err(io::Error::other))
+        .map(|entry| from_wal_entry(entry).map_err(io::Error::other))
         .collect()
 }
 
@@ -220,27 +220,21 @@ impl RaftLogReader<Types> for LogStorage {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (from, to) = self.bounds(&range);
-        let log = self.clone();
-        futures_util::stream::unfold((from, Vec::new().into_iter()), move |(next, mut chunk)| {
-            let log = log.clone();
-            async move {
-                let entry: Option<RaftEntry> = chunk.next();
-                let entry = match entry {
-                    Some(entry) => entry,
-                    None if next >= to => return None,
-                    None => match log.read(next, to, BATCH_BYTES_MAX) {
-                        Ok(entries) => {
-                            chunk = entries.into_iter();
-                            chunk.next()?
-                        }
-                        Err(error) => return Some((Err(error), (to, Vec::new().into_iter()))),
-                    },
-                };
-                Some((Ok(entry), (next.next(), chunk)))
+        let (mut next, to) = self.bounds(&range);
+        let (log, mut chunk) = (self.clone(), Vec::new().into_iter());
+        futures_util::stream::iter(std::iter::from_fn(move || {
+            if chunk.len() == 0 && next < to {
+                match log.read(next, to, BATCH_BYTES_MAX) {
+                    Ok(entries) => chunk = entries.into_iter(),
+                    Err(error) => {
+                        next = to;
+                        return Some(Err(error));
+                    }
+                }
+                next.0 += chunk.len() as u64;
             }
-        })
-        .boxed()
+            chunk.next().map(Ok)
+        }))
     }
 
     /// None where they were purged meanwhile: openraft keeps what its streams still read, but only while it leads, and a stream

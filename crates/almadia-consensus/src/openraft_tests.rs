@@ -2,6 +2,7 @@
 //!
 //! Each test also shows the defect without its guard. When that part fails after an upgrade of openraft, remove the guard.
 
+use crate::applier::{AppliedBatch, ApplySink};
 use crate::entry::to_entry;
 use crate::inbound::{install, to_snapshot};
 use crate::keeper::{KeeperHandle, NewestView};
@@ -13,7 +14,7 @@ use crate::network::{Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
 use crate::outbound::{Outbound, PeerClient, StateSource};
 use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_position, to_vote};
 use crate::settings::Settings;
-use crate::state_machine::{AppliedBatch, ApplySink, Raft, RaftSnapshot, SnapshotData, StateMachine};
+use crate::state_machine::{Raft, RaftSnapshot, SnapshotData, StateMachine};
 use crate::wire::WireVote;
 use crate::wire::control::{self, ControlRequest, ControlResponse, ResponseKind, WireVoteResponse};
 use almadia_command::{LogIndex, MemberId, Term, Ticket};
@@ -117,8 +118,15 @@ async fn start(peers: Peers, is_guarded: bool) -> (Raft, KeeperHandle) {
     let (keeper, store) = empty_store();
     let keeper = KeeperHandle::spawn_slow(keeper, || JOB_TIME);
     let liveness = Arc::new(Liveness::new(Settings::default()));
-    let (machine, view) =
-        StateMachine::new(store, OWN, keeper.clone(), Arc::new(NoCallers), Arc::default()).unwrap();
+    let (machine, view) = StateMachine::new(
+        store,
+        OWN,
+        keeper.clone(),
+        Arc::new(NoCallers),
+        Arc::default(),
+        tokio::runtime::Handle::current(),
+    )
+    .unwrap();
     let checkpoint = machine.newest_checkpoint();
     let log = LogStorage::new(
         wal(),

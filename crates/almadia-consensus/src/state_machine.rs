@@ -1,91 +1,48 @@
-//! Applies committed entries to `almadia-store`, as openraft's state machine.
+//! Implements openraft's state machine: schedules committed batches, checkpoints and snapshots.
 //!
-//! Entries are applied in order, in memory; then the view is published; then the outcomes of this member's own proposals are
-//! reported, one message a batch. File work is the keeper's, and applying waits for it only while a snapshot is installed or a
-//! value that a command needs is repaired.
+//! Large batches are applied on a runtime of their own, so that the consensus thread replicates the next entries and
+//! sends heartbeats meanwhile. Only one batch is applied at a time. File work is the storage thread's.
 
+use crate::applier::{AppliedBatch, Applier, ApplySink};
 use crate::keeper::KeeperHandle;
-use crate::membership::{decode_stored, encode_stored, list};
-use crate::membership_journal;
-use crate::metrics::{CommandTimer, RaftMetrics};
+use crate::membership::decode_stored;
+use crate::metrics::RaftMetrics;
 use crate::raft::{
     Payload, RaftEntry, RaftLogId, RaftSnapshotMeta, RaftStoredMembership, Types, from_position, to_position,
 };
 use almadia_command::planted::{Bug, planted};
-use almadia_command::{Entry, LogIndex, MemberId, Term, Ticket};
+use almadia_command::{LogIndex, MemberId};
 use almadia_store::disk::SnapshotSink;
-use almadia_store::{Outcome, Store, Unreadable, View};
+use almadia_store::{Store, View};
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// Revisions to clear of garbage after each applied batch, or as many as the batch has entries, so that compaction keeps pace
-/// with writing.
-const COMPACT_REVISIONS: usize = 64;
+/// A batch of at least this many entries is applied on the apply runtime. For a smaller one, the two thread switches
+/// would cost more than they take off the consensus thread.
+const OFFLOADED_ENTRIES_MIN: usize = 24;
 
-/// Between two attempts to apply a command that needs a damaged block.
-const UNREADABLE_PAUSE: Duration = Duration::from_millis(50);
-
-/// Without a repair in this time consensus ends: the member may not skip the command, and its state grows old.
-const UNREADABLE_MAX: Duration = Duration::from_secs(60);
-
-/// The outcome of one of this member's own proposals.
-#[derive(Clone, Debug)]
-pub struct OwnOutcome {
-    /// Which proposal.
-    pub ticket: Ticket,
-    /// The checksum of the proposal: an entry of an earlier run of the process with the same ticket has a different one.
-    pub checksum: u32,
-    /// Its log index.
-    pub index: LogIndex,
-    /// The term of its entry.
-    pub term: Term,
-    /// The result of applying it.
-    pub outcome: Outcome,
-}
-
-/// The result of applying a batch of committed entries.
-#[derive(Debug, Default)]
-pub struct AppliedBatch {
-    /// The last applied position.
-    pub index: LogIndex,
-    /// Its term. A proposal meant for an earlier term that is neither in this batch nor in one before will
-    /// never be applied.
-    pub term: Term,
-    /// This member's own proposals among the entries.
-    pub outcomes: Vec<OwnOutcome>,
-    /// A snapshot took the place of entries: outcomes may have been skipped.
-    pub skipped: bool,
-}
-
-/// Receives applied batches, in order, after their view is published. Applying waits for it: it must return at once.
-pub trait ApplySink: Send + Sync + 'static {
-    /// A batch was applied.
-    fn applied(&self, batch: AppliedBatch);
-
-    /// Whether a caller may wait for the outcome of this member's proposal with that ticket: not if an earlier run of the process
-    /// made it.
-    fn may_await(&self, ticket: Ticket) -> bool;
-}
+/// A longer run of committed entries is applied and published in several batches, so that a member that catches up can
+/// write checkpoints and evict meanwhile.
+const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A running openraft instance with this state machine.
 pub type Raft = openraft::Raft<Types, StateMachine>;
 
 /// The state machine as openraft drives it.
 pub struct StateMachine {
-    store: Store,
+    /// Never contended: the lock only lends the applier to the other runtime.
+    applier: Arc<tokio::sync::Mutex<Applier>>,
+    apply_runtime: Handle,
     published: Arc<ArcSwap<View>>,
-    sink: Arc<dyn ApplySink>,
-    own: MemberId,
     keeper: KeeperHandle,
     checkpoint: NewestCheckpoint,
     metrics: Arc<RaftMetrics>,
-    timer: CommandTimer,
 }
 
 /// The position and the membership of the newest checkpoint, if there is one. Clones share it.
@@ -127,6 +84,7 @@ impl StateMachine {
         keeper: KeeperHandle,
         sink: Arc<dyn ApplySink>,
         metrics: Arc<RaftMetrics>,
+        apply_runtime: Handle,
     ) -> Result<(Self, Arc<ArcSwap<View>>), io::Error> {
         let view = store.publish();
         let meta = meta_of(&view)?;
@@ -134,86 +92,32 @@ impl StateMachine {
         let published = store.views().place();
         let checkpoint = NewestCheckpoint(Arc::new(Mutex::new(meta.last_log_id.is_some().then_some(meta))));
         let machine = Self {
-            store,
+            applier: Arc::new(Applier::new(store, own, sink, metrics.clone()).into()),
+            apply_runtime,
             published: published.clone(),
-            sink,
-            own,
             keeper,
             checkpoint,
-            timer: CommandTimer::new(metrics.clone()),
             metrics,
         };
         Ok((machine, published))
     }
 
-    fn apply_entry(&mut self, entry: &RaftEntry, batch: &mut AppliedBatch) -> Result<(), io::Error> {
-        let (index, term) = to_position(Some(&entry.log_id));
-        assert!(index > batch.index, "entries are applied in order");
-
-        match &entry.payload {
-            EntryPayload::Blank => self.store.note_applied(index, term),
-            EntryPayload::Membership(membership) => {
-                let stored = RaftStoredMembership::new(Some(entry.log_id), membership.clone());
-                let bytes = encode_stored(&stored, self.store.membership());
-                let before = decode_stored(self.store.membership()).map_err(io::Error::other)?;
-                let changes = membership_journal::changes(&list(before.membership()), &list(membership));
-                self.store.change_membership(index, term, bytes, &changes);
-            }
-            EntryPayload::Normal(Payload(proposal)) => {
-                let content = Entry::decode_bytes(proposal.command()).map_err(|error| {
-                    io::Error::other(format!("failed to decode log entry {index}: {error}"))
-                })?;
-                let is_chosen = index.0.is_multiple_of(23) && self.own.0 & 1 == 1;
-                if planted(Bug::ApplySkips) && is_chosen {
-                    self.store.note_applied(index, term);
-                    return Ok(());
-                }
-                let started_at = Instant::now();
-                let is_awaited = proposal.origin() == self.own && self.sink.may_await(proposal.ticket());
-                let outcome = self
-                    .store
-                    .try_apply_entry(index, term, &content, is_awaited)
-                    .map_err(io::Error::other)?;
-                let is_accepted = outcome.result.is_ok();
-                if is_awaited {
-                    batch.outcomes.push(OwnOutcome {
-                        ticket: proposal.ticket(),
-                        checksum: proposal.checksum(),
-                        index,
-                        term,
-                        outcome,
-                    });
-                }
-                self.timer
-                    .note(&content.command, is_accepted, started_at.elapsed());
-                if planted(Bug::ApplyTwice) && index.0.is_multiple_of(23) {
-                    self.store.apply_unheard(index, term, &content.command);
-                }
-            }
+    async fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+        let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+        let mut applier = self.applier.clone().lock_owned().await;
+        if entries.len() >= OFFLOADED_ENTRIES_MIN {
+            let applied = self
+                .apply_runtime
+                .spawn(async move { applier.apply(&entries).await });
+            applied.await.map_err(io::Error::other)??;
+        } else {
+            applier.apply(&entries).await?;
         }
+        responders
+            .into_iter()
+            .flatten()
+            .for_each(|responder| responder.send(()));
         Ok(())
-    }
-
-    /// Tries an entry again while it fails for an unreadable value. The member repairs the segment meanwhile.
-    async fn apply_after_repair(
-        &mut self,
-        entry: &RaftEntry,
-        batch: &mut AppliedBatch,
-        mut error: io::Error,
-    ) -> Result<(), io::Error> {
-        let end = Instant::now() + UNREADABLE_MAX;
-        while error.get_ref().is_some_and(|cause| cause.is::<Unreadable>()) && Instant::now() < end {
-            tokio::time::sleep(UNREADABLE_PAUSE).await;
-            match self.apply_entry(entry, batch) {
-                Ok(()) => return Ok(()),
-                Err(again) => error = again,
-            }
-        }
-        Err(error)
-    }
-
-    fn publish(&mut self) {
-        self.store.publish();
     }
 
     /// What makes this state machine's checkpoints.
@@ -238,11 +142,17 @@ impl StateMachine {
     }
 
     /// Drops a slice of what a compaction left behind; true when there is more.
-    pub fn compact_slice(&mut self, revisions_max: usize) -> bool {
-        let more = self.store.compact_slice(revisions_max);
-        self.publish();
-        more
+    pub async fn compact_slice(&self, revisions_max: usize) -> bool {
+        self.applier.lock().await.compact_slice(revisions_max)
     }
+}
+
+fn memory_bytes(entry: &RaftEntry) -> usize {
+    size_of::<EntryResponder<Types>>()
+        + match &entry.payload {
+            EntryPayload::Normal(Payload(proposal)) => proposal.bytes().len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        }
 }
 
 fn position_of(view: &View) -> Option<RaftLogId> {
@@ -273,29 +183,18 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batch = AppliedBatch {
-            index: self.published.load().applied().0,
-            ..AppliedBatch::default()
-        };
-        let (mut started_at, mut count) = (None, 0);
-        while let Some(item) = entries.next().await {
-            started_at.get_or_insert_with(Instant::now);
-            count += 1;
-            let (entry, responder) = item?;
-            if let Err(error) = self.apply_entry(&entry, &mut batch) {
-                self.apply_after_repair(&entry, &mut batch, error).await?;
-            }
-            (batch.index, batch.term) = to_position(Some(&entry.log_id));
-            if let Some(responder) = responder {
-                responder.send(());
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some(item) = entries.next().await.transpose()? {
+            bytes += memory_bytes(&item.0);
+            batch.push(item);
+            if bytes >= BATCH_BYTES_MAX {
+                self.apply_batch(std::mem::take(&mut batch)).await?;
+                bytes = 0;
             }
         }
-        self.store.compact_slice(COMPACT_REVISIONS.max(count as usize));
-        self.publish();
-        if let Some(started_at) = started_at {
-            self.metrics.note_applied(started_at, batch.index, count);
+        if !batch.is_empty() {
+            self.apply_batch(batch).await?;
         }
-        self.sink.applied(batch);
         Ok(())
     }
 
@@ -319,15 +218,17 @@ impl RaftStateMachine<Types> for StateMachine {
             ));
         };
         let started_at = Instant::now();
+        let mut applier = self.applier.lock().await;
         self.metrics.installing.inc();
         // Two states are in memory until the new one is loaded, so the old one gives up its values first.
-        while self.store.vacate_slice() {
+        while applier.store.vacate_slice() {
             tokio::task::yield_now().await;
         }
         let installed = self.keeper.run(move |keeper| received.finish(keeper)).await;
         self.metrics.installing.dec();
         // The store is replaced in place, so that its watchers continue.
-        self.store
+        applier
+            .store
             .replace(installed.map_err(io::Error::other)?.map_err(io::Error::other)?);
         let applied = position_of(&self.published.load());
         assert_eq!(
@@ -338,7 +239,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let (index, term) = to_position(applied.as_ref());
         self.metrics.snapshots_installed.inc();
         self.metrics.installs.note(started_at.elapsed());
-        self.sink.applied(AppliedBatch {
+        applier.sink.applied(AppliedBatch {
             index,
             term,
             outcomes: Vec::new(),

@@ -29,7 +29,7 @@ use crate::naming::Naming;
 use crate::start::MemberOptions;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterVersion, GroupId};
-use almadia_consensus::{Ended, PeerNetwork, Settings, StartOptions, WallClock};
+use almadia_consensus::{BatchDelay, Ended, PeerNetwork, Settings, StartOptions, WallClock};
 use almadia_disk::{Disk, DiskError};
 use almadia_store::disk::KeeperError;
 use almadia_wal::WalError;
@@ -256,6 +256,20 @@ impl Opened {
         let set = self.options.set.as_ref().filter(|_| self.is_read_replica)?;
         set.replica_ordinal(&self.options.name)
             .filter(|_| self.options.is_unattended)
+    }
+
+    /// Applies large batches on this runtime instead of that of consensus. It needs timers.
+    #[must_use]
+    pub fn with_apply_runtime(mut self, runtime: Handle) -> Self {
+        self.start_options.apply_runtime = Some(runtime);
+        self
+    }
+
+    /// Sets `--max-batch-delay`.
+    #[must_use]
+    pub fn with_batch_delay(mut self, delay: BatchDelay) -> Self {
+        self.start_options.batch_delay = delay;
+        self
     }
 
     /// Makes the member reachable: [`Joining::acceptor`] takes the connections of peers, `network` dials them.

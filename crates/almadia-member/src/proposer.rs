@@ -134,17 +134,41 @@ impl Proposer {
                 continue;
             };
             let tickets = first.ticket()..=last.ticket();
-            let limit = OVERLAP_AFTER + OVERLAP_AFTER_PER_COMMAND * proposals.len() as u32;
             self.window.sent(tickets.clone(), capacity, Instant::now());
+            let count = proposals.len();
             self.route(standing, proposals).await?;
+            // A batch that the leader holds for other members is not slow, and the next would wait as long again.
+            let delays = 2 * self.consensus.batch_delay().for_writes(count);
+            let limit = OVERLAP_AFTER + OVERLAP_AFTER_PER_COMMAND * count as u32 + delays;
             let may_overlap = self.waiters.undecided() < UNDECIDED_MAX;
             let settled = self.settled_or_changed(tickets);
-            if may_overlap {
-                overlap.wait(limit, settled).await;
-            } else {
+            if !may_overlap {
                 settled.await;
+            } else if overlap.wait(limit, settled).await {
+                self.settle();
+                self.wait_for_writers(count).await;
             }
         }
+    }
+
+    /// Waits until as many commands are queued as were pending when a batch of `sent_count` was applied. Clients that
+    /// write in a loop then share one round instead of alternating between two, and need no timer. Under a steady load
+    /// that number grows with each batch, until the batch delay ends the wait.
+    async fn wait_for_writers(&mut self, sent_count: usize) {
+        let applied_at = self.waiters.last_applied_at();
+        let writers = sent_count
+            + self
+                .inbox
+                .backlog()
+                .count_while(|queued| queued.since < applied_at);
+        let delay = self.consensus.batch_delay().for_writes(writers);
+        if delay.is_zero() {
+            return;
+        }
+        self.inbox.backlog().set_awaited(writers);
+        let ready = async { while !self.inbox.backlog().is_ready() && self.wake.recv().await.is_some() {} };
+        let _ = tokio::time::timeout_at(applied_at + delay, ready).await;
+        self.inbox.backlog().set_awaited(0);
     }
 
     fn settle(&mut self) {

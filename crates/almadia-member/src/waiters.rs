@@ -62,6 +62,7 @@ pub struct ProposalWaiters {
 struct WaitersState {
     next: u64,
     applied_term: Term,
+    last_applied_at: Instant,
     waiting: BTreeMap<Ticket, PendingProposal>,
 }
 
@@ -88,6 +89,7 @@ impl ProposalWaiters {
         let state = WaitersState {
             next,
             applied_term: Term(0),
+            last_applied_at: Instant::now(),
             waiting: BTreeMap::new(),
         };
         Self {
@@ -149,6 +151,7 @@ impl ProposalWaiters {
     /// Settles the proposals that an applied batch decides. `skipped` says that a snapshot replaced entries.
     pub fn applied(&self, batch: AppliedBatch) {
         let mut state = self.state();
+        state.last_applied_at = Instant::now();
         let mut entered: Option<(LogIndex, Instant)> = None;
         let mut completed = Vec::with_capacity(batch.outcomes.len());
         for outcome in batch.outcomes {
@@ -188,6 +191,11 @@ impl ProposalWaiters {
         }
         drop(state);
         self.progress.notify_one();
+    }
+
+    /// The moment just before the latest outcomes were passed to their callers.
+    pub(crate) fn last_applied_at(&self) -> Instant {
+        self.state().last_applied_at
     }
 
     /// The number of proposals without an outcome yet.

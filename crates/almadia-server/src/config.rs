@@ -19,6 +19,7 @@ use crate::first_start;
 use crate::tls::{PEER_CERTIFICATE_FLAGS, TlsSettings};
 use crate::url::{GivenUrl, UrlError, split_urls, trimmed};
 use almadia_command::{ClusterVersion, GroupId};
+pub use almadia_consensus::BatchDelay;
 use almadia_consensus::Settings;
 use almadia_member::ChangeRules;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
@@ -129,6 +130,7 @@ pub struct CheckedConfig {
     pub(crate) start_warnings: Vec<String>,
     pub(crate) force_new_cluster: ForceNewCluster,
     pub(crate) leader_priority: u32,
+    pub(crate) batch_delay: BatchDelay,
     pub(crate) is_read_replica: bool,
     pub(crate) cluster_version_max: ClusterVersion,
     /// `--name`, where DNS discovery has replaced the name in `config`.
@@ -143,6 +145,7 @@ impl CheckedConfig {
             start_warnings: Vec::new(),
             force_new_cluster: ForceNewCluster::default(),
             leader_priority: 0,
+            batch_delay: BatchDelay::default(),
             is_read_replica: false,
             cluster_version_max: ClusterVersion::LATEST,
             published_name: None,
@@ -153,6 +156,13 @@ impl CheckedConfig {
     #[must_use]
     pub fn with_leader_priority(mut self, priority: u32) -> Self {
         self.leader_priority = priority;
+        self
+    }
+
+    /// The same with `--max-batch-delay`.
+    #[must_use]
+    pub fn with_batch_delay(mut self, delay: BatchDelay) -> Self {
+        self.batch_delay = delay;
         self
     }
 

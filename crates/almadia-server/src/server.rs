@@ -167,13 +167,15 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
         warn!("{warning}");
     }
     let peers = runtime("raft", PEER_THREADS, None)?;
+    let apply = runtime("apply", 1, None)?;
     let clients = runtime("client", config.client_threads_count, Some(DISK_THREADS_PER_CORE))?;
     // In a box: see `Foreground` of the commands.
     let serving: Pin<Box<dyn Future<Output = Result<(), ServerError>> + '_>> =
-        Box::pin(run_until_stopped(checked, peers.handle(), serve));
+        Box::pin(run_until_stopped(checked, peers.handle(), apply.handle(), serve));
     let end = clients.block_on(serving);
     // What still runs waits for timers or peers; nothing of it may keep a process that has closed its log.
     peers.shutdown_background();
+    apply.shutdown_background();
     clients.shutdown_background();
     end.map_err(|error| storage::with_remedy(error, &config.data_dir))
 }
@@ -181,6 +183,7 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
 async fn run_until_stopped(
     checked: &CheckedConfig,
     peers: &Handle,
+    apply: &Handle,
     serve: ServeFromStart<'_>,
 ) -> Result<(), ServerError> {
     let CheckedConfig { config, urls, .. } = checked;
@@ -199,7 +202,7 @@ async fn run_until_stopped(
         stop: closing,
     });
     let server = tokio::select! {
-        server = Server::start_with(checked, peers, certificates, &state) => server?,
+        server = Server::start_with(checked, peers, apply, certificates, &state) => server?,
         () = stop.requested() => return Ok(()),
         () = &mut serving => return Ok(()),
     };
@@ -262,12 +265,13 @@ impl Server {
         let urls = OwnUrls::parse(config)?;
         let certificates = Certificates::open(config, &urls)?;
         let checked = CheckedConfig::new(config.clone(), urls);
-        Self::start_with(&checked, peers, certificates, &StartupState::default()).await
+        Self::start_with(&checked, peers, peers, certificates, &StartupState::default()).await
     }
 
     async fn start_with(
         checked: &CheckedConfig,
         peers: &Handle,
+        apply: &Handle,
         certificates: Certificates,
         state: &StartupState,
     ) -> Result<Self, ServerError> {
@@ -280,6 +284,8 @@ impl Server {
         let opened = Node::open_with(options, disk.clone(), random, &checked.force_new_cluster)?
             .with_published_name(checked.published_name.clone())
             .with_read_replica(checked.is_read_replica)
+            .with_apply_runtime(apply.clone())
+            .with_batch_delay(checked.batch_delay)
             .with_wall_clock(Arc::new(unix_time_ms))
             .with_max_cluster_version(checked.cluster_version_max);
         // Only now, so that a directory with an unusable identity stays unchanged.

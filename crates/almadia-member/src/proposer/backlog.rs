@@ -22,6 +22,10 @@ pub(super) const BATCH_MAX: usize = 1024;
 /// Maximum size of the plain list, which is far below the queue's limits.
 const LIST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
+/// A batch of this size waits for no further commands.
+const READY_BYTES: u64 = 128 * 1024;
+const READY_COUNT: usize = 128;
+
 /// Added to a command's size in the fair queue, for the work that any command causes.
 const COMMAND_OVERHEAD_BYTES: u64 = 256;
 
@@ -40,6 +44,7 @@ pub(super) struct Backlog<T> {
     list: Vec<Queued<T>>,
     list_bytes: u64,
     fair: FairQueue<Queued<T>>,
+    awaited_count: usize,
     last_user: Option<u64>,
     has_changed_user: bool,
 }
@@ -50,6 +55,7 @@ impl<T> Default for Backlog<T> {
             list: Vec::new(),
             list_bytes: 0,
             fair: FairQueue::new(WEIGHT_MIN),
+            awaited_count: 0,
             last_user: None,
             has_changed_user: false,
         }
@@ -63,6 +69,26 @@ impl<T> Backlog<T> {
 
     pub(super) fn bytes(&self) -> u64 {
         self.list_bytes + self.fair.cost()
+    }
+
+    /// Counts the oldest commands that satisfy `is_old`. Under overload the order is lost, and all commands count.
+    pub(super) fn count_while(&self, is_old: impl Fn(&T) -> bool) -> usize {
+        self.fair.len()
+            + self
+                .list
+                .iter()
+                .take_while(|queued| is_old(&queued.command))
+                .count()
+    }
+
+    /// Sets the number of commands that the next batch waits for.
+    pub(super) fn set_awaited(&mut self, count: usize) {
+        self.awaited_count = count.min(READY_COUNT);
+    }
+
+    /// Whether the next batch has nothing to wait for.
+    pub(super) fn is_ready(&self) -> bool {
+        self.len() >= self.awaited_count || self.bytes() >= READY_BYTES
     }
 
     /// Whether a command has followed that of another user since the last call.

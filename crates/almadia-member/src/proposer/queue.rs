@@ -189,11 +189,14 @@ impl ProposalQueue {
                 yields_to_reserve: class.yields_to_reserve,
             },
         };
-        let shed = self.inbox.backlog().push(queued);
+        let (shed, is_ready) = {
+            let mut backlog = self.inbox.backlog();
+            (backlog.push(queued), backlog.is_ready())
+        };
         for queued in shed {
             let _ = queued.command.tx.send(ProposalResult::Overload);
         }
-        if let Err(mpsc::error::TrySendError::Closed(())) = self.wake.try_send(()) {
+        if is_ready && let Err(mpsc::error::TrySendError::Closed(())) = self.wake.try_send(()) {
             self.inbox.clear();
         }
         rx

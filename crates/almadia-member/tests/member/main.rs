@@ -3,6 +3,7 @@
 //! Disks are in memory and the network is a table. It is one test program, since each further one would compile consensus again.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on may panic")]
 
+mod batching;
 mod catching_up;
 mod cluster;
 mod cluster_clock;

@@ -16,7 +16,8 @@ use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::ForceNewCluster;
 use almadia_member::{COMMAND_BYTES_MAX, ChangeRules};
 use almadia_server::config::{
-    CheckedConfig, ELECTION_MS_MAX, ServerConfig, group_from_token, parse_group, parse_initial_cluster,
+    BatchDelay, CheckedConfig, ELECTION_MS_MAX, ServerConfig, group_from_token, parse_group,
+    parse_initial_cluster,
 };
 use almadia_server::discovery::SrvDiscovery;
 use almadia_server::url::Url;
@@ -127,6 +128,7 @@ impl Settings {
             .map_err(|error| ConfigError::new(error.to_string()))?
             .with_read_replica(values.switch("read-replica", false)?)
             .with_force_new_cluster(force_new_cluster(values)?)
+            .with_batch_delay(batch_delay(values)?)
             .with_max_cluster_version(max_cluster_version(values)?)
             .with_leader_priority(leader_priority::read(values, &server.name)?);
         let auth_token = auth_token(values, &mut warnings)?;
@@ -278,6 +280,14 @@ fn force_new_cluster(values: &Values) -> Result<ForceNewCluster, ConfigError> {
     force.is_set = values.switch("force-new-cluster", false)?;
     force.from = values.parsed("force-new-cluster-from", str::parse)?;
     Ok(force)
+}
+
+fn batch_delay(values: &Values) -> Result<BatchDelay, ConfigError> {
+    let Some(delay) = values.duration("max-batch-delay")? else {
+        return Ok(BatchDelay::default());
+    };
+    BatchDelay::new(delay)
+        .ok_or_else(|| ConfigError::new(format!("--max-batch-delay must be at most {:?}", BatchDelay::MAX)))
 }
 
 fn max_cluster_version(values: &Values) -> Result<ClusterVersion, ConfigError> {

@@ -82,6 +82,7 @@ const OWN: &[&str] = &[
     "leader-label",
     "leader-priority",
     "max-cluster-version",
+    "max-batch-delay",
     "discovery-srv-resolver",
     "force-new-cluster-from",
     "max-client-connections",

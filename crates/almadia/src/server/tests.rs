@@ -574,6 +574,8 @@ fn every_bad_value_is_one_line_that_names_its_flag() {
             "an IP address",
         ),
         ("--leader-priority -1", "--leader-priority"),
+        ("--max-batch-delay 1s", "--max-batch-delay"),
+        ("--max-batch-delay soon", "--max-batch-delay"),
         ("--max-cluster-version 1", "--max-cluster-version"),
         ("--max-cluster-version 4", "--max-cluster-version"),
         ("--max-cluster-version 3.5", "--max-cluster-version"),

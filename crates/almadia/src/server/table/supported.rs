@@ -232,6 +232,13 @@ const RAFT_AND_MEMBERSHIP: &[Setting] = &[
     )
     .defaults_to("0"),
     flag(
+        "max-batch-delay",
+        "DURATION",
+        "Longest time that concurrent writes wait for further writes to share a disk sync, on their member and \
+         again on the leader. At most 50ms. 0 disables the wait, which costs more CPU time under load",
+    )
+    .defaults_to("4ms"),
+    flag(
         "max-cluster-version",
         "NUMBER",
         "Highest cluster version that this member agrees to. Set it to 2 during an upgrade to keep a rollback \

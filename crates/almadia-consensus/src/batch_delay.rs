@@ -1,0 +1,40 @@
+//! Limits how long a batch of writes waits for further writes.
+//!
+//! The limit grows with the number of concurrent writes, so a lightly loaded cluster never waits.
+
+use std::time::Duration;
+
+/// Fewer concurrent writes than this never wait.
+const WRITES_MIN: usize = 4;
+
+/// From this many concurrent writes on, the whole delay applies.
+const WRITES_FULL: usize = 16;
+
+/// The value of `--max-batch-delay`. It applies once on a write's member, and once on the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BatchDelay(Duration);
+
+impl Default for BatchDelay {
+    fn default() -> Self {
+        Self(Duration::from_millis(4))
+    }
+}
+
+impl BatchDelay {
+    /// The highest value. A longer wait saves no further processor time.
+    pub const MAX: Duration = Duration::from_millis(50);
+
+    /// Zero disables waiting. `None` above [`BatchDelay::MAX`].
+    pub fn new(delay_max: Duration) -> Option<Self> {
+        (delay_max <= Self::MAX).then_some(Self(delay_max))
+    }
+
+    /// The longest wait for a member that has this many concurrent writes.
+    pub fn for_writes(self, count: usize) -> Duration {
+        match count {
+            ..WRITES_MIN => Duration::ZERO,
+            _ => self.0 * count.min(WRITES_FULL) as u32 / WRITES_FULL as u32,
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Combines the batches of all members into one append on the leader.
+//!
+//! A round of replication costs every member a sync and a dozen wake-ups, however few entries it has. The leader
+//! therefore holds a batch until the other busy members have sent theirs. They then learn their outcomes together, and
+//! send their next batches together, so the wait is usually short. Without busy members nothing waits.
+
+use crate::batch_delay::BatchDelay;
+use crate::error::{Ended, ended};
+use crate::raft::{CommittedLeader, Payload, RejectionResponder, RejectionSink};
+use crate::state_machine::Raft;
+use almadia_command::{MemberId, Proposal, Term};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// Maximum number of batches that wait to join a group; further callers wait.
+const QUEUED_BATCHES_MAX: usize = 8;
+
+/// A group of this size is appended at once: its entries cost far more than its round.
+const FULL_BYTES: usize = 256 * 1024;
+
+/// Any proposal costs about as much as this many bytes.
+const PROPOSAL_BYTES_MIN: usize = 1024;
+
+/// After a pause of this length, no member counts as busy.
+const BUSY_FOR: Duration = Duration::from_millis(50);
+
+/// Proposals of one member for the leader of `term`.
+pub(crate) struct ProposalBatch {
+    pub(crate) proposals: Vec<Proposal>,
+    pub(crate) term: Term,
+    pub(crate) rejections: Arc<dyn RejectionSink>,
+}
+
+/// Queues batches for the log, and keeps their order. Cheap to clone; the task ends with the last clone.
+#[derive(Clone)]
+pub(crate) struct GroupCommit {
+    tx: mpsc::Sender<ProposalBatch>,
+    pub(crate) delay: BatchDelay,
+}
+
+impl GroupCommit {
+    pub(crate) fn start(raft: Raft, delay: BatchDelay) -> Self {
+        let (tx, rx) = mpsc::channel(QUEUED_BATCHES_MAX);
+        tokio::spawn(run(raft, rx, GroupRule::new(delay)));
+        Self { tx, delay }
+    }
+
+    pub(crate) async fn submit(&self, batch: ProposalBatch) -> Result<(), Ended> {
+        self.tx
+            .send(batch)
+            .await
+            .map_err(|_| ended("the member is shutting down"))
+    }
+}
+
+async fn run(raft: Raft, mut rx: mpsc::Receiver<ProposalBatch>, mut rule: GroupRule) -> Option<()> {
+    let mut group = Vec::new();
+    loop {
+        let idle_since = Instant::now();
+        let mut next = Some(rx.recv().await?);
+        let started_at = Instant::now();
+        rule.begin(started_at - idle_since);
+        while let Some(batch) = next.take() {
+            let wait = rule.add(&batch.proposals);
+            group.push(batch);
+            if !wait.is_zero() {
+                next = tokio::time::timeout_at(started_at + wait, rx.recv())
+                    .await
+                    .ok()
+                    .flatten();
+            }
+        }
+        // If the task yielded in between, openraft would start a round with a part of the group.
+        tokio::task::unconstrained(append(&raft, &mut group)).await?;
+    }
+}
+
+/// `None` when consensus has ended.
+async fn append(raft: &Raft, group: &mut Vec<ProposalBatch>) -> Option<()> {
+    for batch in group.drain(..) {
+        for proposal in batch.proposals {
+            let responder = RejectionResponder::new(proposal.ticket(), batch.rejections.clone());
+            let write = raft
+                .write(Payload(proposal))
+                .with_leader(CommittedLeader::new(batch.term.0));
+            write.responder(responder).await.ok()?;
+        }
+    }
+    Some(())
+}
+
+/// Decides how long a group waits for further batches. It reads no clock.
+#[derive(Debug)]
+struct GroupRule {
+    delay: BatchDelay,
+    /// The number of proposals of each member in this group.
+    present: BTreeMap<MemberId, usize>,
+    /// The same for the members of the previous group that are missing from this one.
+    awaited: BTreeMap<MemberId, usize>,
+    bytes: usize,
+}
+
+impl GroupRule {
+    fn new(delay: BatchDelay) -> Self {
+        Self {
+            delay,
+            present: BTreeMap::new(),
+            awaited: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Begins a group, `pause` after the end of the previous one.
+    fn begin(&mut self, pause: Duration) {
+        (self.awaited, self.bytes) = (std::mem::take(&mut self.present), 0);
+        if pause >= BUSY_FOR {
+            self.awaited.clear();
+        }
+    }
+
+    /// Adds a batch, and returns how long after its beginning the group ends.
+    fn add(&mut self, proposals: &[Proposal]) -> Duration {
+        if let Some(origin) = proposals.first().map(Proposal::origin) {
+            self.awaited.remove(&origin);
+            *self.present.entry(origin).or_default() += proposals.len();
+        }
+        let cost = |proposal: &Proposal| proposal.bytes().len().max(PROPOSAL_BYTES_MIN);
+        self.bytes += proposals.iter().map(cost).sum::<usize>();
+        let busiest = self.awaited.values().max().filter(|_| self.bytes < FULL_BYTES);
+        self.delay.for_writes(busiest.copied().unwrap_or(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use almadia_command::Ticket;
+
+    /// Runs a group of batches, each given by its member and its size. Returns the wait in milliseconds after each.
+    fn waits(rule: &mut GroupRule, pause_ms: u64, batches: &[(u64, usize)]) -> Vec<u128> {
+        rule.begin(Duration::from_millis(pause_ms));
+        let batch = |&(member, count)| vec![Proposal::new(MemberId(member), Ticket(0), b""); count];
+        batches
+            .iter()
+            .map(|given| rule.add(&batch(given)).as_millis())
+            .collect()
+    }
+
+    #[test]
+    fn a_group_waits_for_the_members_that_were_busy_in_the_previous_one() {
+        let rule = &mut GroupRule::new(BatchDelay::default());
+        let all = [(1, 20), (2, 20), (3, 4), (4, 3)];
+        assert_eq!(waits(rule, 1, &all), [0, 0, 0, 0]);
+        assert_eq!(waits(rule, 1, &all), [4, 1, 0, 0]);
+        assert_eq!(waits(rule, 1, &[(1, 20)]), [4]);
+        assert_eq!(waits(rule, 1, &[(1, 20)]), [0], "a silent member is awaited once");
+    }
+
+    #[test]
+    fn a_group_does_not_wait_when_full_or_after_a_pause_or_without_a_delay() {
+        for (delay_ms, pause_ms, count, expected) in
+            [(4, 1, 20, 4), (4, 1, 256, 0), (4, 50, 20, 0), (0, 1, 20, 0)]
+        {
+            let rule = &mut GroupRule::new(BatchDelay::new(Duration::from_millis(delay_ms)).unwrap());
+            waits(rule, 1, &[(1, 20)]);
+            assert_eq!(waits(rule, pause_ms, &[(2, count)]), [expected]);
+        }
+    }
+}

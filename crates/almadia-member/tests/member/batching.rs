@@ -1,0 +1,72 @@
+//! Tests that concurrent writes share rounds of replication, and how long they wait for that.
+
+use crate::world::{World, put};
+use almadia_consensus::Lane;
+use almadia_member::Member;
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+async fn cluster() -> (World, Vec<Member>) {
+    let world = World::new(3);
+    world.start_all().await;
+    let members: Vec<_> = world.ids().into_iter().map(|id| world.member(id)).collect();
+    for member in &members {
+        write(member).await;
+    }
+    world.write_down();
+    (world, members)
+}
+
+/// Returns the latency.
+async fn write(member: &Member) -> Duration {
+    let started_at = Instant::now();
+    member.propose(put("k", &"v".repeat(500))).await.unwrap();
+    started_at.elapsed()
+}
+
+/// The appends with entries that each follower has received.
+fn rounds(world: &World) -> usize {
+    let frames = world.carried().into_iter();
+    frames
+        .filter(|frame| frame.lane == Lane::Append && frame.bytes > 500)
+        .count()
+        / 2
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_steady_load_on_all_members_shares_few_rounds() {
+    let (world, members) = cluster().await;
+    // 12 writes in each of 200 milliseconds.
+    let writes = (0..2400)
+        .zip(members.iter().cycle())
+        .map(async |(number, member)| {
+            sleep(Duration::from_millis(number / 12)).await;
+            write(member).await
+        });
+    let slowest = join_all(writes).await.into_iter().max().unwrap();
+    assert!((1..=50).contains(&rounds(&world)), "{}", rounds(&world));
+    assert!(slowest <= Duration::from_millis(15), "{slowest:?}");
+}
+
+/// The batch leaves as soon as the last client has returned, not when the delay is over.
+#[tokio::test(start_paused = true)]
+async fn clients_that_write_in_a_loop_are_as_fast_as_a_single_one() {
+    const WRITES_EACH: usize = 50;
+    let (world, members) = cluster().await;
+    let run = async |clients: usize| {
+        let started_at = Instant::now();
+        let client = async |member| {
+            for _ in 0..WRITES_EACH {
+                write(member).await;
+            }
+        };
+        join_all(members.iter().cycle().take(clients).map(client)).await;
+        started_at.elapsed()
+    };
+    let many = run(48).await;
+    assert!(rounds(&world) <= WRITES_EACH + 5, "{}", rounds(&world));
+    let one = run(1).await;
+    assert!(many <= one + Duration::from_millis(20), "{many:?} {one:?}");
+    assert!(one < Duration::from_millis(3) * WRITES_EACH as u32, "{one:?}");
+}
