@@ -45,7 +45,8 @@ async fn a_steady_load_on_all_members_shares_few_rounds() {
             write(member).await
         });
     let slowest = join_all(writes).await.into_iter().max().unwrap();
-    assert!((1..=50).contains(&rounds(&world)), "{}", rounds(&world));
+    // One round in each batch delay of 4 ms, and a few shorter ones at the start.
+    assert!((1..=60).contains(&rounds(&world)), "{}", rounds(&world));
     assert!(slowest <= Duration::from_millis(15), "{slowest:?}");
 }
 
