@@ -120,9 +120,11 @@ def _metrics(member: Member) -> dict[str, float]:
 
 
 def _directory_bytes(directory: Path) -> int:
-    total = 0
+    # By inode, because a backup or a snapshot gives every segment a second name.
+    sizes: dict[int, int] = {}
     for parent, _, names in os.walk(directory):
         for name in names:
             with contextlib.suppress(FileNotFoundError):
-                total += os.stat(os.path.join(parent, name)).st_blocks * 512
-    return total
+                status = os.stat(os.path.join(parent, name))
+                sizes[status.st_ino] = status.st_blocks * 512
+    return sum(sizes.values())
