@@ -21,6 +21,12 @@ const EFFORT_PER_REVISION: u64 = 12;
 /// may hold, and no more than this many.
 const KEPT_RECORDS_MAX: usize = 4096;
 
+/// A sweep over values spares this fraction of the revisions that still have values in memory: the newest ones.
+const SPARED_FRACTION: i64 = 4;
+
+/// It spares at most one revision for this many bytes that are available for their values.
+const BYTES_PER_SPARED_REVISION: u64 = 1024;
+
 /// The sweeps in progress. Not part of the state: readers see no difference, and another state begins again.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
@@ -60,13 +66,13 @@ impl Compaction {
         if self.history.is_some() || visits != Holds::default() {
             self.sweep_history(state, visits, effort);
         }
-        self.evict_values(state, effort);
+        self.evict_values(state, value_horizon(state), effort);
         has_leftovers(state)
     }
 
     /// Continues the sweep over histories, or begins one.
     pub(crate) fn sweep_history(&mut self, state: &mut View, visits: Holds, effort: u64) {
-        if let Some(began) = advance(&mut self.history, state, visits, effort) {
+        if let Some(began) = advance(&mut self.history, state, visits, state.released, effort) {
             (state.swept.compacted, state.swept.superseded) = (began.compacted, began.evictable);
         }
     }
@@ -79,8 +85,8 @@ impl Compaction {
         evict_regardless_of_budget(&mut self.all_values, state, effort).is_none()
     }
 
-    /// Evicts some values if the store is over its budget; false when there is nothing to do.
-    pub(crate) fn evict_values(&mut self, state: &mut View, effort: u64) -> bool {
+    /// Evicts some values up to revision `horizon` if the store is over its budget; false when there is nothing to do.
+    pub(crate) fn evict_values(&mut self, state: &mut View, horizon: Revision, effort: u64) -> bool {
         if !has_surplus(state) {
             return false;
         }
@@ -88,7 +94,7 @@ impl Compaction {
             paged.evicts_values = true;
         }
         state.fit_cache();
-        if let Some(began) = advance(&mut self.values, state, Holds::VALUES, effort) {
+        if let Some(began) = advance(&mut self.values, state, Holds::VALUES, horizon, effort) {
             state.swept.values = began.evictable;
         }
         true
@@ -117,12 +123,26 @@ fn evict_regardless_of_budget(sweep: &mut Option<Sweep>, state: &mut View, effor
         paged.evicts_values = true;
         paged.pager.clear_cache();
     }
-    advance(sweep, state, Holds::VALUES, effort)
+    advance(sweep, state, Holds::VALUES, state.released, effort)
+}
+
+/// The newest revision whose values may be evicted now. A key that was written recently is likely to be written again,
+/// and its watchers then need the previous value. If a sweep frees too little, the next one spares fewer revisions.
+fn value_horizon(state: &View) -> Revision {
+    let spared_max = (state.spare_value_bytes() / BYTES_PER_SPARED_REVISION).cast_signed();
+    let spared = (state.released.0 - state.swept.values.0) / SPARED_FRACTION;
+    Revision(state.released.0 - spared.clamp(0, spared_max))
 }
 
 /// Does a piece of a sweep; at its end, returns how it began.
-fn advance(sweep: &mut Option<Sweep>, state: &mut View, visits: Holds, effort: u64) -> Option<Trim> {
-    let evictable = state.paged.as_ref().map_or(Revision(0), |_| state.released);
+fn advance(
+    sweep: &mut Option<Sweep>,
+    state: &mut View,
+    visits: Holds,
+    horizon: Revision,
+    effort: u64,
+) -> Option<Trim> {
+    let evictable = state.paged.as_ref().map_or(Revision(0), |_| horizon);
     let now = Trim {
         visits,
         compacted: state.compacted,
@@ -136,6 +156,7 @@ fn advance(sweep: &mut Option<Sweep>, state: &mut View, visits: Holds, effort: u
         &from,
         Trim {
             visits: began.visits,
+            evictable: evictable.max(began.evictable),
             ..now
         },
         effort,

@@ -178,7 +178,10 @@ impl Restorer {
         }
         // The run has added values behind the sweep, so a sweep that ends here has not evicted all.
         for _ in 0..2 {
-            while self.compaction.evict_values(state, EVICTION_EFFORT) {}
+            while self
+                .compaction
+                .evict_values(state, state.released, EVICTION_EFFORT)
+            {}
             state.swept.values = Revision(0);
         }
         Ok(())

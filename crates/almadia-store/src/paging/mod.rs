@@ -26,6 +26,10 @@ const RECENT_BYTES_MAX: u64 = 16 << 20;
 /// all keys that change often and makes a segment, so a large store needs fewer and larger ones.
 const LARGE_RECENT_BYTES_MAX: u64 = 64 << 20;
 
+/// The cache takes at most this many quarters of the memory for values. The rest keeps recently written values in the
+/// index, so that one list of all keys does not make every later update read its previous value from disk.
+const CACHE_QUARTERS: u64 = 3;
+
 /// Approximate memory of a superseded version in a history.
 const VERSION_BYTES: u64 = 6;
 
@@ -198,6 +202,15 @@ impl View {
         })
     }
 
+    /// The memory for values that neither the revision log nor the cache uses.
+    pub(crate) fn spare_value_bytes(&self) -> u64 {
+        self.paging().map_or(0, |paging| {
+            let memory = self.memory();
+            let used_bytes = self.revlog_bytes + memory.cache_bytes;
+            paging.value_bytes(memory.index_bytes).saturating_sub(used_bytes)
+        })
+    }
+
     /// Sizes the cache by the budget; call it now and then. While only history is on disk it stays small. Otherwise it may take most of the memory for values: as it fills
     /// with records that clients read, it pushes those out of the index that they do not read.
     pub fn fit_cache(&self) {
@@ -209,10 +222,9 @@ impl View {
             0
         };
         let revlog_bytes = paging.revlog_bytes_max(self.sizes.live_bytes);
-        paged.pager.resize_cache(
-            value_bytes
-                .saturating_sub(revlog_bytes)
-                .max(paging.recent_bytes() / 2),
-        );
+        let cache_bytes = value_bytes.saturating_sub(revlog_bytes) / 4 * CACHE_QUARTERS;
+        paged
+            .pager
+            .resize_cache(cache_bytes.max(paging.recent_bytes() / 2));
     }
 }

@@ -113,6 +113,30 @@ fn ten_times_the_budget_fits_also_after_a_restart() {
     }
 }
 
+/// As Kubernetes does: it lists everything, then renews leases beside new events, and watches with previous values.
+#[test]
+fn a_key_that_is_written_regularly_stays_in_memory_after_a_list() {
+    const LEASES: u64 = 40;
+    let mut paged = Paged::open(MemDisk::new(), 2 * BUDGET_BYTES);
+    (0..2000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
+    paged.blocks_for(&all());
+    for number in 0..40 * LEASES {
+        if number >= 10 * LEASES {
+            assert_eq!(paged.blocks_for(&one(number % LEASES)), 0, "renewal {number}");
+        }
+        paged.apply(&put(&key(number % LEASES), &value(number)));
+        if number % 4 == 0 {
+            paged.apply(&put(&key(2000 + number), &value(number)));
+        }
+    }
+    assert!(paged.bytes() <= 2 * BUDGET_BYTES * 3 / 5);
+    assert_eq!(
+        paged.blocks_for(&one(2000)),
+        1,
+        "older values are evicted instead"
+    );
+}
+
 impl Paged {
     /// A store of many times the budget, with deletions and overwrites, checkpointed and with its key files.
     fn with_key_files() -> Self {
