@@ -64,7 +64,7 @@ pub struct StartOptions {
     pub wall_clock: Option<WallClock>,
     /// The cluster version is not raised above this while this member belongs to the cluster. The default is the latest.
     pub cluster_version_max: ClusterVersion,
-    /// Where large batches are applied. It needs timers. The default is the runtime of consensus.
+    /// Where large batches are applied, and old entries are read for followers. It needs timers. The default is the runtime of consensus.
     pub apply_runtime: Option<Handle>,
     /// How long a batch of writes may wait for further writes.
     pub batch_delay: BatchDelay,
@@ -146,7 +146,8 @@ impl Consensus {
         let voted = wal.vote();
         let vote_delay = RestartVoteDelay::after_start(voted, Instant::now(), liveness.lease);
         let (metrics, saved_term) = (Arc::<RaftMetrics>::default(), SavedTerm::default());
-        let (store, runtime) = (parts.store, options.apply_runtime.unwrap_or_else(Handle::current));
+        let (store, runtime) = (parts.store, options.apply_runtime.clone());
+        let runtime = runtime.unwrap_or_else(Handle::current);
         let machine = StateMachine::new(store, own, keeper.clone(), parts.sink, metrics.clone(), runtime);
         let (machine, view) = machine.map_err(ended)?;
         let log = LogStorage::new(
@@ -155,7 +156,8 @@ impl Consensus {
             saved_term.clone(),
             metrics.clone(),
             liveness.clone(),
-        );
+        )
+        .with_file_reader(options.apply_runtime);
         let (checkpoints, views) = (machine.checkpoints(), view.clone());
         let state = StateSource::new(keeper.clone(), NewestView::new(move || views.load_full()));
         let (announced, running) = (Announcements::default(), Arc::<OnceLock<_>>::default());

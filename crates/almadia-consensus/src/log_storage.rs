@@ -20,6 +20,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -34,6 +35,7 @@ pub struct LogStorage {
     saved_term: SavedTerm,
     metrics: Arc<RaftMetrics>,
     liveness: Arc<Liveness>,
+    file_reader: Option<Handle>,
 }
 
 impl LogStorage {
@@ -54,7 +56,15 @@ impl LogStorage {
             saved_term,
             metrics,
             liveness,
+            file_reader: None,
         }
+    }
+
+    /// Reads old entries for a lagging follower on the blocking threads of `runtime`, so that a slow disk delays neither
+    /// heartbeats nor the other followers.
+    pub fn with_file_reader(mut self, runtime: Option<Handle>) -> Self {
+        self.file_reader = runtime;
+        self
     }
 
     /// Whether the WAL has this vote already, apart from the mark that its candidate has won. Raft needs only term and
@@ -240,7 +250,14 @@ impl RaftLogReader<Types> for LogStorage {
     /// None where they were purged meanwhile: openraft keeps what its streams still read, but only while it leads, and a stream
     /// may outlive that by a moment. An error here would end the member.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
-        match self.wal.read(to_index(start), to_index(end), BATCH_BYTES_MAX) {
+        let (wal, from) = (self.wal.clone(), to_index(start));
+        let read = move || wal.read(from, to_index(end), BATCH_BYTES_MAX);
+        let entries = match self.file_reader.as_ref().filter(|_| !self.wal.is_in_memory(from)) {
+            // The log may be truncated meanwhile. openraft discards the entries then, because the leader has changed.
+            Some(runtime) => runtime.spawn_blocking(read).await.map_err(io::Error::other)?,
+            None => read(),
+        };
+        match entries {
             Err(WalError::Purged { .. }) => Ok(Vec::new()),
             entries => from_entries(entries),
         }

@@ -1,6 +1,6 @@
 //! Tests the guards against defects of the pinned openraft, in virtual time.
 //!
-//! Each test also shows the defect without its guard. When that part fails after an upgrade of openraft, remove the guard.
+//! A test of a defect also shows it without its guard. When that part fails after an upgrade of openraft, remove the guard.
 
 use crate::applier::{AppliedBatch, ApplySink};
 use crate::entry::to_entry;
@@ -19,17 +19,19 @@ use crate::wire::WireVote;
 use crate::wire::control::{self, ControlRequest, ControlResponse, ResponseKind, WireVoteResponse};
 use almadia_command::{LogIndex, MemberId, Term, Ticket};
 use almadia_disk::MemDisk;
-use almadia_store::Store;
 use almadia_store::disk::{Keeper, Options};
+use almadia_store::{Store, View};
 use almadia_wal::Wal;
+use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{EntryPayload, OptionalSend};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -82,6 +84,28 @@ async fn a_snapshot_waits_for_the_appends_queued_before_it() {
     assert!(matches!(result, Err(Fatal::Panicked)), "{result:?}");
 }
 
+/// Promise: openraft reads for all followers on the consensus thread, and that thread does not wait for the disk.
+#[tokio::test(start_paused = true)]
+async fn only_entries_in_memory_are_read_on_the_consensus_thread() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let reader = builder.max_blocking_threads(1).build().unwrap();
+    let (release, stalled) = std::sync::mpsc::channel::<()>();
+    reader.spawn_blocking(move || stalled.recv());
+    let (keeper, store) = empty_store();
+    let (machine, _) = state_machine(store, KeeperHandle::spawn_inline(keeper));
+    let liveness = Arc::new(Liveness::new(Settings::default()));
+    let mut log = log_storage(&machine, liveness).with_file_reader(Some(reader.handle().clone()));
+    sleep(STEP).await;
+
+    let newest = log.limited_get_log_entries(LAST_INDEX - 1, LAST_INDEX);
+    assert_eq!(newest.now_or_never().unwrap().unwrap().len(), 1);
+    let mut all = Box::pin(log.limited_get_log_entries(0, LAST_INDEX));
+    assert!(all.as_mut().now_or_never().is_none());
+    drop(release);
+    assert_eq!(all.await.unwrap().len() as u64, LAST_INDEX);
+    reader.shutdown_background();
+}
+
 /// Returns a member whose command queue holds two appends, blocked by the slow installation of a snapshot, and a newer snapshot.
 async fn start_with_queued_appends(leader: RaftVote) -> (Raft, RaftSnapshot) {
     let (raft, keeper) = start(Peers { rejection: leader }, true).await;
@@ -118,23 +142,8 @@ async fn start(peers: Peers, is_guarded: bool) -> (Raft, KeeperHandle) {
     let (keeper, store) = empty_store();
     let keeper = KeeperHandle::spawn_slow(keeper, || JOB_TIME);
     let liveness = Arc::new(Liveness::new(Settings::default()));
-    let (machine, view) = StateMachine::new(
-        store,
-        OWN,
-        keeper.clone(),
-        Arc::new(NoCallers),
-        Arc::default(),
-        tokio::runtime::Handle::current(),
-    )
-    .unwrap();
-    let checkpoint = machine.newest_checkpoint();
-    let log = LogStorage::new(
-        wal(),
-        checkpoint,
-        Default::default(),
-        Arc::default(),
-        liveness.clone(),
-    );
+    let (machine, view) = state_machine(store, keeper.clone());
+    let log = log_storage(&machine, liveness.clone());
     let state = StateSource {
         keeper: keeper.clone(),
         newest: NewestView::new(move || view.load_full()),
@@ -159,8 +168,19 @@ async fn start(peers: Peers, is_guarded: bool) -> (Raft, KeeperHandle) {
     (raft, keeper)
 }
 
+fn state_machine(store: Store, keeper: KeeperHandle) -> (StateMachine, Arc<ArcSwap<View>>) {
+    let runtime = tokio::runtime::Handle::current();
+    StateMachine::new(store, OWN, keeper, Arc::new(NoCallers), Arc::default(), runtime).unwrap()
+}
+
+fn log_storage(machine: &StateMachine, liveness: Arc<Liveness>) -> LogStorage {
+    let checkpoint = machine.newest_checkpoint();
+    LogStorage::new(wal(), checkpoint, Default::default(), Arc::default(), liveness)
+}
+
 fn wal() -> Wal {
-    let options = almadia_wal::Options::new(Box::new(|| 7), Box::new(|_| {}));
+    let mut options = almadia_wal::Options::new(Box::new(|| 7), Box::new(|_| {}));
+    options.tail_bytes_max = 2 * size_of::<almadia_wal::Entry>();
     let (wal, mut writer, _) = Wal::open(Arc::new(MemDisk::new()), options).unwrap();
     let first = RaftEntry {
         log_id: log_id(1, 0),

@@ -186,6 +186,11 @@ impl Wal {
         }
     }
 
+    /// Whether [`Wal::read`] from this index on would currently need no file.
+    pub fn is_in_memory(&self, from: LogIndex) -> bool {
+        self.shared.lock().tail.first().is_some_and(|first| first <= from)
+    }
+
     /// A purged segment may be overwritten while it is being read: then a failed checksum is no damage.
     fn purged_meanwhile(&self, index: LogIndex) -> Option<WalError> {
         let first = self.shared.lock().first_index();
