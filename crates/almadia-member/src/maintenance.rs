@@ -21,6 +21,7 @@ use almadia_store::disk::{Keeper, Scrubbed};
 use almadia_wal::{Wal, WalError};
 use reserve::{ConsumerLog, DiskReading, DiskReserve};
 use retention::LogRetention;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -179,7 +180,7 @@ impl Maintenance {
             self.wal.next_spare_bytes()
         } else {
             let volume = self.disk.space().map_or(u64::MAX, |space| space.total_bytes);
-            CHECKPOINT_BYTES.min(volume / 16)
+            checkpoint_bytes(self.own, last.index).min(volume / 16)
         };
         last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max
     }
@@ -389,6 +390,13 @@ fn set_flag(flag: &AtomicBool, value: bool) -> bool {
     flag.swap(value, Ordering::Relaxed) != value
 }
 
+/// The growth of the log after which a member makes its next checkpoint: [`CHECKPOINT_BYTES`], less a jitter of up to a
+/// quarter. All members have the same log, so without jitter their disks and apply threads would be busy at the same time.
+fn checkpoint_bytes(own: MemberId, last: LogIndex) -> u64 {
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((own.0, last.0));
+    CHECKPOINT_BYTES - hash % (CHECKPOINT_BYTES / 4)
+}
+
 /// The last request for a checkpoint.
 struct CheckpointRequest {
     at: Instant,
@@ -464,6 +472,18 @@ mod tests {
         spares_fail: false,
         has_reserve: false,
     };
+
+    #[test]
+    fn members_with_the_same_log_rarely_make_checkpoints_together() {
+        let positions = |member| {
+            let next = move |at: &u64| Some(at + checkpoint_bytes(MemberId(member), LogIndex(at / 1000)));
+            Vec::from_iter(std::iter::successors(Some(0), next).take(200))
+        };
+        let (first, second) = (positions(1), positions(2));
+        assert!(first.windows(2).all(|pair| pair[1] - pair[0] <= CHECKPOINT_BYTES));
+        let is_shared = |at: &&u64| second.iter().any(|other| at.abs_diff(*other) < MIB);
+        assert!(first.iter().filter(is_shared).count() < 30);
+    }
 
     #[test]
     fn the_gate_closes_while_there_is_room_for_spares_and_a_checkpoint() {
