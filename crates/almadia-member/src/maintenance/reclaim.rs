@@ -16,9 +16,8 @@ const SLICE_PAUSE: Duration = Duration::from_millis(1);
 /// Between two checks of the memory. At 50 MB of writes a second, a check is up to 5 MB late.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Garbage collection pauses this many times as long as it has worked: it takes a quarter of a core and of the disk at most.
-/// While most of the files are garbage it takes half.
-const GARBAGE_PAUSE_FACTOR: u32 = 3;
+/// From this size on, the garbage collection after a compaction takes seconds of CPU time, on all members at once.
+const LARGE_STORE_BYTES: u64 = 1024 * 1024 * 1024;
 
 impl Maintenance {
     /// Drops and evicts slice by slice; the worker applies entries between two slices. Makes the checkpoints that eviction needs.
@@ -51,11 +50,11 @@ impl Maintenance {
         let (mut pause, mut has_failed) = (TICK, false);
         loop {
             sleep(pause).await;
-            let piece = self.on_keeper(|keeper, view| -> Result<_, KeeperError> {
+            let free_bytes = self.sizes.free_bytes.get();
+            let piece = self.on_keeper(move |keeper, view| -> Result<_, KeeperError> {
                 let started_at = Instant::now();
                 if keeper.collect_garbage(view)? {
-                    let is_behind = keeper.disk_bytes() > 2 * keeper.disk_live_bytes();
-                    let factor = if is_behind { 1 } else { GARBAGE_PAUSE_FACTOR };
+                    let factor = pause_factor(keeper.disk_bytes(), keeper.disk_live_bytes(), free_bytes);
                     return Ok(SLICE_PAUSE.max(started_at.elapsed() * factor));
                 }
                 keeper.remove_replaced().map(|()| TICK)
@@ -78,5 +77,31 @@ impl Maintenance {
         let newest = self.consensus.newest_view();
         let done = self.keeper.run(move |keeper| job(keeper, &newest.load())).await;
         done.map_err(|gone| Ended(gone.to_string()))
+    }
+}
+
+/// Garbage collection pauses this many times as long as it has worked. It takes half of a core and of the disk while most
+/// of the files are garbage, a tenth in a large store that does not need the space soon, and otherwise a quarter.
+fn pause_factor(file_bytes: u64, live_bytes: u64, free_bytes: u64) -> u32 {
+    let garbage_bytes = file_bytes.saturating_sub(live_bytes);
+    if garbage_bytes > live_bytes {
+        1
+    } else if file_bytes >= LARGE_STORE_BYTES && garbage_bytes <= live_bytes / 2 && free_bytes >= file_bytes {
+        9
+    } else {
+        3
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn garbage_collection_speeds_up_when_it_falls_behind_or_space_is_short() {
+        let factor = |files: u64, live: u64, free: u64| pause_factor(files << 30, live << 30, free << 30);
+        assert!(factor(12, 10, 100) > factor(17, 10, 100));
+        assert!(factor(17, 10, 100) > factor(21, 10, 100));
+        assert!(factor(12, 10, 100) > factor(12, 10, 5));
     }
 }
