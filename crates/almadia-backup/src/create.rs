@@ -10,25 +10,27 @@ use serde_json::json;
 
 use crate::bucket::Deletion;
 use crate::cannot_use;
+use crate::download::{DownloadArguments, WriteBehind};
 use crate::encryption::{Recipients, SUFFIX};
 use crate::place::{self, Place};
 
 pub(crate) async fn run(
     place: &Place,
     keep: Option<NonZeroUsize>,
+    download: DownloadArguments,
     recipients: &Recipients,
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
     // First, so that wrong credentials cost no snapshot, and a wrong clock cannot make the new backup the oldest.
     let earlier = place.list().await?;
     let name = place::new_name() + if recipients.is_empty() { "" } else { SUFFIX };
-    let mut file = place.stage()?;
+    let file = place.stage()?;
     let path = file.path().to_owned();
     let mut out = recipients
-        .encrypt(file.as_file_mut())
+        .encrypt(WriteBehind::new(file.as_file()))
         .map_err(cannot_use(&path))?;
-    save::stream_for_backup(&mut out, &path, cluster).await?;
-    let written = out.finish().and_then(|file| file.metadata());
+    save::stream_for_backup_at(download.max_rate, &mut out, &path, cluster).await?;
+    let written = out.finish().and_then(|_| file.as_file().metadata());
     let bytes = written.map_err(cannot_use(&path))?.len();
     place.store(file, &name).await?;
     let expired = keep.map_or(0, |keep| (earlier.len() + 1).saturating_sub(keep.get()));

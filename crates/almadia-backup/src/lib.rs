@@ -5,6 +5,7 @@
 mod archive;
 mod bucket;
 mod create;
+mod download;
 mod encryption;
 mod follow;
 mod history;
@@ -29,6 +30,7 @@ use almadia_client::login::{Login, LoginArguments};
 use almadia_client::output::{Report, tell_line};
 use almadia_proto::almadia_v1::ReportBackupRequest;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
+use download::DownloadArguments;
 use encryption::{IdentityArguments, RecipientArguments};
 use place::Place;
 use tracing::Level;
@@ -69,6 +71,8 @@ enum Command {
         /// Number of backups to keep [default: all].
         #[arg(long, value_name = "COUNT")]
         keep: Option<NonZeroUsize>,
+        #[command(flatten)]
+        download: DownloadArguments,
         #[command(flatten)]
         recipients: RecipientArguments,
     },
@@ -131,9 +135,11 @@ async fn execute(arguments: &BackupArguments, cluster: &Cluster) -> Result<Repor
         Command::Create {
             place,
             keep,
+            download,
             recipients,
         } => {
-            let create = async { create::run(&open(place)?, *keep, &recipients.load()?, cluster).await };
+            let create =
+                async { create::run(&open(place)?, *keep, *download, &recipients.load()?, cluster).await };
             until_interrupted(reported(create, cluster, Some(Task::Create))).await
         }
         Command::Follow(follow) => follow::run(follow, cluster).await,

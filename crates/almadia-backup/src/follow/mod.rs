@@ -33,6 +33,7 @@ use self::source::Source;
 use self::timeline::Ended;
 use self::writer::Writer;
 use crate::archive::{self, Chunk};
+use crate::download::DownloadArguments;
 use crate::encryption::{RecipientArguments, Recipients};
 use crate::place::Place;
 use crate::point::{Target, format_time, parse_time};
@@ -74,6 +75,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "PREFIX", value_parser = OsStringValueParser::new().try_map(prefix))]
     exclude: Vec<Bytes>,
     #[command(flatten)]
+    download: DownloadArguments,
+    #[command(flatten)]
     recipients: RecipientArguments,
     /// Serve Prometheus metrics at /metrics on this address.
     #[arg(long, value_name = "HOST:PORT")]
@@ -90,6 +93,7 @@ struct Job<'a> {
     /// The backup location, for messages.
     location: String,
     folder: Place,
+    download: DownloadArguments,
     recipients: Recipients,
     /// Sorted, and none is a prefix of another.
     excluded: Vec<Bytes>,
@@ -148,6 +152,7 @@ impl<'a> Job<'a> {
             source: Source::new(cluster, excluded.clone()),
             location: place.to_string(),
             folder: place.subfolder(archive::FOLDER),
+            download: arguments.download,
             recipients: arguments.recipients.load()?,
             excluded,
             keep_ms: arguments.keep_for,

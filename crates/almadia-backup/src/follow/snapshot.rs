@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::{Job, Progress, source};
 use crate::archive::{Mark, Position, Snapshot};
 use crate::cannot_use;
+use crate::download::WriteBehind;
 
 /// A member writes a checkpoint before it sends the first byte.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
@@ -47,18 +48,18 @@ pub(super) async fn take(job: &Job<'_>, progress: &Progress) -> Result<Snapshot,
     let cluster = job.cluster.again().with_attempt_max(ATTEMPT_MAX, SILENCE_MAX);
     // This also finds a working member, which the next two calls use.
     let now_ms = source::status(&cluster).await?.now_ms;
-    let mut file = job.folder.stage()?;
+    let file = job.folder.stage()?;
     let path = file.path().to_owned();
     let mut reader = ManifestReader {
         out: job
             .recipients
-            .encrypt(file.as_file_mut())
+            .encrypt(WriteBehind::new(file.as_file()))
             .map_err(cannot_use(&path))?,
         front: Vec::new(),
         tried_bytes: 0,
         state: None,
     };
-    let is_complete = save::stream_for_backup(&mut reader, &path, &cluster).await?;
+    let is_complete = save::stream_for_backup_at(job.download.max_rate, &mut reader, &path, &cluster).await?;
     reader.try_front();
     reader.out.finish().map_err(cannot_use(&path))?;
     let invalid = |why: &str| CommandError::failed(format!("the snapshot cannot be used: {why}"));

@@ -4,9 +4,12 @@ pub mod etcd_directory;
 mod file;
 pub(crate) mod hashkv;
 mod packing;
+mod rate_limit;
 pub mod restore;
 pub mod save;
 pub mod status;
+
+pub use rate_limit::MaxRate;
 
 use super::cluster::Cluster;
 use super::error::CommandError;

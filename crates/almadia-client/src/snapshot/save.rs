@@ -19,6 +19,7 @@ use bytes::Bytes;
 use serde_json::json;
 use tonic::{Request, Streaming};
 
+use super::rate_limit::{MaxRate, RateLimiter};
 use crate::cluster::{Cluster, Repeat, Service, patient_request};
 use crate::dialect::is_called_etcdctl;
 use crate::error::CommandError;
@@ -165,7 +166,7 @@ pub(crate) async fn download(
         Format::Almadia => patient_request(SnapshotRequest {}),
         Format::Etcd => Request::new(SnapshotRequest {}),
     };
-    download_by(&request, file, path, cluster).await
+    download_by(&request, file, path, cluster, None).await
 }
 
 /// Writes a checked snapshot to `file` and returns its bytes. The member counts it as a backup only after `ReportBackup`.
@@ -174,7 +175,9 @@ pub async fn download_for_backup(
     path: &Path,
     cluster: &Cluster,
 ) -> Result<u64, CommandError> {
-    Ok(download_by(&backup_request, file, path, cluster).await?.bytes)
+    Ok(download_by(&backup_request, file, path, cluster, None)
+        .await?
+        .bytes)
 }
 
 /// The same into any writer. Returns whether the member has confirmed that the snapshot has all acknowledged writes.
@@ -183,7 +186,17 @@ pub async fn stream_for_backup(
     path: &Path,
     cluster: &Cluster,
 ) -> Result<bool, CommandError> {
-    let saved = download_by(&backup_request, out, path, cluster).await?;
+    stream_for_backup_at(None, out, path, cluster).await
+}
+
+/// The same, no faster than `max_rate`.
+pub async fn stream_for_backup_at(
+    max_rate: Option<MaxRate>,
+    out: &mut (dyn Write + Send),
+    path: &Path,
+    cluster: &Cluster,
+) -> Result<bool, CommandError> {
+    let saved = download_by(&backup_request, out, path, cluster, max_rate).await?;
     Ok(saved.warning.is_none())
 }
 
@@ -198,6 +211,7 @@ async fn download_by(
     file: &mut (dyn Write + Send),
     path: &Path,
     cluster: &Cluster,
+    max_rate: Option<MaxRate>,
 ) -> Result<Saved, CommandError> {
     let call = |channel| async move { MaintenanceClient::on(channel).snapshot(request()).await };
     let (metadata, mut pieces, _) = cluster.call(Repeat::Freely, call).await?.into_parts();
@@ -208,6 +222,7 @@ async fn download_by(
         tell(format!("warning: {warning}"));
     }
     let mut received = Received::new();
+    let mut limiter = RateLimiter::new(max_rate);
     let mut progress = Progress::new();
     let (mut version, mut is_etcd) = (String::new(), false);
     while let Some(piece) = next(&mut pieces, cluster.timeout()).await? {
@@ -225,6 +240,7 @@ async fn download_by(
                 size(total.cast_signed())
             )
         });
+        limiter.consume(piece.blob.len()).await;
         version = piece.version;
     }
     let digest = received.check()?;

@@ -1,0 +1,91 @@
+//! Limits the rate at which a snapshot is downloaded.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+/// A lower rate is most likely a number without its unit.
+const BYTES_PER_SECOND_MIN: u64 = 1024 * 1024;
+
+/// After a stall, a transfer makes up for at most this much time.
+const BURST_MAX: Duration = Duration::from_millis(20);
+
+/// The maximum rate of a transfer, such as `20MiB` or `20MiB/s`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MaxRate {
+    bytes_per_second: u64,
+}
+
+impl FromStr for MaxRate {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.trim().to_ascii_lowercase();
+        let bytes_per_second = crate::read::size(text.strip_suffix("/s").unwrap_or(&text))?;
+        if bytes_per_second < BYTES_PER_SECOND_MIN {
+            return Err("expected at least 1MiB per second, for example 20MiB; omit the flag for no limit");
+        }
+        Ok(Self { bytes_per_second })
+    }
+}
+
+/// Delays the reader of a stream. Flow control passes the delay on to the sender.
+pub(super) struct RateLimiter {
+    max_rate: Option<MaxRate>,
+    due_at: Instant,
+}
+
+impl RateLimiter {
+    pub(super) fn new(max_rate: Option<MaxRate>) -> Self {
+        Self {
+            max_rate,
+            due_at: Instant::now(),
+        }
+    }
+
+    /// Accounts for received bytes, and waits until more may be read.
+    pub(super) async fn consume(&mut self, bytes: usize) {
+        let Some(rate) = self.max_rate else { return };
+        self.due_at += self.due_at.elapsed().saturating_sub(BURST_MAX);
+        self.due_at += Duration::from_secs_f64(bytes as f64 / rate.bytes_per_second as f64);
+        if self.due_at > Instant::now() {
+            sleep_until(self.due_at).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_a_size_with_an_optional_suffix() {
+        for text in ["20MiB", "20Mi", " 20 mib/S\r", "20971520"] {
+            assert_eq!(
+                text.parse::<MaxRate>().unwrap().bytes_per_second,
+                20 << 20,
+                "{text}"
+            );
+        }
+        for text in ["", "0", "20", "-1MiB", "20MiB/h", "20Mbit/s"] {
+            assert!(text.parse::<MaxRate>().is_err(), "{text}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rate_holds_also_after_a_stall() {
+        for (rate, expected_ms) in [(None, 0..1), ("100MiB".parse().ok(), 975..1005)] {
+            let mut limiter = RateLimiter::new(rate);
+            for stall in [0, 60] {
+                tokio::time::sleep(Duration::from_secs(stall)).await;
+                let started_at = Instant::now();
+                for _ in 0..3200 {
+                    limiter.consume(32 * 1024).await;
+                }
+                assert!(expected_ms.contains(&started_at.elapsed().as_millis()));
+            }
+        }
+    }
+}
