@@ -131,6 +131,8 @@ backup:
   schedule: "0 */6 * * *"
   # -- Number of backups to keep
   keep: 28
+  # -- Maximum bytes per second at which a snapshot is read from a member, for example `20MiB`; no limit if empty
+  maxRate: ""
   # -- Backup destination, `s3://BUCKET/FOLDER`; use a separate folder for each cluster. If empty, backups go to a
   # volume
   to: ""

@@ -763,6 +763,7 @@ spec:
               - create
               - s3://backups/almadia
               - --keep=28
+              - --max-rate=20MiB
               - --endpoints=https://almadia:2379
               - --timeout=1m
               env:

@@ -2,6 +2,7 @@
 backup:
   to: s3://backups/almadia
   recipients: [age1example]
+  maxRate: 20MiB
   drillSchedule: "@weekly"
   drillIdentitySecret: age
   continuous: { enabled: true, exclude: [/registry/events/] }

@@ -263,6 +263,7 @@ spec:
           - --metrics-address=[::]:2381
           - --exclude=/registry/events/
           - --recipient=age1example
+          - --max-rate=20MiB
           env:
           - name: POD_NAMESPACE
             valueFrom:

@@ -17,9 +17,10 @@ container:
 volumes: {{ concat $client.volumes $access.volumes (list (dict "name" "tmp" "emptyDir" dict)) | toJson }}
 {{- end -}}
 
-{{/* The flags that encrypt backups, as YAML. */}}
-{{- define "almadia.recipientArgs" -}}
-[{{ range .Values.backup.recipients }}{{ printf "--recipient=%s" (trim .) | quote }}, {{ end }}]
+{{/* The flags that `backup create` and `backup follow` share, as YAML. */}}
+{{- define "almadia.backupArgs" -}}
+[{{ range .Values.backup.recipients }}{{ printf "--recipient=%s" (trim .) | quote }}, {{ end }}
+{{- with .Values.backup.maxRate }}{{ printf "--max-rate=%s" . | quote }}{{ end }}]
 {{- end -}}
 
 {{/* args, volumeMounts and volumes that pass the age private key in a Secret, as YAML. The argument is the Secret's name. */}}

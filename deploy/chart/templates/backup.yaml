@@ -8,7 +8,7 @@
 {{- $store := list (printf "--endpoints=%s" (include "almadia.endpoint" .)) "--timeout=1m" -}}
 {{- if $backup.enabled -}}
 {{- $create := list "backup" "create" $place (printf "--keep=%d" (int $backup.keep)) -}}
-{{- $_ := set $container "args" (concat $create (include "almadia.recipientArgs" . | fromYamlArray) $store) -}}
+{{- $_ := set $container "args" (concat $create (include "almadia.backupArgs" . | fromYamlArray) $store) -}}
 {{ include "almadia.cronJob" $job }}
 {{- end }}
 {{- if not (or $backup.to $backup.volume.existingClaim) }}

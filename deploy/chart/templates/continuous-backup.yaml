@@ -8,7 +8,7 @@
 {{- $args := list "backup" "follow" (default "/backups" $backup.to) (printf "--keep-for=%s" (default "7d" $backup.continuous.keepFor)) (printf "--metrics-address=[::]:%d" $port) -}}
 {{- /* Kubernetes expands $(NAME) in arguments, and $$ is a literal $. */ -}}
 {{- range $backup.continuous.exclude }}{{ $args = append $args (printf "--exclude=%s" (replace "$" "$$" .)) }}{{ end -}}
-{{- $_ = set $pod.container "args" (concat $args (include "almadia.recipientArgs" . | fromYamlArray)) -}}
+{{- $_ = set $pod.container "args" (concat $args (include "almadia.backupArgs" . | fromYamlArray)) -}}
 {{- $_ = set $pod.container "ports" (list (dict "name" "metrics" "containerPort" $port)) -}}
 {{- $_ = set $pod.container "resources" $backup.continuous.resources -}}
 apiVersion: apps/v1
