@@ -150,14 +150,9 @@ impl Consensus {
         let runtime = runtime.unwrap_or_else(Handle::current);
         let machine = StateMachine::new(store, own, keeper.clone(), parts.sink, metrics.clone(), runtime);
         let (machine, view) = machine.map_err(ended)?;
-        let log = LogStorage::new(
-            wal,
-            machine.newest_checkpoint(),
-            saved_term.clone(),
-            metrics.clone(),
-            liveness.clone(),
-        )
-        .with_file_reader(options.apply_runtime);
+        let (checkpoint, term) = (machine.newest_checkpoint(), saved_term.clone());
+        let log = LogStorage::new(wal, checkpoint, term, metrics.clone(), liveness.clone())
+            .with_file_reader(options.apply_runtime);
         let (checkpoints, views) = (machine.checkpoints(), view.clone());
         let state = StateSource::new(keeper.clone(), NewestView::new(move || views.load_full()));
         let (announced, running) = (Announcements::default(), Arc::<OnceLock<_>>::default());
