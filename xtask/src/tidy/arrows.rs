@@ -175,6 +175,7 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
             "almadia-disk",
             "almadia-server",
             "almadia-client",
+            "almadia-backup",
             "almadia-bench",
             "almadia-testbed",
             "almadia",
