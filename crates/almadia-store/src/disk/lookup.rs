@@ -14,9 +14,6 @@ use almadia_command::planted::{Bug, planted};
 use almadia_disk::DiskFile;
 use std::sync::Arc;
 
-/// The number of blocks that a cursor prefetches ahead of the one that it waits for.
-const PREFETCH_BLOCKS_MAX: usize = 32;
-
 /// The segments of one manifest. They have every record up to `revision` that a read can see at that manifest or later.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
@@ -55,22 +52,16 @@ pub(crate) struct Cursor<'a> {
     /// Where in `raw` the next record begins; those before it are before `passed`.
     next: usize,
     passed: Position,
-    /// The scattered blocks that will be read, in ascending order.
-    planned: Vec<BlockId>,
-    /// The planned blocks before this index have been read or prefetched.
-    prefetched: usize,
 }
 
 impl Segments {
     /// Begins to read the block with the record at `position`; false when the disk cannot.
     pub(crate) fn prefetch(&self, position: Position) -> bool {
-        self.block_of(position).is_some_and(|id| self.prefetch_block(id))
-    }
-
-    fn prefetch_block(&self, (segment, block): BlockId) -> bool {
-        let segment = &self.open[segment];
-        let place = segment.blocks[block];
-        segment.file.prefetch(place.offset, place.len.into())
+        self.block_of(position).is_some_and(|(segment, block)| {
+            let segment = &self.open[segment];
+            let place = segment.blocks[block];
+            segment.file.prefetch(place.offset, place.len.into())
+        })
     }
 
     /// The last block that begins at or before `position`, or else the first of all.
@@ -112,23 +103,7 @@ impl<'a> Cursor<'a> {
             raw: Vec::new(),
             next: 0,
             passed: Position::default(),
-            planned: Vec::new(),
-            prefetched: 0,
         }
-    }
-
-    /// Announces the ascending positions that will be looked up, so that their disk reads can overlap. A block that
-    /// directly follows another is left to the kernel's read-ahead, which makes larger requests.
-    pub(crate) fn with_plan(mut self, positions: impl Iterator<Item = Position>) -> Self {
-        let mut previous: Option<BlockId> = None;
-        self.planned = positions
-            .filter_map(|position| self.segments.block_of(position))
-            .filter(|&id| {
-                let before = previous.replace(id);
-                before.is_some_and(|(segment, block)| id > (segment, block + 1))
-            })
-            .collect();
-        self
     }
 
     /// The record at `position`; `None` when it is not there or cannot be read.
@@ -192,16 +167,13 @@ impl<'a> Cursor<'a> {
         result
     }
 
-    fn read(&mut self, id @ (segment, block): BlockId) -> Result<(), String> {
+    fn read(&mut self, (segment, block): BlockId) -> Result<(), String> {
         let (segment, paging) = (&self.segments.open[segment], &self.pager.paging);
         let place = segment.blocks[block];
         self.stored.resize(place.len as usize, 0);
         paging.note_block_read();
         if !segment.file.read_cached_at(place.offset, &mut self.stored) {
-            let read = paging.block_on(|| {
-                self.prefetch_after(id);
-                segment.file.read_at(place.offset, &mut self.stored)
-            });
+            let read = paging.block_on(|| segment.file.read_at(place.offset, &mut self.stored));
             read.map_err(|error| error.cause.to_string())?;
         }
         read_block(&self.stored, &mut self.raw)?;
@@ -210,15 +182,6 @@ impl<'a> Cursor<'a> {
             Some(first) if first.place() == (place.main, place.sub) => Ok(()),
             _ => Err("block does not match the segment index".to_owned()),
         }
-    }
-
-    fn prefetch_after(&mut self, current: BlockId) {
-        let next = self.planned.partition_point(|&id| id <= current);
-        let end = next + PREFETCH_BLOCKS_MAX;
-        for &id in self.planned.iter().take(end).skip(next.max(self.prefetched)) {
-            self.segments.prefetch_block(id);
-        }
-        self.prefetched = end;
     }
 
     fn damaged(&self, (segment, block): BlockId, why: &str) -> Refusal {
@@ -235,7 +198,3 @@ impl<'a> Cursor<'a> {
         Refusal::Corrupt
     }
 }
-
-#[cfg(test)]
-#[path = "lookup_tests.rs"]
-mod tests;

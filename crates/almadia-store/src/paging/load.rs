@@ -62,7 +62,7 @@ impl View {
         Ok(record)
     }
 
-    /// Replaces stubs by their records, in the order of the files: each block is read once, and the reads overlap.
+    /// Replaces stubs by their records, in the order of the files: each block is read once, and the kernel reads ahead.
     pub(crate) fn load_all<'a>(
         &self,
         records: impl IntoIterator<Item = &'a mut Record>,
@@ -78,8 +78,7 @@ impl View {
         let is_quick = stubs.len() <= QUICK_RECORDS_MAX;
         let read = || {
             stubs.sort_unstable_by_key(|stub| stub.position());
-            let positions = stubs.iter().map(|stub| stub.position());
-            let mut cursor = Cursor::new(&paged.segments, &paged.pager).with_plan(positions);
+            let mut cursor = Cursor::new(&paged.segments, &paged.pager);
             for stub in stubs {
                 *stub = cursor
                     .find(stub.position())
