@@ -212,6 +212,8 @@ bugs! {
         VersionRaisedEarly = "version-raised-early",
         /// The time and author of a revision are not written to segments.
         ProvenanceNotSaved = "provenance-not-saved",
+        /// A member that is joining authorizes requests by its empty store, in which authentication is disabled.
+        JoiningMemberOpen = "joining-member-open",
     }
 }
 

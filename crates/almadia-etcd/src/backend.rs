@@ -71,6 +71,27 @@ pub trait Backend:
     /// [`ReadError::Corrupt`] when what the member has is not what it should be.
     fn recovered(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
 
+    /// See [`Member::knows_auth_state`]. The defaults of this method and the next two suit a backend without peers.
+    fn knows_auth_state(&self) -> bool {
+        true
+    }
+
+    /// See [`Member::wait_for_auth_state`].
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    fn wait_for_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        self.read_barrier()
+    }
+
+    /// See [`Member::confirm_auth_state`].
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// The store as this member has it now.
     fn view(&self) -> Arc<View>;
 
@@ -186,6 +207,18 @@ impl Backend for Member {
 
     fn recovered(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
         Self::recovered(self)
+    }
+
+    fn knows_auth_state(&self) -> bool {
+        Self::knows_auth_state(self)
+    }
+
+    fn wait_for_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        Self::wait_for_auth_state(self)
+    }
+
+    fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        Self::confirm_auth_state(self)
     }
 
     fn view(&self) -> Arc<View> {

@@ -14,7 +14,7 @@ use crate::services::{
     admin, auth, cluster, election, health, history, kv, lease, lock, maintenance, member_health, quotas,
     reflection, usage, watch,
 };
-use crate::slow::{self, Answered, request_trace};
+use crate::slow::{Answered, request_trace};
 use crate::transport::activity::{UnderWay, Working, under_way};
 use crate::transport::connection::Protocol;
 use crate::transport::connection_info::Served;
@@ -212,7 +212,7 @@ async fn answer<B: Backend>(
             begun,
             answered,
         };
-        response = slow::follow(&shared.slow, &shared.backend, answered, response);
+        response = shared.trace_response(answered, response);
     }
     unanswered.end();
     Ok(method.note(response, open))

@@ -3,6 +3,7 @@
 //! They use the forward lane. The kinds of requests are defined here; the modules with the knowledge answer them. A request carries
 //! everything that it needs, and a repeated one does no harm.
 
+use crate::access::leader_check::{AuthVersion, confirmed_view};
 use crate::corruption_check::{self, HashChecker};
 use crate::forward::client;
 use crate::leases::{Lessor, TtlLookup};
@@ -24,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// A request to the leader.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaderRequest {
-    #[prost(oneof = "LeaderRequestKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32")]
+    #[prost(oneof = "LeaderRequestKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40")]
     pub kind: Option<LeaderRequestKind>,
 }
 
@@ -61,6 +62,9 @@ pub enum LeaderRequestKind {
     /// The [`almadia_command::COMMANDS_VERSION`] of the asked member. Releases with version 1 answer nothing.
     #[prost(bool, tag = "32")]
     CommandsVersion(bool),
+    /// The version of the leader's users and roles. Releases before this request answer nothing.
+    #[prost(bool, tag = "40")]
+    AuthVersion(bool),
 }
 
 /// The hash of a member's state at a compaction.
@@ -109,7 +113,10 @@ pub struct LeaseLeft {
 /// The leader's response.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaderResponse {
-    #[prost(oneof = "LeaderResponseKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32")]
+    #[prost(
+        oneof = "LeaderResponseKind",
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40"
+    )]
     pub kind: Option<LeaderResponseKind>,
 }
 
@@ -146,6 +153,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::CommandsVersion`].
     #[prost(uint32, tag = "32")]
     CommandsVersion(u32),
+    /// See [`LeaderRequestKind::AuthVersion`].
+    #[prost(message, tag = "40")]
+    AuthVersion(AuthVersion),
 }
 
 impl From<LeaderRequestKind> for LeaderRequest {
@@ -218,6 +228,10 @@ impl LeaderService {
             return None;
         }
         let kind = match request.kind? {
+            LeaderRequestKind::AuthVersion(_) => {
+                let view = confirmed_view(&self.consensus).await?;
+                LeaderResponseKind::AuthVersion(AuthVersion::of(&view))
+            }
             LeaderRequestKind::CompareState(reported) => LeaderResponseKind::StateCompared(
                 corruption_check::number_of(self.hash_checker.hash_checker(reported).await),
             ),

@@ -3,6 +3,7 @@
 //! Generic over disk, peer network, clock and randomness, so that whole clusters run in a simulator. It never opens a socket. [`Member`] is
 //! the interface for the services and the program; [`bootstrap`] comes before there is a member.
 
+pub mod access;
 mod admission;
 mod apply_events;
 pub mod backup;

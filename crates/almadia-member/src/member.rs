@@ -2,6 +2,7 @@
 //!
 //! Everything here runs on the disk, network and clock that it received; it opens no socket and reads no file by itself. Cheap to clone.
 
+use crate::access::auth_state::AuthState;
 use crate::admission::SubmitError;
 use crate::backup::Backup;
 use crate::corruption_check::Quarantine;
@@ -42,6 +43,7 @@ pub(crate) struct Inner {
     pub(crate) consensus: Consensus,
     pub(crate) proposals: ProposalQueue,
     pub(crate) reads: ReadQueue,
+    pub(crate) auth_state: AuthState,
     pub(crate) leases: LeaseClient,
     pub(crate) membership: OwnMembership,
     pub(crate) storage: MemberStorage,

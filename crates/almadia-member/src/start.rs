@@ -3,6 +3,7 @@
 //! The order: consensus, the clients of the leader, the leader's own tasks, then the member's upkeep. Once [`Member::start`] has
 //! returned, only the tasks that it started run on.
 
+use crate::access::auth_state::{self, AuthState};
 use crate::apply_events::{self, AppliedUpdates};
 use crate::corruption_check::{HashChecker, HashReporter, Quarantine};
 use crate::event_log;
@@ -248,6 +249,7 @@ impl Member {
             consensus,
             proposals,
             reads,
+            auth_state: AuthState::default(),
             leases,
             membership: OwnMembership::new(parts.cluster, own, parts.name, limit, parts.random, &changes),
             storage: MemberStorage::new(watches, wal, keeper, health.gate, health.sizes),
@@ -264,6 +266,7 @@ impl Member {
     /// Spawns the tasks that monitor health, and keep the event log and this member's entry in the membership.
     fn spawn_tasks(&self, installed: watch::Receiver<u64>, changes: ChangeService, info: PublishedInfo) {
         let runtime = &self.inner.consensus_runtime;
+        runtime.spawn(auth_state::track(self.clone()));
         runtime.spawn(health::monitor(self.clone()));
         runtime.spawn(event_log::observe(self.clone(), installed));
         runtime.spawn(membership_maintenance::run(self.clone(), changes, info));

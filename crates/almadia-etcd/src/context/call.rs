@@ -113,7 +113,7 @@ impl Call {
                 if let Some(position) = replied.position
                     && self.wants_position
                 {
-                    position.write(&context.backend.status(), response.headers_mut());
+                    position.write(&context.backend.unchecked.status(), response.headers_mut());
                 }
                 response
             }

@@ -10,7 +10,7 @@ use crate::transport::activity::connection_of;
 use crate::transport::client_connection::{ClientConnection, Principal};
 use crate::transport::connection_info::{CertificateName, From};
 use almadia_command::Actor;
-use almadia_store::{AuthRefusal, Need, View};
+use almadia_store::{AuthRefusal, View};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl<B: Backend> Shared<B> {
     /// # Errors
     /// An invalid token; [`AuthRefusal::OldRevision`] also for one that is newer than `view`, which the methods below
     /// retry.
-    pub(crate) fn actor(&self, caller: &Caller, view: &View) -> Result<Option<Actor>, ApiError> {
+    pub(super) fn actor(&self, caller: &Caller, view: &View) -> Result<Option<Actor>, ApiError> {
         let auth = view.auth();
         if !auth.is_enabled() {
             return Ok(None);
@@ -114,7 +114,7 @@ impl<B: Backend> Shared<B> {
 
     /// The caller's principal by the current view. A caller with an invalid token has no user.
     pub(crate) fn principal(&self, caller: &Caller) -> Arc<Principal> {
-        let actor = self.actor(caller, &self.backend.view()).ok().flatten();
+        let actor = self.actor(caller, &self.backend.unchecked.view()).ok().flatten();
         caller.principal(actor.as_ref())
     }
 
@@ -125,7 +125,7 @@ impl<B: Backend> Shared<B> {
 
     /// Whether auth is enabled and the caller has not proved an identity.
     pub(crate) fn is_unauthenticated(&self, caller: &Caller) -> bool {
-        let view = self.backend.view();
+        let view = self.backend.unchecked.view();
         // A token that is newer than the view is one: only another member can have given it out.
         let is_known = match self.actor(caller, &view) {
             Ok(actor) => actor.is_some(),
@@ -134,40 +134,22 @@ impl<B: Backend> Shared<B> {
         view.auth().is_enabled() && !is_known
     }
 
-    /// The caller's user, as far as this member can know: a token that another member has just issued is checked again
-    /// once this one has caught up. (etcd waits for the token's log entry.)
-    pub(crate) async fn known_actor(&self, caller: &Caller) -> Result<Option<Actor>, ApiError> {
-        match self.actor(caller, &self.backend.view()) {
-            Err(ApiError::Auth(AuthRefusal::OldRevision)) => {
-                self.read_barrier().await?;
-                self.actor(caller, &self.backend.view())
-            }
-            known => known,
+    /// The user for a command, whose permissions are checked at apply. A token that another member has just issued is
+    /// checked again once this one has caught up. (etcd waits for the token's log entry.)
+    pub(super) async fn known_actor(&self, caller: &Caller) -> Result<Option<Actor>, ApiError> {
+        let member = &self.backend.unchecked;
+        let knows_auth_state = member.knows_auth_state();
+        let actor = self.actor(caller, &member.view());
+        if knows_auth_state && actor != Err(ApiError::Auth(AuthRefusal::OldRevision)) {
+            return actor;
         }
+        self.confirmed_actor(caller).await
     }
 
-    /// Checks a permission as far as this member can know: for requests that are answered neither through the log nor
-    /// from one view.
-    pub(crate) async fn permitted(&self, caller: &Caller, need: Need<'_>) -> Result<(), ApiError> {
-        let actor = self.known_actor(caller).await?;
-        Ok(self.backend.view().permits(actor.as_ref(), need)?)
-    }
-
-    /// The view to read from, and the caller's user in it: the permission must be checked in that same view.
-    pub(crate) async fn readable_as(
-        &self,
-        caller: &Caller,
-        serializable: bool,
-    ) -> Result<(Arc<View>, Option<Actor>), ApiError> {
-        let view = self.readable_view(serializable).await?;
-        match self.actor(caller, &view) {
-            Err(ApiError::Auth(AuthRefusal::OldRevision)) if serializable => {
-                let view = self.readable_view(false).await?;
-                let actor = self.actor(caller, &view)?;
-                Ok((view, actor))
-            }
-            actor => Ok((view, actor?)),
-        }
+    /// The caller's user by the newest state.
+    pub(super) async fn confirmed_actor(&self, caller: &Caller) -> Result<Option<Actor>, ApiError> {
+        self.read_barrier().await?;
+        self.actor(caller, &self.backend.unchecked.view())
     }
 }
 

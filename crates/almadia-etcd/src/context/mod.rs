@@ -1,25 +1,35 @@
 //! Holds what all requests share: the member, settings, bounds and counters.
 //!
-//! The bottom of the services: it imports none of them, and never the router.
+//! The bottom of the services: it imports none of them, and never the router. Only this module can reach the member
+//! without a permit, and it returns no data that it has not authorized.
 
+mod authorize;
 mod call;
 mod caller;
+mod guarded_backend;
+mod guarded_watches;
+mod login;
 mod propose;
+mod reads;
 mod sampling;
 
+pub(crate) use authorize::{RootPermit, read_freshness};
 pub(crate) use call::{Call, Replied};
 pub(crate) use caller::Caller;
+pub(crate) use guarded_backend::GuardedBackend;
+pub(crate) use guarded_watches::{CheckedDelivery, GuardedWatches, need_to_watch};
 pub(crate) use propose::{WriteError, Written};
+pub(crate) use reads::{ReadRequest, Reads};
 
 use crate::auth::Access;
-use crate::backend::Backend;
+use crate::backend::{Backend, FaultSwitch};
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
 use crate::limits::{HistorySlots, Slots};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb as pb;
-use crate::slow::SlowLog;
+use crate::slow::{self, Answered, SlowLog};
 use crate::transport::backlog::TotalBacklog;
 use crate::transport::connection_table::ConnectionTable;
 use crate::transport::message_reader::MessageBounds;
@@ -32,13 +42,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use tokio::sync::{Semaphore, watch};
+use tonic::body::Body;
+use tonic::codegen::http::Response;
 
 /// Snapshots in etcd's format that are written at the same time; further ones wait.
 const EXPORTS_MAX: usize = 4;
 
 /// The state behind every request.
 pub(crate) struct Shared<B> {
-    pub(crate) backend: Arc<B>,
+    pub(crate) backend: GuardedBackend<B>,
+    /// Taken out of `config`, so that using it needs a permit.
+    faults: Option<Arc<dyn FaultSwitch>>,
     pub(crate) config: Config,
     pub(crate) access: Access,
     pub(crate) metrics: Arc<Metrics>,
@@ -54,8 +68,8 @@ pub(crate) struct Shared<B> {
     pub(crate) exports: Arc<Semaphore>,
     /// Feeds the open consoles.
     pub(crate) console: Broadcaster,
-    pub(crate) slow: Arc<SlowLog>,
-    pub(crate) recent: RecentRequests,
+    slow: Arc<SlowLog>,
+    recent: RecentRequests,
     /// One report of `almadia du` is computed at a time, because it can occupy a core; further ones wait.
     pub(crate) usage_reports: Arc<Semaphore>,
 }
@@ -64,7 +78,7 @@ impl<B: Backend> Shared<B> {
     /// For a member that has started; connections may have been open before.
     pub(crate) fn new(
         backend: Arc<B>,
-        config: Config,
+        mut config: Config,
         metrics: Arc<Metrics>,
         connections: ConnectionTable,
     ) -> Self {
@@ -90,7 +104,8 @@ impl<B: Backend> Shared<B> {
             metrics: metrics.bounds.clone(),
         });
         Self {
-            backend,
+            backend: GuardedBackend { unchecked: backend },
+            faults: config.faults.take(),
             config,
             access,
             metrics,
@@ -117,6 +132,11 @@ impl<B: Backend> Shared<B> {
         self.header(view.revision(), view.applied().1)
     }
 
+    /// The header of a response that is not read from a view.
+    pub(crate) fn current_header(&self) -> pb::ResponseHeader {
+        self.read_header(&self.backend.unchecked.view())
+    }
+
     /// The header of a response.
     pub(crate) fn header(&self, revision: Revision, term: Term) -> pb::ResponseHeader {
         let identity = self.backend.identity();
@@ -131,7 +151,7 @@ impl<B: Backend> Shared<B> {
     /// Returns when a healthy stream must end all the same: the server stops, the member is in quarantine, or, for
     /// clients that asked for one, there has been no leader for too long.
     pub(crate) fn cut(&self, wants_leader: bool) -> Pin<Box<dyn Future<Output = ApiError> + Send>> {
-        let (stop, fenced) = (self.stop.begun(), self.backend.fenced());
+        let (stop, fenced) = (self.stop.begun(), self.backend.unchecked.fenced());
         if !wants_leader {
             return Box::pin(async {
                 tokio::select! {
@@ -140,7 +160,7 @@ impl<B: Backend> Shared<B> {
                 }
             });
         }
-        let leaderless = self.backend.leaderless(self.config.leaderless_max);
+        let leaderless = self.backend.unchecked.leaderless(self.config.leaderless_max);
         Box::pin(async {
             tokio::select! {
                 () = stop => ApiError::Stopped,
@@ -150,9 +170,14 @@ impl<B: Backend> Shared<B> {
         })
     }
 
+    /// See [`slow::follow`].
+    pub(crate) fn trace_response(&self, answered: Answered, response: Response<Body>) -> Response<Body> {
+        slow::follow(&self.slow, &self.backend.unchecked, answered, response)
+    }
+
     /// Why a stream cannot even begin.
     pub(crate) fn refuses_streams(&self) -> Option<ApiError> {
-        self.backend.is_fenced().then_some(ApiError::Unhealthy)
+        self.backend.unchecked.is_fenced().then_some(ApiError::Unhealthy)
     }
 
     /// Rejects a request while this member is a learner, unless learners serve it: a learner may be far behind.

@@ -7,10 +7,10 @@ use crate::messages::position::Position;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
 use almadia_command::{ClusterVersion, Command, Control, ControlKind, Entry, Kind};
+use almadia_member::access::Freshness;
 use almadia_member::{ClientId, SubmitError};
-use almadia_store::{Answer, AuthRefusal, Need, Refusal, View};
+use almadia_store::{Answer, AuthRefusal, Refusal};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
@@ -35,6 +35,15 @@ fn is_outdated(applied: &Applied) -> bool {
     matches!(
         applied.outcome.result,
         Err(Refusal::Auth(OldRevision | UserEmpty))
+    )
+}
+
+/// Whether the store rejects the command if its token was verified by outdated users. For the other commands, a member
+/// that lags must catch up first, or it would accept a token from before a password change.
+fn checks_auth_revision(command: &Command) -> bool {
+    matches!(
+        command.kind,
+        Some(Kind::Put(_) | Kind::DeleteRange(_) | Kind::Txn(_))
     )
 }
 
@@ -115,7 +124,7 @@ impl<B: Backend> Shared<B> {
 
     /// Proposes a control command for root.
     pub(crate) async fn control(&self, caller: &Caller, kind: ControlKind) -> Result<Written, Status> {
-        self.permitted(caller, Need::Root).await?;
+        self.root_permit(caller, Freshness::Local).await?;
         // A member of an earlier release would stop at the entry, so it must not enter the log.
         let version = self.confirmed_version().await?;
         if version < ClusterVersion::HISTORY {
@@ -128,11 +137,11 @@ impl<B: Backend> Shared<B> {
     }
 
     async fn confirmed_version(&self) -> Result<ClusterVersion, ApiError> {
-        let is_raised = || self.backend.view().cluster_version() >= ClusterVersion::HISTORY;
+        let is_raised = || self.backend.unchecked.view().cluster_version() >= ClusterVersion::HISTORY;
         if !is_raised() {
             self.read_barrier().await?;
-            let is_new =
-                self.backend.view().revision().get() <= 1 && self.backend.cluster_version_status().is_some();
+            let is_new = self.backend.unchecked.view().revision().get() <= 1
+                && self.backend.unchecked.cluster_version_status().is_some();
             for _ in 0..NEW_CLUSTER_CHECKS {
                 if !is_new || is_raised() {
                     break;
@@ -140,7 +149,7 @@ impl<B: Backend> Shared<B> {
                 tokio::time::sleep(NEW_CLUSTER_CHECK_INTERVAL).await;
             }
         }
-        Ok(self.backend.view().cluster_version())
+        Ok(self.backend.unchecked.view().cluster_version())
     }
 
     async fn write_entry(
@@ -150,17 +159,25 @@ impl<B: Backend> Shared<B> {
         request_bytes: usize,
     ) -> Result<Written, WriteError> {
         let (actor, has_quotas) = {
-            let view = self.backend.view();
+            let view = self.backend.unchecked.view();
             (self.actor(caller, &view), !view.quotas().is_empty())
         };
         entry.command.actor = match actor {
+            Ok(Some(_)) if !checks_auth_revision(&entry.command) => self.confirmed_actor(caller).await?,
             Ok(actor) => actor,
             Err(_) => self.known_actor(caller).await?,
         };
         if request_bytes.saturating_add(ENTRY_OVERHEAD_BYTES) > self.config.request_bytes_max {
             return Err(ApiError::RequestTooLarge.into());
         }
-        if has_quotas && self.backend.view().quota_exceeded_by(&entry.command).is_some() {
+        if has_quotas
+            && self
+                .backend
+                .unchecked
+                .view()
+                .quota_exceeded_by(&entry.command)
+                .is_some()
+        {
             // Boxed, so that the future of every write does not contain this rare one.
             Box::pin(self.confirm_over_quota(caller, &entry.command, request_bytes)).await?;
         }
@@ -191,6 +208,7 @@ impl<B: Backend> Shared<B> {
         if matches!(outcome.result, Err(Refusal::NoSpace))
             && let Some(exceeded) = self
                 .backend
+                .unchecked
                 .view()
                 .exceeded_quota(Some(index), entry.command.kind.as_ref())
         {
@@ -217,16 +235,17 @@ impl<B: Backend> Shared<B> {
             .pacer
             .turn(client, REJECTION_TURN_BYTES + request_bytes as u64);
         request_trace::queued(pin!(turn)).await;
-        let Some(exceeded) = self.readable_view(false).await?.quota_exceeded_by(command) else {
+        self.read_barrier().await?;
+        let Some(exceeded) = self.backend.unchecked.view().quota_exceeded_by(command) else {
             return Ok(());
         };
-        self.backend.count_quota_rejection();
+        self.backend.unchecked.count_quota_rejection();
         Err(WriteError::of_prefix(ApiError::NoSpace, exceeded))
     }
 
     async fn decided(&self, entry: Entry, client: ClientId) -> Result<Applied, SubmitError> {
         let waits_for_space = matches!(&entry.command.kind, Some(Kind::Compact(compact)) if compact.physical);
-        let proposed = pin!(self.backend.submit(entry, client));
+        let proposed = pin!(self.backend.unchecked.submit(entry, client));
         if waits_for_space {
             request_trace::waits();
             return proposed.await;
@@ -241,34 +260,43 @@ impl<B: Backend> Shared<B> {
         late: E,
     ) -> Result<T, E> {
         let limit = self.config.request_timeout;
-        if self.backend.request_limit().is_some_and(|own| own <= limit) {
+        if self
+            .backend
+            .unchecked
+            .request_limit()
+            .is_some_and(|own| own <= limit)
+        {
             return answer.await;
         }
         tokio::time::timeout(limit, answer).await.unwrap_or(Err(late))
     }
 
-    /// The view that a read may be served from.
-    pub(crate) async fn readable_view(&self, serializable: bool) -> Result<Arc<View>, ApiError> {
+    /// Returns when the member could serve a read. For probes.
+    pub(crate) async fn check_readable(&self, serializable: bool) -> Result<(), ApiError> {
         if serializable {
-            request_trace::queued(pin!(self.backend.recovered())).await?;
+            request_trace::queued(pin!(self.backend.unchecked.recovered())).await?;
         } else {
             self.read_barrier().await?;
         }
-        Ok(self.backend.view())
+        Ok(())
     }
 
     /// Waits at most `limit` for the member to catch up after its start. Returns whether the wait ended in time.
     pub(crate) async fn catches_up_within(&self, limit: Duration) -> bool {
-        let recovered = pin!(tokio::time::timeout(limit, self.backend.recovered()));
+        let recovered = pin!(tokio::time::timeout(limit, self.backend.unchecked.recovered()));
         request_trace::queued(recovered).await.is_ok()
     }
 
     /// Returns when the view holds everything acknowledged so far.
     pub(crate) async fn read_barrier(&self) -> Result<(), ApiError> {
+        Ok(self.traced_read_barrier().await?)
+    }
+
+    pub(super) async fn traced_read_barrier(&self) -> Result<(), ReadError> {
         let begun = Instant::now();
-        let barrier = pin!(self.backend.read_barrier());
+        let barrier = pin!(self.backend.unchecked.read_barrier());
         let confirmed = self.within_timeout(barrier, ReadError::TimedOut).await;
         request_trace::confirmed(begun);
-        Ok(confirmed?)
+        confirmed
     }
 }

@@ -3,7 +3,7 @@
 //! Each request runs the checks again, and waits no longer than any request.
 
 use super::{TEXT, respond, text_response};
-use crate::backend::{Backend, HealthProblem, active_alarms};
+use crate::backend::{Backend, HealthProblem};
 use crate::context::Shared;
 use crate::error::ApiError;
 use crate::proto::etcdserverpb::AlarmType;
@@ -117,7 +117,7 @@ pub(super) fn answer(is_healthy: bool, reason: &str) -> Response<Body> {
 
 /// The reason why the member is unhealthy, in etcd's words.
 async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializable: bool) -> Option<String> {
-    let alarms = active_alarms(&shared.backend.status(), &shared.backend.view());
+    let alarms = shared.backend.active_alarms();
     let raised = alarms
         .iter()
         .map(|alarm| AlarmType::try_from(alarm.kind).map_or("UNKNOWN", |kind| kind.as_str_name()))
@@ -134,7 +134,7 @@ async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializabl
             return Some("RAFT NO LEADER".to_owned());
         }
     }
-    let error = shared.readable_view(serializable).await.err()?;
+    let error = shared.check_readable(serializable).await.err()?;
     Some(format!("RANGE ERROR:{}", error.code_and_text().1))
 }
 
@@ -207,18 +207,18 @@ impl Check {
             Self::NotStopping => Ok(()),
             Self::Disk => disk_problem(shared).map_or(Ok(()), |problem| Err(problem.to_string())),
             Self::View => {
-                drop(shared.backend.view());
+                shared.current_header();
                 Ok(())
             }
             Self::DataCorruption => {
-                let alarms = active_alarms(&shared.backend.status(), &shared.backend.view());
+                let alarms = shared.backend.active_alarms();
                 if alarms.iter().any(|alarm| alarm.kind == AlarmType::Corrupt as i32) {
                     return Err("alarm activated: CORRUPT".to_owned());
                 }
                 Ok(())
             }
-            Self::SerializableRead => shared.readable_view(true).await.map(drop).map_err(text),
-            Self::LinearizableRead => shared.readable_view(false).await.map(drop).map_err(text),
+            Self::SerializableRead => shared.check_readable(true).await.map_err(text),
+            Self::LinearizableRead => shared.check_readable(false).await.map_err(text),
             Self::NonLearner if shared.backend.is_restricted_learner() => {
                 Err("not supported for learner".to_owned())
             }

@@ -1,10 +1,9 @@
 //! Serves `/metrics`: all that is counted at this edge, in the member, and beside them.
 
-use crate::backend::{Backend, active_alarms};
+use crate::backend::Backend;
 use crate::context::Shared;
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::AlarmType;
-use crate::usage::write_quota_metrics;
 use almadia_member::Phase;
 use almadia_metrics::MetricsWriter;
 use tonic::body::Body;
@@ -16,12 +15,12 @@ pub(super) fn respond<B: Backend>(shared: &Shared<B>) -> Response<Body> {
     shared.metrics.write_edge(&mut writer);
     write_connections(shared, &mut writer);
     write_member(shared, &mut writer);
-    write_quota_metrics(shared.backend.view().quotas(), &mut writer);
+    shared.backend.write_quota_metrics(&mut writer);
     let watches = shared.metrics.bounds.watches.get();
     writer.gauge(
         "etcd_debugging_mvcc_slow_watcher_total",
         "Total number of unsynced slow watchers.",
-        watches.saturating_sub(shared.backend.watches().live() as u64),
+        watches.saturating_sub(shared.backend.live_watch_count() as u64),
     );
     for source in &shared.config.sources.0 {
         source.write(&mut writer);
@@ -61,7 +60,7 @@ fn write_member<B: Backend>(shared: &Shared<B>, writer: &mut MetricsWriter) {
     let cluster_version = version.rsplit_once('.').map_or(version, |(start, _)| start);
     writer.gauge_of("etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", &[("server_version", version)], true);
     writer.gauge_of("etcd_cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version", &[("cluster_version", cluster_version)], true);
-    for alarm in active_alarms(&shared.backend.status(), &shared.backend.view()) {
+    for alarm in shared.backend.active_alarms() {
         let kind = AlarmType::try_from(alarm.kind).map_or("UNKNOWN", |kind| kind.as_str_name());
         let labels = [("server_id", &*alarm.member.to_string()), ("alarm_type", kind)];
         writer.gauge_of("etcd_debugging_server_alarms", "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm", &labels, true);

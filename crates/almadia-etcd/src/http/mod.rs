@@ -186,8 +186,8 @@ impl HttpBody for Whole {
 
 /// `/version`: the etcd release that Almadia follows. Clients ask for it before anything else.
 fn version<B: Backend>(shared: &Shared<B>) -> Response<Body> {
-    let view = shared.backend.view();
-    let version = cluster_version(&view, &shared.config);
+    let downgrade_target = shared.backend.downgrade_target();
+    let version = cluster_version(&downgrade_target, &shared.config);
     // In this order, because scripts search the text.
     let text = format!(
         r#"{{"etcdserver":{},"etcdcluster":{version},"storage":{version}}}"#,
@@ -199,7 +199,7 @@ fn version<B: Backend>(shared: &Shared<B>) -> Response<Body> {
 
 /// `/debug/vars`: the state of consensus under etcd's name. etcd's numbers about Go's memory have no counterpart here.
 fn vars<B: Backend>(shared: &Shared<B>) -> Response<Body> {
-    let status = shared.backend.status();
+    let status = shared.backend.raft_status();
     let state = if status.is_leader {
         "StateLeader"
     } else {

@@ -9,6 +9,7 @@ use crate::services::faults;
 use crate::slow::{SlowRequest, in_words, request_trace};
 use crate::transport::wire::Plain;
 use almadia_command::{Import, Kind, LogIndex};
+use almadia_member::access::Freshness;
 use almadia_member::log::LogRow;
 use almadia_member::membership::reconcile::MemberStatus;
 use almadia_store::{Answer, Need};
@@ -47,14 +48,16 @@ pub(crate) async fn log<B: Backend>(
     request: pb::LogRequest,
 ) -> Result<Replied<Plain<pb::LogResponse>>, Status> {
     // The log contains all users' keys and values.
-    shared.permitted(&caller, Need::Root).await?;
+    let root = shared.root_permit(&caller, Freshness::Local).await?;
     let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
     let page = shared
         .backend
-        .log(LogIndex(request.from), limit)
+        .log(&root, LogIndex(request.from), limit)
         .await
         .map_err(Status::unavailable)?;
-    let member = shared.backend.status();
+    // The log may be ahead of the view that authorized the request.
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    let member = shared.backend.status(root.permit());
     Ok(Replied::unlogged(Plain(pb::LogResponse {
         member_id: member.member.get(),
         name: member.name,
@@ -71,8 +74,8 @@ pub(crate) async fn cluster<B: Backend>(
     caller: Caller,
     _request: pb::ClusterRequest,
 ) -> Result<Replied<Plain<pb::ClusterResponse>>, Status> {
-    shared.permitted(&caller, Need::User).await?;
-    let survey = request_trace::on_leader(shared.backend.survey()).await;
+    let permit = shared.permit(&caller, Freshness::CurrentAuth, Need::User).await?;
+    let survey = request_trace::on_leader(shared.backend.survey(&permit)).await;
     let survey = survey.map_err(|error| Status::unavailable(error.to_string()))?;
     let member = |one: MemberStatus| pb::ClusterMember {
         member_id: one.member,
@@ -98,8 +101,9 @@ pub(crate) async fn slow<B: Backend>(
     _request: pb::SlowRequest,
 ) -> Result<Replied<Plain<pb::SlowResponse>>, Status> {
     // They show keys.
-    shared.permitted(&caller, Need::Root).await?;
-    let counts = shared.slow.counts().map(|(part, count)| pb::SlowCount {
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    let slow = shared.slow_log(&root);
+    let counts = slow.counts().map(|(part, count)| pb::SlowCount {
         part: part.to_owned(),
         words: in_words(part).to_owned(),
         count,
@@ -107,7 +111,7 @@ pub(crate) async fn slow<B: Backend>(
     Ok(Replied::unlogged(Plain(pb::SlowResponse {
         member_id: shared.backend.identity().member.get(),
         counts: counts.into(),
-        recent: shared.slow.recent().into_iter().map(slow_call).collect(),
+        recent: slow.recent().into_iter().map(slow_call).collect(),
     })))
 }
 
@@ -117,10 +121,11 @@ async fn import<B: Backend>(
     caller: Caller,
     request: pb::ImportRequest,
 ) -> Result<Replied<Plain<pb::ImportResponse>>, Status> {
-    shared.permitted(&caller, Need::Root).await?;
-    if !shared.readable_view(false).await?.has_import()
-        && let Some(peer) = request_trace::on_leader(shared.backend.older_peer()).await
-    {
+    let root = shared.root_permit(&caller, Freshness::Linearizable).await?;
+    let has_import = shared
+        .reauthorize(&caller, root.permit(), Need::Root)?
+        .has_import();
+    if !has_import && let Some(peer) = request_trace::on_leader(shared.backend.older_peer(&root)).await {
         let reason = "is unreachable or runs an older release; start or upgrade it before migrating";
         return Err(Status::failed_precondition(format!("member {peer} {reason}")));
     }
@@ -159,7 +164,7 @@ async fn report_backup<B: Backend>(
     caller: Caller,
     result: pb::ReportBackupRequest,
 ) -> Result<Replied<Plain<pb::ReportBackupResponse>>, Status> {
-    shared.permitted(&caller, Need::Root).await?;
+    shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     shared.metrics.probes.note_backup_job(result);
     Ok(Replied::unlogged(Plain(pb::ReportBackupResponse {})))
 }

@@ -4,7 +4,7 @@
 //! ([`crate::services::lock::queue`]).
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared, WriteError};
+use crate::context::{Call, Caller, GuardedWatches, Replied, Shared, WriteError};
 use crate::error::ApiError;
 use crate::messages::encode::RangeReply;
 use crate::proto::{etcdserverpb, v3electionpb as pb};
@@ -13,7 +13,7 @@ use crate::slow::request_trace;
 use crate::transport::stream;
 use crate::transport::wire::Plain;
 use almadia_command::{OperationKind, Put, Revision, Txn};
-use almadia_store::watch::{Told, Watches};
+use almadia_store::watch::Told;
 use almadia_store::{Answer, RangeAnswer, Record};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -154,9 +154,9 @@ async fn leader<B: Backend>(
     request: pb::LeaderRequest,
 ) -> Result<Replied<RangeReply>, Status> {
     let queue = Queue::new(shared, caller, &request.name);
-    let (first, view) = queue.first().await.map_err(uncoded)?;
+    let (first, header) = queue.first().await.map_err(uncoded)?;
     let first = first.ok_or_else(|| uncoded(ApiError::ElectionNoLeader))?;
-    Ok(Replied::unlogged(told(shared.read_header(&view), first)))
+    Ok(Replied::unlogged(told(header, first)))
 }
 
 /// A leader steps down; one that led no more changes nothing.
@@ -210,11 +210,14 @@ impl<B: Backend> Observer<B> {
     /// Never ends but by an error.
     async fn run(&self) -> Result<std::convert::Infallible, ApiError> {
         loop {
-            let (first, view) = self.queue.first().await?;
+            let (first, header) = self.queue.first().await?;
             let (first, revision) = match first {
-                Some(first) => (first, view.revision()),
+                Some(first) => (first, Revision(header.revision)),
                 None => {
-                    let mut watches = self.queue.follow(None, view.revision(), true, false);
+                    let mut watches = self
+                        .queue
+                        .follow(None, Revision(header.revision), true, false)
+                        .await?;
                     let Some(first) = self.next(&mut watches).await?.into_iter().flatten().next() else {
                         continue;
                     };
@@ -230,7 +233,7 @@ impl<B: Backend> Observer<B> {
     /// Sends each value of a leader until it leads no more, or until the watch is compacted and the key must be read
     /// again.
     async fn follow(&self, leader: &Record, told: Revision) -> Result<(), ApiError> {
-        let mut watches = self.queue.follow(Some(leader.key()), told, true, true);
+        let mut watches = self.queue.follow(Some(leader.key()), told, true, true).await?;
         loop {
             let Some(records) = self.next(&mut watches).await? else {
                 return Ok(());
@@ -246,24 +249,23 @@ impl<B: Backend> Observer<B> {
     }
 
     /// The next changes; `None` when they are compacted.
-    async fn next(&self, watches: &mut Watches) -> Result<Option<Vec<Record>>, ApiError> {
+    async fn next(&self, watches: &mut GuardedWatches<B>) -> Result<Option<Vec<Record>>, ApiError> {
         loop {
-            match std::future::poll_fn(|context| watches.poll_next(context)).await {
-                Some(Told::Events { events, .. }) => {
-                    self.queue.check_readable()?;
+            match watches.next().await? {
+                Told::Events { events, .. } => {
+                    self.queue.read_permit().await?;
                     let records = events.iter().map(|event| event.record.clone());
                     return Ok(Some(records.collect()));
                 }
-                Some(Told::Compacted { .. }) => return Ok(None),
-                Some(Told::Reached { .. }) => {}
-                None => return Err(ApiError::Stopped),
+                Told::Compacted { .. } => return Ok(None),
+                Told::Reached { .. } => {}
             }
         }
     }
 
     async fn tell(&self, record: Record, revision: Revision) {
-        let shared = self.queue.shared();
-        let header = shared.header(revision, shared.backend.view().applied().1);
+        let mut header = self.queue.shared().current_header();
+        header.revision = revision.get();
         // A client that has gone ends the task elsewhere.
         let _ = self.give.send(Ok(told(header, record))).await;
     }

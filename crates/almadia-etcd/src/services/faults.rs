@@ -4,11 +4,11 @@
 //! with auth enabled only root may. The program's [`FaultSwitch`] carries it out.
 
 use crate::backend::{Backend, CutOff, FaultSwitch};
-use crate::context::{Caller, Replied, Shared};
+use crate::context::{Caller, Replied, RootPermit, Shared};
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::Plain;
 use almadia_command::MemberId;
-use almadia_store::Need;
+use almadia_member::access::Freshness;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::Status;
@@ -32,7 +32,8 @@ pub(crate) async fn isolate<B: Backend>(
     caller: Caller,
     request: pb::IsolateRequest,
 ) -> Answer {
-    let switch = switch(shared, &caller).await?;
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    let switch = switch(shared, &root)?;
     let own = shared.backend.identity().member;
     let peers: BTreeSet<MemberId> = request.peers.into_iter().map(MemberId).collect();
     if peers.len() > PEERS_MAX {
@@ -40,7 +41,7 @@ pub(crate) async fn isolate<B: Backend>(
             "too many peers (limit {PEERS_MAX}); omit the list to isolate the member from all peers"
         )));
     }
-    let known = shared.backend.status().members;
+    let known = shared.backend.status(root.permit()).members;
     if let Some(stranger) = peers
         .iter()
         .find(|peer| !known.iter().any(|member| member.id == **peer))
@@ -64,7 +65,7 @@ pub(crate) async fn isolate<B: Backend>(
         CutOff::Some(peers)
     };
     switch.cut(from, Some(heal_after).filter(|time| !time.is_zero()));
-    Ok(answer(shared))
+    Ok(answer(shared, &root))
 }
 
 /// Ends what [`isolate`] began.
@@ -73,8 +74,9 @@ pub(crate) async fn heal<B: Backend>(
     caller: Caller,
     _request: pb::HealRequest,
 ) -> Answer {
-    switch(shared, &caller).await?.cut(CutOff::Nobody, None);
-    Ok(answer(shared))
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    switch(shared, &root)?.cut(CutOff::Nobody, None);
+    Ok(answer(shared, &root))
 }
 
 /// The state of fault injection. Read-only, but it names the member's peers: for root.
@@ -83,8 +85,8 @@ pub(crate) async fn faults<B: Backend>(
     caller: Caller,
     _request: pb::FaultsRequest,
 ) -> Answer {
-    shared.permitted(&caller, Need::Root).await?;
-    Ok(answer(shared))
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    Ok(answer(shared, &root))
 }
 
 /// Kills the asked member's process.
@@ -93,26 +95,23 @@ pub(crate) async fn crash<B: Backend>(
     caller: Caller,
     _request: pb::CrashRequest,
 ) -> Answer {
-    switch(shared, &caller).await?.crash();
-    Ok(answer(shared))
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    switch(shared, &root)?.crash();
+    Ok(answer(shared, &root))
 }
 
 /// The switch, for callers that may use it.
-async fn switch<'a, B: Backend>(
-    shared: &'a Shared<B>,
-    caller: &Caller,
-) -> Result<&'a dyn FaultSwitch, Status> {
-    shared.permitted(caller, Need::Root).await?;
-    shared.config.faults.as_deref().ok_or_else(|| {
+fn switch<'a, B: Backend>(shared: &'a Shared<B>, root: &RootPermit) -> Result<&'a dyn FaultSwitch, Status> {
+    shared.fault_switch(root).ok_or_else(|| {
         Status::failed_precondition(
             "fault injection is not enabled on this member; start it with --enable-fault-injection (do not use it in production)",
         )
     })
 }
 
-fn answer<B: Backend>(shared: &Shared<B>) -> Replied<Plain<pb::FaultsResponse>> {
-    let member = shared.backend.status();
-    let cut_off = shared.config.faults.as_deref().map(FaultSwitch::cut_off);
+fn answer<B: Backend>(shared: &Shared<B>, root: &RootPermit) -> Replied<Plain<pb::FaultsResponse>> {
+    let member = shared.backend.status(root.permit());
+    let cut_off = shared.cut_off();
     let cut_from = match &cut_off {
         Some(CutOff::Some(peers)) => peers.iter().map(|peer| peer.get()).collect(),
         _ => Vec::new(),

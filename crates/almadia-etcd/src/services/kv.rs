@@ -1,20 +1,19 @@
 //! Serves the KV service: reads from a view, writes through the log.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, ReadRequest, Reads, Replied, Shared, read_freshness};
 use crate::error::ApiError;
 use crate::messages::check;
 use crate::messages::encode::{DeleteRangeReply, PutReply, RangeReply, TxnReply, ValueWishes};
 use crate::messages::translate;
 use crate::proto::etcdserverpb as pb;
 use crate::services::range_stream;
-use crate::services::reads::Reads;
 use crate::slow::request_trace;
 
 use crate::transport::wire::{Answer as _, Plain};
 use crate::usage::key_of;
 use almadia_command::Kind;
-use almadia_store::{Answer, Need};
+use almadia_store::Answer;
 use prost::Message;
 use std::sync::Arc;
 use tonic::Status;
@@ -52,24 +51,22 @@ pub(crate) async fn range<B: Backend>(
     shared.refuse_as_learner(request.serializable)?;
     check::range(&request)?;
     let noted = shared.note_read(&caller, request.key.clone());
-    let (view, actor) = shared.readable_as(&caller, request.serializable).await?;
-    let need = Need::Read {
-        key: &request.key,
-        range_end: &request.range_end,
-    };
-    view.permits(actor.as_ref(), need).map_err(ApiError::from)?;
-    let keys_only = request.keys_only;
-    let header = shared.read_header(&view);
+    let (freshness, keys_only) = (read_freshness(request.serializable), request.keys_only);
     let range = translate::range(request);
+    let view = shared
+        .authorize(&caller, freshness, ReadRequest::Range(&range))
+        .await?;
     if view.prefetch(&range) {
         // Other requests run while the disk reads. A read that must wait for it costs a hand-over to another thread.
         tokio::task::yield_now().await;
     }
-    let reads = Reads::of_range(&view, &range);
-    let (keys, (client, permit)) = (reads.keys, reads.permit(shared, &caller).await?);
+    let read = shared
+        .admit_read(&caller, view, ReadRequest::Range(&range))
+        .await?;
+    let (header, permit) = (shared.read_header(&read.view), read.memory);
     let answer = shared
         .budget
-        .build_for(client, keys, move || view.range(&range))
+        .build_for(read.client, read.keys, move || read.view.range(&range))
         .await?;
     let reply = RangeReply {
         header,
@@ -118,7 +115,7 @@ pub(crate) async fn delete_range<B: Backend>(
     let len = request.encoded_len();
     let noted = shared.note_write(&caller, request.key.clone(), len);
     let removal = translate::delete_range(request);
-    let reads = Reads::of_removal(&shared.backend.view(), &removal);
+    let reads = Reads::of_removal(shared, &removal);
     let permit = reads.permit_for_change(shared, &caller).await?;
     let written = shared
         .write_keys(&caller, Kind::DeleteRange(removal), len)
@@ -154,14 +151,14 @@ pub(crate) async fn txn<B: Backend>(
     let txn = translate::txn(request);
     if almadia_store::is_read_only(&txn) {
         let noted = shared.note_read(&caller, key_of(&txn));
-        let (view, actor) = shared.readable_as(&caller, serializable).await?;
-        view.permits_txn(actor.as_ref(), &txn).map_err(ApiError::from)?;
-        let header = shared.read_header(&view);
-        let reads = Reads::of_txn(shared, &view, &txn)?;
-        let (keys, (client, permit)) = (reads.keys, reads.permit(shared, &caller).await?);
+        let view = shared
+            .authorize(&caller, read_freshness(serializable), ReadRequest::Txn(&txn))
+            .await?;
+        let read = shared.admit_read(&caller, view, ReadRequest::Txn(&txn)).await?;
+        let (header, permit) = (shared.read_header(&read.view), read.memory);
         let answer = shared
             .budget
-            .build_for(client, keys, move || view.read_txn(&txn))
+            .build_for(read.client, read.keys, move || read.view.read_txn(&txn))
             .await?;
         let reply = TxnReply {
             header,
@@ -173,7 +170,7 @@ pub(crate) async fn txn<B: Backend>(
         return Ok(Replied::unlogged(reply));
     }
     let noted = shared.note_write(&caller, key_of(&txn), len);
-    let reads = Reads::of_txn(shared, &shared.backend.view(), &txn)?;
+    let reads = Reads::of_writing_txn(shared, &txn)?;
     let permit = reads.permit_for_change(shared, &caller).await?;
     let written = shared.write_keys(&caller, Kind::Txn(txn), len).await?;
     noted.answered(0);

@@ -12,10 +12,12 @@ use crate::messages::encode::{message_len, number_len, put_message, put_number};
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
 use crate::transport::activity::Working;
+use crate::transport::response_budget::ResponsePermit;
 use crate::transport::wake_flag::WakeFlag;
 use crate::transport::wire::Plain;
 use crate::transport::{message_reader::Messages, stream};
 use almadia_command::{Kind, LeaseGrant, LeaseId, LeaseRevoke};
+use almadia_member::access::{AuthorizedView, Freshness, Requirement};
 use almadia_store::{Answer, Need};
 use bytes::BufMut;
 use prost::Message;
@@ -65,9 +67,7 @@ pub(crate) async fn grant<B: Backend>(
 ) -> Result<Replied<Plain<pb::LeaseGrantResponse>>, Status> {
     if request.ttl > TTL_MAX {
         // The caller is checked first, as in etcd.
-        let actor = shared.known_actor(&caller).await?;
-        let view = shared.backend.view();
-        view.permits(actor.as_ref(), Need::User).map_err(ApiError::from)?;
+        shared.permit(&caller, Freshness::Local, Need::User).await?;
         return Err(ApiError::LeaseTtlTooLarge.into());
     }
     let written = write_grant(shared, &caller, request).await?;
@@ -94,7 +94,7 @@ pub(crate) async fn write_grant<B: Backend>(
 ) -> Result<Written, ApiError> {
     let ttl = request.ttl.max(shared.config.lease_ttl_min);
     // By this member's view: concurrent grants on several members can exceed the limit by as many as are in flight.
-    if shared.backend.view().leases().len() >= shared.config.limits.leases_max {
+    if shared.backend.lease_count() >= shared.config.limits.leases_max {
         shared.metrics.bounds.leases_refused.inc();
         return Err(ApiError::TooManyLeases);
     }
@@ -153,52 +153,29 @@ pub(crate) async fn time_to_live<B: Backend>(
         true => Need::ReadLease(lease),
         false => Need::User,
     };
-    let left = async {
-        shared
-            .backend
-            .lease_time_left(lease)
-            .await
-            .map_err(ApiError::from)
-    };
     // Keys are read from a view that knows what the leader knows; without them the leader's word is enough.
-    let view = match request.keys || shared.backend.view().auth().is_enabled() {
-        true => shared.readable_view(false).await?,
-        false => shared.backend.view(),
+    let freshness = match request.keys {
+        true => Freshness::Linearizable,
+        false => Freshness::CurrentAuth,
     };
-    let actor = shared.actor(&caller, &view)?;
-    view.permits(actor.as_ref(), need).map_err(ApiError::from)?;
-    let count = match request.keys {
-        true => view.leases().keys_len(lease) as u64,
-        false => 0,
+    let view = shared.authorize(&caller, freshness, need).await?;
+    let access = view.permit().clone();
+    let (keys, permit) = match request.keys {
+        true => attached_keys(shared, &caller, view, lease).await?,
+        false => {
+            drop(view);
+            (List::of([]), None)
+        }
     };
-    let measured = view.clone();
-    let measure = move || {
-        let keys = measured.leases().key_copies(lease).take(count as usize);
-        keys.map(|key| (key.len() + size_of::<AttachedKey>()) as u64)
-            .sum()
-    };
-    let copied_bytes: u64 = shared.budget.build(count, measure).await?;
-    let permit = shared
-        .budget
-        .acquire(shared.principal(&caller).client, count, copied_bytes)
-        .await?;
-    let keys = move || {
-        List::of(
-            view.leases()
-                .key_copies(lease)
-                .take(count as usize)
-                .map(AttachedKey),
-        )
-    };
-    let keys = shared.budget.build(count, keys).await?;
     // Asked last: a request that waited for its memory would get an old time.
+    let left = async { Ok(shared.backend.lease_time_left(&access, lease).await?) };
     let (ttl, granted_ttl) = match shared.in_time(left).await? {
         Some(TimeLeft { granted, left }) => (i64::try_from(left.as_secs()).unwrap_or(i64::MAX), granted),
         None => (-1, 0),
     };
     Ok(Replied::unlogged(Listed {
         message: pb::LeaseTimeToLiveResponse {
-            header: Some(shared.read_header(&shared.backend.view())),
+            header: Some(shared.current_header()),
             id: request.id,
             ttl,
             granted_ttl,
@@ -208,6 +185,32 @@ pub(crate) async fn time_to_live<B: Backend>(
         list: if ttl < 0 { List::of([]) } else { keys },
         permit,
     }))
+}
+
+/// Copies the keys of a lease, once there is memory for them.
+async fn attached_keys<B: Backend>(
+    shared: &Shared<B>,
+    caller: &Caller,
+    view: AuthorizedView,
+    lease: LeaseId,
+) -> Result<(List<AttachedKey>, Option<ResponsePermit>), ApiError> {
+    let count = view.leases().keys_len(lease) as u64;
+    let measured = view.clone();
+    let measure = move || {
+        let keys = measured.leases().key_copies(lease);
+        keys.map(|key| (key.len() + size_of::<AttachedKey>()) as u64)
+            .sum()
+    };
+    let copied_bytes: u64 = shared.budget.build(count, measure).await?;
+    let memory = shared
+        .budget
+        .acquire(shared.principal(caller).client, count, copied_bytes);
+    let (memory, view) = shared
+        .wait_with_view(caller, view, Need::ReadLease(lease).into(), memory)
+        .await?;
+    let memory = memory?;
+    let keys = move || List::of(view.leases().key_copies(lease).map(AttachedKey));
+    Ok((shared.budget.build(count, keys).await?, memory))
 }
 
 /// An item of `LeaseTimeToLiveResponse.keys`.
@@ -230,26 +233,27 @@ pub(crate) async fn leases<B: Backend>(
     caller: Caller,
     _request: pb::LeaseLeasesRequest,
 ) -> Result<Replied<Listed<pb::LeaseLeasesResponse, LeaseId>>, Status> {
-    if shared.backend.view().auth().is_enabled() {
-        let view = shared.readable_view(false).await?;
-        let actor = shared.actor(&caller, &view)?;
-        view.permits(actor.as_ref(), Need::User).map_err(ApiError::from)?;
-        for (lease, _) in view.leases().iter() {
-            view.permits(actor.as_ref(), Need::ReadLease(lease))
-                .map_err(ApiError::from)?;
-        }
-    }
-    let count = shared.backend.view().leases().len() as u64;
+    let access = shared
+        .authorize(&caller, Freshness::Linearizable, Requirement::ReadAllLeases)
+        .await?
+        .into_permit();
+    let count = shared.backend.lease_count() as u64;
     let permit = shared
         .budget
         .acquire(shared.principal(&caller).client, count, 0)
         .await?;
-    let leases = async { shared.backend.leases_by_expiry().await.map_err(ApiError::from) };
+    let leases = async {
+        shared
+            .backend
+            .leases_by_expiry(&access)
+            .await
+            .map_err(ApiError::from)
+    };
     let leases = shared.in_time(leases).await?;
     Ok(Replied::unlogged(Listed {
         list: shared.budget.build(count, || List::of(leases)).await?,
         message: pb::LeaseLeasesResponse {
-            header: Some(shared.read_header(&shared.backend.view())),
+            header: Some(shared.current_header()),
             leases: Vec::new(),
         },
         permit,
@@ -279,11 +283,8 @@ impl<B: Backend> Shared<B> {
 
     /// [`Shared::renew`] without waiting, where this member can do it and auth is disabled.
     fn renew_at_once(&self, lease: i64) -> Option<pb::LeaseKeepAliveResponse> {
-        let view = self.backend.view();
-        if view.auth().is_enabled() {
-            return None;
-        }
-        let ttl = self.backend.renew_lease_at_once(LeaseId(lease))?;
+        let view = self.authorize_if_open()?;
+        let ttl = self.backend.renew_lease_at_once(view.permit(), LeaseId(lease))?;
         self.note_renewal(ttl);
         Some(pb::LeaseKeepAliveResponse {
             header: Some(self.read_header(&view)),
@@ -305,18 +306,21 @@ impl<B: Backend> Shared<B> {
         caller: &Caller,
         lease: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, ApiError> {
-        if self.backend.view().auth().is_enabled() {
-            let view = self.readable_view(false).await?;
-            let actor = self.actor(caller, &view)?;
-            view.permits(actor.as_ref(), Need::WriteLease(LeaseId(lease)))
-                .map_err(ApiError::from)?;
-        }
+        let open = self.authorize_if_open().map(AuthorizedView::into_permit);
+        let permit = match open {
+            Some(permit) => permit,
+            // Not linearizable: the lease must not expire because this member is slow to apply other commands.
+            None => {
+                self.permit(caller, Freshness::CurrentAuth, Need::WriteLease(LeaseId(lease)))
+                    .await?
+            }
+        };
         // The member keeps the time: a second timer for each renewal would cost more than the rest of it.
-        let ttl = self.backend.keep_lease_alive(LeaseId(lease)).await?;
+        let ttl = self.backend.keep_lease_alive(&permit, LeaseId(lease)).await?;
         self.note_renewal(ttl);
         // Taken afterwards: right after a start, the member waits until its views are what they were before.
         Ok(pb::LeaseKeepAliveResponse {
-            header: Some(self.read_header(&self.backend.view())),
+            header: Some(self.current_header()),
             id: lease,
             ttl,
         })

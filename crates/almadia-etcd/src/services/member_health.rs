@@ -4,6 +4,7 @@ use crate::backend::{Backend, Health};
 use crate::context::{Call, Caller, Replied, Shared};
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::Plain;
+use almadia_member::access::Freshness;
 use almadia_store::Need;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ async fn get<B: Backend>(
     caller: Caller,
     _request: pb::MemberHealthRequest,
 ) -> Result<Replied<Plain<pb::MemberHealthResponse>>, Status> {
-    shared.permitted(&caller, Need::User).await?;
+    shared.permit(&caller, Freshness::Local, Need::User).await?;
     let mut response = response(shared.backend.health());
     if let Some(status) = shared.backend.cluster_version_status() {
         response.cluster_version = status.version.0;

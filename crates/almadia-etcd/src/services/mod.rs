@@ -14,7 +14,6 @@ pub(crate) mod maintenance;
 pub(crate) mod member_health;
 pub(crate) mod quotas;
 mod range_stream;
-mod reads;
 pub(crate) mod reflection;
 pub(crate) mod usage;
 pub(crate) mod watch;

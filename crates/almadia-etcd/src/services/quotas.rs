@@ -7,6 +7,7 @@ use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::Plain;
 use crate::usage::printable;
 use almadia_command::{ControlKind, Priority, Quota};
+use almadia_member::access::Freshness;
 use almadia_proto::message;
 use almadia_store::{Need, QuotaTable};
 use std::sync::Arc;
@@ -34,15 +35,16 @@ async fn set<B: Backend>(
     caller: Caller,
     request: pb::QuotaSetRequest,
 ) -> Result<Replied<Plain<pb::QuotaSetResponse>>, Status> {
-    shared.permitted(&caller, Need::Root).await?;
+    let permit = shared.permit(&caller, Freshness::CurrentAuth, Need::Root).await?;
+    let view = || shared.reauthorize(&caller, &permit, Need::Root);
     let quota = request
         .quota
         .ok_or_else(|| Status::invalid_argument("the quota is missing"))?;
-    check(&quota, shared.backend.view().quotas())?;
+    check(&quota, view()?.quotas())?;
     let written = shared
         .control(&caller, ControlKind::SetQuota(translate::quota(&quota)))
         .await?;
-    let usage = shared.backend.view().usage(&quota.prefix);
+    let usage = view()?.usage(&quota.prefix);
     let status = message!(pb::QuotaStatus {
         quota: Some(quota),
         used_bytes: usage.live_bytes,
@@ -59,9 +61,8 @@ async fn delete<B: Backend>(
     caller: Caller,
     request: pb::QuotaDeleteRequest,
 ) -> Result<Replied<Plain<pb::QuotaDeleteResponse>>, Status> {
-    shared.permitted(&caller, Need::Root).await?;
     if shared
-        .readable_view(false)
+        .authorize(&caller, Freshness::Linearizable, Need::Root)
         .await?
         .quotas()
         .get(&request.prefix)
@@ -87,8 +88,9 @@ pub(crate) async fn list<B: Backend>(
     caller: Caller,
     _request: pb::QuotaListRequest,
 ) -> Result<Replied<Plain<pb::QuotaListResponse>>, Status> {
-    shared.permitted(&caller, Need::Root).await?;
-    let view = shared.readable_view(false).await?;
+    let view = shared
+        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .await?;
     let quotas = view.quotas().iter().map(|status| {
         message!(pb::QuotaStatus {
             quota: Some(to_message(status.quota)),

@@ -5,7 +5,7 @@
 //! until the client has read them, within the budget of large responses.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Shared};
+use crate::context::{Call, Caller, ReadRequest, Shared, read_freshness};
 use crate::error::ApiError;
 use crate::messages::check;
 use crate::messages::encode::{
@@ -13,14 +13,14 @@ use crate::messages::encode::{
 };
 use crate::messages::translate;
 use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
-use crate::services::reads::Reads;
 use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX};
 use crate::transport::stream;
 use crate::transport::wire::Answer;
 use crate::transport::wire::Segment;
 use crate::usage::RequestKind;
 use almadia_command::{Range, SortOrder, SortTarget};
-use almadia_store::{Need, RangeAnswer, View};
+use almadia_member::access::{AuthorizedView, Permit};
+use almadia_store::RangeAnswer;
 use bytes::{BufMut, Bytes};
 use pb::range_request::{SortOrder as WireOrder, SortTarget as WireTarget};
 use std::collections::VecDeque;
@@ -50,17 +50,18 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
         check(&request)?;
         let first_key = request.key.clone();
         let noted = shared.note_read(&caller, first_key.clone());
-        let (view, actor) = shared.readable_as(&caller, request.serializable).await?;
-        let need = Need::Read {
-            key: &request.key,
-            range_end: &request.range_end,
-        };
-        view.permits(actor.as_ref(), need).map_err(ApiError::from)?;
+        let freshness = read_freshness(request.serializable);
         let (keys_only, count_only) = (request.keys_only, request.count_only);
         let mut range = translate::range(request);
-        let sorted = match range.sort_target == SortTarget::Key as i32 || count_only {
-            true => None,
-            false => Some(Sorted::read(shared, &caller, &view, &range).await?),
+        let view = shared
+            .authorize(&caller, freshness, ReadRequest::Range(&range))
+            .await?;
+        let (sorted, view) = match range.sort_target == SortTarget::Key as i32 || count_only {
+            true => (None, view),
+            false => {
+                let (sorted, view) = Sorted::read(shared, &caller, view, &range).await?;
+                (Some(sorted), view)
+            }
         };
         (range.sort_order, range.sort_target) = (SortOrder::None as i32, SortTarget::Key as i32);
         let count = Range {
@@ -77,6 +78,7 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
             caller: caller.clone(),
             first_key,
             header: shared.read_header(&view),
+            permit: view.into_permit(),
             shared: shared.clone(),
             keys_only,
             count,
@@ -134,25 +136,26 @@ struct Sorted {
 }
 
 impl Sorted {
+    /// Also returns the view that was read, which is a newer one after a long wait.
     async fn read<B: Backend>(
         shared: &Shared<B>,
         caller: &Caller,
-        view: &Arc<View>,
+        view: AuthorizedView,
         range: &Range,
-    ) -> Result<Self, Status> {
-        let reads = Reads::of_range(view, range);
-        let (keys, (client, permit)) = (reads.keys, reads.permit(shared, caller).await?);
-        let (view, range) = (view.clone(), range.clone());
+    ) -> Result<(Self, AuthorizedView), Status> {
+        let read = shared.admit_read(caller, view, ReadRequest::Range(range)).await?;
+        let (view, range) = (read.view.clone(), range.clone());
         let answer = shared
             .budget
-            .build_for(client, keys, move || view.range(&range))
+            .build_for(read.client, read.keys, move || view.range(&range))
             .await?
             .map_err(ApiError::from)?;
-        Ok(Self {
+        let sorted = Self {
             answer,
             taken: 0,
-            _permit: permit,
-        })
+            _permit: read.memory,
+        };
+        Ok((sorted, read.view))
     }
 
     /// The next records, `limit` at most.
@@ -170,6 +173,7 @@ impl Sorted {
 /// A read in flight.
 struct Pieces<B> {
     shared: Arc<Shared<B>>,
+    permit: Permit,
     /// The client and the key that `almadia top` attributes the pieces to.
     caller: Caller,
     first_key: Bytes,
@@ -219,7 +223,9 @@ impl<B: Backend> Pieces<B> {
             limit,
             ..self.range.clone()
         };
-        let view = self.shared.backend.view();
+        let view = self
+            .shared
+            .reauthorize(&self.caller, &self.permit, ReadRequest::Range(&range))?;
         while range.limit > 1 && view.evicted_bytes(&range, LOADED_BYTES_MAX) > LOADED_BYTES_MAX {
             range.limit /= 2;
             self.keys_max = range.limit;

@@ -3,10 +3,11 @@
 //! Both methods show the key names of all users, so they require root.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, Replied, Shared, read_freshness};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::Plain;
+use almadia_member::access::Freshness;
 use almadia_proto::message;
 use almadia_store::{Need, Usage, UsageQuery};
 use bytes::Bytes;
@@ -42,14 +43,15 @@ pub(crate) async fn disk_usage<B: Backend>(
     caller: Caller,
     request: pb::DiskUsageRequest,
 ) -> Result<Replied<Plain<pb::DiskUsageResponse>>, Status> {
-    shared.permitted(&caller, Need::Root).await?;
+    shared.root_permit(&caller, Freshness::Local).await?;
     let separator = match request.separator[..] {
         [] => b'/',
         [separator] => separator,
         _ => return Err(Status::invalid_argument("the separator must be a single byte")),
     };
     let turn = shared.usage_reports.clone().acquire_owned().await;
-    let view = shared.readable_view(!shared.backend.has_leader()).await?;
+    let freshness = read_freshness(!shared.backend.has_leader());
+    let view = shared.authorize(&caller, freshness, Need::Root).await?;
     let response = spawn_blocking(move || {
         let _turn = turn;
         let mut query = UsageQuery::new(&request.prefix, request.depth as usize, rows(request.limit));
@@ -75,8 +77,8 @@ pub(crate) async fn top<B: Backend>(
     caller: Caller,
     request: pb::TopRequest,
 ) -> Result<Replied<Plain<pb::TopResponse>>, Status> {
-    shared.permitted(&caller, Need::Root).await?;
-    let (interval_ms, samples) = shared.recent.window();
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    let (interval_ms, samples) = shared.recent_requests(&root).window();
     let response = spawn_blocking(move || crate::usage::report(&samples, rows(request.limit)));
     let mut response = response.await.map_err(|_| ApiError::Stopped)?;
     response.member_id = shared.backend.identity().member.get();

@@ -19,3 +19,6 @@ mod services;
 mod skipped;
 mod watch;
 mod wire;
+#[allow(dead_code, unused_imports, reason = "these tests use a part of it")]
+#[path = "../../../almadia-member/tests/member/world/mod.rs"]
+mod world;

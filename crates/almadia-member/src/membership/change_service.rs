@@ -4,6 +4,7 @@ use super::MembershipRefusal;
 use super::reconcile::Reconciler;
 use super::request::{Change, ChangeRequest, ChangeResponse, ChangeRules};
 use super::rules::{Decision, Situation};
+use crate::access::leader_check::{confirmed_view, is_administrator};
 use almadia_command::MemberId;
 use almadia_consensus::{ChangeError, Consensus, MemberChange, MembershipView};
 use bytes::Bytes;
@@ -61,7 +62,11 @@ impl ChangeService {
         let began = Instant::now();
         loop {
             // A leader that has been replaced must not answer from its old state.
-            self.consensus.read_index().await.ok()?;
+            if author.is_empty() {
+                self.consensus.read_index().await.ok()?;
+            } else if !is_administrator(&*confirmed_view(&self.consensus).await?, author) {
+                return Some(ChangeResponse::permission_denied());
+            }
             let membership = self.consensus.membership_view();
             if membership.index > self.consensus.progress().committed {
                 sleep(PAUSE).await;

@@ -7,6 +7,10 @@ use almadia_command::{LogIndex, MemberId};
 use bytes::Bytes;
 use prost::Message;
 
+/// The number in [`Outcome::Refused`] for an author without the role `root`. [`MembershipRefusal`] is exhaustive and has no such variant, so
+/// members of all releases report a timeout; the API layer then checks the caller again for the exact error.
+const PERMISSION_DENIED: u32 = 100;
+
 /// One change.
 #[derive(Clone, PartialEq, Message)]
 pub struct ChangeRequest {
@@ -217,6 +221,13 @@ impl ChangeResponse {
     pub fn waits(reason: String) -> Self {
         Self {
             outcome: Some(Outcome::Waits(reason)),
+        }
+    }
+
+    /// The author may not change the membership.
+    pub fn permission_denied() -> Self {
+        Self {
+            outcome: Some(Outcome::Refused(PERMISSION_DENIED)),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::frame;
 use super::latency::Recent;
-use crate::backend::{Backend, Health, active_alarms};
+use crate::backend::{Backend, Health};
 use crate::context::Shared;
 use crate::proto::etcdserverpb::AlarmType;
 use almadia_metrics::MetricsWriter;
@@ -26,10 +26,12 @@ fn figures<B: Backend>(shared: &Shared<B>, recent: &mut Recent) -> Value {
     for source in &shared.config.sources.0 {
         source.write(&mut metrics);
     }
-    let status = shared.backend.status();
-    let alarms: Vec<&str> = active_alarms(&status, &shared.backend.view())
+    let own = shared.backend.identity().member;
+    let alarms: Vec<&str> = shared
+        .backend
+        .active_alarms()
         .iter()
-        .filter(|alarm| alarm.member == status.member)
+        .filter(|alarm| alarm.member == own)
         .map(|alarm| AlarmType::try_from(alarm.kind).map_or("UNKNOWN", |kind| kind.as_str_name()))
         .collect();
     json!({

@@ -9,6 +9,7 @@ use crate::backend::Backend;
 use crate::context::{Caller, Shared};
 use crate::error::ApiError;
 use almadia_command::{Author, Cause, Revision};
+use almadia_member::access::Freshness;
 use almadia_store::{Need, Record, View};
 use prost::Message;
 use serde_json::{Value, json};
@@ -52,12 +53,11 @@ pub(super) async fn json<B: Backend>(
     query: &str,
 ) -> Result<String, Status> {
     let asked = Asked::of(query)?;
-    let (view, actor) = shared.readable_as(caller, false).await?;
     let need = Need::Read {
         key: &asked.key,
         range_end: b"",
     };
-    view.permits(actor.as_ref(), need).map_err(ApiError::from)?;
+    let view = shared.authorize(caller, Freshness::Linearizable, need).await?;
     Ok(page(&view, &asked)?.to_string())
 }
 

@@ -17,7 +17,7 @@ mod usage;
 use super::{access, json_response, only_get, refusal};
 use crate::backend::Backend;
 use crate::context::{Caller, Shared};
-use almadia_store::Need;
+use almadia_member::access::Freshness;
 use files::File;
 use std::sync::Arc;
 use tonic::Status;
@@ -58,10 +58,13 @@ impl Page {
 
     /// Answers a request for it.
     pub(super) async fn serve<B: Backend>(self, shared: &Arc<Shared<B>>, parts: &Parts) -> Response<Body> {
-        let members = origins::of_members(&*shared.backend);
+        let members = origins::of_members(&shared.backend.client_urls());
         let origin = origins::allowed(&parts.headers, &members);
         let mut response = match parts.method {
-            Method::GET => self.show(shared, parts).await,
+            Method::GET => self
+                .show(shared, parts)
+                .await
+                .unwrap_or_else(|status| refusal::respond(&status)),
             // Also HAProxy's default health check. Only the headers below permit a browser anything.
             Method::OPTIONS => Response::new(Body::empty()),
             _ => only_get(),
@@ -73,31 +76,25 @@ impl Page {
         response
     }
 
-    async fn show<B: Backend>(self, shared: &Arc<Shared<B>>, parts: &Parts) -> Response<Body> {
-        if let Self::File(file) = self {
-            return file.respond(&parts.headers);
-        }
+    async fn show<B: Backend>(
+        self,
+        shared: &Arc<Shared<B>>,
+        parts: &Parts,
+    ) -> Result<Response<Body>, Status> {
         let caller = Caller::of(&parts.headers, &parts.extensions);
-        // A caller that may read a key may read its history.
-        if !matches!(self, Self::History)
-            && let Err(error) = shared.permitted(&caller, Need::Root).await
-        {
-            return refusal::respond(&Status::from(error));
-        }
+        let root = || shared.root_permit(&caller, Freshness::CurrentAuth);
         let query = parts.uri.query().unwrap_or_default();
         let json = match self {
-            Self::Stream => return stream::respond(shared, parts, caller),
-            Self::History => history::json(shared, &caller, query).await,
-            Self::Sizes => usage::sizes(shared, caller, query).await,
-            Self::Activity => usage::activity(shared, caller).await,
-            Self::Quotas => usage::quotas(shared, caller).await,
-            Self::Slow => Ok(reports::slow(&shared.slow)),
-            _ => Ok(reports::watchers(&shared.backend.watches())),
+            Self::File(file) => return Ok(file.respond(&parts.headers)),
+            Self::Stream => return Ok(stream::respond(shared, parts, &root().await?, caller.clone())),
+            Self::History => history::json(shared, &caller, query).await?,
+            Self::Sizes => usage::sizes(shared, caller, query).await?,
+            Self::Activity => usage::activity(shared, caller).await?,
+            Self::Quotas => usage::quotas(shared, caller).await?,
+            Self::Slow => reports::slow(shared.slow_log(&root().await?)),
+            Self::Watchers => reports::watchers(&shared.backend.watches(&root().await?)),
         };
-        match json {
-            Ok(json) => json_response(StatusCode::OK, json),
-            Err(status) => refusal::respond(&status),
-        }
+        Ok(json_response(StatusCode::OK, json))
     }
 }
 

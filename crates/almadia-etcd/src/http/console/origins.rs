@@ -1,16 +1,10 @@
 //! Lets the page of one member continue with another member, and with no other site.
 
-use crate::backend::Backend;
 use tonic::codegen::http::{HeaderMap, HeaderValue, header};
 
 /// The members' client URLs, as far as they can stand in a content security policy.
-pub(super) fn of_members(backend: &impl Backend) -> Vec<String> {
-    let urls = backend
-        .status()
-        .members
-        .into_iter()
-        .flat_map(|member| member.info.client_urls);
-    urls.filter_map(|url| origin_of(&url)).collect()
+pub(super) fn of_members(client_urls: &[String]) -> Vec<String> {
+    client_urls.iter().filter_map(|url| origin_of(url)).collect()
 }
 
 fn origin_of(url: &str) -> Option<String> {

@@ -7,11 +7,11 @@ use super::frame::{self, Moment};
 use super::latency::{Latencies, Recent};
 use crate::auth::now_ms;
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, RootPermit, Shared};
 use crate::http::refusal;
 use crate::transport::activity::under_way;
 use crate::transport::activity::{Open, UnderWay};
-use almadia_store::Need;
+use almadia_member::access::Freshness;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame};
 use std::convert::Infallible;
@@ -39,9 +39,14 @@ const READY_MAX: usize = 2;
 const TAKES_WITHIN: Duration = Duration::from_secs(10);
 
 /// The stream, for a caller that may read it.
-pub(super) fn respond<B: Backend>(shared: &Arc<Shared<B>>, parts: &Parts, caller: Caller) -> Response<Body> {
+pub(super) fn respond<B: Backend>(
+    shared: &Arc<Shared<B>>,
+    parts: &Parts,
+    root: &RootPermit,
+    caller: Caller,
+) -> Response<Body> {
     let greet = |events: &_| frame::event("welcome", &frame::welcome(shared, events));
-    let begin = |sender| drop(tokio::spawn(run(Arc::clone(shared), sender)));
+    let begin = |sender| drop(tokio::spawn(run(Arc::clone(shared), root.clone(), sender)));
     let Some(subscriber) = shared.console.subscribe(greet, begin) else {
         let text =
             format!("too many open consoles on this member (limit {SUBSCRIBERS_MAX}); close one and retry");
@@ -51,7 +56,7 @@ pub(super) fn respond<B: Backend>(shared: &Arc<Shared<B>>, parts: &Parts, caller
     let asked = Arc::clone(shared);
     tokio::spawn(async move {
         let stop = asked.stop.begun();
-        let may_look = || async { asked.permitted(&caller, Need::Root).await.is_ok() };
+        let may_look = || async { asked.root_permit(&caller, Freshness::Local).await.is_ok() };
         tokio::select! {
             () = hand_over(subscriber, ready, may_look) => {}
             () = stop => {}
@@ -76,16 +81,20 @@ pub(super) fn respond<B: Backend>(shared: &Arc<Shared<B>>, parts: &Parts, caller
 }
 
 /// Sends the state of the members until the server stops or no subscriber is left.
-async fn run<B: Backend>(shared: Arc<Shared<B>>, sender: broadcast::Sender<Bytes>) {
+async fn run<B: Backend>(shared: Arc<Shared<B>>, root: RootPermit, sender: broadcast::Sender<Bytes>) {
     let stop = shared.stop.begun();
     tokio::select! {
-        () = broadcast_state(&shared, sender) => {}
+        () = broadcast_state(&shared, &root, sender) => {}
         () = stop => {}
     }
 }
 
-async fn broadcast_state<B: Backend>(shared: &Shared<B>, sender: broadcast::Sender<Bytes>) {
-    let mut cluster_monitor = shared.backend.cluster_monitor();
+async fn broadcast_state<B: Backend>(
+    shared: &Shared<B>,
+    root: &RootPermit,
+    sender: broadcast::Sender<Bytes>,
+) {
+    let mut cluster_monitor = shared.backend.cluster_monitor(root);
     let mut recent = Recent::default();
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -109,7 +118,7 @@ async fn broadcast_state<B: Backend>(shared: &Shared<B>, sender: broadcast::Send
 /// The time until a linearizable read is confirmed; none when it takes too long.
 async fn confirm_a_read<B: Backend>(shared: &Shared<B>) -> Option<Duration> {
     let began = Instant::now();
-    let confirmed = tokio::time::timeout(CONFIRMED_WITHIN, shared.backend.read_barrier()).await;
+    let confirmed = tokio::time::timeout(CONFIRMED_WITHIN, shared.read_barrier()).await;
     matches!(confirmed, Ok(Ok(()))).then(|| began.elapsed())
 }
 

@@ -3,16 +3,14 @@
 mod roles;
 mod users;
 
-use crate::auth::{draw_secret, now_ms};
+use crate::auth::draw_secret;
 use crate::backend::Backend;
 use crate::context::{Call, Caller, Replied, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::Plain;
-use almadia_command::{Actor, AuthChange, AuthChangeKind, AuthDisable, Command, Kind};
-use almadia_store::AuthRefusal;
+use almadia_command::{AuthChange, AuthChangeKind, AuthDisable, Kind};
 use std::sync::Arc;
-use std::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
@@ -82,18 +80,12 @@ async fn disable<B: Backend>(
     Ok(shared.change(&caller, kind, 0, answer).await?)
 }
 
-/// Whether auth is enabled. Open to all, as in etcd 3.7, but not with an invalid token.
 async fn status<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::AuthStatusRequest,
 ) -> Result<Replied<Plain<pb::AuthStatusResponse>>, Status> {
-    let (view, _) = shared.readable_as(&caller, false).await?;
-    Ok(Replied::unlogged(Plain(pb::AuthStatusResponse {
-        header: Some(shared.read_header(&view)),
-        enabled: view.auth().is_enabled(),
-        auth_revision: view.auth().revision(),
-    })))
+    Ok(Replied::unlogged(Plain(shared.auth_status(&caller).await?)))
 }
 
 impl<B: Backend> Shared<B> {
@@ -114,59 +106,14 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-/// Logs in by the newest state: a password that was changed before the call is rejected.
-///
-/// If the password changes while it is being checked, the token is invalid from the start, since it carries the
-/// revision at which the password was right.
 async fn authenticate<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthenticateRequest,
 ) -> Result<Replied<Plain<pb::AuthenticateResponse>>, Status> {
-    let mut view = shared.readable_view(false).await?;
-    // Members that restore a snapshot of etcd cannot agree on a random secret before they have a log.
-    while view.auth().lacks_secret() {
-        let change = AuthChange {
-            kind: Some(AuthChangeKind::FirstSecret(draw_secret()?)),
-        };
-        let command = Command {
-            kind: Some(Kind::Auth(change)),
-            actor: Some(Actor::internal()),
-        };
-        shared
-            .backend
-            .propose(command)
-            .await
-            .map_err(ApiError::from)?
-            .outcome
-            .result
-            .map_err(ApiError::from)?;
-        view = shared.backend.view();
-    }
-    let auth = view.auth();
-    if !auth.is_enabled() {
-        return Err(ApiError::Auth(AuthRefusal::NotEnabled).into());
-    }
-    let throttle = &shared.access.login_throttle;
-    let permit = || throttle.permit(&request.name, caller.address(), Instant::now());
-    permit()?;
-    let user = auth.user(&request.name);
-    if user.is_some_and(|user| user.has_no_password()) {
-        return Err(ApiError::NoPasswordUser.into());
-    }
-    let hash = user.map(|user| user.password_hash().clone());
-    let right = shared.access.passwords.verify(request.password, hash, permit);
-    if !right.await? {
-        throttle.note_wrong(&request.name, caller.address(), Instant::now());
-        return Err(ApiError::AuthenticationFailed.into());
-    }
-    // Changes of others since must not end a JSON Web Token at once.
-    let now = shared.backend.view();
-    let is_same = now.auth().is_enabled() && now.auth().honours(&request.name, auth.revision());
-    let auth = if is_same { now.auth() } else { auth };
-    let token = shared.access.tokens.issue(auth, &request.name, now_ms())?;
+    let token = shared.log_in(&caller, &request.name, request.password).await?;
     Ok(Replied::unlogged(Plain(pb::AuthenticateResponse {
-        header: Some(shared.read_header(&view)),
+        header: Some(shared.current_header()),
         token,
     })))
 }

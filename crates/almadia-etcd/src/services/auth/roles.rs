@@ -7,6 +7,7 @@ use crate::proto::authpb;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::Plain;
 use almadia_command::{AuthChangeKind, Permission, RoleGrantPermission, RoleName, RoleRevokePermission};
+use almadia_member::access::{Freshness, Requirement};
 use almadia_store::{AuthRefusal, Need};
 use bytes::Bytes;
 use prost::Message;
@@ -33,11 +34,10 @@ pub(super) async fn get<B: Backend>(
     caller: Caller,
     request: pb::AuthRoleGetRequest,
 ) -> Result<Replied<Plain<pb::AuthRoleGetResponse>>, Status> {
-    let (view, actor) = shared.readable_as(&caller, false).await?;
-    let user = actor.as_ref().and_then(|actor| view.auth().user(&actor.user));
-    if !user.is_some_and(|user| user.has_role(&request.role)) {
-        view.permits(actor.as_ref(), Need::Root).map_err(ApiError::from)?;
-    }
+    let requirement = Requirement::RoleOrRoot(&request.role);
+    let view = shared
+        .authorize(&caller, Freshness::Linearizable, requirement)
+        .await?;
     let role = view.auth().role(&request.role);
     let role = role.ok_or(ApiError::Auth(AuthRefusal::RoleNotFound))?;
     let perm = match request.role.as_str() {
@@ -74,8 +74,9 @@ pub(super) async fn list<B: Backend>(
     caller: Caller,
     _request: pb::AuthRoleListRequest,
 ) -> Result<Replied<Plain<pb::AuthRoleListResponse>>, Status> {
-    let (view, actor) = shared.readable_as(&caller, false).await?;
-    view.permits(actor.as_ref(), Need::Root).map_err(ApiError::from)?;
+    let view = shared
+        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .await?;
     Ok(Replied::unlogged(Plain(pb::AuthRoleListResponse {
         header: Some(shared.read_header(&view)),
         roles: view.auth().roles().map(|(name, _)| name.to_owned()).collect(),

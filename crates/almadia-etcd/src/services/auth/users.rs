@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::Plain;
 use almadia_command::{AuthChangeKind, UserAdd, UserChangePassword, UserName, UserRole};
+use almadia_member::access::{Freshness, Requirement};
 use almadia_store::{AuthRefusal, Need};
 use bytes::Bytes;
 use prost::Message;
@@ -70,7 +71,7 @@ pub(super) async fn change_password<B: Backend>(
 impl<B: Backend> Shared<B> {
     /// The hash of a new password. Callers that may not set one must not keep a processor busy with it.
     async fn hash(&self, caller: &Caller, password: String, hashed: &str) -> Result<Bytes, ApiError> {
-        self.permitted(caller, Need::Root).await?;
+        self.root_permit(caller, Freshness::Local).await?;
         if password.is_empty() && !hashed.is_empty() {
             // Go's decoder skips line breaks, and the `base64` program wraps a hash. The error is etcd's for an unreadable hash.
             return base64::decode(&hashed.replace(['\r', '\n'], ""))
@@ -87,11 +88,17 @@ pub(super) async fn get<B: Backend>(
     caller: Caller,
     request: pb::AuthUserGetRequest,
 ) -> Result<Replied<Plain<pb::AuthUserGetResponse>>, Status> {
-    let (view, actor) = shared.readable_as(&caller, false).await?;
-    let own = actor.as_ref().map_or("", |actor| &actor.user);
-    if request.name != own {
-        view.permits(actor.as_ref(), Need::Root).map_err(ApiError::from)?;
-    }
+    let requirement = Requirement::UserOrRoot(&request.name);
+    let view = shared
+        .authorize(&caller, Freshness::Linearizable, requirement)
+        .await;
+    let view = view.map_err(|error| match error {
+        // In etcd, an anonymous caller is the user with the empty name, and may ask for that.
+        ApiError::Auth(AuthRefusal::UserEmpty) if request.name.is_empty() => {
+            ApiError::Auth(AuthRefusal::UserNotFound)
+        }
+        error => error,
+    })?;
     let user = view.auth().user(&request.name);
     let user = user.ok_or(ApiError::Auth(AuthRefusal::UserNotFound))?;
     Ok(Replied::unlogged(Plain(pb::AuthUserGetResponse {
@@ -106,8 +113,9 @@ pub(super) async fn list<B: Backend>(
     caller: Caller,
     _request: pb::AuthUserListRequest,
 ) -> Result<Replied<Plain<pb::AuthUserListResponse>>, Status> {
-    let (view, actor) = shared.readable_as(&caller, false).await?;
-    view.permits(actor.as_ref(), Need::Root).map_err(ApiError::from)?;
+    let view = shared
+        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .await?;
     Ok(Replied::unlogged(Plain(pb::AuthUserListResponse {
         header: Some(shared.read_header(&view)),
         users: view.auth().users().map(|(name, _)| name.to_owned()).collect(),

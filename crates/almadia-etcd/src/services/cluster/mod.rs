@@ -5,15 +5,15 @@
 mod urls;
 
 use crate::backend::{Backend, ClusterMember};
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, Replied, RootPermit, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
 use crate::transport::wire::Plain;
 use almadia_command::{MemberId, Revision};
-use almadia_member::Changed;
+use almadia_member::access::Freshness;
+use almadia_member::{Changed, MemberChangeError};
 use almadia_store::Need;
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
@@ -48,14 +48,15 @@ pub(crate) async fn member_list<B: Backend>(
     caller: Caller,
     request: pb::MemberListRequest,
 ) -> Result<Replied<Plain<pb::MemberListResponse>>, Status> {
-    shared.permitted(&caller, Need::User).await?;
-    if request.linearizable {
-        shared.read_barrier().await?;
+    let freshness = if request.linearizable {
+        Freshness::Linearizable
     } else {
         // The list of members is useful whatever else is wrong with this member's state.
         shared.catches_up_within(RECOVERY_MAX).await;
-    }
-    let status = shared.backend.status();
+        Freshness::Local
+    };
+    let permit = shared.permit(&caller, freshness, Need::User).await?;
+    let status = shared.backend.status(&permit);
     let response = pb::MemberListResponse {
         header: Some(shared.header(Revision(0), status.term)),
         members: by_id(status.members),
@@ -70,11 +71,9 @@ async fn member_add<B: Backend>(
     request: pb::MemberAddRequest,
 ) -> Result<Replied<Plain<pb::MemberAddResponse>>, Status> {
     let peer_urls = urls::check(&request.peer_ur_ls)?;
-    let author = shared.membership_author(&caller).await?;
-    let changed = shared
-        .backend
-        .add_member_by(author, peer_urls, request.is_learner);
-    let Changed { member, members } = request_trace::on_change(changed).await.map_err(ApiError::from)?;
+    let root = shared.membership_permit(&caller).await?;
+    let changed = shared.backend.add_member(&root, peer_urls, request.is_learner);
+    let Changed { member, members } = shared.await_change(&caller, changed).await?;
     let members = by_id(members);
     let added = members.iter().find(|added| added.id == member.get()).cloned();
     let response = pb::MemberAddResponse {
@@ -91,9 +90,9 @@ async fn member_remove<B: Backend>(
     caller: Caller,
     request: pb::MemberRemoveRequest,
 ) -> Result<Replied<Plain<pb::MemberRemoveResponse>>, Status> {
-    let author = shared.membership_author(&caller).await?;
-    let changed = shared.backend.remove_member_by(author, MemberId(request.id));
-    let changed = request_trace::on_change(changed).await.map_err(ApiError::from)?;
+    let root = shared.membership_permit(&caller).await?;
+    let changed = shared.backend.remove_member(&root, MemberId(request.id));
+    let changed = shared.await_change(&caller, changed).await?;
     let response = pb::MemberRemoveResponse {
         header: Some(shared.change_header()),
         members: by_id(changed.members),
@@ -108,11 +107,11 @@ async fn member_update<B: Backend>(
     request: pb::MemberUpdateRequest,
 ) -> Result<Replied<Plain<pb::MemberUpdateResponse>>, Status> {
     let peer_urls = urls::check(&request.peer_ur_ls)?;
-    let author = shared.membership_author(&caller).await?;
+    let root = shared.membership_permit(&caller).await?;
     let changed = shared
         .backend
-        .update_member_by(author, MemberId(request.id), peer_urls);
-    let changed = request_trace::on_change(changed).await.map_err(ApiError::from)?;
+        .update_member(&root, MemberId(request.id), peer_urls);
+    let changed = shared.await_change(&caller, changed).await?;
     let response = pb::MemberUpdateResponse {
         header: Some(shared.change_header()),
         members: by_id(changed.members),
@@ -126,9 +125,9 @@ async fn member_promote<B: Backend>(
     caller: Caller,
     request: pb::MemberPromoteRequest,
 ) -> Result<Replied<Plain<pb::MemberPromoteResponse>>, Status> {
-    let author = shared.membership_author(&caller).await?;
-    let changed = shared.backend.promote_member_by(author, MemberId(request.id));
-    let changed = request_trace::on_change(changed).await.map_err(ApiError::from)?;
+    let root = shared.membership_permit(&caller).await?;
+    let changed = shared.backend.promote_member(&root, MemberId(request.id));
+    let changed = shared.await_change(&caller, changed).await?;
     let response = pb::MemberPromoteResponse {
         header: Some(shared.change_header()),
         members: by_id(changed.members),
@@ -137,15 +136,28 @@ async fn member_promote<B: Backend>(
 }
 
 impl<B: Backend> Shared<B> {
-    /// Checks that the caller may change the membership, and returns its encoded author.
-    async fn membership_author(&self, caller: &Caller) -> Result<Bytes, ApiError> {
-        let actor = self.known_actor(caller).await?;
-        self.backend.view().permits(actor.as_ref(), Need::Root)?;
-        Ok(caller.principal(actor.as_ref()).author.clone())
+    /// The leader checks the user again, but not the token, so this member must verify that by the newest state.
+    async fn membership_permit(&self, caller: &Caller) -> Result<RootPermit, ApiError> {
+        self.root_permit(caller, Freshness::Linearizable).await
+    }
+
+    async fn await_change(
+        &self,
+        caller: &Caller,
+        change: impl Future<Output = Result<Changed, MemberChangeError>>,
+    ) -> Result<Changed, ApiError> {
+        let changed = request_trace::on_change(change).await;
+        // The member also reports a timeout if the leader has denied the permission.
+        if changed == Err(MemberChangeError::TimedOut)
+            && let Err(denied @ ApiError::Auth(_)) = self.root_permit(caller, Freshness::Local).await
+        {
+            return Err(denied);
+        }
+        Ok(changed?)
     }
 
     fn change_header(&self) -> pb::ResponseHeader {
-        self.header(Revision(0), self.backend.status().term)
+        self.header(Revision(0), self.backend.raft_status().term)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::Plain;
 use almadia_command::Revision;
+use almadia_member::access::Freshness;
 use almadia_proto::message;
 use almadia_store::Need;
 use session::Session;
@@ -48,8 +49,9 @@ async fn revision_at<B: Backend>(
     caller: Caller,
     request: pb::RevisionAtRequest,
 ) -> Result<Replied<Plain<pb::RevisionAtResponse>>, Status> {
-    let (view, actor) = shared.readable_as(&caller, false).await?;
-    view.permits(actor.as_ref(), Need::User).map_err(ApiError::from)?;
+    let view = shared
+        .authorize(&caller, Freshness::Linearizable, Need::User)
+        .await?;
     let now_ms = shared.backend.cluster_time_ms();
     let now_ms = now_ms.unwrap_or_else(crate::auth::now_ms).max(view.time_ms());
     let time_ms = match request.time_ms {

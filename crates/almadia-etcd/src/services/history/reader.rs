@@ -61,7 +61,6 @@ pub(super) struct Batch {
     /// The view has nothing more for this stream.
     pub(super) is_caught_up: bool,
     pub(super) is_last: bool,
-    pub(super) is_for_root: bool,
 }
 
 impl ChangeReader {
@@ -167,7 +166,6 @@ impl ChangeReader {
             is_empty: parts.is_empty() && events.is_empty(),
             is_caught_up,
             is_last: is_caught_up && complete >= self.end,
-            is_for_root: access.is_root(),
         })
     }
 

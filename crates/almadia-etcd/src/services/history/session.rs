@@ -9,8 +9,9 @@ use crate::limits::Slot;
 use crate::proto::almadia_v1 as pb;
 use crate::transport::response_budget::ResponsePermit;
 use crate::transport::wire::Answer;
-use almadia_command::{Actor, ClusterVersion, Control, ControlKind, Entry};
 use almadia_member::ClientId;
+use almadia_member::access::{Freshness, Permit};
+use almadia_store::Need;
 use almadia_store::watch::Retention;
 use futures_util::FutureExt;
 use std::pin::Pin;
@@ -44,11 +45,12 @@ pub(super) struct Session<B> {
 
 struct ChangeStream<B> {
     shared: Arc<Shared<B>>,
+    caller: Caller,
+    permit: Permit,
     client: ClientId,
     reader: ChangeReader,
     cursor: Cursor,
     follows: bool,
-    is_for_root: bool,
     is_caught_up: bool,
     is_over: bool,
     /// `None` before the first response.
@@ -69,7 +71,10 @@ impl<B: Backend> Session<B> {
             return Err(error.into());
         }
         let follows = request.follow;
-        let (view, actor) = shared.readable_as(&caller, false).await?;
+        let view = shared
+            .authorize(&caller, Freshness::Linearizable, Need::User)
+            .await?;
+        let actor = view.permit().actor().cloned();
         let client = caller.principal(actor.as_ref()).client;
         let mut reader = ChangeReader::new(request, actor, shared.backend.identity().cluster, &view)?;
         let is_for_root = reader.access(&view)?.is_root();
@@ -77,7 +82,7 @@ impl<B: Backend> Session<B> {
             Status::resource_exhausted("almadia: too many history streams on this member; try again later")
         })?;
         if follows {
-            let retention = shared.backend.watches().retention();
+            let retention = shared.backend.retention(view.permit());
             tokio::spawn(expire(Arc::downgrade(&retention)));
             reader.retention = Some(retention);
         }
@@ -87,10 +92,11 @@ impl<B: Backend> Session<B> {
             stream: ChangeStream {
                 cursor: reader.start(&view),
                 shared,
+                caller,
+                permit: view.permit().clone(),
                 client,
                 reader,
                 follows,
-                is_for_root,
                 is_caught_up: false,
                 is_over: false,
                 last_heartbeat: None,
@@ -126,7 +132,6 @@ impl<B: Backend> ChangeStream<B> {
             }
             let (batch, permit) = self.read_within_budget().await?;
             self.cursor = batch.cursor;
-            self.is_for_root = batch.is_for_root;
             (self.is_caught_up, self.is_over) = (batch.is_caught_up, batch.is_last);
             if is_heartbeat || batch.is_last || !batch.is_empty {
                 return Ok((batch.response, permit));
@@ -162,7 +167,7 @@ impl<B: Backend> ChangeStream<B> {
     }
 
     fn read(&mut self) -> Result<Batch, Status> {
-        let view = self.shared.backend.view();
+        let view = self.shared.reauthorize(&self.caller, &self.permit, Need::User)?;
         if view.time_ms() != self.log_time.0 {
             self.log_time = (view.time_ms(), Instant::now());
         }
@@ -179,13 +184,13 @@ impl<B: Backend> ChangeStream<B> {
     /// A clock cannot show that the history is complete, because a write with an earlier time may still be in flight.
     /// After a log entry with the current time, no change can get an earlier one. Only root can cause these entries.
     async fn advance_idle_time(&self) {
-        let has_time = self.shared.backend.view().cluster_version() >= ClusterVersion::HISTORY;
-        if !(has_time && self.is_for_root && self.log_time.1.elapsed() >= IDLE_MIN) {
+        if self.log_time.1.elapsed() < IDLE_MIN {
             return;
         }
-        let mut entry = Entry::from(Control::from(ControlKind::AdvanceTime(())));
-        entry.command.actor = Some(Actor::internal());
-        let submitted = self.shared.backend.submit(entry, self.client);
+        let Ok(root) = self.shared.reauthorize_root(&self.caller, &self.permit) else {
+            return;
+        };
+        let submitted = self.shared.backend.advance_log_time(&root, self.client);
         // If the entry fails, the position of the stream does not advance, which is what the client needs to know.
         let _ = timeout(HEARTBEAT_INTERVAL, submitted).await;
     }

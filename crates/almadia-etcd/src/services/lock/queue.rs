@@ -4,15 +4,16 @@
 
 use crate::backend::Backend;
 use crate::context::Written;
-use crate::context::{Caller, Shared, WriteError};
+use crate::context::{Caller, GuardedWatches, Shared, WriteError};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use almadia_command::{
-    Compare, CompareResult, CompareTarget, DeleteRange, Kind, LeaseId, Operation, OperationKind, Put, Range,
-    Revision, SortOrder, SortTarget, Txn,
+    Compare, CompareResult, CompareTarget, DeleteRange, Kind, Operation, OperationKind, Put, Range, Revision,
+    SortOrder, SortTarget, Txn,
 };
-use almadia_store::watch::{KeyRange, Told, Watch, Watches};
-use almadia_store::{Answer, Need, Record, View};
+use almadia_member::access::{AuthorizedView, Freshness, Permit};
+use almadia_store::watch::{KeyRange, Told, Watch};
+use almadia_store::{Answer, Need, Record};
 use bytes::{Bytes, BytesMut};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -149,9 +150,12 @@ impl<B: Backend> Queue<B> {
         loop {
             tokio::time::sleep(SESSION_RENEWED).await;
             // Should it fail, there is time for two more; a lease that has ended is noticed when the turn comes.
-            let kept = self.shared.backend.keep_lease_alive(LeaseId(place.lease)).await;
+            let kept = self.shared.renew(&self.caller, place.lease).await;
             if let Err(error) = kept {
-                tracing::debug!(%error, "failed to renew the lease of a client waiting for a lock or election; will retry");
+                tracing::debug!(
+                    ?error,
+                    "failed to renew the lease of a client waiting for a lock or election; will retry"
+                );
             }
         }
     }
@@ -181,9 +185,9 @@ impl<B: Backend> Queue<B> {
         };
         // A filter of 0 would filter nothing; nothing was ever created at revision 0.
         while created > 1
-            && let (Some(last), view) = self.find(&before).await?
+            && let (Some(last), header) = self.find(&before).await?
         {
-            self.deletion(last.key(), view.revision()).await?;
+            self.deletion(last.key(), Revision(header.revision)).await?;
         }
         Ok(())
     }
@@ -199,15 +203,13 @@ impl<B: Backend> Queue<B> {
             ..Range::default()
         };
         match self.find(&get).await? {
-            (Some(own), view) if own.create_revision().0 == place.created => {
-                Ok(self.shared.read_header(&view))
-            }
+            (Some(own), header) if own.create_revision().0 == place.created => Ok(header),
             _ => Err(lost),
         }
     }
 
     /// The oldest key, by a linearizable read.
-    pub(crate) async fn first(&self) -> Result<(Option<Record>, Arc<View>), ApiError> {
+    pub(crate) async fn first(&self) -> Result<(Option<Record>, pb::ResponseHeader), ApiError> {
         self.find(&self.first_created()).await
     }
 
@@ -252,60 +254,65 @@ impl<B: Backend> Queue<B> {
     }
 
     /// Follows the changes of a key, or of all keys of the queue, after a revision.
-    pub(crate) fn follow(&self, key: Option<&[u8]>, after: Revision, puts: bool, deletes: bool) -> Watches {
+    pub(crate) async fn follow(
+        &self,
+        key: Option<&[u8]>,
+        after: Revision,
+        puts: bool,
+        deletes: bool,
+    ) -> Result<GuardedWatches<B>, ApiError> {
         let range = match key {
             Some(key) => KeyRange::new(key, &[]),
             None => KeyRange::new(&self.prefix, &self.prefix_end()),
         };
-        let mut watches = self.shared.backend.watches().watches();
-        watches.add(Watch {
+        let mut watches = GuardedWatches::new(self.shared.clone(), self.caller.clone());
+        let watch = Watch {
             range,
             from: Some(Revision(after.0 + 1)),
             puts,
             deletes,
             prev: false,
-        });
-        watches
+        };
+        watches.add(self.read_permit().await?, watch)?;
+        Ok(watches)
     }
 
-    /// Whether the caller may still read the queue.
-    pub(crate) fn check_readable(&self) -> Result<(), ApiError> {
-        self.check_readable_in(&self.shared.backend.view())
+    /// Checks that the caller's token is still valid, and that the caller may read the queue.
+    pub(crate) async fn read_permit(&self) -> Result<Permit, ApiError> {
+        Ok(self.view(Freshness::Local).await?.into_permit())
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared<B>> {
         &self.shared
     }
 
-    fn check_readable_in(&self, view: &View) -> Result<(), ApiError> {
-        let actor = self.shared.actor(&self.caller, view)?;
+    async fn view(&self, freshness: Freshness) -> Result<AuthorizedView, ApiError> {
         let need = Need::Read {
             key: &self.prefix,
             range_end: &self.prefix_end(),
         };
-        Ok(view.permits(actor.as_ref(), need)?)
+        self.shared.authorize(&self.caller, freshness, need).await
     }
 
-    async fn find(&self, range: &Range) -> Result<(Option<Record>, Arc<View>), ApiError> {
-        let view = self.shared.readable_view(false).await?;
-        self.check_readable_in(&view)?;
+    /// Returns a header instead of the view, because the callers may then wait indefinitely.
+    async fn find(&self, range: &Range) -> Result<(Option<Record>, pb::ResponseHeader), ApiError> {
+        let view = self.view(Freshness::Linearizable).await?;
         let mut found = view.range(range)?;
-        Ok((found.records.pop(), view))
+        Ok((found.records.pop(), self.shared.read_header(&view)))
     }
 
     /// Returns when a key was deleted after `after`, or when the watch is compacted and the key must be read again.
     async fn deletion(&self, key: &[u8], after: Revision) -> Result<(), ApiError> {
-        let mut watches = self.follow(Some(key), after, false, true);
+        let mut watches = self.follow(Some(key), after, false, true).await?;
         let mut cut = self.shared.cut(false);
         loop {
             let told = tokio::select! {
-                told = std::future::poll_fn(|context| watches.poll_next(context)) => told,
+                told = watches.next() => told?,
                 error = &mut cut => return Err(error),
             };
             match told {
-                Some(Told::Reached { .. }) => {}
-                Some(Told::Events { .. } | Told::Compacted { .. }) => return Ok(()),
-                None => return Err(ApiError::Stopped),
+                Told::Reached { .. } => {}
+                Told::Events { .. } | Told::Compacted { .. } => return Ok(()),
             }
         }
     }

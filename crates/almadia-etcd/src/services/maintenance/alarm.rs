@@ -6,6 +6,7 @@ use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::Plain;
 use almadia_command::{AlarmChange, AlarmKind, Kind, MemberId};
+use almadia_member::access::Freshness;
 use almadia_store::{Alarm, Answer, Need};
 use pb::alarm_request::AlarmAction;
 use prost::Message;
@@ -34,13 +35,14 @@ pub(crate) async fn alarm<B: Backend>(
             request.alarm
         },
     };
+    let root = shared.root_permit(&caller, Freshness::Local).await?;
     let written = shared
         .write(&caller, Kind::Alarm(change.clone()), request.encoded_len())
         .await?;
     let Answer::Alarm(changed) = written.answer else {
         unreachable!("an alarm was answered with {:?}", written.answer);
     };
-    let cleared = own_cleared(&shared.backend.status(), &change).filter(|_| changed.is_empty());
+    let cleared = own_cleared(&shared.backend.status(root.permit()), &change).filter(|_| changed.is_empty());
     let response = pb::AlarmResponse {
         header: Some(written.header),
         alarms: changed.into_iter().chain(cleared).map(member).collect(),
@@ -70,11 +72,11 @@ async fn list<B: Backend>(
     caller: &Caller,
     request: &pb::AlarmRequest,
 ) -> Result<Plain<pb::AlarmResponse>, ApiError> {
-    let view = shared.readable_view(false).await?;
-    let actor = shared.actor(caller, &view)?;
-    view.permits(actor.as_ref(), Need::User)?;
+    let view = shared
+        .authorize(caller, Freshness::Linearizable, Need::User)
+        .await?;
     let every = request.alarm == pb::AlarmType::None as i32;
-    let active = active_alarms(&shared.backend.status(), &view);
+    let active = active_alarms(&shared.backend.status(view.permit()), &view);
     let wanted = active
         .into_iter()
         .filter(|alarm| every || alarm.kind == request.alarm);
@@ -83,7 +85,7 @@ async fn list<B: Backend>(
 
 fn answer<B: Backend>(shared: &Shared<B>, alarms: impl Iterator<Item = Alarm>) -> Plain<pb::AlarmResponse> {
     Plain(pb::AlarmResponse {
-        header: Some(shared.read_header(&shared.backend.view())),
+        header: Some(shared.current_header()),
         alarms: alarms.map(member).collect(),
     })
 }

@@ -10,6 +10,7 @@ use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::Plain;
 use almadia_command::{DowngradeChange, Kind};
+use almadia_member::access::Freshness;
 use almadia_store::{Need, View};
 use pb::downgrade_request::DowngradeAction;
 use prost::Message;
@@ -21,9 +22,9 @@ pub(crate) async fn downgrade<B: Backend>(
     caller: Caller,
     request: pb::DowngradeRequest,
 ) -> Result<Replied<Plain<pb::DowngradeResponse>>, Status> {
-    let view = shared.readable_view(false).await?;
-    let actor = shared.actor(&caller, &view)?;
-    view.permits(actor.as_ref(), Need::Root).map_err(ApiError::from)?;
+    let view = shared
+        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .await?;
     let undone = || {
         let header = shared.read_header(&view);
         Ok(Replied::unlogged(answer(shared, &view, header)))
@@ -57,7 +58,7 @@ fn answer<B: Backend>(
     view: &View,
     header: pb::ResponseHeader,
 ) -> Plain<pb::DowngradeResponse> {
-    let version = cluster_version(view, &shared.config);
+    let version = cluster_version(view.downgrade().target(), &shared.config);
     let version = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
     Plain(pb::DowngradeResponse {
         header: Some(header),
@@ -66,8 +67,8 @@ fn answer<B: Backend>(
 }
 
 /// The version of cluster and storage: the one that a downgrade is prepared to, else the one of the etcd release that is followed.
-pub(crate) fn cluster_version<'a>(view: &'a View, config: &'a Config) -> &'a str {
-    match view.downgrade().target() {
+pub(crate) fn cluster_version<'a>(downgrade_target: &'a str, config: &'a Config) -> &'a str {
+    match downgrade_target {
         "" => &config.storage_version,
         target => target,
     }

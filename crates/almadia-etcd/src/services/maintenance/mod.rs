@@ -17,6 +17,7 @@ use crate::slow::request_trace;
 use crate::transport::wire::Plain;
 use almadia_command::{MemberId, Revision};
 use almadia_member::DefragmentError;
+use almadia_member::access::Freshness;
 use almadia_store::{HistoryHash, Need, View};
 use std::sync::Arc;
 use tonic::Status;
@@ -52,8 +53,8 @@ async fn move_leader<B: Backend>(
     caller: Caller,
     request: pb::MoveLeaderRequest,
 ) -> Result<Replied<Plain<pb::MoveLeaderResponse>>, Status> {
-    shared.root_only(&caller).await?;
-    let moved = shared.backend.move_leader(MemberId(request.target_id));
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    let moved = shared.backend.move_leader(&root, MemberId(request.target_id));
     request_trace::on_change(moved).await.map_err(ApiError::from)?;
     // etcd sends no header.
     Ok(Replied::unlogged(Plain(pb::MoveLeaderResponse::default())))
@@ -65,9 +66,9 @@ async fn defragment<B: Backend>(
     caller: Caller,
     _request: pb::DefragmentRequest,
 ) -> Result<Replied<Plain<pb::DefragmentResponse>>, Status> {
-    shared.root_only(&caller).await?;
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     request_trace::waits();
-    match shared.backend.defragment().await {
+    match shared.backend.defragment(&root).await {
         Ok(()) => Ok(Replied::unlogged(Plain(pb::DefragmentResponse::default()))),
         Err(DefragmentError::Stopped(_)) => Err(ApiError::Stopped.into()),
         Err(error) => Err(Status::unknown(format!(
@@ -82,8 +83,9 @@ async fn hash_kv<B: Backend>(
     caller: Caller,
     request: pb::HashKvRequest,
 ) -> Result<Replied<Plain<pb::HashKvResponse>>, Status> {
-    shared.root_only(&caller).await?;
-    let view = shared.backend.view();
+    let view = shared
+        .authorize(&caller, Freshness::CurrentAuth, Need::Root)
+        .await?;
     let revision = match request.revision {
         0 => view.revision(),
         asked => Revision(asked),
@@ -118,18 +120,12 @@ async fn hash<B: Backend>(
     caller: Caller,
     _request: pb::HashRequest,
 ) -> Result<Replied<Plain<pb::HashResponse>>, Status> {
-    shared.root_only(&caller).await?;
-    let view = shared.backend.view();
+    let view = shared
+        .authorize(&caller, Freshness::CurrentAuth, Need::Root)
+        .await?;
     let hash = view.hash_at(view.revision()).map_err(ApiError::from)?.folded();
     Ok(Replied::unlogged(Plain(pb::HashResponse {
         header: Some(shared.read_header(&view)),
         hash,
     })))
-}
-
-impl<B: Backend> Shared<B> {
-    /// Rejects callers without the role root, while auth is enabled.
-    async fn root_only(&self, caller: &Caller) -> Result<(), ApiError> {
-        self.permitted(caller, Need::Root).await
-    }
 }

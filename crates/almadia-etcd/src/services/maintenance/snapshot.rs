@@ -1,14 +1,15 @@
 //! Streams the whole store in etcd's format or Almadia's, followed by its SHA-256.
 
 use crate::backend::{Backend, Backup};
-use crate::context::{Call, Shared};
+use crate::context::{Call, Caller, RootPermit, Shared};
 use crate::error::ApiError;
 use crate::proto::{SNAPSHOT_WARNING, etcdserverpb as pb};
 use crate::snapshot::Export;
 use crate::transport::stream;
 use crate::transport::wire::Plain;
+use almadia_member::access::Freshness;
 use almadia_member::backup::UnconfirmedSnapshot;
-use almadia_store::{ImportRefusal, View};
+use almadia_store::{ImportRefusal, Need, View};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use std::io::{self, BufWriter, Write};
@@ -48,7 +49,8 @@ enum Source {
 /// Opens a snapshot and streams it.
 pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
     let is_for_job = call.is_from_backup_job();
-    let (source, unconfirmed) = match open(shared, call).await {
+    let caller = call.caller();
+    let (root, source, unconfirmed) = match open(shared, call).await {
         Ok(opened) => opened,
         Err(status) => return status.into_http(),
     };
@@ -56,8 +58,10 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
     let version = shared.config.storage_version.clone();
     let probes = shared.metrics.probes.clone();
     let begun = Instant::now();
+    let shared = shared.clone();
     tokio::spawn(async move {
-        match send(source, &version, &pieces).await {
+        let check_access = || shared.reauthorize(&caller, root.permit(), Need::Root).map(drop);
+        match send(source, &version, &pieces, check_access).await {
             Ok(()) => probes.note_backup(begun.elapsed(), is_for_job),
             Err(status) => drop(pieces.send(Err(status)).await),
         }
@@ -76,25 +80,33 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
 async fn open<B: Backend>(
     shared: &Shared<B>,
     call: Call,
-) -> Result<(Source, Option<UnconfirmedSnapshot>), Status> {
+) -> Result<(RootPermit, Source, Option<UnconfirmedSnapshot>), Status> {
     let (caller, is_own_client) = (call.caller(), call.is_from_almadia());
     let _: pb::SnapshotRequest = call.message(shared).await?;
-    shared.root_only(&caller).await?;
-    let unconfirmed = shared.backend.confirm_snapshot().await.err();
-    Ok((open_source(shared, is_own_client).await?, unconfirmed))
+    let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
+    let unconfirmed = shared.backend.confirm_snapshot(&root).await.err();
+    let source = open_source(shared, &caller, &root, is_own_client).await?;
+    // The member may have caught up meanwhile, so the token must be valid in the state of the snapshot too.
+    let root = shared.root_permit(&caller, Freshness::Local).await?;
+    Ok((root, source, unconfirmed))
 }
 
-async fn open_source<B: Backend>(shared: &Shared<B>, is_own_client: bool) -> Result<Source, Status> {
+async fn open_source<B: Backend>(
+    shared: &Shared<B>,
+    caller: &Caller,
+    root: &RootPermit,
+    is_own_client: bool,
+) -> Result<Source, Status> {
     let cannot =
         |reason: String| Status::unavailable(format!("etcdserver: failed to create snapshot: {reason}"));
     if is_own_client {
         return Ok(Source::Backup {
-            backup: shared.backend.backup().await.map_err(cannot)?,
+            backup: shared.backend.backup(root).await.map_err(cannot)?,
             offset: 0,
         });
     }
     let permit = shared.exports.clone().acquire_owned().await;
-    let view = shared.backend.view();
+    let view = shared.reauthorize(caller, root.permit(), Need::Root)?;
     if view.is_importing() {
         return Err(ApiError::Import(ImportRefusal::InProgress).into());
     }
@@ -138,7 +150,12 @@ fn export(view: &View, chunks: &mpsc::Sender<Chunk>) -> io::Result<()> {
     out.flush()
 }
 
-async fn send(mut source: Source, version: &str, pieces: &Pieces) -> Result<(), Status> {
+async fn send(
+    mut source: Source,
+    version: &str,
+    pieces: &Pieces,
+    check_access: impl Fn() -> Result<(), ApiError>,
+) -> Result<(), Status> {
     let stall_max = if matches!(source, Source::Export(_)) {
         EXPORT_STALL_MAX
     } else {
@@ -157,6 +174,7 @@ async fn send(mut source: Source, version: &str, pieces: &Pieces) -> Result<(), 
     let mut digest = Context::new(&SHA256);
     loop {
         let (mut chunk, remaining) = source.next().await.map_err(Status::data_loss)?;
+        check_access()?;
         digest.update(&chunk);
         while chunk.len() > PIECE_BYTES {
             send(chunk.split_to(PIECE_BYTES), remaining + chunk.len() as u64).await?;

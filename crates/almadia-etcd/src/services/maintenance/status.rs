@@ -3,11 +3,12 @@
 use super::cluster_version;
 use crate::backend::{self, Backend, CutOff, active_alarms};
 use crate::context::{Caller, Replied, Shared};
-use crate::error::NO_LEADER;
+use crate::error::{ApiError, NO_LEADER};
 use crate::proto::etcdserverpb as pb;
 use crate::services::faults;
 use crate::transport::wire::Plain;
 use almadia_command::Revision;
+use almadia_member::access::Freshness;
 use almadia_store::{Need, View};
 use std::time::Duration;
 use tonic::Status;
@@ -30,16 +31,18 @@ pub(crate) async fn status<B: Backend>(
     caller: Caller,
     _request: pb::StatusRequest,
 ) -> Result<Replied<Plain<pb::StatusResponse>>, Status> {
+    let is_behind = !shared.catches_up_within(CATCH_UP_WAIT).await;
     // Any user's, as the list of alarms: a kube-apiserver that is not root asks for version and size. Etcd 3.5.28 to 3.5.30
     // asked for the role root, which its later releases have taken back.
-    shared.permitted(&caller, Need::User).await?;
-    let is_behind = !shared.catches_up_within(CATCH_UP_WAIT).await;
-    let mut member = shared.backend.status();
+    let view = match shared.authorize(&caller, Freshness::Local, Need::User).await {
+        Err(ApiError::TimedOut) if is_behind => return Err(Status::unavailable(CATCHING_UP)),
+        view => view?,
+    };
+    let mut member = shared.backend.status(view.permit());
     if !shared.backend.has_leader() {
         // A belief that nothing confirms any more.
         member.leader = None;
     }
-    let view = shared.backend.view();
     let revision = view.revision();
     let mut errors = errors(shared, &member, &view);
     if is_behind && member.leader.is_some() {
@@ -60,7 +63,7 @@ pub(crate) async fn status<B: Backend>(
         errors,
         db_size_in_use: bytes(size.in_use_bytes),
         is_learner: member.is_learner,
-        storage_version: cluster_version(&view, &shared.config).to_owned(),
+        storage_version: cluster_version(view.downgrade().target(), &shared.config).to_owned(),
         db_size_quota: match shared.config.quota_bytes {
             0 => bytes(size.quota_bytes),
             quota => quota,
@@ -75,9 +78,9 @@ pub(crate) async fn status<B: Backend>(
 
 fn errors<B: Backend>(shared: &Shared<B>, member: &backend::Status, view: &View) -> Vec<String> {
     let mut errors = Vec::new();
-    if let Some(switch) = &shared.config.faults {
+    if let Some(cut_off) = shared.cut_off() {
         errors.push(faults::ENABLED.to_owned());
-        if switch.cut_off() != CutOff::Nobody {
+        if cut_off != CutOff::Nobody {
             errors.push(faults::CUT_OFF.to_owned());
         }
     }

@@ -5,7 +5,7 @@ use super::reply::WatchReply;
 use super::ticker::Ticker;
 use super::{DUPLICATE_ID, range_of, refusal_text, watch_of};
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, CheckedDelivery, GuardedWatches, Shared, need_to_watch};
 use crate::error::ApiError;
 use crate::limits::Slot;
 use crate::proto::etcdserverpb as pb;
@@ -13,9 +13,9 @@ use crate::transport::activity::Working;
 use crate::transport::message_reader::Messages;
 use crate::transport::wake_flag::WakeFlag;
 use crate::usage::RequestKind;
-use almadia_command::{Actor, Revision};
-use almadia_store::watch::{Delivery, Event, KeyRange, Told, WatchSlot, Watches};
-use almadia_store::{AuthRefusal, Need, View};
+use almadia_command::{Revision, Term};
+use almadia_member::access::{Freshness, Permit};
+use almadia_store::watch::{Delivery, Event, Told, WatchSlot};
 use pb::watch_request::RequestUnion;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -46,15 +46,13 @@ pub(super) struct Session<B> {
     caller: Caller,
     /// None once the client has said all.
     requests: Option<Messages<pb::WatchRequest>>,
-    watches: Watches,
+    watches: GuardedWatches<B>,
     by_id: BTreeMap<i64, Named>,
     ids: BTreeMap<WatchSlot, i64>,
     next_id: i64,
     replies: VecDeque<Outgoing>,
     ticker: Option<Ticker>,
-    /// Of users and roles, when the watches were last checked.
-    auth_revision: u64,
-    /// A request for a watch while its user is being determined; no other request is read meanwhile.
+    /// A request for a watch while it is being authorized; no other request is read meanwhile.
     knowing: Option<Knowing>,
     /// Why the stream ends although nothing is wrong with it.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
@@ -72,7 +70,7 @@ struct WakeFlags {
     events: WakeFlag,
 }
 
-type Known = Result<Option<Actor>, ApiError>;
+type Known = Result<Permit, ApiError>;
 
 struct Knowing {
     request: pb::WatchCreateRequest,
@@ -82,8 +80,6 @@ struct Knowing {
 /// A watch as its client knows it.
 struct Named {
     slot: WatchSlot,
-    range: KeyRange,
-    actor: Option<Actor>,
     prev: bool,
     fragment: bool,
     /// Gets progress notifications.
@@ -105,8 +101,7 @@ impl<B: Backend> Session<B> {
         working: Option<Working>,
     ) -> Self {
         Self {
-            watches: shared.backend.watches().watches(),
-            auth_revision: shared.backend.view().auth().revision(),
+            watches: GuardedWatches::new(shared.clone(), caller.clone()),
             cut: shared.cut(wants_leader),
             shared,
             caller,
@@ -127,7 +122,8 @@ impl<B: Backend> Session<B> {
         let key = || {
             self.by_id
                 .get(&watch_id)
-                .map_or(&[][..], |named| named.range.key())
+                .and_then(|named| self.watches.key(named.slot))
+                .unwrap_or_default()
         };
         self.shared
             .note_sent(&self.caller, (RequestKind::WatchEvents, count, bytes), key);
@@ -163,7 +159,7 @@ impl<B: Backend> Session<B> {
         }
     }
 
-    fn poll_told(&mut self) -> Poll<Option<Delivery>> {
+    fn poll_told(&mut self) -> Poll<Option<CheckedDelivery>> {
         if !self.wake.events.take() {
             return Poll::Pending;
         }
@@ -203,7 +199,14 @@ impl<B: Backend> Session<B> {
         if let Some(knowing) = &mut self.knowing {
             let known = ready!(knowing.known.as_mut().poll(context));
             if let Some(knowing) = self.knowing.take() {
-                self.create_as(&knowing.request, known);
+                match known {
+                    Ok(permit) => self.create_as(&knowing.request, permit),
+                    Err(error @ (ApiError::Auth(_) | ApiError::InvalidToken)) => {
+                        self.refuse(refusal_text(error))
+                    }
+                    // The member cannot decide. Clients retry a stream that has failed, but not a watch that was refused.
+                    Err(error) => return Poll::Ready(Err(error.into())),
+                }
             }
             return Poll::Ready(Ok(None));
         }
@@ -232,53 +235,42 @@ impl<B: Backend> Session<B> {
     fn handle(&mut self, request: Option<RequestUnion>) {
         match request {
             Some(RequestUnion::CreateRequest(request)) => self.create(request),
-            Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
+            Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, String::new()),
             Some(RequestUnion::ProgressRequest(_)) => self.watches.ask_progress(None),
             None => {}
         }
     }
 
     fn create(&mut self, request: pb::WatchCreateRequest) {
-        match self.shared.actor(&self.caller, &self.shared.backend.view()) {
-            // Another member may know more of users by now.
-            Err(ApiError::Auth(AuthRefusal::OldRevision)) => {
-                let (shared, caller) = (self.shared.clone(), self.caller.clone());
-                let known = Box::pin(async move { shared.known_actor(&caller).await });
-                self.knowing = Some(Knowing { request, known });
-            }
-            known => self.create_as(&request, known),
-        }
+        let (shared, caller, range) = (self.shared.clone(), self.caller.clone(), range_of(&request));
+        let known = Box::pin(async move {
+            shared
+                .permit(&caller, Freshness::Local, need_to_watch(&range))
+                .await
+        });
+        self.knowing = Some(Knowing { request, known });
     }
 
-    fn create_as(&mut self, request: &pb::WatchCreateRequest, known: Known) {
-        let view = self.shared.backend.view();
-        let range = range_of(request);
-        let permitted = known.and_then(|actor| {
-            view.permits(actor.as_ref(), read(&range))?;
-            Ok(actor)
-        });
-        let actor = match permitted {
-            Ok(actor) => actor,
-            Err(error) => return self.refuse(&view, refusal_text(error)),
-        };
-        let watch = match watch_of(request, range.clone()) {
+    fn create_as(&mut self, request: &pb::WatchCreateRequest, permit: Permit) {
+        let watch = match watch_of(request, range_of(request)) {
             Ok(watch) => watch,
-            Err(reason) => return self.refuse(&view, reason),
+            Err(reason) => return self.refuse(reason),
         };
         let place = match self.place() {
             Ok(place) => place,
-            Err(error) => return self.refuse(&view, refusal_text(error)),
+            Err(error) => return self.refuse(refusal_text(error)),
         };
         let id = match request.watch_id {
             0 => self.choose_id(),
-            id if self.by_id.contains_key(&id) => return self.refuse(&view, DUPLICATE_ID.to_owned()),
+            id if self.by_id.contains_key(&id) => return self.refuse(DUPLICATE_ID.to_owned()),
             id => id,
         };
-        let (slot, revision) = self.watches.add(watch);
+        let (slot, revision) = match self.watches.add(permit, watch) {
+            Ok(added) => added,
+            Err(error) => return self.refuse(refusal_text(error)),
+        };
         let named = Named {
             slot,
-            range,
-            actor,
             prev: request.prev_kv,
             fragment: request.fragment,
             progress: request.progress_notify,
@@ -292,7 +284,10 @@ impl<B: Backend> Session<B> {
         self.by_id.insert(id, named);
         self.ids.insert(slot, id);
         self.reply(WatchReply {
-            header: self.header(&view, revision),
+            header: pb::ResponseHeader {
+                revision: revision.get(),
+                ..self.shared.current_header()
+            },
             watch_id: id,
             created: true,
             ..WatchReply::default()
@@ -319,9 +314,9 @@ impl<B: Backend> Session<B> {
         id
     }
 
-    fn refuse(&mut self, view: &View, reason: String) {
+    fn refuse(&mut self, reason: String) {
         self.reply(WatchReply {
-            header: self.header(view, view.revision()),
+            header: self.shared.current_header(),
             watch_id: NO_WATCH,
             created: true,
             canceled: true,
@@ -330,13 +325,13 @@ impl<B: Backend> Session<B> {
         });
     }
 
-    fn cancel(&mut self, id: i64) {
+    fn cancel(&mut self, id: i64, cancel_reason: String) {
         if self.forget(id) {
-            let view = self.shared.backend.view();
             self.reply(WatchReply {
-                header: self.header(&view, view.revision()),
+                header: self.shared.current_header(),
                 watch_id: id,
                 canceled: true,
+                cancel_reason,
                 ..WatchReply::default()
             });
         }
@@ -365,16 +360,26 @@ impl<B: Backend> Session<B> {
         self.replies.push_back(Outgoing::Whole(reply));
     }
 
-    fn deliver(&mut self, delivery: Delivery) {
-        let view = self.shared.backend.view();
+    fn deliver(&mut self, checked: CheckedDelivery) {
+        let CheckedDelivery {
+            revoked,
+            delivery,
+            term,
+        } = checked;
+        for (slot, error) in revoked {
+            if let Some(&id) = self.ids.get(&slot) {
+                self.cancel(id, refusal_text(error));
+            }
+        }
+        let Some(delivery) = delivery else { return };
         match delivery {
-            Delivery::Whole(told) => self.tell(&view, told),
+            Delivery::Whole(told) => self.tell(term, told),
             Delivery::Streamed {
                 slot,
                 events,
                 revision,
             } => {
-                let Some((head, fragment)) = self.events_head(&view, slot, revision) else {
+                let Some((head, fragment)) = self.events_head(term, slot, revision) else {
                     return;
                 };
                 let fragment_bytes_max = fragment.then(|| self.shared.config.message_bytes_max());
@@ -389,17 +394,11 @@ impl<B: Backend> Session<B> {
     }
 
     /// The response for a watch's events without them, and whether it may be split; none if the watch has ended or must end.
-    fn events_head(
-        &mut self,
-        view: &View,
-        slot: WatchSlot,
-        revision: Revision,
-    ) -> Option<(WatchReply, bool)> {
+    fn events_head(&mut self, term: Term, slot: WatchSlot, revision: Revision) -> Option<(WatchReply, bool)> {
         if let Some(working) = &self.working {
             working.speaks();
         }
-        self.check_permissions(view);
-        let header = self.header(view, revision);
+        let header = self.shared.header(revision, term);
         let (watch_id, named) = named(&self.ids, &mut self.by_id, slot)?;
         named.is_quiet = false;
         let head = WatchReply {
@@ -411,7 +410,7 @@ impl<B: Backend> Session<B> {
         Some((head, named.fragment))
     }
 
-    fn tell(&mut self, view: &View, told: Told) {
+    fn tell(&mut self, term: Term, told: Told) {
         match told {
             // Far below the size of a fragment.
             Told::Events {
@@ -419,7 +418,7 @@ impl<B: Backend> Session<B> {
                 events,
                 revision,
             } => {
-                if let Some((head, _)) = self.events_head(view, slot, revision) {
+                if let Some((head, _)) = self.events_head(term, slot, revision) {
                     let bytes = events.iter().map(Event::bytes).sum();
                     self.note_events(head.watch_id, events.len() as u64, bytes);
                     let events = Some(events);
@@ -433,7 +432,7 @@ impl<B: Backend> Session<B> {
                 };
                 named.is_over = true;
                 self.reply(WatchReply {
-                    header: self.header(view, Revision(0)),
+                    header: self.shared.header(Revision(0), term),
                     watch_id: id,
                     canceled: true,
                     compact_revision: compacted.get(),
@@ -444,52 +443,12 @@ impl<B: Backend> Session<B> {
                 let id = slot.map_or(Some(NO_WATCH), |slot| self.ids.get(&slot).copied());
                 let Some(watch_id) = id else { return };
                 self.reply(WatchReply {
-                    header: self.header(view, revision),
+                    header: self.shared.header(revision, term),
                     watch_id,
                     ..WatchReply::default()
                 });
             }
         }
-    }
-
-    /// After a change of users or roles: cancels the watches of users that may no longer read the range.
-    fn check_permissions(&mut self, view: &View) {
-        let auth_revision = view.auth().revision();
-        if auth_revision == self.auth_revision {
-            return;
-        }
-        self.auth_revision = auth_revision;
-        let mut refused = Vec::new();
-        for (id, named) in &mut self.by_id {
-            if let Some(actor) = &mut named.actor {
-                // The identity was proved when the watch began; only its permissions are checked again.
-                actor.auth_revision = auth_revision;
-            }
-            if let Err(refusal) = view.permits(named.actor.as_ref(), read(&named.range)) {
-                refused.push((*id, refusal_text(refusal.into())));
-            }
-        }
-        for (id, cancel_reason) in refused {
-            self.forget(id);
-            self.reply(WatchReply {
-                header: self.header(view, view.revision()),
-                watch_id: id,
-                canceled: true,
-                cancel_reason,
-                ..WatchReply::default()
-            });
-        }
-    }
-
-    fn header(&self, view: &View, revision: Revision) -> pb::ResponseHeader {
-        self.shared.header(revision, view.applied().1)
-    }
-}
-
-fn read(range: &KeyRange) -> Need<'_> {
-    Need::Read {
-        key: range.key(),
-        range_end: range.range_end(),
     }
 }
 

@@ -6,6 +6,7 @@ mod calls;
 mod history;
 mod like_etcd;
 mod manage;
+mod matrix;
 mod methods;
 mod texts;
 mod tokens;

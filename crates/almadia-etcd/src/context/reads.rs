@@ -7,10 +7,10 @@ use crate::slow::request_trace;
 use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX, TINY_LOAD_BYTES_MAX};
 use almadia_command::{CompareTarget, DeleteRange, OperationKind, Range, SortTarget, Txn};
 use almadia_member::ClientId;
-use almadia_store::View;
+use almadia_member::access::{AuthorizedView, Requirement};
+use almadia_store::{Need, View};
 use bytes::Bytes;
 use std::pin::pin;
-use std::sync::Arc;
 use tonic::Status;
 
 /// When large responses are at their bound together, a transaction may still read all keys this many times.
@@ -24,37 +24,127 @@ const BUDGET_BYTES_PER_DELETED_KEY: u64 = 320;
 const UNPACED_KEYS_MAX: u64 = 64;
 const PACED_KEY_BYTES: u64 = 128;
 
+/// A read whose keys have multiplied by more than this while it waited reserves its memory again.
+const GROWTH_FACTOR_MAX: u64 = 2;
+
 /// The reads of one request; of a transaction, those of all branches.
 #[derive(Default)]
 pub(crate) struct Reads {
     /// An upper bound of the keys that they visit or return.
-    pub(crate) keys: u64,
+    keys: u64,
     /// The keys in the ranges that it deletes, if values are evicted.
     deleted: u64,
     /// Those that may load evicted records.
-    loading: Option<(Arc<View>, Vec<Range>)>,
+    loading: Vec<Range>,
+}
+
+/// A request that only reads keys.
+#[derive(Clone, Copy)]
+pub(crate) enum ReadRequest<'a> {
+    Range(&'a Range),
+    Txn(&'a Txn),
+}
+
+impl<'a> From<ReadRequest<'a>> for Requirement<'a> {
+    fn from(request: ReadRequest<'a>) -> Self {
+        match request {
+            ReadRequest::Range(Range { key, range_end, .. }) => Need::Read { key, range_end }.into(),
+            ReadRequest::Txn(txn) => Self::Txn(txn),
+        }
+    }
+}
+
+/// A read whose turn has come.
+pub(crate) struct AdmittedRead {
+    pub(crate) view: AuthorizedView,
+    /// An upper bound of the keys that it visits or returns.
+    pub(crate) keys: u64,
+    /// The client that it is accounted to; not determined for a tiny read.
+    pub(crate) client: ClientId,
+    pub(crate) memory: Option<ResponsePermit>,
+}
+
+impl<B: Backend> Shared<B> {
+    /// Waits for the turn of a large read, and reserves memory for its response. After a long wait, the result has a
+    /// newer view.
+    pub(crate) async fn admit_read(
+        &self,
+        caller: &Caller,
+        mut view: AuthorizedView,
+        request: ReadRequest<'_>,
+    ) -> Result<AdmittedRead, Status> {
+        let mut reads = Reads::of_request(self, &view, request)?;
+        if reads.is_tiny(&view) {
+            self.pacer.note_request(|| self.principal(caller).client);
+            return Ok(AdmittedRead {
+                view,
+                keys: reads.keys,
+                client: ClientId::default(),
+                memory: None,
+            });
+        }
+        loop {
+            let (keys, revision) = (reads.keys, view.revision());
+            // Boxed, so that the future of every get does not contain this one.
+            let waiting =
+                Box::pin(self.wait_with_view(caller, view, request.into(), reads.permit(self, caller)));
+            let (reserved, current) = waiting.await?;
+            let (client, memory) = reserved?;
+            view = current;
+            if view.revision() != revision {
+                reads = Reads::of_request(self, &view, request)?;
+                if reads.keys > keys.saturating_mul(GROWTH_FACTOR_MAX) {
+                    continue;
+                }
+            }
+            return Ok(AdmittedRead {
+                view,
+                keys,
+                client,
+                memory,
+            });
+        }
+    }
 }
 
 impl Reads {
-    pub(crate) fn of_range(view: &Arc<View>, range: &Range) -> Self {
+    pub(crate) fn of_removal<B: Backend>(shared: &Shared<B>, removal: &DeleteRange) -> Self {
         let mut reads = Self::default();
-        reads.add(view, range);
+        reads.add_removal(&shared.backend.unchecked.view(), removal);
         reads
     }
 
-    pub(crate) fn of_removal(view: &Arc<View>, removal: &DeleteRange) -> Self {
-        let mut reads = Self::default();
-        reads.add_removal(view, removal);
-        reads
+    pub(crate) fn of_writing_txn<B: Backend>(shared: &Shared<B>, txn: &Txn) -> Result<Self, ApiError> {
+        Self::of_txn(shared, &shared.backend.unchecked.view(), txn)
+    }
+
+    fn of_request<B: Backend>(
+        shared: &Shared<B>,
+        view: &View,
+        request: ReadRequest<'_>,
+    ) -> Result<Self, ApiError> {
+        match request {
+            ReadRequest::Txn(txn) => Self::of_txn(shared, view, txn),
+            ReadRequest::Range(range) => {
+                let mut reads = Self::default();
+                reads.add(view, range);
+                Ok(reads)
+            }
+        }
+    }
+
+    /// Whether the reads need neither a turn nor reserved memory.
+    fn is_tiny(&self, view: &View) -> bool {
+        let loaded = self
+            .loading
+            .iter()
+            .map(|range| view.evicted_bytes(range, TINY_LOAD_BYTES_MAX));
+        self.keys <= UNPACED_KEYS_MAX && loaded.sum::<u64>() <= TINY_LOAD_BYTES_MAX
     }
 
     /// A transaction that reads the same keys over and over is rejected: once in the log, every member would have to carry it out, and
     /// again after a restart.
-    pub(crate) fn of_txn<B: Backend>(
-        shared: &Shared<B>,
-        view: &Arc<View>,
-        txn: &Txn,
-    ) -> Result<Self, ApiError> {
+    fn of_txn<B: Backend>(shared: &Shared<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
         let mut reads = Self::default();
         reads.add_txn(view, txn);
         // Everything there is gets counted only for the few that read much.
@@ -68,7 +158,7 @@ impl Reads {
 
     /// Reserves memory for the response, if it is a large one; waits for its turn. Also returns the client that the read is
     /// accounted to, which is not determined for a tiny read.
-    pub(crate) async fn permit<B: Backend>(
+    async fn permit<B: Backend>(
         self,
         shared: &Shared<B>,
         caller: &Caller,
@@ -93,11 +183,13 @@ impl Reads {
 
     /// The bytes of evicted records that the reads load.
     async fn loaded_bytes<B: Backend>(self, shared: &Shared<B>, client: ClientId) -> Result<u64, Status> {
-        let Some((view, ranges)) = self.loading else {
+        if self.loading.is_empty() {
             return Ok(0);
-        };
+        }
+        let (member, ranges) = (shared.backend.unchecked.clone(), self.loading);
         let bytes_max = shared.budget.load_bytes_max();
         let measure = move || {
+            let view = member.view();
             ranges
                 .iter()
                 .map(|range| view.evicted_bytes(range, bytes_max))
@@ -120,13 +212,13 @@ impl Reads {
         caller: &Caller,
     ) -> Result<Option<ResponsePermit>, Status> {
         // An unauthenticated request will be rejected, and must not keep others waiting.
-        if self.keys.max(self.deleted) <= SMALL_KEYS_MAX && self.loading.is_none()
+        if self.keys.max(self.deleted) <= SMALL_KEYS_MAX && self.loading.is_empty()
             || shared.is_unauthenticated(caller)
         {
             return Ok(None);
         }
         let deleted_max =
-            (budget_bytes(&shared.backend.view()) / BUDGET_BYTES_PER_DELETED_KEY).max(SMALL_KEYS_MAX);
+            (shared.backend.memory_budget_bytes() / BUDGET_BYTES_PER_DELETED_KEY).max(SMALL_KEYS_MAX);
         if self.deleted > deleted_max {
             return Err(Status::resource_exhausted(format!(
                 "almadia: the request deletes more than {deleted_max} keys; delete smaller ranges, or raise --memory-budget-bytes"
@@ -135,18 +227,15 @@ impl Reads {
         Ok(self.permit(shared, caller).await?.1)
     }
 
-    fn add(&mut self, view: &Arc<View>, range: &Range) {
+    fn add(&mut self, view: &View, range: &Range) {
         self.keys = self.keys.saturating_add(keys_of(view, range));
         if view.may_load(range.revision) {
-            self.loading
-                .get_or_insert_with(|| (view.clone(), Vec::new()))
-                .1
-                .push(range.clone());
+            self.loading.push(range.clone());
         }
     }
 
     /// A deletion returns no keys unless the request asks for previous values.
-    fn add_removal(&mut self, view: &Arc<View>, removal: &DeleteRange) {
+    fn add_removal(&mut self, view: &View, removal: &DeleteRange) {
         let range = || range_of(&removal.key, &removal.range_end);
         if removal.prev_kv {
             self.add(view, &range());
@@ -161,7 +250,7 @@ impl Reads {
         }
     }
 
-    fn add_txn(&mut self, view: &Arc<View>, txn: &Txn) {
+    fn add_txn(&mut self, view: &View, txn: &Txn) {
         for compare in txn
             .compares
             .iter()
@@ -204,8 +293,4 @@ fn range_of(key: &Bytes, range_end: &Bytes) -> Range {
         range_end: range_end.clone(),
         ..Range::default()
     }
-}
-
-fn budget_bytes(view: &View) -> u64 {
-    view.paging().map_or(u64::MAX, |paging| paging.budget_bytes())
 }

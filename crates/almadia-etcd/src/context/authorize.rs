@@ -1,0 +1,195 @@
+//! Gives handlers their views and permits, as [`almadia_member::access`] decides.
+
+use super::{Caller, Shared};
+use crate::backend::{Backend, CutOff, FaultSwitch, ReadError};
+use crate::error::ApiError;
+use crate::slow::{SlowLog, request_trace};
+use crate::usage::RecentRequests;
+use almadia_command::Actor;
+use almadia_member::access::{self, AuthorizedView, Credentials, Freshness, Permit, Requirement, ViewSource};
+use almadia_store::{AuthRefusal, Need, View};
+use bytes::Bytes;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A request that waits longer than this for its turn releases its view, and continues with a newer one.
+const VIEW_HOLD_MAX: Duration = Duration::from_secs(1);
+
+/// Proves that the caller has the role `root`, or that authentication is disabled.
+#[derive(Clone, Debug)]
+pub(crate) struct RootPermit {
+    permit: Permit,
+    author: Bytes,
+}
+
+impl RootPermit {
+    fn new(caller: &Caller, view: AuthorizedView) -> Self {
+        let permit = view.into_permit();
+        let author = caller.principal(permit.actor()).author.clone();
+        Self { permit, author }
+    }
+
+    pub(crate) fn permit(&self) -> &Permit {
+        &self.permit
+    }
+
+    /// The encoded author, which the leader checks again.
+    pub(super) fn author(&self) -> Bytes {
+        self.author.clone()
+    }
+}
+
+impl<B: Backend> Shared<B> {
+    /// See [`access::authorize`].
+    pub(crate) async fn authorize<'a>(
+        &self,
+        caller: &Caller,
+        freshness: Freshness,
+        requirement: impl Into<Requirement<'a>>,
+    ) -> Result<AuthorizedView, ApiError> {
+        access::authorize(
+            &TracedSource(self),
+            &CallerCredentials(self, caller),
+            freshness,
+            requirement.into(),
+        )
+        .await
+    }
+
+    /// Authorizes a request that reads nothing from the view.
+    pub(crate) async fn permit(
+        &self,
+        caller: &Caller,
+        freshness: Freshness,
+        need: Need<'_>,
+    ) -> Result<Permit, ApiError> {
+        Ok(self.authorize(caller, freshness, need).await?.into_permit())
+    }
+
+    /// Authorizes an administrative request.
+    pub(crate) async fn root_permit(
+        &self,
+        caller: &Caller,
+        freshness: Freshness,
+    ) -> Result<RootPermit, ApiError> {
+        Ok(RootPermit::new(
+            caller,
+            self.authorize(caller, freshness, Need::Root).await?,
+        ))
+    }
+
+    /// See [`access::authorize_if_open`].
+    pub(crate) fn authorize_if_open(&self) -> Option<AuthorizedView> {
+        access::authorize_if_open(&TracedSource(self))
+    }
+
+    /// See [`Permit::reauthorize`].
+    pub(crate) fn reauthorize<'a>(
+        &self,
+        caller: &Caller,
+        permit: &Permit,
+        requirement: impl Into<Requirement<'a>>,
+    ) -> Result<AuthorizedView, ApiError> {
+        permit.reauthorize(
+            &TracedSource(self),
+            &CallerCredentials(self, caller),
+            requirement.into(),
+        )
+    }
+
+    /// Checks that the caller of an authorized request has the role `root` now.
+    pub(crate) fn reauthorize_root(&self, caller: &Caller, permit: &Permit) -> Result<RootPermit, ApiError> {
+        Ok(RootPermit::new(
+            caller,
+            self.reauthorize(caller, permit, Need::Root)?,
+        ))
+    }
+
+    /// Awaits something that other clients can delay without limit. Returns its result with `view`, or after
+    /// [`VIEW_HOLD_MAX`] with a newer view that meets the same requirement.
+    pub(crate) async fn wait_with_view<T>(
+        &self,
+        caller: &Caller,
+        view: AuthorizedView,
+        requirement: Requirement<'_>,
+        wait: impl Future<Output = T>,
+    ) -> Result<(T, AuthorizedView), ApiError> {
+        let mut wait = pin!(wait);
+        if let Ok(result) = tokio::time::timeout(VIEW_HOLD_MAX, &mut wait).await {
+            return Ok((result, view));
+        }
+        let permit = view.into_permit();
+        let result = wait.await;
+        Ok((result, self.reauthorize(caller, &permit, requirement)?))
+    }
+
+    pub(crate) fn slow_log(&self, _: &RootPermit) -> &SlowLog {
+        &self.slow
+    }
+
+    pub(crate) fn recent_requests(&self, _: &RootPermit) -> &RecentRequests {
+        &self.recent
+    }
+
+    /// `None` unless fault injection is enabled.
+    pub(crate) fn fault_switch(&self, _: &RootPermit) -> Option<&dyn FaultSwitch> {
+        self.faults.as_deref()
+    }
+
+    /// The peers that the member is isolated from; `None` unless fault injection is enabled.
+    pub(crate) fn cut_off(&self) -> Option<CutOff> {
+        self.faults.as_deref().map(FaultSwitch::cut_off)
+    }
+}
+
+/// The freshness of a read with etcd's `serializable` field.
+pub(crate) fn read_freshness(serializable: bool) -> Freshness {
+    match serializable {
+        true => Freshness::Serializable,
+        false => Freshness::Linearizable,
+    }
+}
+
+/// The member, with its waits recorded in the request's trace.
+struct TracedSource<'a, B>(&'a Shared<B>);
+
+impl<B: Backend> ViewSource for TracedSource<'_, B> {
+    fn view(&self) -> Arc<View> {
+        self.0.backend.unchecked.view()
+    }
+
+    fn knows_auth_state(&self) -> bool {
+        self.0.backend.unchecked.knows_auth_state()
+    }
+
+    async fn wait_for_auth_state(&self) -> Result<(), ReadError> {
+        request_trace::queued(pin!(self.0.backend.unchecked.wait_for_auth_state())).await
+    }
+
+    async fn confirm_auth_state(&self) -> Result<(), ReadError> {
+        request_trace::on_leader(self.0.backend.unchecked.confirm_auth_state()).await
+    }
+
+    async fn recovered(&self) -> Result<(), ReadError> {
+        request_trace::queued(pin!(self.0.backend.unchecked.recovered())).await
+    }
+
+    fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        self.0.traced_read_barrier()
+    }
+}
+
+struct CallerCredentials<'a, B>(&'a Shared<B>, &'a Caller);
+
+impl<B: Backend> Credentials for CallerCredentials<'_, B> {
+    type Error = ApiError;
+
+    fn actor(&self, view: &View) -> Result<Option<Actor>, ApiError> {
+        self.0.actor(self.1, view)
+    }
+
+    fn may_be_newer(error: &ApiError) -> bool {
+        *error == ApiError::Auth(AuthRefusal::OldRevision)
+    }
+}

@@ -1,0 +1,124 @@
+//! Delivers watch events only while the caller may read the watched keys.
+
+use super::{Caller, Shared};
+use crate::backend::Backend;
+use crate::error::ApiError;
+use almadia_command::{Revision, Term};
+use almadia_member::access::Permit;
+use almadia_store::Need;
+use almadia_store::watch::{Delivery, KeyRange, Told, Watch, WatchSlot, Watches};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+/// The watchers of one caller. Methods without a comment are those of [`Watches`].
+pub(crate) struct GuardedWatches<B> {
+    shared: Arc<Shared<B>>,
+    caller: Caller,
+    watches: Watches,
+    permits: BTreeMap<WatchSlot, (Permit, KeyRange)>,
+    /// The auth revision of the last check, and whether authentication was enabled: enabling keeps the revision.
+    checked_at: Option<(u64, bool)>,
+}
+
+/// The next message of a stream, after a check of its permissions.
+pub(crate) struct CheckedDelivery {
+    /// The watchers that were removed because the caller may no longer read their keys.
+    pub(crate) revoked: Vec<(WatchSlot, ApiError)>,
+    /// `None` if it had events for one of them.
+    pub(crate) delivery: Option<Delivery>,
+    /// For the response header.
+    pub(crate) term: Term,
+}
+
+/// The permission that watching a range needs.
+pub(crate) fn need_to_watch(range: &KeyRange) -> Need<'_> {
+    Need::Read {
+        key: range.key(),
+        range_end: range.range_end(),
+    }
+}
+
+impl<B: Backend> GuardedWatches<B> {
+    pub(crate) fn new(shared: Arc<Shared<B>>, caller: Caller) -> Self {
+        Self {
+            watches: shared.backend.unchecked.watches().watches(),
+            shared,
+            caller,
+            permits: BTreeMap::new(),
+            checked_at: None,
+        }
+    }
+
+    pub(crate) fn add(&mut self, permit: Permit, watch: Watch) -> Result<(WatchSlot, Revision), ApiError> {
+        let range = watch.range.clone();
+        self.shared
+            .reauthorize(&self.caller, &permit, need_to_watch(&range))?;
+        let (slot, revision) = self.watches.add(watch);
+        self.permits.insert(slot, (permit, range));
+        Ok((slot, revision))
+    }
+
+    pub(crate) fn remove(&mut self, slot: WatchSlot) {
+        self.permits.remove(&slot);
+        self.watches.remove(slot);
+    }
+
+    pub(crate) fn ask_progress(&mut self, slot: Option<WatchSlot>) {
+        self.watches.ask_progress(slot);
+    }
+
+    /// The first key of a watcher's range.
+    pub(crate) fn key(&self, slot: WatchSlot) -> Option<&[u8]> {
+        self.permits.get(&slot).map(|(_, range)| range.key())
+    }
+
+    pub(crate) fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<Option<CheckedDelivery>> {
+        let Some(delivery) = ready!(self.watches.poll_delivery(context)) else {
+            return Poll::Ready(None);
+        };
+        let (revoked, term) = self.remove_revoked();
+        let is_permitted = match &delivery {
+            Delivery::Whole(Told::Events { slot, .. }) | Delivery::Streamed { slot, .. } => {
+                revoked.iter().all(|(revoked, _)| revoked != slot)
+            }
+            _ => true,
+        };
+        let delivery = is_permitted.then_some(delivery);
+        Poll::Ready(Some(CheckedDelivery {
+            revoked,
+            delivery,
+            term,
+        }))
+    }
+
+    /// The next message, or an error as soon as any watcher is revoked.
+    pub(crate) async fn next(&mut self) -> Result<Told, ApiError> {
+        let told = std::future::poll_fn(|context| self.watches.poll_next(context)).await;
+        match self.remove_revoked().0.pop() {
+            Some((_, error)) => Err(error),
+            None => told.ok_or(ApiError::Stopped),
+        }
+    }
+
+    /// Must run after the events were taken, so that the view is at least as new as they are.
+    fn remove_revoked(&mut self) -> (Vec<(WatchSlot, ApiError)>, Term) {
+        let view = self.shared.backend.unchecked.view();
+        let version = (view.auth().revision(), view.auth().is_enabled());
+        let mut revoked = Vec::new();
+        if self.checked_at.replace(version) != Some(version) {
+            for (slot, (permit, range)) in &self.permits {
+                if let Err(error) = self
+                    .shared
+                    .reauthorize(&self.caller, permit, need_to_watch(range))
+                {
+                    revoked.push((*slot, error));
+                }
+            }
+        }
+        for (slot, _) in &revoked {
+            self.remove(*slot);
+        }
+        (revoked, view.applied().1)
+    }
+}

@@ -1,0 +1,86 @@
+//! Serves the two requests that read users without a permission: login and auth status.
+
+use super::{Caller, Shared};
+use crate::auth::{draw_secret, now_ms};
+use crate::backend::Backend;
+use crate::error::ApiError;
+use crate::proto::etcdserverpb as pb;
+use almadia_command::{Actor, AuthChange, AuthChangeKind, Command, Kind};
+use almadia_store::{AuthRefusal, AuthTable};
+use std::time::Instant;
+use tonic::Status;
+
+impl<B: Backend> Shared<B> {
+    /// Whether auth is enabled. Open to all, as in etcd 3.7, but not with an invalid token.
+    pub(crate) async fn auth_status(&self, caller: &Caller) -> Result<pb::AuthStatusResponse, ApiError> {
+        self.read_barrier().await?;
+        let view = self.backend.unchecked.view();
+        self.actor(caller, &view)?;
+        Ok(pb::AuthStatusResponse {
+            header: Some(self.read_header(&view)),
+            enabled: view.auth().is_enabled(),
+            auth_revision: view.auth().revision(),
+        })
+    }
+
+    /// Returns a token, by the newest state: a password that was changed before the call is rejected.
+    ///
+    /// If the password changes while it is being checked, the token is invalid from the start, since it carries the
+    /// revision at which the password was right.
+    pub(crate) async fn log_in(
+        &self,
+        caller: &Caller,
+        name: &str,
+        password: String,
+    ) -> Result<String, Status> {
+        self.read_barrier().await?;
+        self.ensure_token_secret().await?;
+        let auth = self.auth_table();
+        if !auth.is_enabled() {
+            return Err(ApiError::Auth(AuthRefusal::NotEnabled).into());
+        }
+        let throttle = &self.access.login_throttle;
+        let permit = || throttle.permit(name, caller.address(), Instant::now());
+        permit()?;
+        let user = auth.user(name);
+        if user.is_some_and(|user| user.has_no_password()) {
+            return Err(ApiError::NoPasswordUser.into());
+        }
+        let hash = user.map(|user| user.password_hash().clone());
+        if !self.access.passwords.verify(password, hash, permit).await? {
+            throttle.note_wrong(name, caller.address(), Instant::now());
+            return Err(ApiError::AuthenticationFailed.into());
+        }
+        // Changes of others since must not end a JSON Web Token at once.
+        let now = self.auth_table();
+        let is_same = now.is_enabled() && now.honours(name, auth.revision());
+        let auth = if is_same { now } else { auth };
+        Ok(self.access.tokens.issue(&auth, name, now_ms())?)
+    }
+
+    /// Members that restore a snapshot of etcd cannot agree on a random secret before they have a log.
+    async fn ensure_token_secret(&self) -> Result<(), Status> {
+        while self.auth_table().lacks_secret() {
+            let change = AuthChange {
+                kind: Some(AuthChangeKind::FirstSecret(draw_secret()?)),
+            };
+            let command = Command {
+                kind: Some(Kind::Auth(change)),
+                actor: Some(Actor::internal()),
+            };
+            let applied = self
+                .backend
+                .unchecked
+                .propose(command)
+                .await
+                .map_err(ApiError::from)?;
+            applied.outcome.result.map_err(ApiError::from)?;
+        }
+        Ok(())
+    }
+
+    /// Without the view, because a login may wait long for a processor.
+    fn auth_table(&self) -> AuthTable {
+        self.backend.unchecked.view().auth().clone()
+    }
+}

@@ -1,0 +1,151 @@
+//! Runs three real members in memory, with users, and a key on a lease.
+
+use super::routes::{Level, rpc};
+use super::transport::send;
+use crate::world::World;
+use almadia_command::{
+    Actor, AuthChange, AuthChangeKind, AuthEnable, Command, Kind, LeaseGrant, MemberId, Permission, Put,
+    RoleGrantPermission, RoleName, UserAdd, UserChangePassword, UserRole,
+};
+use almadia_etcd::proto::etcdserverpb as pb;
+use almadia_etcd::{Edge, Member};
+use bytes::Bytes;
+use prost::Message;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+pub struct Cluster {
+    pub world: World,
+    pub leader: Member,
+    pub follower: MemberId,
+}
+
+pub struct Tokens {
+    pub root: String,
+    /// Of a user that may use only a key which no request names.
+    pub ordinary: String,
+    /// Of the user `eve`, which has the role root. [`Cluster::revoke`] ends it.
+    pub revoked: String,
+}
+
+impl Cluster {
+    /// Authentication is still disabled.
+    pub async fn start() -> Self {
+        let world = World::new(3);
+        world.start_all().await;
+        let leader = world.member(world.leader().await);
+        let follower = world.ids().into_iter().find(|id| *id != leader.id()).unwrap();
+        let cluster = Self {
+            world,
+            leader,
+            follower,
+        };
+        cluster
+            .change(AuthChangeKind::RoleAdd(RoleName { name: "x".into() }))
+            .await;
+        let permission = Some(Permission {
+            kind: 2,
+            key: "x".into(),
+            range_end: Bytes::new(),
+        });
+        let grant = RoleGrantPermission {
+            role: "x".into(),
+            permission,
+        };
+        cluster.change(AuthChangeKind::RoleGrantPermission(grant)).await;
+        for (user, role) in [("root", "root"), ("eve", "root"), ("ann", "x")] {
+            let add = UserAdd {
+                name: user.into(),
+                password_hash: bcrypt::hash("a", 4).unwrap().into(),
+                no_password: false,
+            };
+            cluster.change(AuthChangeKind::UserAdd(add)).await;
+            let grant = UserRole {
+                user: user.into(),
+                role: role.into(),
+            };
+            cluster.change(AuthChangeKind::UserGrantRole(grant)).await;
+        }
+        cluster
+            .apply(Kind::LeaseGrant(LeaseGrant { id: 5, ttl: 100_000 }))
+            .await;
+        cluster.put("a", 1).await;
+        cluster
+    }
+
+    pub async fn enable(&self) -> Tokens {
+        let token_secret = Bytes::from_static(&[7; 32]);
+        self.change(AuthChangeKind::Enable(AuthEnable { token_secret }))
+            .await;
+        Tokens {
+            root: self.log_in("root").await,
+            ordinary: self.log_in("ann").await,
+            revoked: self.log_in("eve").await,
+        }
+    }
+
+    /// Changes the password of `eve`. The role stays, so only a check of the token rejects the user.
+    pub async fn revoke(&self) {
+        let change = UserChangePassword {
+            name: "eve".into(),
+            password_hash: Bytes::new(),
+        };
+        self.change(AuthChangeKind::UserChangePassword(change)).await;
+    }
+
+    pub async fn log_in(&self, name: &str) -> String {
+        let login = pb::AuthenticateRequest {
+            name: name.into(),
+            password: "a".into(),
+        };
+        let route = rpc(
+            "etcdserverpb.Auth/Authenticate",
+            login.encode_to_vec(),
+            Level::Public,
+        );
+        let response = send(&self.edge(self.leader.id()), &route, None).await;
+        pb::AuthenticateResponse::decode(response.unwrap()).unwrap().token
+    }
+
+    /// Makes a member that is behind need a snapshot, whose transfer does not end.
+    pub async fn stall_catching_up(&self) {
+        self.world
+            .slow_down(almadia_consensus::Lane::Snapshot, Duration::from_secs(3600));
+        crate::world::drop_log(&self.leader).await;
+    }
+
+    pub fn edge(&self, id: MemberId) -> Edge<Member> {
+        Edge::new(Arc::new(self.world.member(id)), crate::auth::config())
+    }
+
+    pub async fn put(&self, key: &str, value_bytes: usize) {
+        let put = Put {
+            key: key.to_owned().into(),
+            value: vec![1; value_bytes].into(),
+            lease: 5,
+            ..Put::default()
+        };
+        self.apply(Kind::Put(put)).await;
+    }
+
+    pub async fn change(&self, kind: AuthChangeKind) {
+        self.apply(Kind::Auth(AuthChange { kind: Some(kind) })).await;
+    }
+
+    /// Returns when the followers that are connected have applied the command too.
+    async fn apply(&self, kind: Kind) {
+        let command = Command {
+            kind: Some(kind),
+            actor: Some(Actor::internal()),
+        };
+        self.leader
+            .propose(command)
+            .await
+            .unwrap()
+            .outcome
+            .result
+            .unwrap();
+        sleep(Duration::from_millis(500)).await;
+    }
+}

@@ -1,0 +1,251 @@
+//! Tries every route as anonymous, ordinary and revoked users, on members in every state.
+
+mod cluster;
+mod routes;
+mod streams;
+mod transport;
+
+use almadia_command::{Author, MemberId};
+use cluster::{Cluster, Tokens};
+use futures_util::future::join_all;
+use routes::{Level, Route, rpc};
+use std::time::Duration;
+use tokio::time::sleep;
+use transport::send;
+
+const DENIALS: [&str; 3] = ["permission denied", "user name is empty", "invalid auth token"];
+const UNAVAILABLE: [&str; 3] = ["no leader", "timed out", "catching up"];
+
+/// Whether the member must be able to decide.
+#[derive(Clone, Copy, PartialEq)]
+enum Expect {
+    Decisions,
+    DenialsOrUnavailable,
+}
+
+/// The change that a member has missed.
+#[derive(Clone, Copy, PartialEq)]
+enum Missed {
+    Enabling,
+    Revocation,
+}
+
+/// Sends all requests at once, so that each meets the member in the same state.
+async fn check(cluster: &Cluster, id: MemberId, tokens: &Tokens, routes: &[Route], expect: Expect) {
+    let edge = &cluster.edge(id);
+    let state = || {
+        let view = cluster.leader.view();
+        (
+            view.revision(),
+            view.compacted(),
+            view.auth().clone(),
+            view.alarms().raised().count(),
+            cluster.leader.members().len(),
+        )
+    };
+    let before = state();
+    let callers = [
+        ("anonymous", None, Level::Public),
+        ("ordinary", Some(tokens.ordinary.as_str()), Level::AnyUser),
+        ("revoked", Some(tokens.revoked.as_str()), Level::Public),
+    ];
+    let attempts = routes
+        .iter()
+        .flat_map(|route| callers.map(|caller| (route, caller)));
+    let attempts = attempts.map(|(route, (name, token, level))| async move {
+        let result = send(edge, route, token).await.map(drop);
+        let is_any = |texts: [&str; 3]| {
+            texts
+                .iter()
+                .any(|text| result.as_ref().is_err_and(|error| error.contains(text)))
+        };
+        let is_right = match (level >= route.level, expect) {
+            (false, Expect::Decisions) => is_any(DENIALS),
+            (false, Expect::DenialsOrUnavailable) => is_any(DENIALS) || is_any(UNAVAILABLE),
+            (true, Expect::Decisions) if name != "revoked" => !is_any(DENIALS) && !is_any(UNAVAILABLE),
+            (true, _) => true,
+        };
+        (!is_right).then(|| format!("{} as {name}: {result:?}", route.path))
+    });
+    let wrong: Vec<String> = join_all(attempts).await.into_iter().flatten().collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert_eq!(state(), before, "a request that failed has had an effect");
+}
+
+/// Starts a member that reaches its peers only after the requests have arrived, and catches up while they wait.
+async fn check_while_catching_up(cluster: &Cluster, id: MemberId, tokens: &Tokens) {
+    cluster.world.isolate(id, true);
+    cluster.world.start(id).await;
+    let heal = async {
+        sleep(Duration::from_millis(500)).await;
+        cluster.world.isolate(id, false);
+    };
+    let routes = routes::all();
+    tokio::join!(
+        check(cluster, id, tokens, &routes, Expect::DenialsOrUnavailable),
+        heal
+    );
+    snapshot(cluster, id, Some(&tokens.root)).await.unwrap();
+}
+
+async fn check_all(cluster: &Cluster, id: MemberId, tokens: &Tokens) {
+    check(cluster, id, tokens, &routes::all(), Expect::DenialsOrUnavailable).await;
+}
+
+async fn snapshot(cluster: &Cluster, id: MemberId, token: Option<&str>) -> Result<(), String> {
+    let route = rpc("etcdserverpb.Maintenance/Snapshot", Vec::new(), Level::Root);
+    transport::open(&cluster.edge(id), &route, token).await.map(drop)
+}
+
+async fn protected() -> (Cluster, Tokens) {
+    let cluster = Cluster::start().await;
+    let tokens = cluster.enable().await;
+    cluster.revoke().await;
+    (cluster, tokens)
+}
+
+async fn with_stopped_follower(missed: Missed) -> (Cluster, Tokens) {
+    let cluster = Cluster::start().await;
+    if missed == Missed::Enabling {
+        cluster.world.crash(cluster.follower).await;
+    }
+    let tokens = cluster.enable().await;
+    cluster.world.crash(cluster.follower).await;
+    cluster.revoke().await;
+    (cluster, tokens)
+}
+
+async fn add_member(cluster: &mut Cluster) -> MemberId {
+    let added = cluster
+        .leader
+        .add_member(vec!["http://new:2380".into()], false)
+        .await;
+    let id = added.unwrap().member;
+    cluster.world.admit(id);
+    id
+}
+
+#[tokio::test(start_paused = true)]
+async fn settled() {
+    let (cluster, tokens) = protected().await;
+    for id in [cluster.leader.id(), cluster.follower] {
+        check(&cluster, id, &tokens, &routes::all(), Expect::Decisions).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn joining() {
+    let (mut cluster, tokens) = protected().await;
+    let id = add_member(&mut cluster).await;
+    check_while_catching_up(&cluster, id, &tokens).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn joining_without_a_leader_and_then_installing_a_snapshot() {
+    let (mut cluster, tokens) = protected().await;
+    let id = add_member(&mut cluster).await;
+    cluster.stall_catching_up().await;
+    cluster.world.isolate(id, true);
+    let member = cluster.world.start(id).await;
+    check_all(&cluster, id, &tokens).await;
+    cluster.world.isolate(id, false);
+    check_all(&cluster, id, &tokens).await;
+    assert!(member.has_leader() && !member.view().auth().is_enabled());
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_with_old_data() {
+    for missed in [Missed::Enabling, Missed::Revocation] {
+        let (cluster, tokens) = with_stopped_follower(missed).await;
+        check_while_catching_up(&cluster, cluster.follower, &tokens).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn installing_a_snapshot_after_a_restart() {
+    for missed in [Missed::Enabling, Missed::Revocation] {
+        let (cluster, tokens) = with_stopped_follower(missed).await;
+        cluster.stall_catching_up().await;
+        let member = cluster.world.start(cluster.follower).await;
+        check_all(&cluster, cluster.follower, &tokens).await;
+        assert_ne!(member.view().auth(), cluster.leader.view().auth());
+    }
+}
+
+/// A running member that lags serves its old keys by its old permissions, but administers nothing by them.
+#[tokio::test(start_paused = true)]
+async fn installing_a_snapshot_after_a_partition() {
+    let cluster = Cluster::start().await;
+    let (tokens, id) = (cluster.enable().await, cluster.follower);
+    cluster.world.isolate(id, true);
+    cluster.revoke().await;
+    cluster.stall_catching_up().await;
+    cluster.world.isolate(id, false);
+    sleep(Duration::from_secs(2)).await;
+    let mut routes = routes::all();
+    routes.retain(|route| route.level == Level::Root);
+    check(&cluster, id, &tokens, &routes, Expect::DenialsOrUnavailable).await;
+    assert_ne!(
+        cluster.world.member(id).view().auth(),
+        cluster.leader.view().auth()
+    );
+}
+
+/// Recovery from a lost quorum needs the snapshot of such a member, also after its restart.
+#[tokio::test(start_paused = true)]
+async fn partitioned() {
+    let (cluster, tokens) = protected().await;
+    let id = cluster.follower;
+    cluster.world.isolate(id, true);
+    for restarts in [false, true] {
+        if restarts {
+            cluster.world.crash(id).await;
+            cluster.world.start(id).await;
+        }
+        snapshot(&cluster, id, Some(&tokens.root)).await.unwrap();
+        check_all(&cluster, id, &tokens).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_of_an_open_cluster_can_be_inspected_while_it_catches_up() {
+    let cluster = Cluster::start().await;
+    let id = cluster.follower;
+    cluster.world.crash(id).await;
+    cluster.stall_catching_up().await;
+    let member = cluster.world.start(id).await;
+    let health = rpc("almadia.v1.MemberHealth/Get", Vec::new(), Level::AnyUser);
+    send(&cluster.edge(id), &health, None).await.unwrap();
+    assert!(!member.has_recovered());
+}
+
+/// These are the requests that a joining member of an earlier release forwards.
+#[tokio::test(start_paused = true)]
+async fn the_leader_checks_a_forwarded_membership_change() {
+    let (cluster, _) = protected().await;
+    let follower = cluster.world.member(cluster.follower);
+    for (user, certificate, is_permitted) in [
+        ("", "", false),
+        ("ann", "", false),
+        ("", "ann", false),
+        ("gone", "", false),
+        ("root", "", true),
+        ("", "root", true),
+    ] {
+        let author = Author::client(user, certificate, "10.0.0.1:7").encode_bytes();
+        let urls = vec![format!("http://{user}-{certificate}:2380")];
+        let result = follower
+            .update_member_by(author, follower.id(), urls.clone())
+            .await;
+        let is_changed = cluster
+            .leader
+            .members()
+            .iter()
+            .any(|member| member.info.peer_urls == urls);
+        assert_eq!(
+            (result.is_ok(), is_changed),
+            (is_permitted, is_permitted),
+            "{urls:?}"
+        );
+    }
+}

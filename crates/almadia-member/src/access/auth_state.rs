@@ -1,0 +1,143 @@
+//! Tracks whether this member knows the cluster's authentication state.
+//!
+//! An empty store has authentication disabled, and an old one may have users that were deleted since. After its start,
+//! a member therefore trusts its own users and roles only if one of these holds:
+//!
+//! - It has caught up with the leader.
+//! - The leader has the same users and roles, or has authentication disabled.
+//! - It has joined the cluster before and finds no leader. Recovery from a lost quorum needs its snapshot.
+
+use super::leader_check::AuthVersion;
+use crate::leader::{LeaderRequestKind, LeaderResponseKind};
+use crate::member::{Member, ReadError};
+use almadia_command::planted::Mutant;
+use almadia_consensus::ClusterMember;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// A member that has found no leader for this long decides by its last state.
+const LEADERLESS_MIN: Duration = Duration::from_secs(2);
+
+/// A request waits this long for the state, and then fails. Clients commonly give up after 5 s.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The longest wait for the leader's [`AuthVersion`]. A leader of an earlier release never sends it.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A read barrier usually ends within this time, and saves the request to the leader.
+const BARRIER_HEAD_START: Duration = Duration::from_millis(50);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The reasons, other than having caught up, for which a member trusts its users and roles.
+#[derive(Debug, Default)]
+pub(crate) struct AuthState {
+    /// Never reset: from then on the member lags like any follower.
+    matched_leader: AtomicBool,
+    is_isolated_with_data: AtomicBool,
+}
+
+impl Member {
+    /// Whether views that are loaded after this call may authorize requests.
+    pub fn knows_auth_state(&self) -> bool {
+        let state = &self.inner.auth_state;
+        state.matched_leader.load(Ordering::Acquire)
+            || self.has_recovered()
+            || state.is_isolated_with_data.load(Ordering::Acquire) && !self.has_leader()
+            || Mutant::JoiningMemberOpen.is_planted()
+    }
+
+    /// Waits a few seconds at most for [`Member::knows_auth_state`].
+    ///
+    /// # Errors
+    /// [`ReadError::TimedOut`] if the member is still catching up; [`ReadError::NoLeader`] if it cannot.
+    pub async fn wait_for_auth_state(&self) -> Result<(), ReadError> {
+        let known = async {
+            while !self.knows_auth_state() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(WAIT_MAX, known)
+            .await
+            .map_err(|_| match self.has_leader() {
+                true => ReadError::TimedOut,
+                false => ReadError::NoLeader,
+            })
+    }
+
+    /// Waits until this member has the leader's users and roles. Unlike a read barrier, it succeeds without a quorum,
+    /// and on a member that lags only in other respects.
+    ///
+    /// # Errors
+    /// The leader has newer users and roles, and this member does not apply them in time.
+    pub async fn confirm_auth_state(&self) -> Result<(), ReadError> {
+        if !self.has_leader() {
+            return Ok(());
+        }
+        let comparison = async {
+            sleep(BARRIER_HEAD_START).await;
+            self.matches_leader().await
+        };
+        let matches = tokio::select! {
+            biased;
+            Ok(()) = self.read_barrier() => return Ok(()),
+            matches = comparison => matches,
+        };
+        match matches {
+            Some(false) => self.read_barrier().await,
+            Some(true) | None => Ok(()),
+        }
+    }
+
+    /// Whether this member permits no more than the leader; `None` if the leader does not respond.
+    async fn matches_leader(&self) -> Option<bool> {
+        let response = self.ask_leader(LeaderRequestKind::AuthVersion(true).into());
+        match timeout(LEADER_TIMEOUT, response).await.ok()?.ok()?.kind? {
+            LeaderResponseKind::AuthVersion(version) => {
+                Some(!version.is_enabled || version == AuthVersion::of(&self.view()))
+            }
+            _ => None,
+        }
+    }
+
+    fn has_applied_own_join(&self) -> bool {
+        let applied = self.consensus().applied_membership();
+        let mut members = applied.iter().flat_map(|applied| &applied.members);
+        members.any(|member| member.id == self.id() && has_started(member))
+    }
+}
+
+/// Updates the [`AuthState`] from the member's start until it has matched the leader.
+pub(crate) async fn track(member: Member) {
+    let state = &member.inner.auth_state;
+    let matched = async {
+        let mut leader_seen_at = Instant::now();
+        while !member.has_recovered() {
+            if member.has_leader() {
+                state.is_isolated_with_data.store(false, Ordering::Release);
+                if member.matches_leader().await == Some(true) {
+                    return;
+                }
+                leader_seen_at = Instant::now();
+            } else if leader_seen_at.elapsed() >= LEADERLESS_MIN {
+                state
+                    .is_isolated_with_data
+                    .store(member.has_applied_own_join(), Ordering::Release);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = member.ended() => {}
+        () = matched => state.matched_leader.store(true, Ordering::Release),
+    }
+}
+
+/// A member is listed from `member add` on, or from a bootstrap that it missed. Authentication may be enabled between
+/// that entry and the member's first start.
+fn has_started(member: &ClusterMember) -> bool {
+    let info = &member.info;
+    info.instance != 0 || !info.client_urls.is_empty() || member.votes && !info.voter_to_be
+}

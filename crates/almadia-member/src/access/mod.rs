@@ -1,0 +1,219 @@
+//! Authorizes client requests, and hands out a view only together with that decision.
+//!
+//! [`authorize`] waits until the member knows the cluster's authentication state, and then checks the caller against
+//! the view that it returns. Commands are not checked here: the store does that when it applies them.
+//! `docs/internals/auth.md` has the rules.
+
+pub(crate) mod auth_state;
+pub(crate) mod leader_check;
+mod requirement;
+
+pub use requirement::Requirement;
+
+use crate::member::{Member, ReadError};
+use almadia_command::Actor;
+use almadia_store::{Refusal, View};
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// How recent the view that authorizes a request must be. Every level implies [`Freshness::Local`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Freshness {
+    /// The member knows the cluster's authentication state, but may lag.
+    Local,
+    /// The member has the leader's users and roles, if the leader responds. For requests that act on the member or
+    /// read something other than the view, and that must work without a quorum.
+    CurrentAuth,
+    /// The member shows no less than before its restart.
+    Serializable,
+    /// The view has everything that was acknowledged before the request.
+    Linearizable,
+}
+
+/// A member as [`authorize`] sees it.
+pub trait ViewSource: Sync {
+    /// See [`Member::view`].
+    fn view(&self) -> Arc<View>;
+    /// See [`Member::knows_auth_state`].
+    fn knows_auth_state(&self) -> bool;
+    /// See [`Member::wait_for_auth_state`].
+    fn wait_for_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
+    /// See [`Member::confirm_auth_state`].
+    fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
+    /// See [`Member::recovered`].
+    fn recovered(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
+    /// See [`Member::read_barrier`].
+    fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
+}
+
+/// The token or the certificate of a request.
+pub trait Credentials: Sync {
+    /// The error that the client receives.
+    type Error: From<Refusal> + From<ReadError> + Send;
+
+    /// The caller's user in `view`; `None` for an anonymous caller, and while authentication is disabled.
+    ///
+    /// # Errors
+    /// The credentials are invalid in `view`.
+    fn actor(&self, view: &View) -> Result<Option<Actor>, Self::Error>;
+
+    /// Whether credentials that failed with `error` may be valid in a newer view.
+    fn may_be_newer(_error: &Self::Error) -> bool {
+        false
+    }
+
+    /// Checks that an earlier result of [`Credentials::actor`] is still trusted in `view`.
+    ///
+    /// # Errors
+    /// The caller must authenticate again.
+    fn check_still_trusted(&self, _actor: &Actor, _view: &View) -> Result<(), Self::Error> {
+        Ok(())
+    }
+}
+
+/// Proves that a request was authorized. It holds no view, so a stream or a waiting request may keep it.
+#[derive(Clone, Debug)]
+pub struct Permit {
+    actor: Option<Actor>,
+}
+
+/// A view in which the caller meets a [`Requirement`].
+#[derive(Clone, Debug)]
+pub struct AuthorizedView {
+    view: Arc<View>,
+    permit: Permit,
+}
+
+/// Returns a view of this freshness in which the caller meets `requirement`.
+///
+/// # Errors
+/// The member has no such view in time, the credentials are invalid, or the caller lacks the permission.
+pub async fn authorize<C: Credentials>(
+    source: &impl ViewSource,
+    credentials: &C,
+    mut freshness: Freshness,
+    requirement: Requirement<'_>,
+) -> Result<AuthorizedView, C::Error> {
+    loop {
+        wait_until_fresh(source, freshness).await?;
+        let view = source.view();
+        match credentials.actor(&view) {
+            // Another member may have issued the token a moment ago.
+            Err(error) if C::may_be_newer(&error) && freshness != Freshness::Linearizable => {
+                freshness = Freshness::Linearizable;
+            }
+            actor => {
+                let permit = Permit { actor: actor? };
+                requirement.check(&view, permit.actor())?;
+                return Ok(AuthorizedView { view, permit });
+            }
+        }
+    }
+}
+
+/// Returns the current view without waiting, if the member knows that authentication is disabled.
+pub fn authorize_if_open(source: &impl ViewSource) -> Option<AuthorizedView> {
+    // In this order: a view from before the member knew may be the empty one.
+    let view = source.knows_auth_state().then(|| source.view())?;
+    let permit = Permit { actor: None };
+    (!view.auth().is_enabled()).then_some(AuthorizedView { view, permit })
+}
+
+impl Permit {
+    /// The caller's user when the request was authorized; `None` if authentication was disabled.
+    pub fn actor(&self) -> Option<&Actor> {
+        self.actor.as_ref()
+    }
+
+    /// Returns the current view, if the caller meets `requirement` in it. The user need not authenticate again, so a
+    /// stream outlives its token.
+    ///
+    /// # Errors
+    /// The caller lacks the permission now.
+    pub fn reauthorize<C: Credentials>(
+        &self,
+        source: &impl ViewSource,
+        credentials: &C,
+        requirement: Requirement<'_>,
+    ) -> Result<AuthorizedView, C::Error> {
+        let view = source.view();
+        let actor = match &self.actor {
+            Some(actor) => {
+                credentials.check_still_trusted(actor, &view)?;
+                let auth_revision = view.auth().revision();
+                Some(Actor {
+                    auth_revision,
+                    ..actor.clone()
+                })
+            }
+            // Authentication may have been enabled since.
+            None => credentials.actor(&view)?,
+        };
+        requirement.check(&view, actor.as_ref())?;
+        let permit = Self { actor };
+        Ok(AuthorizedView { view, permit })
+    }
+}
+
+impl AuthorizedView {
+    /// The proof of the authorization.
+    pub fn permit(&self) -> &Permit {
+        &self.permit
+    }
+
+    /// Releases the view, which must not be held across a long wait.
+    pub fn into_permit(self) -> Permit {
+        self.permit
+    }
+}
+
+impl Deref for AuthorizedView {
+    type Target = Arc<View>;
+
+    fn deref(&self) -> &Arc<View> {
+        &self.view
+    }
+}
+
+/// The rare waits are boxed, so that the future of every read does not contain them.
+async fn wait_until_fresh(source: &impl ViewSource, freshness: Freshness) -> Result<(), ReadError> {
+    match freshness {
+        Freshness::Linearizable => return source.read_barrier().await,
+        Freshness::Serializable => source.recovered().await?,
+        Freshness::Local | Freshness::CurrentAuth => {}
+    }
+    if !source.knows_auth_state() {
+        Box::pin(source.wait_for_auth_state()).await?;
+    }
+    if freshness == Freshness::CurrentAuth {
+        Box::pin(source.confirm_auth_state()).await?;
+    }
+    Ok(())
+}
+
+impl ViewSource for Member {
+    fn view(&self) -> Arc<View> {
+        Self::view(self)
+    }
+
+    fn knows_auth_state(&self) -> bool {
+        Self::knows_auth_state(self)
+    }
+
+    fn wait_for_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        Self::wait_for_auth_state(self)
+    }
+
+    fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        Self::confirm_auth_state(self)
+    }
+
+    fn recovered(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        Self::recovered(self)
+    }
+
+    fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
+        Self::read_barrier(self)
+    }
+}

@@ -1,0 +1,47 @@
+//! Defines what a request can require of its caller.
+
+use almadia_command::{Actor, Txn};
+use almadia_store::{Need, Refusal, View};
+
+/// The permissions that a request needs. An anonymous caller meets none while authentication is enabled.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Requirement<'a> {
+    /// One permission.
+    Need(Need<'a>),
+    /// Those of all compares and operations of a transaction.
+    Txn(&'a Txn),
+    /// Reading every key that is attached to any lease.
+    ReadAllLeases,
+    /// Being the user with this name, or having the role `root`.
+    UserOrRoot(&'a str),
+    /// Having the role with this name, or the role `root`.
+    RoleOrRoot(&'a str),
+}
+
+impl<'a> From<Need<'a>> for Requirement<'a> {
+    fn from(need: Need<'a>) -> Self {
+        Self::Need(need)
+    }
+}
+
+impl Requirement<'_> {
+    pub(super) fn check(self, view: &View, actor: Option<&Actor>) -> Result<(), Refusal> {
+        if !view.auth().is_enabled() {
+            return Ok(());
+        }
+        let user = || view.auth().user(&actor?.user);
+        match self {
+            Self::Need(need) => view.permits(actor, need),
+            Self::Txn(txn) => view.permits_txn(actor, txn),
+            Self::ReadAllLeases => {
+                view.permits(actor, Need::User)?;
+                let mut leases = view.leases().iter();
+                leases.try_for_each(|(lease, _)| view.permits(actor, Need::ReadLease(lease)))
+            }
+            Self::UserOrRoot(name) if actor.is_some_and(|actor| actor.user == name) => Ok(()),
+            Self::RoleOrRoot(role) if user().is_some_and(|user| user.has_role(role)) => Ok(()),
+            Self::UserOrRoot(_) | Self::RoleOrRoot(_) => view.permits(actor, Need::Root),
+        }
+    }
+}
