@@ -16,7 +16,7 @@ use almadia_command::AuthEnable;
 use login_throttle::LoginThrottle;
 use password::Passwords;
 use std::time::Duration;
-pub(crate) use token::{Tokens, now_ms};
+pub(crate) use token::{SECRET_USER, Tokens, now_ms};
 use tonic::Status;
 
 /// Bytes of the secret that tokens are signed with, as long as the code it makes.

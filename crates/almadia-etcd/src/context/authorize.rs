@@ -189,6 +189,19 @@ impl<B: Backend> Credentials for CallerCredentials<'_, B> {
         self.0.actor(self.1, view)
     }
 
+    fn check_still_trusted(&self, actor: &Actor, view: &View) -> Result<(), ApiError> {
+        let Self(shared, caller) = self;
+        if caller.has_token()
+            && shared
+                .access
+                .tokens
+                .is_distrusted(view.auth(), actor.auth_revision)
+        {
+            return Err(ApiError::InvalidToken);
+        }
+        Ok(())
+    }
+
     fn may_be_newer(error: &ApiError) -> bool {
         *error == ApiError::Auth(AuthRefusal::OldRevision)
     }

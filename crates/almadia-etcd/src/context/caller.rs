@@ -84,6 +84,10 @@ impl Caller {
         }
     }
 
+    pub(super) fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
     /// Whether the caller claims any identity.
     pub(crate) fn has_name(&self) -> bool {
         self.token.is_some() || self.certificate.is_some()

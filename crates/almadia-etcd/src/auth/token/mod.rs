@@ -7,10 +7,12 @@ mod jwt;
 #[cfg(test)]
 mod jwt_tests;
 mod keys;
+mod secret;
 mod seen;
 mod simple;
 
 pub use jwt::{Jwt, JwtError};
+pub(crate) use secret::SECRET_USER;
 
 use crate::error::ApiError;
 use almadia_command::Actor;
@@ -74,7 +76,7 @@ impl Tokens {
             until_ms: Some(now_ms.saturating_add(milliseconds(ttl))),
         };
         match &self.kind {
-            TokenKind::Simple { .. } => Ok(simple::seal(auth.token_secret(), &claims)),
+            TokenKind::Simple { .. } => Ok(simple::seal(&secret::signing_key(auth), &claims)),
             TokenKind::Jwt(jwt) => jwt.seal(&claims).ok_or(ApiError::VerifyOnly),
         }
     }
@@ -94,6 +96,13 @@ impl Tokens {
         }
     }
 
+    /// Whether a token that was verified at this auth revision may have been forged with a secret that is replaced now.
+    pub(crate) fn is_distrusted(&self, auth: &AuthTable, revision: u64) -> bool {
+        auth.is_enabled()
+            && matches!(self.kind, TokenKind::Simple { .. })
+            && secret::is_replaced_since(auth, revision)
+    }
+
     fn verify_simple(
         &self,
         auth: &AuthTable,
@@ -103,12 +112,12 @@ impl Tokens {
     ) -> Result<Actor, ApiError> {
         let seen = self.seen.renew(token, now_ms, ttl_ms);
         let is_new = seen.is_none();
-        let open = || simple::open(auth.token_secret(), token, now_ms).map(Arc::new);
+        let open = || simple::open(&secret::signing_key(auth), token, now_ms).map(Arc::new);
         let claims = seen.or_else(open).ok_or(ApiError::InvalidToken)?;
         if claims.revision > auth.revision() {
             return Err(ApiError::Auth(AuthRefusal::OldRevision));
         }
-        if !auth.honours(&claims.user, claims.revision) {
+        if !auth.honours(&claims.user, claims.revision) || secret::is_replaced_since(auth, claims.revision) {
             return Err(ApiError::InvalidToken);
         }
         let actor = Actor {

@@ -1,6 +1,7 @@
 //! Serves the Auth service: users, roles, permissions and logins.
 
 mod roles;
+mod token_secret;
 mod users;
 
 use crate::auth::draw_secret;

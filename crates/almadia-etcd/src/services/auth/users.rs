@@ -1,6 +1,7 @@
 //! Adds, lists and deletes users, and changes their passwords and roles.
 
-use crate::auth::base64;
+use super::token_secret;
+use crate::auth::{SECRET_USER, base64};
 use crate::backend::Backend;
 use crate::context::{Caller, Replied, Shared};
 use crate::error::ApiError;
@@ -19,6 +20,10 @@ pub(super) async fn add<B: Backend>(
     caller: Caller,
     request: pb::AuthUserAddRequest,
 ) -> Result<Replied<Plain<pb::AuthUserAddResponse>>, Status> {
+    let answer = |header| pb::AuthUserAddResponse { header };
+    if request.name == SECRET_USER {
+        return token_secret::replace(shared, &caller, answer).await;
+    }
     let len = request.encoded_len();
     let no_password = request.options.is_some_and(|options| options.no_password);
     let is_open = !no_password && request.password.is_empty() && request.hashed_password.is_empty();
@@ -34,7 +39,6 @@ pub(super) async fn add<B: Backend>(
         password_hash,
         no_password,
     });
-    let answer = |header| pb::AuthUserAddResponse { header };
     let replied = shared.change(&caller, kind, len, answer).await?;
     if is_open {
         tracing::warn!(
@@ -52,6 +56,10 @@ pub(super) async fn change_password<B: Backend>(
     caller: Caller,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<Replied<Plain<pb::AuthUserChangePasswordResponse>>, Status> {
+    let answer = |header| pb::AuthUserChangePasswordResponse { header };
+    if request.name == SECRET_USER {
+        return token_secret::replace(shared, &caller, answer).await;
+    }
     let len = request.encoded_len();
     let password_hash = if request.password.is_empty() && request.hashed_password.is_empty() {
         Bytes::new()
@@ -64,7 +72,6 @@ pub(super) async fn change_password<B: Backend>(
         name: request.name,
         password_hash,
     });
-    let answer = |header| pb::AuthUserChangePasswordResponse { header };
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
@@ -128,6 +135,9 @@ pub(super) async fn delete<B: Backend>(
     caller: Caller,
     request: pb::AuthUserDeleteRequest,
 ) -> Result<Replied<Plain<pb::AuthUserDeleteResponse>>, Status> {
+    if request.name == SECRET_USER {
+        token_secret::check_deletion(shared, &caller).await?;
+    }
     let len = request.encoded_len();
     let kind = AuthChangeKind::UserDelete(UserName { name: request.name });
     let answer = |header| pb::AuthUserDeleteResponse { header };

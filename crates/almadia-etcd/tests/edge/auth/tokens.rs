@@ -202,3 +202,32 @@ async fn logins_delay_no_request() {
         assert_eq!(login.await.unwrap(), number % 2 == 0);
     }
 }
+
+#[tokio::test]
+async fn replacing_the_secret_ends_all_tokens_and_keeps_authentication_enabled() {
+    let Guarded {
+        scene: _scene,
+        nobody,
+        mut root,
+        mut ann,
+    } = Guarded::new().await;
+    let name = "almadia-token-secret";
+    let add = pb::AuthUserAddRequest {
+        name: name.into(),
+        ..Default::default()
+    };
+    is_refused(ann.call::<()>("Auth/UserAdd", &add).await, DENIED);
+    for _ in 0..2 {
+        root.user_add(name, "chosen").await;
+        is_refused(ann.get("a").await, BAD_TOKEN);
+        is_refused(root.get("a").await, BAD_TOKEN);
+        is_refused(nobody.get("a").await, NO_USER);
+        assert!(nobody.login(name, "chosen").await.is_err());
+        root = nobody.login("root", "r").await.unwrap();
+        ann = nobody.login("ann", "a").await.unwrap();
+        ann.get("a").await.unwrap();
+    }
+    let delete = pb::AuthUserDeleteRequest { name: name.into() };
+    let deleted = root.call::<()>("Auth/UserDelete", &delete).await;
+    assert_eq!(deleted.unwrap_err().0, Code::FailedPrecondition);
+}

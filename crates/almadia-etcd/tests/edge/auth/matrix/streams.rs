@@ -6,7 +6,7 @@ use super::routes::{self, Level, Route, rpc};
 use super::transport::{next, open};
 use crate::auth::methods;
 use almadia_command::{AuthChangeKind, UserRole};
-use almadia_etcd::proto::{almadia_v1, v3electionpb};
+use almadia_etcd::proto::{almadia_v1, etcdserverpb as pb, v3electionpb};
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
@@ -116,4 +116,30 @@ async fn unread_streams_and_a_waiting_campaign_hold_no_view() {
     cluster.put("x", 1).await;
     sleep(Duration::from_secs(5)).await;
     assert_eq!(view.strong_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacing_the_secret_ends_streams_and_the_tokens_of_a_copy_of_the_store() {
+    let cluster = filled().await;
+    let tokens = cluster.enable().await;
+    // The same secret, at the auth revision that the replacement will make.
+    let copy = Cluster::start().await;
+    copy.enable().await;
+    copy.revoke().await;
+    let forged = copy.log_in("root").await;
+
+    let edge = cluster.edge(cluster.leader.id());
+    let add = pb::AuthUserAddRequest {
+        name: "almadia-token-secret".into(),
+        ..Default::default()
+    };
+    let add = rpc("etcdserverpb.Auth/UserAdd", add.encode_to_vec(), Level::Root);
+    check_ended_by(
+        &cluster,
+        Some(&tokens.root),
+        open(&edge, &add, Some(&tokens.root)),
+    )
+    .await;
+    let refused = open(&edge, &add, Some(&forged)).await.map(drop);
+    assert_eq!(refused.unwrap_err(), "etcdserver: invalid auth token");
 }

@@ -1,0 +1,54 @@
+//! Replaces the secret that signs tokens, while authentication stays enabled.
+
+use crate::auth::{SECRET_USER, draw_secret};
+use crate::backend::Backend;
+use crate::context::{Caller, Replied, Shared};
+use crate::proto::etcdserverpb as pb;
+use crate::transport::wire::Plain;
+use almadia_command::{AuthChangeKind, UserAdd, UserChangePassword, UserName};
+use almadia_member::access::Freshness;
+use almadia_store::Need;
+use tonic::Status;
+
+/// Stores new random bytes as the password hash of [`SECRET_USER`], which ends all simple tokens.
+pub(super) async fn replace<B: Backend, A>(
+    shared: &Shared<B>,
+    caller: &Caller,
+    answer: impl FnOnce(Option<pb::ResponseHeader>) -> A,
+) -> Result<Replied<Plain<A>>, Status> {
+    let view = shared
+        .authorize(caller, Freshness::Linearizable, Need::Root)
+        .await?;
+    let has_password = view.auth().user(SECRET_USER).map(|user| !user.has_no_password());
+    drop(view);
+    let (name, password_hash) = (SECRET_USER.to_owned(), draw_secret()?.token_secret);
+    if has_password == Some(false) {
+        // An earlier release has added it as an ordinary user, and the store would ignore a change of its password.
+        let delete = AuthChangeKind::UserDelete(UserName { name: name.clone() });
+        shared.change(caller, delete, 0, drop).await?;
+    }
+    let kind = match has_password {
+        Some(true) => AuthChangeKind::UserChangePassword(UserChangePassword { name, password_hash }),
+        _ => AuthChangeKind::UserAdd(UserAdd {
+            name,
+            password_hash,
+            no_password: false,
+        }),
+    };
+    let replied = shared.change(caller, kind, 0, answer).await?;
+    tracing::info!("replaced the secret that signs simple auth tokens");
+    Ok(replied)
+}
+
+/// Deleting [`SECRET_USER`] would make the first secret valid again. Enabling authentication draws a new one.
+pub(super) async fn check_deletion<B: Backend>(shared: &Shared<B>, caller: &Caller) -> Result<(), Status> {
+    let view = shared
+        .authorize(caller, Freshness::Linearizable, Need::Root)
+        .await?;
+    if view.auth().is_enabled() {
+        return Err(Status::failed_precondition(format!(
+            "almadia: user {SECRET_USER} holds the token secret, and cannot be deleted while authentication is enabled"
+        )));
+    }
+    Ok(())
+}
