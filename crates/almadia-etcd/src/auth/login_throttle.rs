@@ -1,12 +1,17 @@
 //! Slows down password guessing by limiting failed logins per user and per address.
 //!
 //! A refused login costs no hashing. The memory for failures is bounded; the oldest are forgotten first.
+//!
+//! Only different passwords count as guesses. A client that repeats an outdated password learns nothing by it, so it has
+//! a limit of its own and does not lock out the other clients at its address.
 
 use crate::error::ApiError;
 use almadia_metrics::Counter;
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Names and addresses remembered at most.
@@ -26,6 +31,15 @@ pub(crate) struct LoginThrottle {
     failures_max: u32,
     refused: Counter,
     recent: Mutex<BTreeMap<Key, Failures>>,
+    fingerprint_key: OnceLock<hmac::Key>,
+}
+
+/// One login.
+pub(crate) struct LoginAttempt<'a> {
+    user: &'a str,
+    address: Option<IpAddr>,
+    /// Equal for logins from one address that must have the same result.
+    fingerprint: [u8; 16],
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +47,8 @@ enum Key {
     Pair(String, Option<IpAddr>),
     Address(IpAddr),
     User(String),
+    /// The fingerprint of a login that has failed.
+    Repeated([u8; 16]),
 }
 
 /// Failures, each of which is forgiven with time.
@@ -48,35 +64,79 @@ impl LoginThrottle {
             failures_max,
             refused,
             recent: Mutex::default(),
+            fingerprint_key: OnceLock::new(),
         }
     }
 
-    /// Allows a password check for this user and address.
+    /// Describes a login. With another `stored_hash` it is a different one, because the password may have become right.
+    pub(crate) fn attempt<'a>(
+        &self,
+        user: &'a str,
+        address: Option<IpAddr>,
+        password: &str,
+        stored_hash: &[u8],
+    ) -> LoginAttempt<'a> {
+        let generate = || hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
+        let key = self
+            .fingerprint_key
+            .get_or_init(|| generate().expect("the system has randomness"));
+        let mut context = hmac::Context::with_key(key);
+        let address_text = address.map(|address| address.to_string()).unwrap_or_default();
+        for part in [
+            user.as_bytes(),
+            address_text.as_bytes(),
+            password.as_bytes(),
+            stored_hash,
+        ] {
+            context.update(&part.len().to_be_bytes());
+            context.update(part);
+        }
+        let fingerprint = *context
+            .sign()
+            .as_ref()
+            .first_chunk()
+            .expect("SHA-256 has 32 bytes");
+        LoginAttempt {
+            user,
+            address,
+            fingerprint,
+        }
+    }
+
+    /// Allows a password check.
     ///
     /// # Errors
-    /// Too many recent failures.
-    pub(crate) fn permit(&self, user: &str, address: Option<IpAddr>, now: Instant) -> Result<(), ApiError> {
+    /// Too many recent failures, or the password is known to be wrong.
+    pub(crate) fn permit(&self, attempt: &LoginAttempt<'_>, now: Instant) -> Result<(), ApiError> {
         if self.failures_max == 0 {
             return Ok(());
         }
-        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        for (key, max) in self.keys(user, address) {
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        for (key, max) in self.keys(attempt) {
             let count = recent.get(&key).map_or(0.0, |failures| failures.left(max, now));
             if count + 1.0 > f64::from(max) {
                 self.refused.inc();
                 return Err(ApiError::TooManyLogins);
             }
         }
+        if let Some(repeated) = recent.get_mut(&Key::Repeated(attempt.fingerprint)) {
+            repeated.add(self.failures_max, now);
+            return Err(ApiError::AuthenticationFailed);
+        }
         Ok(())
     }
 
     /// Notes a password that was wrong.
-    pub(crate) fn note_wrong(&self, user: &str, address: Option<IpAddr>, now: Instant) {
+    pub(crate) fn note_wrong(&self, attempt: &LoginAttempt<'_>, now: Instant) {
         if self.failures_max == 0 {
             return;
         }
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        for (key, max) in self.keys(user, address) {
+        // The same login was checked concurrently.
+        if recent.contains_key(&Key::Repeated(attempt.fingerprint)) {
+            return;
+        }
+        for (key, max) in self.keys(attempt) {
             if recent.len() >= REMEMBERED_MAX && !recent.contains_key(&key) {
                 forget(&mut recent, now);
             }
@@ -84,19 +144,18 @@ impl LoginThrottle {
                 count: 0.0,
                 since: now,
             });
-            // Failures that were checked concurrently lock a user out for no longer than sequential ones.
-            failures.count = (failures.left(max, now) + 1.0).min(f64::from(max));
-            failures.since = now;
+            failures.add(max, now);
         }
     }
 
-    fn keys(&self, user: &str, address: Option<IpAddr>) -> impl Iterator<Item = (Key, u32)> {
+    fn keys(&self, attempt: &LoginAttempt<'_>) -> impl Iterator<Item = (Key, u32)> {
         // Long made-up names must not fill the memory.
-        let user: String = user.chars().take(128).collect();
-        let max = self.failures_max;
+        let user: String = attempt.user.chars().take(128).collect();
+        let (address, max) = (attempt.address, self.failures_max);
         let by_address = address.map(|address| (Key::Address(address), max.saturating_mul(PER_ADDRESS)));
         [
             (Key::Pair(user.clone(), address), max),
+            (Key::Repeated(attempt.fingerprint), max),
             (Key::User(user), max.saturating_mul(PER_USER)),
         ]
         .into_iter()
@@ -105,6 +164,12 @@ impl LoginThrottle {
 }
 
 impl Failures {
+    fn add(&mut self, max: u32, now: Instant) {
+        // Failures that were checked concurrently lock a user out for no longer than sequential ones.
+        self.count = (self.left(max, now) + 1.0).min(f64::from(max));
+        self.since = now;
+    }
+
     /// Failures that still count: after a minute none of `max` does.
     fn left(&self, max: u32, now: Instant) -> f64 {
         let minutes = now.saturating_duration_since(self.since).as_secs_f64() / 60.0;
@@ -133,9 +198,21 @@ fn forget(recent: &mut BTreeMap<Key, Failures>, now: Instant) {
 mod tests {
     use super::*;
     use crate::metrics::Metrics;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     fn throttle(failures_max: u32) -> LoginThrottle {
         LoginThrottle::new(failures_max, Metrics::default().bounds.logins_refused)
+    }
+
+    /// A login with a password that was never tried.
+    fn guess(user: &str, address: Option<IpAddr>) -> LoginAttempt<'_> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let fingerprint = u128::from(NEXT.fetch_add(1, Ordering::Relaxed)).to_be_bytes();
+        LoginAttempt {
+            user,
+            address,
+            fingerprint,
+        }
     }
 
     /// Counts wrong passwords until one is refused unchecked.
@@ -147,9 +224,9 @@ mod tests {
     ) -> usize {
         (0..100_000)
             .find(|_| {
-                let refused = throttle.permit(user, address, now).is_err();
+                let refused = throttle.permit(&guess(user, address), now).is_err();
                 if !refused {
-                    throttle.note_wrong(user, address, now);
+                    throttle.note_wrong(&guess(user, address), now);
                 }
                 refused
             })
@@ -162,10 +239,13 @@ mod tests {
         let address = |last: u8| Some(IpAddr::from([10, 0, 0, last]));
         assert_eq!(wrong_until_refused(&throttle, "root", address(1), start), 10);
         assert!(
-            throttle.permit("root", address(2), start).is_ok(),
+            throttle.permit(&guess("root", address(2)), start).is_ok(),
             "from elsewhere"
         );
-        assert!(throttle.permit("ann", address(1), start).is_ok(), "another user");
+        assert!(
+            throttle.permit(&guess("ann", address(1)), start).is_ok(),
+            "another user"
+        );
         let later = start + Duration::from_secs(6);
         assert_eq!(
             wrong_until_refused(&throttle, "root", address(1), later),
@@ -183,14 +263,14 @@ mod tests {
         let address = Some(IpAddr::from([10, 0, 0, 1]));
         let names = (0..1000).take_while(|name| {
             let name = format!("user{name}");
-            throttle.note_wrong(&name, address, start);
-            throttle.permit(&name, address, start).is_ok()
+            throttle.note_wrong(&guess(&name, address), start);
+            throttle.permit(&guess(&name, address), start).is_ok()
         });
         assert_eq!(names.count(), 99);
         let from = |number: u32| Some(IpAddr::from(number.to_be_bytes()));
         let addresses = (1000..10_000).take_while(|number| {
-            throttle.note_wrong("root", from(*number), start);
-            throttle.permit("root", from(*number), start).is_ok()
+            throttle.note_wrong(&guess("root", from(*number)), start);
+            throttle.permit(&guess("root", from(*number)), start).is_ok()
         });
         assert_eq!(addresses.count(), 999);
     }
@@ -200,14 +280,13 @@ mod tests {
         let (throttle, start) = (throttle(10), Instant::now());
         for number in 0..40_000u32 {
             throttle.note_wrong(
-                &number.to_string(),
-                Some(IpAddr::from(number.to_be_bytes())),
+                &guess(&number.to_string(), Some(IpAddr::from(number.to_be_bytes()))),
                 start,
             );
         }
         assert!(throttle.recent.lock().unwrap().len() <= REMEMBERED_MAX);
         let off = super::tests::throttle(0);
-        off.note_wrong("root", None, start);
+        off.note_wrong(&guess("root", None), start);
         assert!(off.recent.lock().unwrap().is_empty());
     }
 }

@@ -40,15 +40,21 @@ impl<B: Backend> Shared<B> {
             return Err(ApiError::Auth(AuthRefusal::NotEnabled).into());
         }
         let throttle = &self.access.login_throttle;
-        let permit = || throttle.permit(name, caller.address(), Instant::now());
-        permit()?;
         let user = auth.user(name);
+        let hash = user.map(|user| user.password_hash().clone());
+        let attempt = throttle.attempt(
+            name,
+            caller.address(),
+            &password,
+            hash.as_deref().unwrap_or_default(),
+        );
+        let permit = || throttle.permit(&attempt, Instant::now());
+        permit()?;
         if user.is_some_and(|user| user.has_no_password()) {
             return Err(ApiError::NoPasswordUser.into());
         }
-        let hash = user.map(|user| user.password_hash().clone());
         if !self.access.passwords.verify(password, hash, permit).await? {
-            throttle.note_wrong(name, caller.address(), Instant::now());
+            throttle.note_wrong(&attempt, Instant::now());
             return Err(ApiError::AuthenticationFailed.into());
         }
         // Changes of others since must not end a JSON Web Token at once.

@@ -231,3 +231,27 @@ async fn replacing_the_secret_ends_all_tokens_and_keeps_authentication_enabled()
     let deleted = root.call::<()>("Auth/UserDelete", &delete).await;
     assert_eq!(deleted.unwrap_err().0, Code::FailedPrecondition);
 }
+
+#[tokio::test]
+async fn a_repeated_wrong_password_does_not_lock_out_its_address() {
+    let mut config = config();
+    config.auth.failed_logins_max = 3;
+    let Guarded {
+        scene: _scene,
+        nobody,
+        root,
+        ..
+    } = Guarded::with(config).await;
+    let stale = futures_util::future::join_all((0..50).map(|_| nobody.login("ann", "stale"))).await;
+    assert!(stale.iter().all(Result::is_err));
+    nobody.login("ann", "a").await.unwrap();
+    nobody.login("root", "r").await.unwrap();
+
+    let change = pb::AuthUserChangePasswordRequest {
+        name: "ann".into(),
+        password: "stale".into(),
+        ..Default::default()
+    };
+    root.change::<()>("UserChangePassword", change).await;
+    nobody.login("ann", "stale").await.unwrap();
+}

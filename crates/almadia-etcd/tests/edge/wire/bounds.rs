@@ -186,8 +186,8 @@ async fn wrong_passwords_are_looked_at_only_so_often() {
     let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
     enable_auth(&channel).await;
     let mut auth = AuthClient::new(channel);
-    for _ in 0..3 {
-        let wrong = refusal(auth.authenticate(login("root", "guess")).await);
+    for guess in ["one", "two", "three"] {
+        let wrong = refusal(auth.authenticate(login("root", guess)).await);
         assert_eq!(wrong, of(ApiError::AuthenticationFailed));
     }
     for password in ["guess", "root"] {

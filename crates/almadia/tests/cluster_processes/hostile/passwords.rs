@@ -36,8 +36,8 @@ async fn guessers() {
     let began = Instant::now();
     let attack = async {
         let mut guessing = JoinSet::new();
-        for channel in channels {
-            guessing.spawn(async move { guess_until_refused(channel, refusals).await });
+        for (guesser, channel) in channels.into_iter().enumerate() {
+            guessing.spawn(async move { guess_until_refused(guesser, channel, refusals).await });
         }
         let all = guessing.join_all().await;
         all.iter().fold(Guessed::default(), |sum, one| Guessed {
@@ -68,12 +68,12 @@ async fn guessers() {
 }
 
 /// Guesses until this many guesses were rejected.
-async fn guess_until_refused(channel: Channel, refusals: usize) -> Guessed {
+async fn guess_until_refused(guesser: usize, channel: Channel, refusals: usize) -> Guessed {
     let (mut auth, mut guessed) = (AuthClient::new(channel), Guessed::default());
     while guessed.refused < refusals {
         let login = AuthenticateRequest {
             name: "root".to_owned(),
-            password: format!("guess {}", guessed.looked_at),
+            password: format!("guess {guesser} {}", guessed.looked_at),
         };
         let refused = auth.authenticate(login).await.expect_err("it is wrong");
         match refused.code() {
