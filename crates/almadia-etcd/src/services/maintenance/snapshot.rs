@@ -33,6 +33,13 @@ const PIECES_WAITING_MAX: usize = 1;
 /// An export holds a view and a thread. It ends when its client reads nothing for this long.
 const EXPORT_STALL_MAX: Duration = Duration::from_secs(300);
 
+/// An export also ends when its client is [`EXPORT_STALL_MAX`] behind this rate, which bounds the age of its view.
+const EXPORT_BYTES_PER_SECOND_MIN: u32 = 256 * 1024;
+
+/// A backup holds only files, and may be as slow as `--max-rate` makes it. It ends when its client reads nothing for
+/// this long.
+const BACKUP_STALL_MAX: Duration = Duration::from_secs(3600);
+
 /// While an export is measured, an empty piece at this interval shows the client that the member works.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
@@ -156,20 +163,11 @@ async fn send(
     pieces: &Pieces,
     check_access: impl Fn() -> Result<(), ApiError>,
 ) -> Result<(), Status> {
-    let stall_max = if matches!(source, Source::Export(_)) {
-        EXPORT_STALL_MAX
-    } else {
-        Duration::MAX
-    };
-    let send = |blob, remaining_bytes| async move {
-        let response = pb::SnapshotResponse {
-            header: None,
-            remaining_bytes,
-            blob,
-            version: version.to_owned(),
-        };
-        let sent = pieces.send_timeout(Ok(Plain(response)), stall_max).await;
-        sent.map_err(|_| Status::deadline_exceeded("the client has stopped reading the snapshot"))
+    let is_export = matches!(source, Source::Export(_));
+    let mut sender = PieceSender {
+        pieces,
+        version,
+        export_allowance: is_export.then_some(EXPORT_STALL_MAX),
     };
     let mut digest = Context::new(&SHA256);
     loop {
@@ -177,12 +175,45 @@ async fn send(
         check_access()?;
         digest.update(&chunk);
         while chunk.len() > PIECE_BYTES {
-            send(chunk.split_to(PIECE_BYTES), remaining + chunk.len() as u64).await?;
+            sender
+                .send(chunk.split_to(PIECE_BYTES), remaining + chunk.len() as u64)
+                .await?;
         }
-        send(chunk, remaining).await?;
+        sender.send(chunk, remaining).await?;
         if remaining == 0 {
-            return send(Bytes::copy_from_slice(digest.finish().as_ref()), 0).await;
+            return sender
+                .send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
+                .await;
         }
+    }
+}
+
+/// Sends pieces, and gives up on a client that is too slow.
+struct PieceSender<'a> {
+    pieces: &'a Pieces,
+    version: &'a str,
+    /// The time that an export may still wait for its client; `None` for a backup.
+    export_allowance: Option<Duration>,
+}
+
+impl PieceSender<'_> {
+    async fn send(&mut self, blob: Bytes, remaining_bytes: u64) -> Result<(), Status> {
+        let earned = Duration::from_secs(blob.len() as u64) / EXPORT_BYTES_PER_SECOND_MIN;
+        let response = pb::SnapshotResponse {
+            header: None,
+            remaining_bytes,
+            blob,
+            version: self.version.to_owned(),
+        };
+        let wait_max = self
+            .export_allowance
+            .map_or(BACKUP_STALL_MAX, |left| left.min(EXPORT_STALL_MAX));
+        let started_at = tokio::time::Instant::now();
+        let sent = self.pieces.send_timeout(Ok(Plain(response)), wait_max).await;
+        if let Some(left) = &mut self.export_allowance {
+            *left = left.saturating_sub(started_at.elapsed()) + earned;
+        }
+        sent.map_err(|_| Status::deadline_exceeded("the client has stopped reading the snapshot, or reads too slowly; use 'almadia snapshot save' on a slow link"))
     }
 }
 
@@ -209,5 +240,40 @@ impl<F: FnMut(&[u8]) -> io::Result<()>> Write for WriteWith<F> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a client that reads one piece in each interval receives 5000 of them.
+    async fn completes(is_export: bool, interval: Duration) -> bool {
+        let (tx, mut rx) = mpsc::channel(PIECES_WAITING_MAX);
+        tokio::spawn(async move {
+            while rx.recv().await.is_some() {
+                tokio::time::sleep(interval).await;
+            }
+        });
+        let mut sender = PieceSender {
+            pieces: &tx,
+            version: "",
+            export_allowance: is_export.then_some(EXPORT_STALL_MAX),
+        };
+        let piece = Bytes::from(vec![0; PIECE_BYTES]);
+        for _ in 0..5000 {
+            if sender.send(piece.clone(), 1).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_export_has_a_minimum_rate() {
+        assert!(completes(true, Duration::from_millis(120)).await);
+        assert!(!completes(true, Duration::from_secs(1)).await);
+        assert!(completes(false, Duration::from_secs(600)).await);
+        assert!(!completes(false, 2 * BACKUP_STALL_MAX).await);
     }
 }
