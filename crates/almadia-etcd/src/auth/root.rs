@@ -6,6 +6,7 @@ use crate::backend::Backend;
 use almadia_command::{
     AuthChange, AuthChangeKind, AuthEnable, Command, Kind, UserAdd, UserChangePassword, UserRole,
 };
+use almadia_store::View;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -50,9 +51,21 @@ impl RootPassword {
 
     /// Returns once this member has access control enabled. It changes nothing in a cluster that has it already.
     pub async fn enforce(&self, backend: &impl Backend) {
-        let is_enabled = || backend.view().auth().is_enabled();
-        while !is_enabled() {
-            if backend.read_barrier().await.is_ok() && !is_enabled() {
+        self.enforce_if(backend, |_| true).await;
+    }
+
+    /// Like [`RootPassword::enforce`], but leaves a store open that has been used: its clients may have no password.
+    pub async fn enforce_if_new(&self, backend: &impl Backend) {
+        self.enforce_if(backend, is_new).await;
+    }
+
+    async fn enforce_if(&self, backend: &impl Backend, applies: fn(&View) -> bool) {
+        let is_due = || {
+            let view = backend.view();
+            !view.auth().is_enabled() && applies(&view)
+        };
+        while is_due() {
+            if backend.read_barrier().await.is_ok() && is_due() {
                 self.propose(backend).await;
             }
             tokio::time::sleep(PAUSE).await;
@@ -85,6 +98,12 @@ impl RootPassword {
             }
         }
     }
+}
+
+/// Whether no key was ever written and authentication was never enabled. Users do not count, because a member may have
+/// stopped after adding root.
+fn is_new(view: &View) -> bool {
+    view.revision().get() <= 1 && view.auth().token_secret().is_empty() && !view.has_import()
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod ordinals;
 mod read_replica;
 #[cfg(test)]
 mod reference;
+mod root_password;
 mod run;
 mod suggestion;
 mod table;
@@ -29,15 +30,17 @@ mod tests;
 mod tls;
 mod typed;
 mod values;
+mod variables;
 mod yaml;
 
-use almadia_etcd::RootPassword;
 use almadia_server::config::ApiObject;
 pub use config::Settings;
 use config::Startup;
 pub use flags::{Flags, called_as_etcd, version_as_etcd, with_two_dashes};
 pub use log::{LogFormat, LogOutput};
+use root_password::RootSetting;
 use values::Values;
+use variables::environment;
 
 /// Invalid settings: one line that names the setting and the allowed values. The process exits with code 2.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,32 +66,20 @@ pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
 }
 
 /// The password stays out of [`Settings`], which may be printed.
-fn load_for_start(flags: &Flags) -> Result<(Settings, Startup, Option<RootPassword>), ConfigError> {
+fn load_for_start(flags: &Flags) -> Result<(Settings, Startup, Option<RootSetting>), ConfigError> {
     let mut values = Values::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
     values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
     let (mut settings, startup) = Settings::check(&values)?;
     settings.read_keys(|path| std::fs::read(path))?;
-    let password = values.text("root-password-file").map(|path| {
-        let content = std::fs::read(path).map_err(|error| error.to_string())?;
-        RootPassword::read(&content, settings.edge.auth.bcrypt_cost)
-    });
-    // Without the path: it may be the password, given by mistake.
-    let password = password
-        .transpose()
-        .map_err(|reason| ConfigError::new(format!("--root-password-file: {reason}")))?;
+    variables::check_encoding(&mut settings.warnings)?;
+    let bcrypt_cost = settings.edge.auth.bcrypt_cost;
+    let password = RootSetting::load(&values, &environment(), bcrypt_cost, &mut settings.warnings)?;
     Ok((settings, startup, password))
 }
 
 /// An object in the namespace of this process's pod.
 pub(crate) fn object_beside_pod(name: &str) -> Result<ApiObject, &'static str> {
     values::Pod::of(&environment()).object(name)
-}
-
-fn environment() -> Vec<(String, String)> {
-    let text = |text: std::ffi::OsString| text.into_string().ok();
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((text(name)?, text(value)?)))
-        .collect()
 }
 
 /// Runs a member until it must stop; the exit code is 2 when the settings are invalid.

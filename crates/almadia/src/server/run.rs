@@ -7,10 +7,11 @@ use super::data_dir;
 use super::faults::{Switch, tell_of_cuts};
 use super::log;
 use super::metrics::ProcessMetrics;
+use super::root_password::RootSetting;
 use super::{Flags, Settings};
 use almadia_etcd::proto::almadia_v1::Quota;
 use almadia_etcd::quota_preset;
-use almadia_etcd::{CertificateName, Connection, Limits, ReadError, RootPassword, Served};
+use almadia_etcd::{CertificateName, Connection, Limits, ReadError, Served};
 use almadia_member::Member;
 use almadia_server::clients::{ClientListener, Entrance};
 use almadia_server::config::CheckedConfig;
@@ -87,7 +88,7 @@ async fn serve(
     starting: Starting,
     edge: almadia_etcd::Config,
     fault_injection: bool,
-    root: Option<RootPassword>,
+    root: Option<RootSetting>,
     initial_quotas: Option<Vec<Quota>>,
 ) {
     let Starting {
@@ -105,7 +106,7 @@ async fn serve(
             return std::future::pending().await;
         };
         if let Some(root) = root {
-            progress.waits_for("a leader, in order to enable authentication (--root-password-file)");
+            progress.waits_for(root.waits_for());
             root.enforce(&member).await;
         }
         config.sources.0.push(Arc::new(ProcessMetrics {

@@ -9,8 +9,8 @@ use super::table;
 const SHORT_LEN: usize = 8;
 
 /// Words in the names of settings that restrict access.
-const SAFETY: [&str; 10] = [
-    "tls", "cert", "auth", "crl", "trusted", "secur", "cipher", "allowed", "ca-file", "key-file",
+const SAFETY: [&str; 11] = [
+    "tls", "cert", "auth", "crl", "trusted", "secur", "cipher", "allowed", "ca-file", "key-file", "passw",
 ];
 
 /// Whether a setting with this name restricts access or encrypts.

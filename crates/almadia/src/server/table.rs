@@ -15,10 +15,30 @@ pub struct Setting {
     /// A switch works without a value (`--pre-vote`, `--pre-vote=false`); for other settings the help shows this word.
     pub value: Value,
     pub treatment: Treatment,
+    pub prefix: Prefix,
     /// The help text; empty for settings that are accepted only for compatibility with etcd.
     pub help: &'static str,
     /// The default as the help states it; empty if there is none.
     pub default: &'static str,
+}
+
+/// The prefix of a setting's environment variable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Prefix {
+    /// For a setting that etcd has.
+    Etcd,
+    /// For all others.
+    Almadia,
+}
+
+impl Prefix {
+    /// Without the underscore.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Etcd => "ETCD",
+            Self::Almadia => "ALMADIA",
+        }
+    }
 }
 
 /// The kind of value.
@@ -42,13 +62,14 @@ pub enum Treatment {
 }
 
 impl Setting {
+    /// Whether a variable with this prefix sets it.
+    pub fn has_prefix(&self, prefix: Prefix) -> bool {
+        prefix == self.prefix || FORMERLY_ETCD_PREFIX.contains(&self.name)
+    }
+
     /// The environment variable: etcd's for etcd's settings, `ALMADIA_…` for our own.
     pub fn environment(&self) -> String {
-        let prefix = if OWN.contains(&self.name) {
-            "ALMADIA"
-        } else {
-            "ETCD"
-        };
+        let prefix = self.prefix.text();
         format!("{prefix}_{}", self.name.to_uppercase().replace('-', "_"))
     }
 }
@@ -70,39 +91,8 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 /// Names of earlier releases, each with the current one.
 pub const RENAMED: &[(&str, &str)] = &[("wished-size", "target-size")];
 
-/// Settings that etcd does not have.
-const OWN: &[&str] = &[
-    "group",
-    "peer-domain",
-    "peer-pattern",
-    "peer-port",
-    "cluster-size",
-    "target-size",
-    "unattended-admission",
-    "leader-label",
-    "leader-priority",
-    "max-cluster-version",
-    "max-batch-delay",
-    "discovery-srv-resolver",
-    "force-new-cluster-from",
-    "max-client-connections",
-    "client-header-timeout",
-    "client-body-timeout",
-    "client-idle-timeout",
-    "max-cancelled-requests",
-    "max-unfinished-bytes",
-    "max-answer-bytes",
-    "max-watches",
-    "max-watches-per-stream",
-    "max-leases",
-    "max-failed-logins",
-    "memory-budget-bytes",
-    "initial-quota-preset",
-    "root-password-file",
-    "enable-console",
-    "enable-fault-injection",
-    "slow-request-threshold",
-];
+/// Almadia's own settings that an earlier release read with etcd's prefix, which still works.
+const FORMERLY_ETCD_PREFIX: &[&str] = &["read-replica"];
 
 #[cfg(test)]
 mod tests {

@@ -492,7 +492,7 @@ fn the_environment_stands_in_for_flags_and_flags_win() {
     );
     assert_eq!(
         config.warnings[1],
-        "ignoring unrecognized environment variables: ETCD_SURPRISE"
+        "ignoring unrecognized environment variables: ETCD_SURPRISE, ALMADIA_OTHER"
     );
     let error = load_all("", &[("ETCD_LOG_LEVEL", "loud")], "")
         .expect_err("bad level")

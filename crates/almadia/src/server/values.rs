@@ -7,16 +7,13 @@ use super::ConfigError;
 use super::file::{self, Entry};
 use super::suggestion::{self, concerns_safety};
 use super::table::{self, Setting, Value};
+use super::variables::{self, is_of_a_service};
 use almadia_client::read;
 use almadia_server::config::ApiObject;
 use std::collections::BTreeMap;
 
 /// An unknown name in the file counts as a typing mistake if it is at most this many changes from a known one.
 const FILE_TYPOS_MAX: usize = 2;
-
-/// The same for the environment, which others set too: Bitnami's image has an `ETCD_CONF_FILE` of its own, two changes from
-/// `ETCD_CONFIG_FILE`.
-const ENVIRONMENT_TYPOS_MAX: usize = 1;
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,7 +116,10 @@ impl Values {
         }
         let path = values.text("config-file").filter(|path| !path.is_empty());
         let Some(path) = path.map(str::to_owned) else {
-            values.judge_unknown_variables(&unknown)?;
+            for (key, _) in unknown.iter().filter(|(_, text)| !says_no(text)) {
+                variables::check_unknown(key, |name| values.text(name).is_some())?;
+            }
+            values.warn_of_unknown(&unknown);
             return Ok(values);
         };
         let wrong = |reason: String| ConfigError::new(format!("--config-file {path}: {reason}"));
@@ -144,6 +144,7 @@ impl Values {
             );
             from_file.warnings.push(message);
         }
+        from_file.warn_of_unknown(&unknown);
         Ok(from_file)
     }
 
@@ -200,46 +201,28 @@ impl Values {
         self.check_switch(setting.name)
     }
 
-    /// Adds the variables that are settings; returns the others with etcd's prefix.
+    /// Adds the variables that are settings; returns the unexpected ones with either prefix.
     fn take_environment<'a>(&mut self, environment: &'a [(String, String)]) -> Vec<(&'a str, &'a str)> {
         let mut unknown = Vec::new();
         // An empty variable counts as not set, as in etcd.
         for (key, text) in environment.iter().filter(|(_, text)| !text.is_empty()) {
-            let Some((prefix, name)) = key
-                .split_once('_')
-                .filter(|(prefix, _)| matches!(*prefix, "ETCD" | "ALMADIA"))
-            else {
+            let Some((prefix, name)) = variables::split(key) else {
                 continue;
             };
-            let setting = table::find(&name.to_lowercase().replace('_', "-"));
-            let setting = setting.filter(|setting| setting.environment().starts_with(prefix));
+            let setting = table::find(&name).filter(|setting| setting.has_prefix(prefix));
             match setting.filter(|_| !is_of_a_service(key, text)) {
                 // The current name wins over an earlier one.
                 Some(setting) if self.text(setting.name).is_some() && *key != setting.environment() => {}
                 Some(setting) => self.put(setting.name, text.clone(), Place::Environment),
-                // Unknown names with our own prefix may belong to the client commands and the tests.
-                None if prefix == "ETCD" => unknown.push((key.as_str(), text.as_str())),
-                None => {}
+                None if variables::is_expected(prefix, key, text) => {}
+                None => unknown.push((key.as_str(), text.as_str())),
             }
         }
         unknown
     }
 
-    /// Warns about variables without effect, as etcd does: Kubernetes and images set their own next to etcd's. An error only for a
-    /// probable typing mistake in a setting that restricts access, unless that setting is there too.
-    fn judge_unknown_variables(&mut self, unknown: &[(&str, &str)]) -> Result<(), ConfigError> {
-        for (key, text) in unknown {
-            let name = key.trim_start_matches("ETCD_").to_lowercase().replace('_', "-");
-            let meant = suggestion::meant(&name, ENVIRONMENT_TYPOS_MAX)
-                .filter(|meant| concerns_safety(meant) && self.text(meant).is_none() && !says_no(text))
-                .and_then(table::find);
-            if let Some(meant) = meant {
-                return Err(ConfigError::new(format!(
-                    "unknown environment variable {key}; did you mean {}?",
-                    meant.environment()
-                )));
-            }
-        }
+    /// Warns about variables without effect, as etcd does.
+    fn warn_of_unknown(&mut self, unknown: &[(&str, &str)]) {
         if !unknown.is_empty() {
             let keys: Vec<&str> = unknown.iter().map(|(key, _)| *key).collect();
             self.warnings.push(format!(
@@ -247,7 +230,6 @@ impl Values {
                 keys.join(", ")
             ));
         }
-        Ok(())
     }
 
     fn put(&mut self, name: &'static str, text: String, place: Place) {
@@ -296,9 +278,4 @@ pub fn asks_for_nothing(setting: &Setting, text: &str) -> bool {
 
 fn says_no(text: &str) -> bool {
     text.is_empty() || read::boolean(text) == Ok(false)
-}
-
-/// Whether Kubernetes made this variable for a Service, like `ETCD_PEER_PORT=tcp://10.0.0.1:2380` for one named `etcd-peer`.
-fn is_of_a_service(key: &str, text: &str) -> bool {
-    key.ends_with("_PORT") && text.contains("://")
 }

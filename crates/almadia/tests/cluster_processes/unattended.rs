@@ -104,3 +104,38 @@ fn only_the_first_member_of_an_empty_set_restores_the_newest_backup() {
     assert!(in_set("a-0", &[]).contains("has data"));
     assert!(failed(&run(&deployment, &restore)).contains("is not empty"));
 }
+
+fn start_with_variable(deployment: &mut Deployment, name: &str, value: &str) {
+    for ordinal in 0..deployment.urls.len() {
+        let mut command = deployment.cluster.command(ordinal);
+        command.env(name, value);
+        deployment.cluster.start_as(ordinal, command).unwrap();
+    }
+}
+
+#[test]
+fn the_root_password_variables_protect_a_new_store() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "s3cret\n").unwrap();
+    for (members, name, value) in [
+        (3, "ETCD_ROOT_PASSWORD", "s3cret"),
+        (1, "ETCD_ROOT_PASSWORD_FILE", file.path().to_str().unwrap()),
+    ] {
+        let mut deployment = Deployment::planned(members);
+        start_with_variable(&mut deployment, name, value);
+        assert!(failed(&run(&deployment, "get k")).contains("user name is empty"));
+        succeeded(&run(&deployment, "get k --user=root:s3cret --count-only"));
+    }
+}
+
+#[tokio::test]
+async fn the_root_password_variable_reports_an_existing_open_store() {
+    let mut deployment = Deployment::planned(1);
+    deployment.cluster.start_all().unwrap();
+    succeeded(&run(&deployment, "put k v"));
+    deployment.cluster.kill_all();
+    start_with_variable(&mut deployment, "ETCD_ROOT_PASSWORD", "s3cret");
+    let log = deployment.says(0, "ETCD_ROOT_PASSWORD is set, but authentication is DISABLED");
+    assert!(!log.await.contains("s3cret"));
+    succeeded(&run(&deployment, "get k"));
+}

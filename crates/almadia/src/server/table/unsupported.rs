@@ -1,6 +1,6 @@
 //! Lists the etcd settings that Almadia ignores or rejects, each with the reason.
 
-use super::{Setting, Treatment, Value};
+use super::{Prefix, Setting, Treatment, Value};
 
 const NO_DISCOVERY: &str = "the discovery service is not supported; use --initial-cluster or --discovery-srv";
 const OTHER_STORE: &str = "specific to etcd's storage engine";
@@ -17,6 +17,7 @@ const fn ignored(name: &'static str, reason: &'static str) -> Setting {
         name,
         value: Value::Text("VALUE"),
         treatment: Treatment::Ignored(reason),
+        prefix: Prefix::Etcd,
         help: "",
         default: "",
     }
@@ -27,6 +28,7 @@ const fn ignored_switch(name: &'static str, reason: &'static str) -> Setting {
         name,
         value: Value::Switch,
         treatment: Treatment::Ignored(reason),
+        prefix: Prefix::Etcd,
         help: "",
         default: "",
     }
@@ -37,6 +39,7 @@ const fn refused(name: &'static str, reason: &'static str) -> Setting {
         name,
         value: Value::Text("VALUE"),
         treatment: Treatment::Refused(reason),
+        prefix: Prefix::Etcd,
         help: "",
         default: "",
     }

@@ -1,0 +1,83 @@
+//! Enables authentication at startup, for `--root-password-file` and the variables of Bitnami's image.
+
+use super::ConfigError;
+use super::values::Values;
+use almadia_etcd::RootPassword;
+use almadia_member::Member;
+
+const FLAG: &str = "--root-password-file";
+const FILE_VARIABLE: &str = "ETCD_ROOT_PASSWORD_FILE";
+
+/// They are not in the table of settings, whose values may be printed. The first one wins, as in Bitnami's image.
+pub(super) const VARIABLES: [&str; 2] = [FILE_VARIABLE, "ETCD_ROOT_PASSWORD"];
+
+/// The hashed password, and the setting that it comes from.
+pub(super) struct RootSetting {
+    source: &'static str,
+    password: RootPassword,
+}
+
+impl RootSetting {
+    /// The variables also count beside a config file, because the image's entry point reads them, not etcd.
+    pub(super) fn load(
+        values: &Values,
+        environment: &[(String, String)],
+        bcrypt_cost: u32,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<Self>, ConfigError> {
+        let variables = VARIABLES.into_iter().filter_map(|name| {
+            let (_, text) = environment
+                .iter()
+                .find(|(key, text)| key == name && !text.is_empty())?;
+            Some((name, text.as_str()))
+        });
+        let flag = values.text("root-password-file").map(|path| (FLAG, path));
+        let mut given = flag.into_iter().chain(variables);
+        let Some((source, text)) = given.next() else {
+            return Ok(None);
+        };
+        warnings.extend(given.map(|(other, _)| format!("ignoring {other} because {source} is set")));
+        let content = match source {
+            FLAG | FILE_VARIABLE => std::fs::read(text).map_err(|error| error.to_string()),
+            _ => Ok(text.into()),
+        };
+        // Without the path: it may be the password, given by mistake.
+        let password = content
+            .and_then(|content| RootPassword::read(&content, bcrypt_cost))
+            .map_err(|reason| ConfigError::new(format!("{source}: {reason}")))?;
+        Ok(Some(Self { source, password }))
+    }
+
+    /// What the member waits for during [`RootSetting::enforce`].
+    pub(super) fn waits_for(&self) -> &'static str {
+        match self.source {
+            FLAG => "a leader, in order to enable authentication (--root-password-file)",
+            _ => "a leader, in order to enable authentication (ETCD_ROOT_PASSWORD)",
+        }
+    }
+
+    /// Returns when the member may serve clients.
+    pub(super) async fn enforce(self, member: &Member) {
+        if self.source == FLAG {
+            return self.password.enforce(member).await;
+        }
+        self.password.enforce_if_new(member).await;
+        let member = member.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = report_if_open(&member, self.source) => {}
+                _ = member.ended() => {}
+            }
+        });
+    }
+}
+
+async fn report_if_open(member: &Member, source: &str) {
+    while member.wait_for_auth_state().await.is_err() {}
+    if !member.view().auth().is_enabled() {
+        tracing::error!(
+            "{source} is set, but authentication is DISABLED and every client has full access: the variable protects \
+             only a new store. Run 'almadia user add root' and 'almadia auth enable', or start with {FLAG}"
+        );
+    }
+}
