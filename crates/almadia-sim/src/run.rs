@@ -274,6 +274,9 @@ impl Run {
                 _ => {}
             }
         }
+        if let Some(text) = self.clients.breach() {
+            self.fail("permission", text);
+        }
         for text in crate::panics::take() {
             self.fail("no panic", text);
         }

@@ -1,6 +1,6 @@
 //! Changes users, roles and permissions, so that members are compared with these tables filled.
 //!
-//! Permissions are never enabled: that would need tokens, which the edge's own tests have.
+//! It takes part only in runs without authentication.
 
 use super::Common;
 use crate::chance::Chance;

@@ -3,8 +3,10 @@
 //! Few keys and busy compaction are what make bugs show (what etcd's robustness tests found); so there are ten keys.
 
 mod admin;
+pub(crate) mod authentication;
 pub mod call;
 mod holder;
+mod intruder;
 mod locker;
 mod quota_admin;
 mod reader;
@@ -22,8 +24,8 @@ use crate::world::World;
 use crate::world::directory::{Directory, Entry};
 use crate::world::net::Net;
 use recorder::Recorder;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -127,6 +129,9 @@ struct Common {
     machines: usize,
     manner: Manner,
     has_quotas: bool,
+    has_authentication: bool,
+    /// The first request that was served without permission.
+    breach: Arc<OnceLock<String>>,
     stops: Arc<AtomicBool>,
     /// The newest revision that any client has seen.
     newest: Arc<AtomicI64>,
@@ -154,6 +159,8 @@ impl Clients {
             machines: world.hosts.len(),
             manner,
             has_quotas: quota_admin::is_in_run(seed),
+            has_authentication: authentication::is_in_run(seed),
+            breach: Arc::default(),
             stops: Arc::default(),
             newest: Arc::new(AtomicI64::new(1)),
             compacted: Arc::default(),
@@ -181,7 +188,10 @@ impl Clients {
         });
         let mut tasks: Vec<_> = callers.chain(watchers).chain(holders).chain(readers).collect();
         tasks.extend(lockers);
-        if manner.has_admin {
+        // With authentication, constant changes of users would make writes on slow disks fail as outdated.
+        if common.has_authentication {
+            tasks.push(runtime.spawn(intruder::run(common.clone(), Chance::new(seed, "intruder"))));
+        } else if manner.has_admin {
             tasks.push(runtime.spawn(admin::administer(common.clone(), Chance::new(seed, "admin"))));
         }
         if common.has_quotas {
@@ -207,6 +217,11 @@ impl Clients {
     /// How long each of them waits for an answer.
     pub fn patience(&self) -> Duration {
         self.common.manner.patience
+    }
+
+    /// The first request that was served without permission.
+    pub(crate) fn breach(&self) -> Option<String> {
+        self.common.breach.get().cloned()
     }
 
     /// The record of their calls.
@@ -256,7 +271,8 @@ impl Common {
     }
 
     /// Sends a command to one machine without recording it in the history. Its log entry is checked all the same.
-    async fn beside(&self, machine: usize, command: almadia_command::Entry) {
+    async fn beside(&self, machine: usize, mut command: almadia_command::Entry) {
+        command.command.actor = self.has_authentication.then(authentication::root_actor);
         let invoked_us = self.now_us();
         sleep(self.net.client_delay()).await;
         let Some(entry) = self.directory.get(machine) else {
@@ -288,9 +304,10 @@ impl Common {
             Some((under_way, entry)) => {
                 let request = request.clone();
                 let process = entry.process.clone();
+                let user = self.has_authentication.then_some(authentication::ROOT);
                 let served = process.spawn(async move {
                     let _under_way = under_way;
-                    serve::serve_as(client, entry, request).await
+                    serve::serve_as(client, user, entry, request).await
                 });
                 match timeout(self.manner.patience, served).await {
                     Ok(Ok(answer)) => answer,

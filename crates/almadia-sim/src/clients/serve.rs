@@ -36,13 +36,18 @@ pub fn edge(member: &Member) -> Edge<Member> {
 
 /// Carries a request out at a member.
 pub async fn serve(entry: Entry, request: Request) -> (Outcome, Option<Applied>) {
-    serve_as(0, entry, request).await
+    serve_as(0, None, entry, request).await
 }
 
 /// Like [`serve`], for a client with a connection, an address and a certificate of its own. These make it an author, and give it a
-/// share in the scheduler.
-pub(super) async fn serve_as(client: u64, entry: Entry, request: Request) -> (Outcome, Option<Applied>) {
-    let name = format!("client {client}");
+/// share in the scheduler. With a `user`, the certificate has that name.
+pub(super) async fn serve_as(
+    client: u64,
+    user: Option<&str>,
+    entry: Entry,
+    request: Request,
+) -> (Outcome, Option<Applied>) {
+    let name = user.map_or_else(|| format!("client {client}"), str::to_owned);
     let address = SocketAddr::from(([10, 0, 0, 1], client as u16));
     let author = Author::client("", &name, &address.to_string()).encode_bytes();
     let connection = ClientConnection::new(client, Some(address));

@@ -1,6 +1,7 @@
 //! Watches keys, and watches again when its stream ends.
 
 use super::Common;
+use super::authentication::{ROOT, connect};
 use super::call::WatchStream;
 use crate::chance::Chance;
 use crate::history::{EventExt, FilterType, Received, Watch, WatchCreateRequest, WatchResponse};
@@ -218,7 +219,7 @@ async fn stream(
     give: mpsc::Sender<WatchResponse>,
     asks: Asks,
 ) {
-    let Ok(mut stream) = WatchStream::open(edge, request).await else {
+    let Ok(mut stream) = WatchStream::open(connect(edge, Some(ROOT)), request).await else {
         return;
     };
     let mut next_ask = Instant::now();

@@ -5,6 +5,7 @@
 use super::commit::Committed;
 use super::log_matching::Slots;
 use super::state::{Reference, content_of};
+use crate::clients::authentication::as_if_disabled;
 use crate::clients::recorder::{Acknowledged, Recorded};
 use almadia_command::{Kind, MemberId, Proposal};
 use almadia_wal::EntryKind;
@@ -39,7 +40,7 @@ fn is_there(
     }
     let entry = slots.entry(index, term);
     let entry = entry.ok_or_else(|| format!("entry {index} of term {term} was never seen"))?;
-    let mut content = content_of(entry)?;
+    let mut content = as_if_disabled(content_of(entry)?);
     content.time_ms = 0;
     if content.encode_bytes() != applied.command {
         return Err(format!(
@@ -105,11 +106,13 @@ pub fn once(recorded: &Recorded, committed: &Committed, slots: &Slots) -> Result
             ));
         }
         // Clients never write a value twice, unless they ask for the same again: a command that stands twice was carried out twice.
-        let command = content_of(entry)?.command;
+        // One that was refused because authentication had just been enabled is proposed again with an actor.
+        let mut command = content_of(entry)?.command;
+        let actor = command.actor.take().map(|actor| actor.user);
         let bytes = command.encode_bytes();
         if matches!(command.kind, Some(Kind::Put(_) | Kind::Txn(_)))
             && !recorded.retried.contains(&bytes)
-            && let Some(first) = commands.insert(bytes, index)
+            && let Some(first) = commands.insert((bytes, actor), index)
         {
             return Err(format!("a command stands at {first} and at {index}"));
         }

@@ -1,0 +1,110 @@
+//! Enables authentication in some runs, and gives their clients an identity.
+//!
+//! Clients log in by certificate, because tokens depend on the wall clock.
+
+use super::Common;
+use crate::chance::Chance;
+use almadia_command::{
+    Actor, AuthChange, AuthChangeKind, AuthEnable, Author, Command, Entry, Kind, LogIndex, UserAdd, UserRole,
+};
+use almadia_etcd::{CertificateName, Edge};
+use almadia_member::Member;
+use bytes::Bytes;
+use prost::Message;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+
+/// The user of the regular clients.
+pub(super) const ROOT: &str = "root";
+
+/// A user without a role.
+pub(super) const GUEST: &str = "guest";
+
+/// Whether the run of this seed enables authentication: two in nine do.
+pub(super) fn is_in_run(seed: u64) -> bool {
+    matches!(seed % 9, 5 | 7)
+}
+
+/// Adds the users and enables authentication. Returns an index at which it is enabled; `None` if the run stops first.
+pub(super) async fn enable(common: &Common, chance: &mut Chance) -> Option<LogIndex> {
+    // In the later cases, some members are down or cut off and miss it.
+    sleep(Duration::from_secs(*chance.pick(&[0, 0, 5, 12]))).await;
+    for name in [ROOT, GUEST] {
+        let add = UserAdd {
+            name: name.to_owned(),
+            password_hash: Bytes::new(),
+            no_password: true,
+        };
+        apply(common, chance, AuthChangeKind::UserAdd(add)).await?;
+    }
+    let grant = UserRole {
+        user: ROOT.to_owned(),
+        role: ROOT.to_owned(),
+    };
+    apply(common, chance, AuthChangeKind::UserGrantRole(grant)).await?;
+    let token_secret = Bytes::from_static(b"simulated");
+    apply(
+        common,
+        chance,
+        AuthChangeKind::Enable(AuthEnable { token_secret }),
+    )
+    .await
+}
+
+/// The actor of administrative commands, for which the auth revision does not matter.
+pub(super) fn root_actor() -> Actor {
+    Actor {
+        user: ROOT.to_owned(),
+        ..Actor::default()
+    }
+}
+
+/// A connection with the certificate of `user`, if there is one.
+pub(super) fn connect(
+    edge: Edge<Member>,
+    user: Option<&'static str>,
+) -> InterceptedService<Edge<Member>, impl Interceptor> {
+    InterceptedService::new(edge, move |mut request: tonic::Request<()>| {
+        if let Some(user) = user {
+            request.extensions_mut().insert(CertificateName(user.to_owned()));
+        }
+        Ok(request)
+    })
+}
+
+/// The entry as its client would have proposed it with authentication disabled: a client cannot know on which side of
+/// the change its request falls.
+pub(crate) fn as_if_disabled(mut entry: Entry) -> Entry {
+    let author = Author::decode(entry.author.clone()).unwrap_or_default();
+    if author.user == ROOT && entry.command.actor.take().is_some() {
+        entry.author = Author::client("", ROOT, &author.address).encode_bytes();
+    }
+    entry
+}
+
+/// Repeats a change until it is acknowledged.
+async fn apply(common: &Common, chance: &mut Chance, kind: AuthChangeKind) -> Option<LogIndex> {
+    let command = Command {
+        kind: Some(Kind::Auth(AuthChange { kind: Some(kind) })),
+        actor: Some(root_actor()),
+    };
+    while !common.stops() {
+        sleep(Duration::from_millis(50)).await;
+        let Some(entry) = common
+            .directory
+            .get(chance.below(common.machines as u64) as usize)
+        else {
+            continue;
+        };
+        let command = command.clone();
+        let proposed = entry
+            .process
+            .spawn(async move { entry.member.propose(command).await });
+        if let Ok(Ok(Ok(applied))) = timeout(common.manner.patience, proposed).await {
+            return Some(applied.index);
+        }
+    }
+    None
+}
