@@ -214,6 +214,10 @@ bugs! {
         ProvenanceNotSaved = "provenance-not-saved",
         /// A member that is joining authorizes requests by its empty store, in which authentication is disabled.
         JoiningMemberOpen = "joining-member-open",
+        /// The thread that applies a batch is chosen by the number of entries, whatever they cost.
+        CostlyApplyOnRaftThread = "costly-apply-on-raft-thread",
+        /// A leader that has stopped applying counts as healthy.
+        ApplyStallIgnored = "apply-stall-ignored",
     }
 }
 

@@ -1,20 +1,26 @@
 //! Applies batches of committed entries to the store, and reports their outcomes.
 //!
 //! Entries are applied in order, in memory. Then the view is published, and then the outcomes of this member's own
-//! proposals are reported in one message. It runs on whichever thread `state_machine.rs` chooses for a batch.
+//! proposals are reported in one message. On the Raft thread it stops before an entry that would exceed
+//! [`RAFT_THREAD_COST_MAX`], and `state_machine.rs` hands the rest of the batch to the apply thread.
 
+use crate::liveness::Liveness;
 use crate::membership::{decode_stored, encode_stored, list};
 use crate::membership_journal;
 use crate::metrics::{CommandTimer, RaftMetrics};
-use crate::raft::{Payload, RaftEntry, RaftStoredMembership, to_position};
-use almadia_command::planted::{Bug, planted};
+use crate::raft::{Payload, RaftEntry, RaftLogId, RaftMembership, RaftStoredMembership, to_position};
+use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{Entry, LogIndex, MemberId, Term, Ticket};
 use almadia_store::{Outcome, Store, Unreadable};
+use futures_util::future::BoxFuture;
 use openraft::EntryPayload;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// The [cost](Store::cost) of one batch that the Raft thread bears: about a millisecond, and no read from disk.
+const RAFT_THREAD_COST_MAX: u64 = 256;
 
 /// Revisions to clear of garbage after each applied batch, or as many as the batch has entries, so that compaction keeps pace
 /// with writing.
@@ -65,12 +71,51 @@ pub trait ApplySink: Send + Sync + 'static {
     fn may_await(&self, ticket: Ticket) -> bool;
 }
 
+/// The thread that applies an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ApplyThread {
+    /// The thread that also sends heartbeats and votes.
+    Raft,
+    /// The thread of [`StartOptions::apply_runtime`](crate::StartOptions::apply_runtime).
+    Apply,
+}
+
+/// Lets the time pass that an entry of this [cost](Store::cost) takes. For simulations, in which work takes no time.
+pub type ApplyPace = Arc<dyn Fn(u64, ApplyThread) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// A batch of committed entries, which may be partly applied.
+pub(crate) struct PendingBatch {
+    entries: Vec<RaftEntry>,
+    applied_count: usize,
+    result: AppliedBatch,
+    started_at: Instant,
+}
+
+impl PendingBatch {
+    /// `entries` must not be empty.
+    pub(crate) fn new(entries: Vec<RaftEntry>) -> Self {
+        Self {
+            entries,
+            applied_count: 0,
+            result: AppliedBatch::default(),
+            started_at: Instant::now(),
+        }
+    }
+
+    pub(crate) fn is_applied(&self) -> bool {
+        self.applied_count == self.entries.len()
+    }
+}
+
 /// The only writer of the store.
 pub(crate) struct Applier {
+    pub(crate) liveness: Arc<Liveness>,
+    pub(crate) pace: Option<ApplyPace>,
     pub(crate) store: Store,
     pub(crate) sink: Arc<dyn ApplySink>,
     own: MemberId,
-    metrics: Arc<RaftMetrics>,
+    pub(crate) metrics: Arc<RaftMetrics>,
     timer: CommandTimer,
 }
 
@@ -80,8 +125,11 @@ impl Applier {
         own: MemberId,
         sink: Arc<dyn ApplySink>,
         metrics: Arc<RaftMetrics>,
+        liveness: Arc<Liveness>,
     ) -> Self {
         Self {
+            liveness,
+            pace: None,
             store,
             sink,
             own,
@@ -90,19 +138,54 @@ impl Applier {
         }
     }
 
-    /// Applies one batch, which must not be empty. It waits only while a value that a command needs is repaired.
-    pub(crate) async fn apply(&mut self, entries: &[RaftEntry]) -> io::Result<()> {
-        let (mut batch, started_at) = (AppliedBatch::default(), Instant::now());
-        for entry in entries {
-            if let Err(error) = self.apply_entry(entry, &mut batch) {
-                self.apply_after_repair(entry, &mut batch, error).await?;
+    /// Applies as much of a batch as `thread` may. It waits only while a value that a command needs is repaired.
+    pub(crate) async fn apply(&mut self, batch: &mut PendingBatch, thread: ApplyThread) -> io::Result<()> {
+        let is_limited = thread == ApplyThread::Raft && !Mutant::CostlyApplyOnRaftThread.is_planted();
+        let mut total_cost: u64 = 0;
+        for entry in &batch.entries[batch.applied_count..] {
+            let (index, term) = to_position(Some(&entry.log_id));
+            assert!(index > batch.result.index, "entries are applied in order");
+            match &entry.payload {
+                EntryPayload::Blank => self.store.note_applied(index, term),
+                EntryPayload::Membership(membership) => self.apply_membership(entry.log_id, membership)?,
+                EntryPayload::Normal(Payload(proposal)) => {
+                    let content = Entry::decode_bytes(proposal.command()).map_err(|error| {
+                        io::Error::other(format!("failed to decode log entry {index}: {error}"))
+                    })?;
+                    let is_awaited = proposal.origin() == self.own && self.sink.may_await(proposal.ticket());
+                    let cost = self.store.cost(&content.command, is_awaited);
+                    total_cost = total_cost.saturating_add(cost);
+                    if is_limited && total_cost > RAFT_THREAD_COST_MAX {
+                        return Ok(());
+                    }
+                    let started_at = Instant::now();
+                    self.liveness.applies.begin(cost, started_at);
+                    if let Some(pace) = &self.pace {
+                        pace(cost, thread).await;
+                    }
+                    let outcome = self
+                        .apply_command((index, term), &content, is_awaited, started_at)
+                        .await?;
+                    if let Some(outcome) = outcome.filter(|_| is_awaited) {
+                        batch.result.outcomes.push(OwnOutcome {
+                            ticket: proposal.ticket(),
+                            checksum: proposal.checksum(),
+                            index,
+                            term,
+                            outcome,
+                        });
+                    }
+                }
             }
-            (batch.index, batch.term) = to_position(Some(&entry.log_id));
+            (batch.result.index, batch.result.term) = (index, term);
+            batch.applied_count += 1;
         }
-        self.compact_slice(COMPACT_REVISIONS.max(entries.len()));
+        // Publishing frees what the whole batch has replaced.
+        self.liveness.applies.begin(total_cost, Instant::now());
+        self.compact_slice(COMPACT_REVISIONS.max(batch.entries.len()));
         self.metrics
-            .note_applied(started_at, batch.index, entries.len() as u64);
-        self.sink.applied(batch);
+            .note_applied(batch.started_at, batch.result.index, batch.entries.len() as u64);
+        self.sink.applied(std::mem::take(&mut batch.result));
         Ok(())
     }
 
@@ -113,68 +196,42 @@ impl Applier {
         more
     }
 
-    fn apply_entry(&mut self, entry: &RaftEntry, batch: &mut AppliedBatch) -> Result<(), io::Error> {
-        let (index, term) = to_position(Some(&entry.log_id));
-        assert!(index > batch.index, "entries are applied in order");
-        match &entry.payload {
-            EntryPayload::Blank => self.store.note_applied(index, term),
-            EntryPayload::Membership(membership) => {
-                let stored = RaftStoredMembership::new(Some(entry.log_id), membership.clone());
-                let bytes = encode_stored(&stored, self.store.membership());
-                let before = decode_stored(self.store.membership()).map_err(io::Error::other)?;
-                let changes = membership_journal::changes(&list(before.membership()), &list(membership));
-                self.store.change_membership(index, term, bytes, &changes);
-            }
-            EntryPayload::Normal(Payload(proposal)) => {
-                let content = Entry::decode_bytes(proposal.command()).map_err(|error| {
-                    io::Error::other(format!("failed to decode log entry {index}: {error}"))
-                })?;
-                let is_chosen = index.0.is_multiple_of(23) && self.own.0 & 1 == 1;
-                if planted(Bug::ApplySkips) && is_chosen {
-                    self.store.note_applied(index, term);
-                    return Ok(());
-                }
-                let started_at = Instant::now();
-                let is_awaited = proposal.origin() == self.own && self.sink.may_await(proposal.ticket());
-                let outcome = self
-                    .store
-                    .try_apply_entry(index, term, &content, is_awaited)
-                    .map_err(io::Error::other)?;
-                let is_accepted = outcome.result.is_ok();
-                if is_awaited {
-                    batch.outcomes.push(OwnOutcome {
-                        ticket: proposal.ticket(),
-                        checksum: proposal.checksum(),
-                        index,
-                        term,
-                        outcome,
-                    });
-                }
-                self.timer
-                    .note(&content.command, is_accepted, started_at.elapsed());
-                if planted(Bug::ApplyTwice) && index.0.is_multiple_of(23) {
-                    self.store.apply_unheard(index, term, &content.command);
-                }
-            }
-        }
+    fn apply_membership(&mut self, log_id: RaftLogId, membership: &RaftMembership) -> io::Result<()> {
+        let (index, term) = to_position(Some(&log_id));
+        let stored = RaftStoredMembership::new(Some(log_id), membership.clone());
+        let bytes = encode_stored(&stored, self.store.membership());
+        let before = decode_stored(self.store.membership()).map_err(io::Error::other)?;
+        let changes = membership_journal::changes(&list(before.membership()), &list(membership));
+        self.store.change_membership(index, term, bytes, &changes);
         Ok(())
     }
 
-    /// Tries an entry again while it fails for an unreadable value. The member repairs the segment meanwhile.
-    async fn apply_after_repair(
+    /// Retries while a value is unreadable: the member repairs the segment meanwhile. Only a planted bug gives `None`.
+    async fn apply_command(
         &mut self,
-        entry: &RaftEntry,
-        batch: &mut AppliedBatch,
-        mut error: io::Error,
-    ) -> Result<(), io::Error> {
-        let end = Instant::now() + UNREADABLE_MAX;
-        while error.get_ref().is_some_and(|cause| cause.is::<Unreadable>()) && Instant::now() < end {
-            tokio::time::sleep(UNREADABLE_PAUSE).await;
-            match self.apply_entry(entry, batch) {
-                Ok(()) => return Ok(()),
-                Err(again) => error = again,
-            }
+        (index, term): (LogIndex, Term),
+        content: &Entry,
+        is_awaited: bool,
+        started_at: Instant,
+    ) -> io::Result<Option<Outcome>> {
+        if planted(Bug::ApplySkips) && index.0.is_multiple_of(23) && self.own.0 & 1 == 1 {
+            self.store.note_applied(index, term);
+            return Ok(None);
         }
-        Err(error)
+        let outcome = loop {
+            match self.store.try_apply_entry(index, term, content, is_awaited) {
+                Ok(outcome) => break outcome,
+                Err(Unreadable) if started_at.elapsed() < UNREADABLE_MAX => {
+                    tokio::time::sleep(UNREADABLE_PAUSE).await
+                }
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        };
+        self.timer
+            .note(&content.command, outcome.result.is_ok(), started_at.elapsed());
+        if planted(Bug::ApplyTwice) && index.0.is_multiple_of(23) {
+            self.store.apply_unheard(index, term, &content.command);
+        }
+        Ok(Some(outcome))
     }
 }

@@ -3,7 +3,7 @@
 //! More methods of [`Consensus`] are in `status.rs` (status), `change.rs` (membership changes), `read_index.rs` (reads) and
 //! `health_monitor.rs` (health).
 
-use crate::applier::ApplySink;
+use crate::applier::{Applier, ApplyPace, ApplySink};
 use crate::batch_delay::BatchDelay;
 use crate::clock::WallClock;
 use crate::cluster_version::VersionState;
@@ -64,8 +64,10 @@ pub struct StartOptions {
     pub wall_clock: Option<WallClock>,
     /// The cluster version is not raised above this while this member belongs to the cluster. The default is the latest.
     pub cluster_version_max: ClusterVersion,
-    /// Where large batches are applied, and old entries are read for followers. It needs timers. The default is the runtime of consensus.
+    /// Where large or costly batches are applied, and old entries are read. It needs timers. The default is the runtime of consensus.
     pub apply_runtime: Option<Handle>,
+    /// Makes applying take time in a simulation. The default is none.
+    pub apply_pace: Option<ApplyPace>,
     /// How long a batch of writes may wait for further writes.
     pub batch_delay: BatchDelay,
 }
@@ -76,6 +78,7 @@ impl Default for StartOptions {
             wall_clock: None,
             cluster_version_max: ClusterVersion::LATEST,
             apply_runtime: None,
+            apply_pace: None,
             batch_delay: BatchDelay::default(),
         }
     }
@@ -146,10 +149,10 @@ impl Consensus {
         let voted = wal.vote();
         let vote_delay = RestartVoteDelay::after_start(voted, Instant::now(), liveness.lease);
         let (metrics, saved_term) = (Arc::<RaftMetrics>::default(), SavedTerm::default());
-        let (store, runtime) = (parts.store, options.apply_runtime.clone());
-        let runtime = runtime.unwrap_or_else(Handle::current);
-        let machine = StateMachine::new(store, own, keeper.clone(), parts.sink, metrics.clone(), runtime);
-        let (machine, view) = machine.map_err(ended)?;
+        let mut applier = Applier::new(parts.store, own, parts.sink, metrics.clone(), liveness.clone());
+        applier.pace = options.apply_pace;
+        let runtime = options.apply_runtime.clone().unwrap_or_else(Handle::current);
+        let (machine, view) = StateMachine::new(applier, keeper.clone(), runtime).map_err(ended)?;
         let (checkpoint, term) = (machine.newest_checkpoint(), saved_term.clone());
         let log = LogStorage::new(wal, checkpoint, term, metrics.clone(), liveness.clone())
             .with_file_reader(options.apply_runtime);

@@ -3,7 +3,8 @@
 use crate::consensus::Consensus;
 use crate::error::Ended;
 use crate::liveness::{Health, HeartbeatResponse, LeaderLossCause, PeerHealth, QuorumHealth, Resources};
-use crate::liveness::{Placement, TransferReason, Voter, health, is_majority, majority_bound};
+use crate::liveness::{HealthProblem, Placement, TransferReason, Voter, health, is_majority, majority_bound};
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
@@ -64,12 +65,17 @@ impl HealthMonitor {
             self.stalled_until = Some(now + STALL_HOLD);
         }
         let is_stalled = self.stalled_until.is_some_and(|until| now < until);
+        let has_stopped_applying =
+            health::is_stalled(liveness.applies.overdue(), quorum) && !Mutant::ApplyStallIgnored.is_planted();
         let updated = Health {
             unsynced_age,
             sync_latency,
             low_on_space: resources.low_on_space,
             low_on_memory: resources.low_on_memory,
-            problem: health::problem(is_stalled, resources, quorum),
+            problem: match has_stopped_applying && !is_stalled {
+                true => Some(HealthProblem::ApplyStalled),
+                false => health::problem(is_stalled, resources, quorum),
+            },
             ..Health::default()
         };
         liveness.set_health(updated, resources.declines_leadership)

@@ -91,7 +91,7 @@ mod state_machine;
 mod status;
 mod wire;
 
-pub use applier::{AppliedBatch, ApplySink, OwnOutcome};
+pub use applier::{AppliedBatch, ApplyPace, ApplySink, ApplyThread, OwnOutcome};
 pub use batch_delay::BatchDelay;
 pub use change::{AppliedMembership, ChangeError, MemberChange, MemberProgress, MembershipView};
 pub use clock::{ClusterClock, WallClock};

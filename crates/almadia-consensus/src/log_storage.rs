@@ -13,7 +13,7 @@ use crate::state_machine::NewestCheckpoint;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_wal::{Entry, LogId, Vote, Wal, WalError};
-use futures_util::Stream;
+use futures_util::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use std::fmt::Debug;
@@ -60,8 +60,8 @@ impl LogStorage {
         }
     }
 
-    /// Reads old entries for a lagging follower on the blocking threads of `runtime`, so that a slow disk delays neither
-    /// heartbeats nor the other followers.
+    /// Reads old entries on the blocking threads of `runtime`, so that a slow disk delays neither
+    /// heartbeats nor replication.
     pub fn with_file_reader(mut self, runtime: Option<Handle>) -> Self {
         self.file_reader = runtime;
         self
@@ -88,8 +88,14 @@ impl LogStorage {
         (from, to)
     }
 
-    fn read(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Result<Vec<RaftEntry>, io::Error> {
-        from_entries(self.wal.read(from, to, bytes_max))
+    /// Reads one batch from the start of a range.
+    async fn read_batch(&self, from: LogIndex, to: LogIndex) -> io::Result<Result<Vec<Entry>, WalError>> {
+        let wal = self.wal.clone();
+        let read = move || wal.read(from, to, BATCH_BYTES_MAX);
+        match self.file_reader.as_ref().filter(|_| !self.wal.is_in_memory(from)) {
+            Some(runtime) => runtime.spawn_blocking(read).await.map_err(io::Error::other),
+            None => Ok(read()),
+        }
     }
 }
 
@@ -219,7 +225,7 @@ impl RaftLogReader<Types> for LogStorage {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = self.bounds(&range);
-        self.read(from, to, usize::MAX)
+        from_entries(self.wal.read(from, to, usize::MAX))
     }
 
     /// Reads for applying, piece by piece: after a long outage the range may be far larger than memory should hold.
@@ -230,34 +236,23 @@ impl RaftLogReader<Types> for LogStorage {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (mut next, to) = self.bounds(&range);
-        let (log, mut chunk) = (self.clone(), Vec::new().into_iter());
-        futures_util::stream::iter(std::iter::from_fn(move || {
-            if chunk.len() == 0 && next < to {
-                match log.read(next, to, BATCH_BYTES_MAX) {
-                    Ok(entries) => chunk = entries.into_iter(),
-                    Err(error) => {
-                        next = to;
-                        return Some(Err(error));
-                    }
-                }
-                next.0 += chunk.len() as u64;
+        let ((from, to), log) = (self.bounds(&range), &*self);
+        let batches = stream::try_unfold(from, move |next| async move {
+            if next >= to {
+                return io::Result::Ok(None);
             }
-            chunk.next().map(Ok)
-        }))
+            let entries = from_entries(log.read_batch(next, to).await?)?;
+            let after = LogIndex(next.0 + entries.len() as u64);
+            Ok((after > next).then(|| (stream::iter(entries.into_iter().map(Ok)), after)))
+        });
+        batches.try_flatten()
     }
 
     /// None where they were purged meanwhile: openraft keeps what its streams still read, but only while it leads, and a stream
     /// may outlive that by a moment. An error here would end the member.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
-        let (wal, from) = (self.wal.clone(), to_index(start));
-        let read = move || wal.read(from, to_index(end), BATCH_BYTES_MAX);
-        let entries = match self.file_reader.as_ref().filter(|_| !self.wal.is_in_memory(from)) {
-            // The log may be truncated meanwhile. openraft discards the entries then, because the leader has changed.
-            Some(runtime) => runtime.spawn_blocking(read).await.map_err(io::Error::other)?,
-            None => read(),
-        };
-        match entries {
+        // The log may be truncated meanwhile. openraft discards the entries then, because the leader has changed.
+        match self.read_batch(to_index(start), to_index(end)).await? {
             Err(WalError::Purged { .. }) => Ok(Vec::new()),
             entries => from_entries(entries),
         }

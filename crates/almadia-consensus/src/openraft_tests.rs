@@ -170,7 +170,9 @@ async fn start(peers: Peers, is_guarded: bool) -> (Raft, KeeperHandle) {
 
 fn state_machine(store: Store, keeper: KeeperHandle) -> (StateMachine, Arc<ArcSwap<View>>) {
     let runtime = tokio::runtime::Handle::current();
-    StateMachine::new(store, OWN, keeper, Arc::new(NoCallers), Arc::default(), runtime).unwrap()
+    let liveness = Arc::new(Liveness::new(Settings::default()));
+    let applier = crate::applier::Applier::new(store, OWN, Arc::new(NoCallers), Arc::default(), liveness);
+    StateMachine::new(applier, keeper, runtime).unwrap()
 }
 
 fn log_storage(machine: &StateMachine, liveness: Arc<Liveness>) -> LogStorage {

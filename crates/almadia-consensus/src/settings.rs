@@ -71,6 +71,9 @@ impl Settings {
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: u64::MAX,
             purge_batch_size: 1,
+            // Each commit queues one command, and openraft sends no heartbeat while the queue is full. The default of
+            // 1,024 lasts for less than a second of a costly entry.
+            state_machine_channel_size: Some(1024 * 1024),
             install_snapshot_timeout: 600_000,
             ..openraft::Config::default()
         }

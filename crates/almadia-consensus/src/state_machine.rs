@@ -1,19 +1,20 @@
 //! Implements openraft's state machine: schedules committed batches, checkpoints and snapshots.
 //!
-//! Large batches are applied on a runtime of their own, so that the consensus thread replicates the next entries and
+//! Large or costly batches are applied on a runtime of their own, so that the Raft thread replicates the next entries and
 //! sends heartbeats meanwhile. Only one batch is applied at a time. File work is the storage thread's.
 
-use crate::applier::{AppliedBatch, Applier, ApplySink};
+use crate::applier::{AppliedBatch, Applier, ApplyThread, PendingBatch};
 use crate::keeper::KeeperHandle;
+use crate::liveness::Liveness;
 use crate::membership::decode_stored;
 use crate::metrics::RaftMetrics;
 use crate::raft::{
     Payload, RaftEntry, RaftLogId, RaftSnapshotMeta, RaftStoredMembership, Types, from_position, to_position,
 };
+use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
-use almadia_command::{LogIndex, MemberId};
+use almadia_store::View;
 use almadia_store::disk::SnapshotSink;
-use almadia_store::{Store, View};
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
@@ -39,6 +40,7 @@ pub struct StateMachine {
     /// Never contended: the lock only lends the applier to the other runtime.
     applier: Arc<tokio::sync::Mutex<Applier>>,
     apply_runtime: Handle,
+    liveness: Arc<Liveness>,
     published: Arc<ArcSwap<View>>,
     keeper: KeeperHandle,
     checkpoint: NewestCheckpoint,
@@ -79,25 +81,23 @@ impl StateMachine {
     /// # Errors
     /// When the membership that the store carries cannot be read.
     pub fn new(
-        mut store: Store,
-        own: MemberId,
+        mut applier: Applier,
         keeper: KeeperHandle,
-        sink: Arc<dyn ApplySink>,
-        metrics: Arc<RaftMetrics>,
         apply_runtime: Handle,
     ) -> Result<(Self, Arc<ArcSwap<View>>), io::Error> {
-        let view = store.publish();
+        let view = applier.store.publish();
         let meta = meta_of(&view)?;
         // Watchers read the same view, so every event that they receive is visible to reads.
-        let published = store.views().place();
+        let published = applier.store.views().place();
         let checkpoint = NewestCheckpoint(Arc::new(Mutex::new(meta.last_log_id.is_some().then_some(meta))));
         let machine = Self {
-            applier: Arc::new(Applier::new(store, own, sink, metrics.clone()).into()),
+            liveness: applier.liveness.clone(),
+            metrics: applier.metrics.clone(),
+            applier: Arc::new(applier.into()),
             apply_runtime,
             published: published.clone(),
             keeper,
             checkpoint,
-            metrics,
         };
         Ok((machine, published))
     }
@@ -105,13 +105,13 @@ impl StateMachine {
     async fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let mut applier = self.applier.clone().lock_owned().await;
-        if entries.len() >= OFFLOADED_ENTRIES_MIN {
-            let applied = self
-                .apply_runtime
-                .spawn(async move { applier.apply(&entries).await });
-            applied.await.map_err(io::Error::other)??;
-        } else {
-            applier.apply(&entries).await?;
+        let mut batch = PendingBatch::new(entries);
+        if responders.len() < OFFLOADED_ENTRIES_MIN {
+            applier.apply(&mut batch, ApplyThread::Raft).await?;
+        }
+        if !batch.is_applied() {
+            let rest = async move { applier.apply(&mut batch, ApplyThread::Apply).await };
+            self.apply_runtime.spawn(rest).await.map_err(io::Error::other)??;
         }
         responders
             .into_iter()
@@ -184,6 +184,8 @@ impl RaftStateMachine<Types> for StateMachine {
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
         let (mut batch, mut bytes) = (Vec::new(), 0);
+        // Reading the entries can hang too.
+        self.liveness.applies.begin(0, Instant::now());
         while let Some(item) = entries.next().await.transpose()? {
             bytes += memory_bytes(&item.0);
             batch.push(item);
@@ -195,6 +197,7 @@ impl RaftStateMachine<Types> for StateMachine {
         if !batch.is_empty() {
             self.apply_batch(batch).await?;
         }
+        self.liveness.applies.finish();
         Ok(())
     }
 
@@ -218,7 +221,7 @@ impl RaftStateMachine<Types> for StateMachine {
             ));
         };
         let started_at = Instant::now();
-        let mut applier = self.applier.lock().await;
+        let mut applier = self.applier.clone().lock_owned().await;
         self.metrics.installing.inc();
         // Two states are in memory until the new one is loaded, so the old one gives up its values first.
         while applier.store.vacate_slice() {
@@ -226,10 +229,13 @@ impl RaftStateMachine<Types> for StateMachine {
         }
         let installed = self.keeper.run(move |keeper| received.finish(keeper)).await;
         self.metrics.installing.dec();
-        // The store is replaced in place, so that its watchers continue.
-        applier
-            .store
-            .replace(installed.map_err(io::Error::other)?.map_err(io::Error::other)?);
+        let store = installed.map_err(io::Error::other)?.map_err(io::Error::other)?;
+        // The store is replaced in place, so that its watchers continue. Freeing the old state can take seconds.
+        let replaced = self.apply_runtime.spawn(async move {
+            applier.store.replace(store);
+            applier
+        });
+        let applier = replaced.await.map_err(io::Error::other)?;
         let applied = position_of(&self.published.load());
         assert_eq!(
             applied, meta.last_log_id,

@@ -258,7 +258,7 @@ impl Opened {
             .filter(|_| self.options.is_unattended)
     }
 
-    /// Applies large batches on this runtime instead of that of consensus. It needs timers.
+    /// Applies large or costly batches on this runtime instead of that of consensus. It needs timers.
     #[must_use]
     pub fn with_apply_runtime(mut self, runtime: Handle) -> Self {
         self.start_options.apply_runtime = Some(runtime);
@@ -324,7 +324,7 @@ impl Joining {
             peer_identity,
             recovery,
             published_name,
-            start_options,
+            mut start_options,
             is_read_replica,
             ..
         } = self.opened;
@@ -348,6 +348,7 @@ impl Joining {
             network: self.network,
             consensus_runtime: options.consensus_runtime,
         };
+        start_options.apply_pace = storage.apply_pace();
         let member = Member::start_with(parts, start_options).await?;
         peer_identity.require_version(member.reads_cluster_version());
         member.check_changes_by(options.change_rules);

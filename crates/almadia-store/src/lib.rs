@@ -13,6 +13,7 @@ mod bounds;
 mod changes;
 mod cluster;
 mod compaction;
+mod cost;
 pub mod disk;
 mod downgrade;
 mod hash;

@@ -191,6 +191,11 @@ impl Store {
         self.apply_parts(index, term, entry, is_awaited)
     }
 
+    /// An upper estimate of the work of applying `command` next, in visited keys. A read from disk counts as hundreds.
+    pub fn cost(&self, command: &Command, is_awaited: bool) -> u64 {
+        crate::cost::of(&self.state, command, is_awaited)
+    }
+
     fn apply_parts(
         &mut self,
         index: LogIndex,

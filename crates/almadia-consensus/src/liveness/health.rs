@@ -40,7 +40,7 @@ impl Health {
     pub fn is_ready(&self) -> bool {
         !matches!(
             self.problem,
-            Some(HealthProblem::DiskStalled | HealthProblem::DiskFull)
+            Some(HealthProblem::DiskStalled | HealthProblem::DiskFull | HealthProblem::ApplyStalled)
         )
     }
 }
@@ -57,6 +57,8 @@ pub enum HealthProblem {
     LowOnSpace,
     /// Memory is nearly used up.
     LowOnMemory,
+    /// The member has stopped applying committed entries.
+    ApplyStalled,
 }
 
 impl HealthProblem {
@@ -66,6 +68,7 @@ impl HealthProblem {
         Self::DiskFull,
         Self::LowOnSpace,
         Self::LowOnMemory,
+        Self::ApplyStalled,
     ];
 
     /// Its name in metrics and JSON.
@@ -75,6 +78,7 @@ impl HealthProblem {
             Self::DiskFull => "disk_full",
             Self::LowOnSpace => "low_on_space",
             Self::LowOnMemory => "low_on_memory",
+            Self::ApplyStalled => "apply_stalled",
         }
     }
 }
@@ -88,6 +92,9 @@ impl fmt::Display for HealthProblem {
             Self::DiskFull => "the disk of the data directory is full",
             Self::LowOnSpace => "the disk of the data directory is nearly full",
             Self::LowOnMemory => "memory is nearly exhausted",
+            Self::ApplyStalled => {
+                "committed entries are not being applied: a read from the data directory hangs or fails"
+            }
         })
     }
 }
@@ -114,7 +121,7 @@ pub(crate) struct PeerHealth {
     pub(crate) is_syncing: bool,
     /// It is low on space or memory.
     pub(crate) lacks_capacity: bool,
-    /// It fails readiness because of its disk.
+    /// It fails readiness because it does not sync or apply entries.
     pub(crate) is_stalled: bool,
     pub(crate) declines_leadership: bool,
     pub(crate) leader_priority: u32,

@@ -3,6 +3,7 @@
 //! Nothing here decides what is committed. The only input to safety is [`PeerContacts::confirmed_since`], on which the
 //! leader lease rests. `docs/internals/health.md` describes the design.
 
+mod applies;
 mod contacts;
 pub(crate) mod health;
 mod pacing;
@@ -10,6 +11,7 @@ mod placement;
 mod quorum;
 mod syncs;
 
+pub(crate) use applies::ApplyMonitor;
 pub(crate) use contacts::{HeartbeatResponse, PeerContacts};
 pub use health::{Health, HealthProblem, Resources};
 pub(crate) use health::{PeerHealth, QuorumHealth};
@@ -41,6 +43,7 @@ pub enum LeaderLossCause {
 #[derive(Debug)]
 pub(crate) struct Liveness {
     pub(crate) syncs: SyncMonitor,
+    pub(crate) applies: ApplyMonitor,
     pub(crate) pacing: CampaignPacing,
     pub(crate) contacts: PeerContacts,
     pub(crate) clock: ClusterClock,
@@ -63,6 +66,7 @@ impl Liveness {
     pub(crate) fn new(settings: Settings) -> Self {
         Self {
             syncs: SyncMonitor::default(),
+            applies: ApplyMonitor::default(),
             pacing: CampaignPacing::new(settings),
             contacts: PeerContacts::default(),
             clock: ClusterClock::new(),

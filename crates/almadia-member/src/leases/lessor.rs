@@ -15,6 +15,7 @@ use almadia_consensus::{Consensus, Standing};
 use almadia_store::Refusal;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -57,6 +58,7 @@ pub(crate) struct Lessor {
 }
 
 struct LessorState {
+    runtime: Handle,
     consensus: Consensus,
     applied: watch::Receiver<LogIndex>,
     timers: Mutex<Option<LeaseTimers>>,
@@ -69,6 +71,7 @@ impl Lessor {
     pub(crate) fn start(parts: LessorParts) -> Self {
         let lessor = Self {
             inner: Arc::new(LessorState {
+                runtime: Handle::current(),
                 consensus: parts.consensus.clone(),
                 applied: parts.applied.clone(),
                 timers: Mutex::new(None),
@@ -146,9 +149,14 @@ impl Lessor {
     /// All leases, soonest to end first.
     pub(crate) async fn by_expiry(&self) -> Option<Vec<LeaseId>> {
         self.confirm().await?;
-        let mut deadlines = self.with_timers(|timers, _| timers.deadlines())?;
-        deadlines.sort_unstable();
-        Some(deadlines.into_iter().map(|(_, lease)| lease).collect())
+        let lessor = self.clone();
+        // A follower's request arrives on the Raft thread, which must not sort a million leases.
+        let sorted = self.inner.runtime.spawn(async move {
+            let mut deadlines = lessor.with_timers(|timers, _| timers.deadlines())?;
+            deadlines.sort_unstable();
+            Some(deadlines.into_iter().map(|(_, lease)| lease).collect())
+        });
+        sorted.await.ok()?
     }
 
     /// Returns when this member has confirmed that it leads and has applied everything that was acknowledged before the call: a lease that

@@ -2,7 +2,7 @@
 
 use super::{NodeError, Random, Recovery, draw_from};
 use almadia_command::planted::{Bug, planted};
-use almadia_consensus::KeeperHandle;
+use almadia_consensus::{ApplyPace, KeeperHandle};
 use almadia_disk::{Disk, DiskError};
 use almadia_store::disk::Keeper;
 use almadia_store::{Paging, Store};
@@ -27,6 +27,11 @@ pub trait StorageDriver: Send + Sync {
 
     /// The store's memory budget; `None` keeps everything in memory. Called once.
     fn paging(&self) -> Option<Arc<Paging>> {
+        None
+    }
+
+    /// Makes applying take time in a simulation. Called once.
+    fn apply_pace(&self) -> Option<ApplyPace> {
         None
     }
 
