@@ -253,15 +253,6 @@ impl Consensus {
     pub fn is_removed(&self, id: MemberId) -> bool {
         !planted(Bug::RemovedNotTold) && membership::lists_as_removed(self.view().membership(), id)
     }
-
-    /// Asks `to` to take leadership over. Nothing happens when this member does not lead.
-    ///
-    /// # Errors
-    /// [`Ended`] when consensus has ended.
-    pub async fn transfer_to(&self, to: MemberId) -> Result<(), Ended> {
-        let triggered = self.raft.trigger().transfer_leader(to.0).await;
-        triggered.map_err(|error| Ended(error.to_string()))
-    }
 }
 
 /// The membership to write for a change.

@@ -89,6 +89,7 @@ mod sole_voter;
 mod standing;
 mod state_machine;
 mod status;
+mod transfer;
 mod wire;
 
 pub use applier::{AppliedBatch, ApplyPace, ApplySink, ApplyThread, OwnOutcome};

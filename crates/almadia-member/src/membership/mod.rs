@@ -261,8 +261,9 @@ impl Member {
         if !standing.borrow_and_update().leading {
             return Err(MoveLeaderError::NotLeader);
         }
-        let heirs = consensus.applied_members();
-        if !heirs.iter().any(|member| member.id == to && member.votes) {
+        let is_voter_in =
+            |members: Vec<ClusterMember>| members.iter().any(|member| member.id == to && member.votes);
+        if !is_voter_in(consensus.applied_members()) {
             return Err(MoveLeaderError::BadTransferee);
         }
         let moved = async {
@@ -273,6 +274,10 @@ impl Member {
                     return Ok(());
                 }
                 if now.leading {
+                    consensus.wait_for_successor(to).await;
+                    if !is_voter_in(consensus.members()) {
+                        return Err(MoveLeaderError::BadTransferee);
+                    }
                     let asked = consensus.transfer_to(to).await;
                     asked.map_err(|_| ends)?;
                     ends = MoveLeaderError::TimedOut;

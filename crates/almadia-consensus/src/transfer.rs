@@ -1,0 +1,84 @@
+//! Transfers leadership, with a deadline.
+//!
+//! From the start of a transfer to the end of the term, openraft accepts no write and sends no heartbeat. It cannot cancel
+//! a transfer, so the leader ends its term if no other voter has done so by the deadline.
+
+use crate::consensus::Consensus;
+use crate::error::{Ended, ended};
+use crate::raft::{RaftVote, from_position};
+use crate::state_machine::Raft;
+use almadia_command::{LogIndex, MemberId, Term};
+use openraft::raft::VoteRequest;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The deadline in leader leases. The other voters campaign by themselves within two.
+const DEADLINE_LEASES: u32 = 3;
+
+/// The syncs and round trips that the deadline allows for: the sync in progress, the last entries and the vote.
+const DEADLINE_STEPS: u32 = 3;
+
+/// The time between two checks of a successor.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+impl Consensus {
+    /// Asks `to` to take leadership over. Nothing happens when this member does not lead. If `to` does not take over in
+    /// time, an election follows, which this member may win.
+    ///
+    /// # Errors
+    /// [`Ended`] when consensus has ended.
+    pub async fn transfer_to(&self, to: MemberId) -> Result<(), Ended> {
+        if to == self.own {
+            return Ok(());
+        }
+        let quorum = self.liveness.quorum().unwrap_or_default();
+        let limit = self.liveness.lease * DEADLINE_LEASES
+            + (quorum.sync_latency + quorum.round_trip) * DEADLINE_STEPS;
+        self.raft.trigger().transfer_leader(to.0).await.map_err(ended)?;
+        tokio::spawn(end_term_after(limit, self.raft.clone(), to));
+        Ok(())
+    }
+
+    /// Waits until `to` has responded to a new heartbeat and has all entries that the log has now. A transfer to any other
+    /// member would stop all writes until an election. It also returns when `to` is removed or the term ends. The
+    /// caller sets the timeout.
+    pub async fn wait_for_successor(&self, to: MemberId) {
+        let (term, last, since) = (self.standing.borrow().term, self.progress().last, Instant::now());
+        self.send_heartbeats().await;
+        let is_ready = || {
+            self.last_heartbeat(to.0, term)
+                .is_some_and(|response| response.sent_at >= since)
+                && self
+                    .replicated()
+                    .iter()
+                    .any(|(id, matched)| *id == to && *matched >= last)
+        };
+        let is_member = || self.replicated().iter().any(|(id, _)| *id == to);
+        while self.leads_in(term) && is_member() && !is_ready() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Steps down by voting for the successor in the next term. That vote counts only if the successor requests it, and its
+/// log is compared then.
+async fn end_term_after(limit: Duration, raft: Raft, successor: MemberId) -> Option<()> {
+    let led_term = || {
+        raft.with_raft_state(|state| {
+            state
+                .server_state
+                .is_leader()
+                .then_some(state.vote_ref().leader_id.term)
+        })
+    };
+    let term = led_term().await.ok()??;
+    sleep(limit).await;
+    if led_term().await.ok()?? == term {
+        tracing::warn!(term, to = %successor, "leadership transfer timed out; starting a new term");
+        let after_all_entries = from_position(LogIndex(1), Term(term + 1));
+        let mut request = VoteRequest::new(RaftVote::new(term + 1, successor.0), after_all_entries);
+        request.leadership_transfer = true;
+        raft.vote(request).await.ok()?;
+    }
+    Some(())
+}
