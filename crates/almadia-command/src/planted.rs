@@ -218,6 +218,8 @@ bugs! {
         CostlyApplyOnRaftThread = "costly-apply-on-raft-thread",
         /// A leader that has stopped applying counts as healthy.
         ApplyStallIgnored = "apply-stall-ignored",
+        /// Lease time also passes while the leader cannot serve renewals.
+        LeaseTimePassesInOutage = "lease-time-passes-in-outage",
     }
 }
 

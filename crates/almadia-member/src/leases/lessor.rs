@@ -4,6 +4,7 @@
 //! confirms that it leads, and the entry names the term in which the lease expired. So a leader that was paused or cut off cannot end a
 //! lease that another leader keeps. Renewals and requests for the time left rely on the leader lease while there is one.
 
+use super::clock::{CONFIRM_INTERVAL, LeaseClock};
 use super::timers::{LeaseTimers, Renewal};
 use crate::member::ProposeError;
 use crate::proposer::ProposalQueue;
@@ -61,9 +62,9 @@ struct LessorState {
     runtime: Handle,
     consensus: Consensus,
     applied: watch::Receiver<LogIndex>,
-    timers: Mutex<Option<LeaseTimers>>,
-    /// There is a new checkpoint to propose.
-    checkpoint_due: Notify,
+    timers: Mutex<Option<(LeaseTimers, LeaseClock)>>,
+    /// There may be a checkpoint or a revocation to propose.
+    work_due: Notify,
 }
 
 impl Lessor {
@@ -75,7 +76,7 @@ impl Lessor {
                 consensus: parts.consensus.clone(),
                 applied: parts.applied.clone(),
                 timers: Mutex::new(None),
-                checkpoint_due: Notify::new(),
+                work_due: Notify::new(),
             }),
         };
         let task = LessorTask {
@@ -96,9 +97,15 @@ impl Lessor {
 
     /// Renews leases: seconds granted, 0 for no such lease, -1 to retry. `None` when this member cannot confirm that it leads.
     pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Option<Vec<i64>> {
-        if !planted(Bug::KeepAliveUnconfirmed) {
+        if !self.is_confirmed() && !planted(Bug::KeepAliveUnconfirmed) {
+            // The holder has done its part, even if it gives up before the response. Extending a lease is always safe.
+            self.renew(leases);
             self.confirm().await?;
         }
+        self.renew(leases)
+    }
+
+    fn renew(&self, leases: &[i64]) -> Option<Vec<i64>> {
         let (ttls, has_pending) = self.with_timers(|timers, now| {
             let renewals = leases.iter().map(|lease| timers.renew(LeaseId(*lease), now));
             let renewals: Vec<Renewal> = renewals.collect();
@@ -110,7 +117,7 @@ impl Lessor {
             (seconds.collect(), renewals.contains(&Renewal::Pending))
         })?;
         if has_pending {
-            self.inner.checkpoint_due.notify_one();
+            self.inner.work_due.notify_one();
         }
         Some(ttls)
     }
@@ -120,13 +127,13 @@ impl Lessor {
     pub(crate) fn renew_at_once(&self, lease: LeaseId) -> Option<i64> {
         let leads = self.inner.consensus.leader_lease()?;
         let mut guard = self.timers();
-        let timers = guard.as_mut().filter(|timers| timers.term() == leads.term)?;
+        let (timers, clock) = guard.as_mut().filter(|(timers, _)| timers.term() == leads.term)?;
         // Loaded under the lock, so that no older view comes after a newer one.
         let view = self.inner.consensus.view();
         if view.applied().0 < leads.committed {
             return None;
         }
-        let now = Instant::now();
+        let now = clock.now(Instant::now());
         timers.catch_up(view.leases(), now);
         match timers.renew(lease, now) {
             Renewal::Renewed(ttl) => Some(ttl),
@@ -164,9 +171,7 @@ impl Lessor {
     /// majority.
     async fn confirm(&self) -> Option<()> {
         let inner = &self.inner;
-        if let Some(leads) = inner.consensus.leader_lease()
-            && *inner.applied.borrow() >= leads.committed
-        {
+        if self.is_confirmed() {
             return Some(());
         }
         let mut standing = inner.consensus.standing();
@@ -182,21 +187,47 @@ impl Lessor {
         }
     }
 
-    /// Runs `work` on the timers of the current term, up to date with the newest view; `None` without timers.
+    /// Whether [`Lessor::confirm`] would return at once.
+    fn is_confirmed(&self) -> bool {
+        let leads = self.inner.consensus.leader_lease();
+        leads.is_some_and(|leads| *self.inner.applied.borrow() >= leads.committed)
+    }
+
+    /// Lets lease time pass while renewals can be served. Leases expire only here. It never returns.
+    async fn count_time(&self) {
+        loop {
+            tokio::time::sleep(CONFIRM_INTERVAL).await;
+            let has_leases = !self.inner.consensus.view().leases().is_empty();
+            if has_leases && !planted(Bug::RevokeUnconfirmed) && self.confirm().await.is_none() {
+                continue;
+            }
+            if let Some((timers, clock)) = self.timers().as_mut() {
+                let real = Instant::now();
+                if let Some(outage) = clock.confirm(real) {
+                    timers.extend_after(outage, clock.now(real));
+                }
+                timers.advance(clock.now(real));
+            }
+            self.inner.work_due.notify_one();
+        }
+    }
+
+    /// Runs `work` on the timers of the current term, up to date with the newest view, and with the time of their clock.
+    /// `None` without timers.
     fn with_timers<T>(&self, work: impl FnOnce(&mut LeaseTimers, Instant) -> T) -> Option<T> {
         let mut guard = self.timers();
         let standing = *self.inner.consensus.standing().borrow();
-        let timers = guard
+        let (timers, clock) = guard
             .as_mut()
-            .filter(|timers| standing.leading && timers.term() == standing.term)?;
+            .filter(|(timers, _)| standing.leading && timers.term() == standing.term)?;
         // Loaded under the lock, so that no older view comes after a newer one.
         let view = self.inner.consensus.view();
-        let now = Instant::now();
+        let now = clock.now(Instant::now());
         timers.catch_up(view.leases(), now);
         Some(work(timers, now))
     }
 
-    fn timers(&self) -> MutexGuard<'_, Option<LeaseTimers>> {
+    fn timers(&self) -> MutexGuard<'_, Option<(LeaseTimers, LeaseClock)>> {
         let timers = self.inner.timers.lock();
         timers.expect("no task panics while holding the lease timers")
     }
@@ -212,7 +243,6 @@ struct LessorTask {
 struct DueWork {
     revoke: Vec<(LeaseId, LogIndex)>,
     checkpoint: Vec<LeaseRemaining>,
-    next: Option<Instant>,
 }
 
 impl LessorTask {
@@ -227,9 +257,14 @@ impl LessorTask {
             };
             if self.wait_for_own_entry(term).await {
                 last = term;
-                let view = self.parts.consensus.view();
-                *self.lessor.timers() = Some(LeaseTimers::begin(term, view.leases(), Instant::now()));
-                self.lead(term).await;
+                let (lessor, now) = (self.lessor.clone(), Instant::now());
+                let timers = LeaseTimers::begin(term, self.parts.consensus.view().leases(), now);
+                *lessor.timers() = Some((timers, LeaseClock::start(now)));
+                tokio::select! {
+                    biased;
+                    () = lessor.count_time() => {}
+                    () = self.lead(term) => {}
+                }
                 *self.lessor.timers() = None;
             }
         }
@@ -276,14 +311,12 @@ impl LessorTask {
             if !due.checkpoint.is_empty() {
                 checkpointing.spawn(checkpoint(self.parts.proposals.clone(), term, due.checkpoint));
             }
-            let pause = (not_before > Instant::now()).then_some(not_before);
-            let next = due.next.into_iter().chain(pause).min();
+
             let is_running = tokio::select! {
                 changed = self.standing.changed() => changed.is_ok(),
-                // A new lease may end before all others.
+                // The time of a new lease starts when its grant is applied.
                 changed = self.parts.applied.changed() => changed.is_ok(),
-                () = self.lessor.inner.checkpoint_due.notified() => true,
-                () = sleep_until(next) => true,
+                () = self.lessor.inner.work_due.notified() => true,
                 Some(left) = revoking.join_next() => {
                     let left = left.expect("revoking does not panic");
                     if !left.is_empty() {
@@ -307,7 +340,6 @@ impl LessorTask {
     /// Returns the work that is due now, within its bounds; `None` when the term is over.
     fn due(&self, may_revoke: bool, may_checkpoint: bool) -> Option<DueWork> {
         self.lessor.with_timers(|timers, now| {
-            timers.advance(now);
             let revoke = if may_revoke {
                 timers.take_expired(REVOKING_MAX)
             } else {
@@ -318,20 +350,8 @@ impl LessorTask {
             } else {
                 Vec::new()
             };
-            let next = timers.next_due();
-            DueWork {
-                revoke,
-                checkpoint,
-                next,
-            }
+            DueWork { revoke, checkpoint }
         })
-    }
-}
-
-async fn sleep_until(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
     }
 }
 

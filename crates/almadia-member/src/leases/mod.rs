@@ -3,10 +3,11 @@
 //! Only the leader of the term counts it. The counted time reaches the log as checkpoints (`LeaseCheckpoint`), and expired leases leave through
 //! the log (`LeaseRevoke`).
 //!
-//! [`timers`] decides, with the time as an argument; [`lessor`] is the leader's task that acts on it; [`renewals`] carries the renewals of
+//! [`timers`] decides, by the time of [`clock`]; [`lessor`] is the leader's task that acts on it; [`renewals`] carries the renewals of
 //! every member's clients to the leader. The store's views are the only source for which leases exist. `docs/internals/leases.md` has the
 //! bounds.
 
+mod clock;
 mod lessor;
 mod renewals;
 mod timers;

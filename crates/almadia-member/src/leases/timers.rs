@@ -13,6 +13,10 @@ use tokio::time::Instant;
 /// The minimum interval between two checkpoints of a lease.
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
+/// After an outage a holder needs time to reconnect. Between two renewals a lease is extended by this much at most for
+/// that, or by its TTL if that is less, so that repeated outages do not keep an abandoned lease alive.
+const GRACE_MAX: Duration = Duration::from_secs(3);
+
 /// Replaces a deadline that would overflow.
 const FAR_FUTURE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
@@ -41,6 +45,8 @@ struct LeaseTimer {
     ttl_s: i64,
     /// It may be revoked from then on, and never before.
     deadline: Instant,
+    /// The extensions after outages since its last renewal.
+    grace_used: Duration,
     /// When its remaining time must be checkpointed.
     checkpoint_at: Instant,
     /// Its time in `timers`.
@@ -118,16 +124,17 @@ impl LeaseTimers {
         }
     }
 
-    /// Gives a lease its full TTL again. One that has reached its deadline is never renewed.
+    /// Gives a lease its full TTL again. One that has expired is never renewed.
     pub fn renew(&mut self, id: LeaseId, now: Instant) -> Renewal {
         let Some(running) = self.running.get_mut(&id) else {
             return Renewal::Unknown;
         };
-        if running.expired || running.deadline <= now {
+        if running.expired {
             return Renewal::Pending;
         }
         // Both times only move later, so the timer stays where it is.
         running.deadline = after(now, running.ttl);
+        running.grace_used = Duration::ZERO;
         running.checkpoint_at = after(now, running.ttl / 2).max(running.timer);
         running.queued = false;
         if running.reduced || running.is_checkpointing {
@@ -137,17 +144,33 @@ impl LeaseTimers {
         Renewal::Renewed(running.ttl_s)
     }
 
-    /// Seconds granted and time left of a lease that has not reached its deadline.
+    /// Seconds granted and time left of a lease that has not expired.
     pub fn time_left(&self, id: LeaseId, now: Instant) -> Option<(i64, Duration)> {
         let running = self.running.get(&id)?;
         let left = running.deadline.saturating_duration_since(now);
-        (!running.expired && !left.is_zero()).then_some((running.ttl_s, left))
+        // On the wire, 0 ms means that the lease has expired.
+        (!running.expired).then_some((running.ttl_s, left.max(Duration::from_millis(1))))
     }
 
     /// Every lease with its deadline, by id.
     pub fn deadlines(&self) -> Vec<(Instant, LeaseId)> {
         let each = self.running.iter().map(|(id, running)| (running.deadline, *id));
         each.collect()
+    }
+
+    /// Extends the leases that would end before their holders can have noticed the end of an outage. A client that backs
+    /// off waits about as long again as the outage has lasted.
+    pub fn extend_after(&mut self, outage: Duration, now: Instant) {
+        let until = now + outage.min(GRACE_MAX);
+        for (_, id) in self.timers.iter().take_while(|(timer, _)| *timer < until) {
+            let running = self.running.get_mut(id).expect("each timer is for a lease");
+            let missing = until
+                .min(after(now, running.ttl))
+                .saturating_duration_since(running.deadline);
+            let extension = missing.min(running.ttl.min(GRACE_MAX) - running.grace_used);
+            running.deadline += extension;
+            running.grace_used += extension;
+        }
     }
 
     /// Finds the leases that have expired and those that must be checkpointed.
@@ -168,11 +191,6 @@ impl LeaseTimers {
             running.timer = running.deadline.min(running.checkpoint_at);
             self.timers.insert((running.timer, id));
         }
-    }
-
-    /// The next due time.
-    pub fn next_due(&self) -> Option<Instant> {
-        self.timers.first().map(|(timer, _)| *timer)
     }
 
     /// Takes up to `count_max` expired leases, in the order of their expiry, with the entries that granted them.
@@ -248,6 +266,7 @@ impl LeaseTimers {
             ttl: full_ttl(lease),
             ttl_s: lease.ttl,
             deadline,
+            grace_used: Duration::ZERO,
             checkpoint_at,
             timer,
             reduced: lease.remaining_ms != 0,

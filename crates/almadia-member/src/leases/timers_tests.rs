@@ -226,6 +226,23 @@ fn extreme_times() {
     assert!(scene.left_ms(2).is_some());
 }
 
+#[test]
+fn outages_extend_a_lease_by_a_bounded_time_between_two_renewals() {
+    let (mut scene, outage) = (Scene::new(), Duration::from_secs(60));
+    scene.grant(1, 10);
+    scene.grant(2, 100);
+    for _ in 0..2 {
+        scene.renew(1);
+        scene.renew(2);
+        for (passed_ms, left_ms) in [(9000, 3000), (2500, 1500), (1000, 500)] {
+            scene.pass(passed_ms);
+            scene.timers.extend_after(outage, scene.now);
+            assert_eq!(scene.left_ms(1), Some(left_ms));
+        }
+        assert_eq!(scene.left_ms(2), Some(87_500), "its holder has time enough");
+    }
+}
+
 /// A reused id is another lease, with its whole time.
 #[test]
 fn a_lease_granted_again_is_new() {

@@ -362,3 +362,57 @@ async fn drawn_ids_differ() {
     drawn.dedup();
     assert_eq!(drawn.len(), 4000);
 }
+
+/// Renews lease 7 every second, without waiting for responses, until the result is dropped.
+pub fn keep_trying(member: Member) -> JoinSet<()> {
+    let mut holder = JoinSet::new();
+    holder.spawn(async move {
+        loop {
+            let _ = tokio::join!(
+                tokio::time::timeout(SECOND, member.keep_lease_alive(LeaseId(7))),
+                tokio::time::sleep(SECOND)
+            );
+        }
+    });
+    holder
+}
+
+/// Cuts all links, so that no member can be elected meanwhile.
+async fn outage(world: &World, length: Duration) {
+    world.ids().into_iter().for_each(|id| world.isolate(id, true));
+    tokio::time::sleep(length).await;
+    world.ids().into_iter().for_each(|id| world.isolate(id, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_survives_outages_while_its_holder_keeps_trying() {
+    let (world, _, followers) = three().await;
+    let member = world.member(followers[0]);
+    grant(&member, 7, 3).await;
+    put_on(&member, "k", 7).await;
+    let (_holder, mut kept_terms) = (keep_trying(member.clone()), 0);
+    for round in 0..12 {
+        let term = member.term();
+        outage(&world, 5 * SECOND + round * SECOND / 5).await;
+        tokio::time::sleep(5 * SECOND).await;
+        assert!(get(&member, "k").await.is_some(), "round {round}");
+        kept_terms += u32::from(member.term() == term);
+    }
+    assert!(kept_terms > 0, "a new term restarts the timers anyway");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_lease_expires_under_repeated_outages() {
+    let (world, leader, _) = three().await;
+    let member = world.member(leader);
+    grant(&member, 7, 10).await;
+    put_on(&member, "k", 7).await;
+    let mut rounds = 0;
+    while get(&member, "k").await.is_some() {
+        tokio::time::sleep(2 * SECOND).await;
+        outage(&world, 20 * SECOND).await;
+        rounds += 1;
+        assert!(rounds <= 12, "the lease does not expire");
+    }
+    assert!(rounds >= 4, "it expired after {rounds} periods of 2 s");
+}
