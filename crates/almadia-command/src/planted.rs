@@ -220,6 +220,8 @@ bugs! {
         ApplyStallIgnored = "apply-stall-ignored",
         /// Lease time also passes while the leader cannot serve renewals.
         LeaseTimePassesInOutage = "lease-time-passes-in-outage",
+        /// A leader holds the view of its election for its whole term.
+        LeaderPinsView = "leader-pins-view",
     }
 }
 

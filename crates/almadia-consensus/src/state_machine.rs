@@ -307,10 +307,14 @@ impl Checkpoints {
     }
 
     async fn make_one(&self) -> Result<(), String> {
-        let view = self.published.load_full();
-        let meta = meta_of(&view).map_err(|error| error.to_string())?;
-        let keeper = self.keeper.clone();
-        let written = async move { keeper.run(move |keeper| keeper.checkpoint(&view)).await };
+        let meta = meta_of(&self.published.load()).map_err(|error| error.to_string())?;
+        // The job holds no view while it waits for its turn, so the checkpoint may be newer than `meta`.
+        let (keeper, published) = (self.keeper.clone(), self.published.clone());
+        let written = async move {
+            keeper
+                .run(move |keeper| keeper.checkpoint(&published.load_full()))
+                .await
+        };
         if planted(Bug::CheckpointNotAwaited) {
             tokio::spawn(written);
         } else {

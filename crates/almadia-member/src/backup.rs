@@ -73,8 +73,8 @@ impl Backup {
     /// # Errors
     /// A text for people, when the disk does not allow it.
     pub async fn open(keeper: KeeperHandle, newest: NewestView) -> Result<Self, String> {
-        let view = newest.load();
-        let opened = keeper.run(move |keeper| keeper.snapshot(&view)).await;
+        let views = newest.clone();
+        let opened = keeper.run(move |keeper| keeper.snapshot(&views.load())).await;
         let snapshot = opened
             .map_err(|gone| gone.to_string())?
             .map_err(|error| error.to_string())?;

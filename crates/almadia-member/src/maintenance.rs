@@ -16,8 +16,8 @@ use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{Consensus, Ended, KeeperHandle, PeerNetwork};
 use almadia_disk::{Disk, Space};
 use almadia_metrics::{Gauge, metrics};
-use almadia_store::View;
 use almadia_store::disk::{Keeper, Scrubbed};
+use almadia_store::{View, ViewAges};
 use almadia_wal::{Wal, WalError};
 use reserve::{ConsumerLog, DiskReading, DiskReserve};
 use retention::LogRetention;
@@ -74,6 +74,8 @@ metrics! {
             => "almadia_disk_bytes", "Total size in bytes of the data volume.";
         pub memory_bytes_max: Gauge
             => "almadia_memory_budget_bytes", "Memory budget of this member in bytes; 0 if unlimited.";
+        pub oldest_view_age_s: Gauge => "almadia_oldest_view_age_seconds",
+            "Time in seconds for which the oldest view of the store in use has been outdated. Such a view keeps deleted data in memory and on disk.";
         /// The operator's quota; 0 for none.
         pub quota_bytes: Gauge;
     }
@@ -266,7 +268,10 @@ impl Maintenance {
         let quota = self.limits.live_bytes_max.unwrap_or(0);
         self.sizes.quota_bytes.set(quota);
         let (mut reserve, mut consumers) = (DiskReserve::default(), ConsumerLog::default());
+        let (mut views, started_at) = (ViewAges::default(), Instant::now());
         loop {
+            let view_age = views.sample(&self.consensus.view(), started_at.elapsed());
+            self.sizes.oldest_view_age_s.set(view_age.as_secs());
             self.gate
                 .set_has_reserve(reserve::is_needed(&self.consensus.view()));
             let has_margin = self.check_limits();

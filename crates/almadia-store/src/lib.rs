@@ -36,6 +36,7 @@ mod txn;
 mod usage;
 mod versions;
 mod view;
+mod view_age;
 pub mod watch;
 
 pub use alarm::{Alarm, AlarmTable};
@@ -57,4 +58,5 @@ pub use table::TableError;
 pub use txn::{NESTING_MAX, is_read_only};
 pub use usage::{SpaceConsumers, Usage, UsageQuery, UsageReport};
 pub use view::{Sizes, View};
+pub use view_age::ViewAges;
 pub use watch::WatchHub;

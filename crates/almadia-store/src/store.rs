@@ -336,6 +336,7 @@ impl Store {
     /// copy the nodes they touch once more.
     pub fn publish(&mut self) -> Arc<View> {
         compaction::release_some(&mut self.state);
+        self.state.generation.advance();
         let view = Arc::new(self.state.clone());
         self.views.latest.store(view.clone());
         self.publisher.published();

@@ -19,6 +19,7 @@ use crate::record::{Position, Record, end_of};
 use crate::sequence::Sequence;
 use crate::table;
 use crate::txn;
+use crate::view_age::Generation;
 use almadia_command::{LeaseId, LogIndex, Range, Revision, Term, Txn};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -66,6 +67,7 @@ pub struct View {
     pub(crate) checkpointed: Arc<AtomicI64>,
     /// Watches have received everything up to this revision; see [`crate::watch`].
     pub(crate) watched: Arc<AtomicI64>,
+    pub(crate) generation: Generation,
 }
 
 /// The amount of data in the store.
@@ -111,6 +113,7 @@ impl View {
             sealed: None,
             checkpointed: Arc::new(AtomicI64::new(i64::MAX)),
             watched: Arc::new(AtomicI64::new(i64::MAX)),
+            generation: Generation::default(),
         }
     }
 

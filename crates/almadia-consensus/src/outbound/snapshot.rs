@@ -141,8 +141,11 @@ async fn transfer(
     state: &StateSource,
     sent_bytes: &mut u64,
 ) -> Result<SnapshotResponse<Types>, TransferFailure> {
-    let view = state.newest.load();
-    let opened = state.keeper.run(move |keeper| keeper.snapshot(&view)).await;
+    let newest = state.newest.clone();
+    let opened = state
+        .keeper
+        .run(move |keeper| keeper.snapshot(&newest.load()))
+        .await;
     let source = Arc::new(opened.map_err(failure)?.map_err(failure)?);
     send_header(&mut pipe, vote, source.header().clone()).await?;
     let receipt = receive_receipt(&mut pipe).await?;

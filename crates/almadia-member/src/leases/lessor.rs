@@ -8,7 +8,7 @@ use super::clock::{CONFIRM_INTERVAL, LeaseClock};
 use super::timers::{LeaseTimers, Renewal};
 use crate::member::ProposeError;
 use crate::proposer::ProposalQueue;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{
     Actor, Command, Kind, LeaseCheckpoint, LeaseId, LeaseRemaining, LeaseRevoke, LogIndex, Term,
 };
@@ -257,6 +257,9 @@ impl LessorTask {
             };
             if self.wait_for_own_entry(term).await {
                 last = term;
+                let _pinned = Mutant::LeaderPinsView
+                    .is_planted()
+                    .then(|| self.parts.consensus.view());
                 let (lessor, now) = (self.lessor.clone(), Instant::now());
                 let timers = LeaseTimers::begin(term, self.parts.consensus.view().leases(), now);
                 *lessor.timers() = Some((timers, LeaseClock::start(now)));
