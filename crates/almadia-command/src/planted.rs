@@ -222,6 +222,10 @@ bugs! {
         LeaseTimePassesInOutage = "lease-time-passes-in-outage",
         /// A leader holds the view of its election for its whole term.
         LeaderPinsView = "leader-pins-view",
+        /// A follower that does not acknowledge its entries keeps the leader from purging them.
+        FollowerPinsLog = "follower-pins-log",
+        /// The files of a snapshot are kept after its transfer.
+        SnapshotFilesKept = "snapshot-files-kept",
     }
 }
 

@@ -380,11 +380,16 @@ impl Consensus {
         self.raft.trigger().snapshot().await.map_err(ended)
     }
 
-    /// Purges the log up to and including `upto`, but not beyond the newest checkpoint.
+    /// Purges the log up to and including `upto`, but not beyond the newest checkpoint. A follower that still needs
+    /// those entries gets a snapshot.
     ///
     /// # Errors
     /// [`Ended`] when consensus has ended.
     pub async fn purge(&self, upto: LogIndex) -> Result<(), Ended> {
+        let progress = self.progress();
+        self.state
+            .purge_guards
+            .request_purge(upto.min(progress.checkpoint), progress.purged);
         let Some(upto) = from_index(upto) else {
             return Ok(());
         };

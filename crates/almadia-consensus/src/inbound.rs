@@ -131,8 +131,13 @@ pub async fn serve_snapshot(
     from: MemberId,
     mut pipe: Pipe,
 ) {
-    let newer = receptions.begin();
-    let _exclusive = receptions.exclusive.lock().await;
+    let mut newer = receptions.begin();
+    // An installation can wait for a hung disk for any time, so only the newest reception waits for it.
+    let _exclusive = tokio::select! {
+        biased;
+        exclusive = receptions.exclusive.lock() => exclusive,
+        _ = newer.changed() => return,
+    };
     let receipt = match receive_and_install(&raft, &keeper, &mut pipe, newer).await {
         Ok(vote) => ReceiptKind::Done((&vote).into()).into(),
         Err(Rejection::Failed(reason)) => {

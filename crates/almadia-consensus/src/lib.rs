@@ -23,8 +23,8 @@
 //! 6. **Read.** For a linearizable read, wait until the index from [`Consensus::read_index`] is applied here, then read
 //!    [`Consensus::view`]. A follower sends its [`Consensus::saved_term`] to the leader, which calls [`Consensus::read_index_for`].
 //!    [`Consensus::leader_lease`] saves the round to a majority where clocks allow it.
-//! 7. **Maintain.** Nothing is checkpointed or dropped by itself: call [`Consensus::checkpoint`], then [`Consensus::purge`], not
-//!    beyond [`Consensus::purgeable`], and [`Consensus::compact_slice`] while there is more. Call [`HealthMonitor::check`]
+//! 7. **Maintain.** Nothing is checkpointed or dropped by itself: call [`Consensus::checkpoint`], then [`Consensus::purge`], normally
+//!    not beyond [`Consensus::purgeable`], and [`Consensus::compact_slice`] while there is more. Call [`HealthMonitor::check`]
 //!    periodically, or an unhealthy leader stays.
 //! 8. **Change members** one step at a time, on top of the [`MembershipView`] that the decision was made from:
 //!    [`Consensus::change_members`].

@@ -1,10 +1,14 @@
-//! Keeps log entries from being purged while a snapshot transfer needs them.
+//! Coordinates purges of the log with the transfers that need its entries.
 //!
 //! After a transfer the receiver needs the entries after the snapshot. openraft continues from the checkpoint that was the newest
 //! when the transfer began. If those entries were purged by the time the snapshot arrives, the leader would send another snapshot,
-//! and on a busy cluster this would repeat forever. The member's maintenance checks here how far it may purge.
+//! and on a busy cluster this would repeat forever. The member's maintenance checks here what transfers need.
+//!
+//! The maintenance has the last word. openraft postpones a purge for as long as a stream needs the entries, so streams and
+//! snapshot transfers check here whether a purge has overtaken them, and then end.
 
 use almadia_command::LogIndex;
+use almadia_command::planted::Mutant;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -12,6 +16,9 @@ use tokio::time::Instant;
 
 /// After a transfer a member has this long to catch up with the log.
 const CATCH_UP_TIME: Duration = Duration::from_secs(30);
+
+/// A purge waits this long for a follower, so that one that is only a few rounds behind needs no snapshot.
+pub const PURGE_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Transfers in flight, and those that completed recently. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +28,8 @@ pub struct PurgeGuards(Arc<Mutex<GuardTable>>);
 struct GuardTable {
     next: u64,
     transfers: BTreeMap<u64, Transfer>,
+    /// The last entry that should be purged, and since when a purge has been waiting.
+    requested: Option<(LogIndex, Instant)>,
 }
 
 #[derive(Debug)]
@@ -67,6 +76,23 @@ impl PurgeGuards {
             .values()
             .map(|transfer| transfer.snapshot_index)
             .min()
+    }
+
+    /// Records a request to purge up to `upto`, in a log that is purged up to `purged`.
+    pub fn request_purge(&self, upto: LogIndex, purged: LogIndex) {
+        let mut table = self.table();
+        let waiting = table.requested.filter(|(earlier, _)| *earlier > purged);
+        let (earlier, since) = waiting.unwrap_or((purged, Instant::now()));
+        table.requested = Some((upto.max(earlier), since));
+    }
+
+    /// Whether the entries after `last` are no longer kept for a follower that has the log up to there.
+    pub fn is_overtaken(&self, last: LogIndex) -> bool {
+        let requested = self
+            .table()
+            .requested
+            .filter(|_| !Mutant::FollowerPinsLog.is_planted());
+        requested.is_some_and(|(upto, since)| last < upto && since.elapsed() >= PURGE_DELAY_MAX)
     }
 
     fn table(&self) -> MutexGuard<'_, GuardTable> {

@@ -20,7 +20,7 @@ use almadia_store::disk::{Keeper, Scrubbed};
 use almadia_store::{View, ViewAges};
 use almadia_wal::{Wal, WalError};
 use reserve::{ConsumerLog, DiskReading, DiskReserve};
-use retention::LogRetention;
+use retention::{LogRetention, LogUsage};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -35,7 +35,7 @@ const CHECKPOINT_AGE: Duration = Duration::from_secs(60);
 
 /// A checkpoint is made at the latest after this many bytes of log: a restart replays them, and the log keeps up to twice as many. A lower
 /// bound would make more small segments, which a later merge writes once more.
-const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
+pub(crate) const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The pause between two segments when the member verifies their checksums again.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
@@ -109,6 +109,8 @@ pub struct Maintenance {
     pub gate: SpaceGate,
     /// Further limits that close the gate.
     pub limits: Limits,
+    /// [`CHECKPOINT_BYTES`], or less in a simulation.
+    pub checkpoint_bytes: u64,
     /// Updated by the maintenance.
     pub sizes: Arc<Sizes>,
     /// Drops cancelled callers, now and then.
@@ -139,20 +141,26 @@ impl Maintenance {
         };
         files.saved_bytes.store(checkpoint.bytes, Ordering::Relaxed);
         let mut scrubbed = Instant::now();
+        let mut retention = LogRetention::new(self.checkpoint_bytes);
         loop {
             ticks.tick().await;
             if scrubbed.elapsed() >= SCRUB_INTERVAL {
                 scrubbed = Instant::now();
                 self.scrub().await;
             }
-            if let Err(error) = self.tick(&mut checkpoint, files).await {
+            if let Err(error) = self.tick(&mut checkpoint, &mut retention, files).await {
                 tracing::debug!(%error, "background maintenance stopped");
                 return;
             }
         }
     }
 
-    async fn tick(&self, checkpoint: &mut CheckpointRequest, files: &DiskState) -> Result<(), Ended> {
+    async fn tick(
+        &self,
+        checkpoint: &mut CheckpointRequest,
+        retention: &mut LogRetention,
+        files: &DiskState,
+    ) -> Result<(), Ended> {
         self.waiters.sweep();
         // Spare files come first: a checkpoint that takes the last free space would leave the log without them.
         self.prepare_files(files).await?;
@@ -168,7 +176,7 @@ impl Maintenance {
             };
             self.consensus.checkpoint().await?;
         }
-        self.purge(checkpoint.index).await
+        self.purge(checkpoint.index, retention).await
     }
 
     fn checkpoint_is_due(&self, last: &CheckpointRequest) -> bool {
@@ -182,22 +190,23 @@ impl Maintenance {
             self.wal.next_spare_bytes()
         } else {
             let volume = self.disk.space().map_or(u64::MAX, |space| space.total_bytes);
-            checkpoint_bytes(self.own, last.index).min(volume / 16)
+            checkpoint_bytes(self.checkpoint_bytes, self.own, last.index).min(volume / 16)
         };
         last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max
     }
 
     /// The last entry that no lagging member needs.
-    fn unneeded_by_peers(&self, applied: LogIndex) -> LogIndex {
-        let counters = self.wal.counters();
-        let retention = LogRetention {
+    fn unneeded_by_peers(&self, applied: LogIndex, retention: &LogRetention) -> LogIndex {
+        let usage = LogUsage {
             applied,
-            average_entry_bytes: counters.bytes / counters.entries.max(1),
             snapshot_bytes: self.sizes.disk_bytes.get(),
-            free_bytes: self.sizes.free_bytes.get(),
+            free_bytes: self.disk.space().map_or(u64::MAX, |space| space.free_bytes),
+            transferred: self.consensus.purgeable(),
         };
-        let purgeable = retention.purgeable(self.consensus.replicated().into_iter().map(|(_, last)| last));
-        purgeable.min(self.consensus.purgeable().unwrap_or(applied))
+        retention.purgeable(
+            usage,
+            self.consensus.replicated().into_iter().map(|(_, last)| last),
+        )
     }
 
     /// Verifies one segment again: a damaged one is repaired while memory or peers still have its records.
@@ -220,8 +229,9 @@ impl Maintenance {
 
     /// `previous` is the regular checkpoint before the last. Those for eviction come more often, and must not shorten the log that a late
     /// follower can catch up from.
-    async fn purge(&self, previous: LogIndex) -> Result<(), Ended> {
+    async fn purge(&self, previous: LogIndex, retention: &mut LogRetention) -> Result<(), Ended> {
         let progress = self.consensus.progress();
+        retention.sample(progress.purged, progress.last, self.wal.counters().bytes);
         let purgeable = self.keeper.run(|keeper| keeper.purgeable()).await;
         let Ok((index, _)) = purgeable else {
             return Ok(());
@@ -229,7 +239,9 @@ impl Maintenance {
         // A late follower then gets a snapshot; that is better than a log that cannot continue.
         let upto = match self.gate.is_disk_low() {
             true => index.min(progress.applied),
-            false => index.min(previous).min(self.unneeded_by_peers(progress.applied)),
+            false => index
+                .min(previous)
+                .min(self.unneeded_by_peers(progress.applied, retention)),
         };
         assert!(
             upto <= index && upto <= progress.applied,
@@ -395,11 +407,11 @@ fn set_flag(flag: &AtomicBool, value: bool) -> bool {
     flag.swap(value, Ordering::Relaxed) != value
 }
 
-/// The growth of the log after which a member makes its next checkpoint: [`CHECKPOINT_BYTES`], less a jitter of up to a
+/// The growth of the log after which a member makes its next checkpoint: `bytes_max`, less a jitter of up to a
 /// quarter. All members have the same log, so without jitter their disks and apply threads would be busy at the same time.
-fn checkpoint_bytes(own: MemberId, last: LogIndex) -> u64 {
+fn checkpoint_bytes(bytes_max: u64, own: MemberId, last: LogIndex) -> u64 {
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((own.0, last.0));
-    CHECKPOINT_BYTES - hash % (CHECKPOINT_BYTES / 4)
+    bytes_max - hash % (bytes_max / 4).max(1)
 }
 
 /// The last request for a checkpoint.
@@ -481,7 +493,9 @@ mod tests {
     #[test]
     fn members_with_the_same_log_rarely_make_checkpoints_together() {
         let positions = |member| {
-            let next = move |at: &u64| Some(at + checkpoint_bytes(MemberId(member), LogIndex(at / 1000)));
+            let next = move |at: &u64| {
+                Some(at + checkpoint_bytes(CHECKPOINT_BYTES, MemberId(member), LogIndex(at / 1000)))
+            };
             Vec::from_iter(std::iter::successors(Some(0), next).take(200))
         };
         let (first, second) = (positions(1), positions(2));

@@ -349,7 +349,7 @@ impl Joining {
             consensus_runtime: options.consensus_runtime,
         };
         start_options.apply_pace = storage.apply_pace();
-        let member = Member::start_with(parts, start_options).await?;
+        let member = Member::start_with(parts, start_options, storage.checkpoint_bytes()).await?;
         peer_identity.require_version(member.reads_cluster_version());
         member.check_changes_by(options.change_rules);
         let mut wished = target_size.size();

@@ -13,7 +13,7 @@ use crate::health;
 use crate::leader::{LeaderClient, LeaderService};
 use crate::leases::{LeaseClient, Lessor, LessorParts};
 use crate::limits::Limits;
-use crate::maintenance::{Maintenance, Sizes};
+use crate::maintenance::{CHECKPOINT_BYTES, Maintenance, Sizes};
 use crate::member::{Inner, Member};
 use crate::membership::change_service::ChangeService;
 use crate::membership::maintenance::{self as membership_maintenance, PublishedInfo};
@@ -144,7 +144,14 @@ struct HealthSignals {
 fn start_maintenance(
     own: MemberId,
     runtime: &Handle,
-    (keeper, wal, disk, limits, gate): (&KeeperHandle, &Wal, Arc<dyn Disk>, Limits, SpaceGate),
+    (keeper, wal, disk, limits, gate, checkpoint_bytes): (
+        &KeeperHandle,
+        &Wal,
+        Arc<dyn Disk>,
+        Limits,
+        SpaceGate,
+        u64,
+    ),
     network: Arc<dyn PeerNetwork>,
     leading: &LeaderServices,
     updates: &AppliedUpdates,
@@ -180,6 +187,7 @@ fn start_maintenance(
         disk,
         gate: health.gate.clone(),
         limits,
+        checkpoint_bytes,
         sizes: health.sizes.clone(),
         waiters: updates.waiters.clone(),
     };
@@ -194,17 +202,22 @@ impl Member {
     /// # Errors
     /// When the log or the store cannot be taken over.
     pub fn start(parts: MemberOptions) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
-        Self::start_with(parts, StartOptions::default())
+        Self::start_with(parts, StartOptions::default(), CHECKPOINT_BYTES)
     }
 
     pub(crate) fn start_with(
         parts: MemberOptions,
         options: StartOptions,
+        checkpoint_bytes: u64,
     ) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
-        Box::pin(Self::assemble(parts, options))
+        Box::pin(Self::assemble(parts, options, checkpoint_bytes))
     }
 
-    async fn assemble(parts: MemberOptions, options: StartOptions) -> Result<Self, Ended> {
+    async fn assemble(
+        parts: MemberOptions,
+        options: StartOptions,
+        checkpoint_bytes: u64,
+    ) -> Result<Self, Ended> {
         almadia_consensus::stir_rng(parts.own.0 ^ u64::from(parts.drawn) << 32);
         let (sink, updates) = apply_events::subscribe(&parts.store, parts.drawn);
         let watches = parts.store.watches();
@@ -228,7 +241,7 @@ impl Member {
         let proposals = proposer::start(&runtime, own, consensus.clone(), waiters, forward.clone(), limit);
         let leading = LeaderServices::start(&timing, &consensus, &forward, &proposals, &updates);
         let gate = proposals.admission().gate().clone();
-        let resources = (&keeper, &wal, parts.disk, parts.limits, gate);
+        let resources = (&keeper, &wal, parts.disk, parts.limits, gate, checkpoint_bytes);
         let health = start_maintenance(own, &runtime, resources, network.clone(), &leading, &updates);
         let info = PublishedInfo {
             name: parts.name.clone(),

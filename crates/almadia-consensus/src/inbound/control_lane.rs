@@ -2,9 +2,10 @@
 
 use crate::elections::RestartVoteDelay;
 use crate::error::to_text;
+use crate::liveness::health::STALL_MAX;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::network::Pipe;
-use crate::raft::{RaftVote, Types};
+use crate::raft::{RaftVote, Types, from_position};
 use crate::saved_term::SavedTerm;
 use crate::settings::VOTE_TIMEOUT;
 use crate::standing::LastContact;
@@ -14,7 +15,7 @@ use crate::wire::control::{
     WireTransfer, WireVoteRequest, WireVoteResponse,
 };
 use almadia_command::planted::{Bug, Mutant, planted};
-use almadia_command::{ClusterVersion, MemberId, Term};
+use almadia_command::{ClusterVersion, LogIndex, MemberId, Term};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -157,9 +158,17 @@ impl ControlService {
     /// response also waits for all earlier entries to be synced, although a heartbeat acknowledges none of them.
     async fn process_heartbeat(&self, heartbeat: WireHeartbeat) -> Result<WireHeartbeatResponse, String> {
         let (vote, received_at): (RaftVote, _) = (heartbeat.vote.into(), Types::now());
+        // openraft queues a response for each accepted heartbeat until the disk returns. One that names an entry after
+        // the end of the log renews the lease too, but is rejected at once.
+        let is_hung = self.liveness.syncs.sample().0 >= STALL_MAX;
+        let after_log = from_position(LogIndex(u64::MAX / 2), Term(heartbeat.vote.term));
         let request = AppendEntriesRequest {
             vote,
-            prev_log_id: heartbeat.matching.into(),
+            prev_log_id: if is_hung {
+                after_log
+            } else {
+                heartbeat.matching.into()
+            },
             entries: Vec::new(),
             leader_commit: heartbeat.committed.into(),
         };
@@ -179,7 +188,7 @@ impl ControlService {
             true = lease_renewed => AppendEntriesResponse::Success,
         };
         Ok(WireHeartbeatResponse {
-            conflict: matches!(response, AppendEntriesResponse::Conflict),
+            conflict: matches!(response, AppendEntriesResponse::Conflict) && !is_hung,
             higher: match response {
                 AppendEntriesResponse::HigherVote(vote) => Some((&vote).into()),
                 _ => None,

@@ -15,7 +15,7 @@ const STALL_MIN: Duration = Duration::from_millis(1500);
 const STALL_FACTOR: u32 = 5;
 
 /// A write of this age is stalled whatever the other members do.
-const STALL_MAX: Duration = Duration::from_secs(20);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(20);
 
 /// A member's health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

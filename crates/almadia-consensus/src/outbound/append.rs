@@ -10,9 +10,10 @@ use crate::leader_lease::Announcements;
 use crate::liveness::Liveness;
 use crate::metrics::PeerMetrics;
 use crate::network::{Lane, Pipe};
+use crate::purge_guard::{PURGE_DELAY_MAX, PurgeGuards};
 use crate::raft::{Types, to_position};
 use crate::wire::append::{decode_response, encode_batch};
-use almadia_command::MemberId;
+use almadia_command::{LogIndex, MemberId};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
@@ -35,6 +36,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>;
 
+type SharedState = (Announcements, Arc<PeerMetrics>, Arc<Liveness>, PurgeGuards);
+
 struct AppendSession<'s, S> {
     idle_pipe: &'s mut Option<Pipe>,
     pipe: Pipe,
@@ -45,15 +48,18 @@ struct AppendSession<'s, S> {
     commit_delay: CommitDelay,
     /// A batch without entries, and when it is sent unless a later batch replaces it.
     delayed: Option<(AppendEntriesRequest<Types>, Instant)>,
-    /// The size of each batch in flight, in order.
-    in_flight: VecDeque<usize>,
+    /// The size of each batch in flight, in order, and the index before its entries.
+    in_flight: VecDeque<(usize, LogIndex)>,
     in_flight_bytes: usize,
+    /// The stream is more than one batch without entries.
+    needs_entries: bool,
     /// The deadline for the response to the oldest of them.
     deadline: Instant,
     peer: MemberId,
     liveness: Arc<Liveness>,
     announced: Announcements,
     peer_metrics: Arc<PeerMetrics>,
+    purge_guards: PurgeGuards,
 }
 
 /// Opens the pipe if need be and starts the stream.
@@ -77,6 +83,7 @@ where
         client.announced.clone(),
         requests.peer_metrics.clone(),
         requests.liveness.clone(),
+        client.state.purge_guards.clone(),
     );
     let peer = (MemberId(requests.target), pipe);
     let session = AppendSession::begin(&mut client.append, peer, (first, input), shared);
@@ -91,7 +98,7 @@ where
         idle_pipe: &'s mut Option<Pipe>,
         (peer, pipe): (MemberId, Pipe),
         (first, input): (AppendEntriesRequest<Types>, S),
-        (announced, peer_metrics, liveness): (Announcements, Arc<PeerMetrics>, Arc<Liveness>),
+        (announced, peer_metrics, liveness, purge_guards): SharedState,
     ) -> Self {
         let mut session = Self {
             idle_pipe,
@@ -102,11 +109,13 @@ where
             delayed: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            needs_entries: !first.entries.is_empty(),
             deadline: Instant::now(),
             peer,
             liveness,
             announced,
             peer_metrics,
+            purge_guards,
         };
         session.on_batch(first);
         session
@@ -128,7 +137,8 @@ where
             self.deadline = Instant::now() + RESPONSE_TIMEOUT;
         }
         let frame = encode_batch(batch);
-        self.in_flight.push_back(frame.len());
+        let previous = to_position(batch.prev_log_id.as_ref()).0;
+        self.in_flight.push_back((frame.len(), previous));
         self.in_flight_bytes += frame.len();
         self.outgoing = Some(frame);
     }
@@ -142,6 +152,9 @@ where
             if self.input.is_none() && self.in_flight.is_empty() && self.delayed.is_none() {
                 return None;
             }
+            if self.delays_purge() {
+                return Some(Err(network_error("the peer has fallen behind the retained log")));
+            }
             let due = self.delayed.as_ref().map(|(_, until)| *until);
             tokio::select! {
                 biased;
@@ -149,7 +162,7 @@ where
                     let Some(frame) = frame else {
                         return Some(Err(network_error("the peer closed the append stream")));
                     };
-                    self.in_flight_bytes -= self.in_flight.pop_front().expect("it was sent");
+                    self.in_flight_bytes -= self.in_flight.pop_front().expect("it was sent").0;
                     self.deadline = Instant::now() + RESPONSE_TIMEOUT;
                     return Some(decode_response(frame).map_err(|error| network_error(&error.to_string())));
                 }
@@ -159,14 +172,20 @@ where
                     }
                 }
                 batch = next_batch(&mut self.input), if can_send => match batch {
-                    Some(batch) => self.on_batch(batch),
+                    Some(batch) => {
+                        self.needs_entries = true;
+                        self.on_batch(batch);
+                    }
                     None => self.input = None,
                 },
                 () = tokio::time::sleep_until(due.unwrap_or(self.deadline)), if due.is_some() => {
                     let (batch, _) = self.delayed.take().expect("it is due");
                     self.send(&batch);
                 }
-                () = tokio::time::sleep_until(self.deadline), if !self.in_flight.is_empty() => {
+                () = tokio::time::sleep(PURGE_DELAY_MAX), if !self.in_flight.is_empty() => {
+                    if Instant::now() < self.deadline {
+                        continue;
+                    }
                     if !self.is_peer_syncing() {
                         return Some(Err(network_error("timed out waiting for the peer to acknowledge log entries")));
                     }
@@ -174,6 +193,15 @@ where
                 }
             }
         }
+    }
+
+    /// During a snapshot transfer openraft sends each commit index in a stream of its own, which needs no entry.
+    fn delays_purge(&self) -> bool {
+        self.needs_entries
+            && self
+                .in_flight
+                .front()
+                .is_some_and(|(_, last)| self.purge_guards.is_overtaken(*last))
     }
 
     /// Whether the peer responds to heartbeats and has unsynced writes. A new stream would only wait for the same disk.

@@ -253,6 +253,15 @@ impl NetSnapshot<Types> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let (peer, liveness) = (self.requests.target, &self.requests.liveness);
+        let health = liveness
+            .contacts
+            .heartbeat(peer, liveness.lease)
+            .and_then(|response| response.health);
+        // The peer could not install a snapshot, and each attempt costs the leader a checkpoint.
+        if health.is_some_and(|health| health.is_stalled && health.is_syncing) {
+            return Err(network_error("the peer's disk is stalled or full").into());
+        }
         // The snapshot that is sent may be newer, but openraft resumes replication after this index.
         let guard = self
             .state

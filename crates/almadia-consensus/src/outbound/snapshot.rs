@@ -5,7 +5,7 @@
 
 use crate::keeper::{KeeperHandle, NewestView};
 use crate::network::Pipe;
-use crate::purge_guard::PurgeGuards;
+use crate::purge_guard::{PURGE_DELAY_MAX, PurgeGuards};
 use crate::raft::{RaftVote, Types};
 use crate::wire::snapshot::{Chunk, FrameKind, Receipt, ReceiptKind, SnapshotFrame, SnapshotHeader, decode};
 use almadia_store::disk::SnapshotSource;
@@ -29,6 +29,9 @@ const SHORTAGE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Between two pieces of a defragmentation.
 const PIECE_PAUSE: Duration = Duration::from_millis(1);
+
+/// A transfer without progress for this long is abandoned. A receiver that resumes first verifies the files that it has.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long to wait for the reason after a receiver has stopped reading.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
@@ -147,8 +150,36 @@ async fn transfer(
         .run(move |keeper| keeper.snapshot(&newest.load()))
         .await;
     let source = Arc::new(opened.map_err(failure)?.map_err(failure)?);
-    send_header(&mut pipe, vote, source.header().clone()).await?;
-    let receipt = receive_receipt(&mut pipe).await?;
+    let index = source.applied().0;
+    // The files may hold deleted data, so a slow receiver keeps them no longer than it keeps the log. The next transfer
+    // resumes with the files that the two snapshots share.
+    let overtaken = async {
+        while !state.purge_guards.is_overtaken(index) {
+            tokio::time::sleep(PURGE_DELAY_MAX).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        sent = send_files(&mut pipe, vote, state, source, sent_bytes) => sent?,
+        () = overtaken => return Err(failure("the log after the snapshot was purged during the transfer")),
+    }
+    match receive_receipt(&mut pipe).await?.kind {
+        Some(ReceiptKind::Done(seen)) => Ok(SnapshotResponse::new(seen.into())),
+        other => Err(failure(format!(
+            "unexpected response to the end of the snapshot: {other:?}"
+        ))),
+    }
+}
+
+async fn send_files(
+    pipe: &mut Pipe,
+    vote: RaftVote,
+    state: &StateSource,
+    source: Arc<SnapshotSource>,
+    sent_bytes: &mut u64,
+) -> Result<(), TransferFailure> {
+    send_header(pipe, vote, source.header().clone()).await?;
+    let receipt = unless_stalled(receive_receipt(pipe)).await??;
     let Some(ReceiptKind::ResumeAt(from)) = receipt.kind else {
         return Err(failure("unexpected response to the snapshot header"));
     };
@@ -160,15 +191,15 @@ async fn transfer(
         };
         let offset = receipt.received.get(file).copied().unwrap_or(by_position);
         *sent_bytes += offset.min(listed.bytes);
-        send_file(&mut pipe, state, &source, (file, offset), sent_bytes).await?;
+        send_file(pipe, state, &source, (file, offset), sent_bytes).await?;
     }
-    send_frame(&mut pipe, FrameKind::End(true)).await?;
-    match receive_receipt(&mut pipe).await?.kind {
-        Some(ReceiptKind::Done(seen)) => Ok(SnapshotResponse::new(seen.into())),
-        other => Err(failure(format!(
-            "unexpected response to the end of the snapshot: {other:?}"
-        ))),
-    }
+    send_frame(pipe, FrameKind::End(true)).await
+}
+
+async fn unless_stalled<T>(step: impl Future<Output = T>) -> Result<T, TransferFailure> {
+    tokio::time::timeout(STALL_TIMEOUT, step)
+        .await
+        .map_err(|_| failure("timed out waiting for the receiver"))
 }
 
 async fn send_header(pipe: &mut Pipe, vote: RaftVote, mut manifest: Bytes) -> Result<(), TransferFailure> {
@@ -214,7 +245,7 @@ async fn send_file(
 
 async fn send_frame(pipe: &mut Pipe, kind: FrameKind) -> Result<(), TransferFailure> {
     let frame = SnapshotFrame { kind: Some(kind) }.encode_to_vec().into();
-    if pipe.send.send(frame).await.is_ok() {
+    if unless_stalled(pipe.send.send(frame)).await?.is_ok() {
         return Ok(());
     }
     // A receiver that gives up sends the reason before it closes the connection.

@@ -1,41 +1,98 @@
 //! Decides how much of the applied log is kept for members that lag.
+//!
+//! No follower, however slow, makes the leader keep more.
 
 use almadia_command::LogIndex;
+use std::collections::VecDeque;
 
-/// Entries that every member keeps before its applied index.
+/// Entries that every member keeps before its applied index, unless they take more than half of a checkpoint interval.
 const KEPT_ENTRIES: u64 = 10_000;
-
-/// The same in bytes, so that large entries do not keep gigabytes of log.
-const KEPT_BYTES: u64 = 32 * 1024 * 1024;
 
 /// For a member that lags further, the leader keeps a log of up to these fractions of a snapshot's size and of the free
 /// space. A large store takes longer to restart than the usual log lasts, so every restart would end in a snapshot.
 const SNAPSHOT_SHARE: u64 = 2;
 const FREE_SPACE_SHARE: u64 = 8;
 
-/// The inputs of that decision.
+/// For a snapshot transfer the leader keeps the size of the snapshot and two checkpoint intervals, but at most this
+/// fraction of the free space. A follower that needs more receives data more slowly than clients write it.
+const TRANSFER_FREE_SPACE_SHARE: u64 = 2;
+
+/// Samples of the log's growth are at least this fraction of a checkpoint interval apart, which bounds their number.
+const SAMPLES_PER_CHECKPOINT: u64 = 256;
+
+/// The inputs of one decision.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LogRetention {
+pub(super) struct LogUsage {
     pub(super) applied: LogIndex,
-    pub(super) average_entry_bytes: u64,
     pub(super) snapshot_bytes: u64,
     pub(super) free_bytes: u64,
+    /// The last entry that no snapshot transfer needs, if there is a transfer.
+    pub(super) transferred: Option<LogIndex>,
+}
+
+/// Converts the limits from bytes to entries. An average would not do, because entries differ in size by a factor of 10,000.
+#[derive(Debug)]
+pub(super) struct LogRetention {
+    checkpoint_bytes: u64,
+    /// The last entry and the bytes written at some moments since the member started, oldest first.
+    samples: VecDeque<(LogIndex, u64)>,
 }
 
 impl LogRetention {
+    pub(super) fn new(checkpoint_bytes: u64) -> Self {
+        Self {
+            checkpoint_bytes,
+            samples: VecDeque::new(),
+        }
+    }
+
+    /// Records that the log has the entries after `purged` up to `last`.
+    pub(super) fn sample(&mut self, purged: LogIndex, last: LogIndex, written_bytes: u64) {
+        let step = self.checkpoint_bytes / SAMPLES_PER_CHECKPOINT;
+        if self
+            .samples
+            .back()
+            .is_none_or(|(_, bytes)| written_bytes > bytes + step)
+        {
+            self.samples.push_back((last, written_bytes));
+        }
+        while self.samples.get(1).is_some_and(|(index, _)| *index <= purged) {
+            self.samples.pop_front();
+        }
+    }
+
     /// The last entry that may be purged. `replicated` has each member's last entry on a leader, and is empty elsewhere.
     /// It has 0 for a member that has not responded to this leader yet, such as the previous leader while it restarts.
-    pub(super) fn purgeable(&self, replicated: impl Iterator<Item = LogIndex>) -> LogIndex {
-        let entries_in = |bytes: u64| bytes / self.average_entry_bytes.max(1);
-        let keeping = |entries: u64| LogIndex(self.applied.0.saturating_sub(entries));
-        let usual = keeping(KEPT_ENTRIES.min(entries_in(KEPT_BYTES)));
-        let bytes_max = (self.snapshot_bytes / SNAPSHOT_SHARE).min(self.free_bytes / FREE_SPACE_SHARE);
-        if bytes_max <= KEPT_BYTES {
-            return usual;
-        }
-        let earliest = keeping(entries_in(bytes_max));
-        let needed = replicated.map(|last| if last.0 == 0 { earliest } else { last });
-        needed.filter(|last| *last >= earliest).fold(usual, LogIndex::min)
+    pub(super) fn purgeable(&self, usage: LogUsage, replicated: impl Iterator<Item = LogIndex>) -> LogIndex {
+        let share_bytes = usage.free_bytes / FREE_SPACE_SHARE;
+        let usual_bytes = (self.checkpoint_bytes / 2).min(share_bytes);
+        let usual = LogIndex(usage.applied.0.saturating_sub(KEPT_ENTRIES)).max(self.keeping(usual_bytes));
+
+        let lagging_bytes = (usage.snapshot_bytes / SNAPSHOT_SHARE).min(share_bytes);
+        let earliest = if lagging_bytes > usual_bytes {
+            self.keeping(lagging_bytes)
+        } else {
+            usual
+        };
+        let lagging = replicated
+            .map(|last| if last.0 == 0 { earliest } else { last })
+            .filter(|last| *last >= earliest);
+
+        let transfer_bytes = (usage.snapshot_bytes + 2 * self.checkpoint_bytes)
+            .min(usage.free_bytes / TRANSFER_FREE_SPACE_SHARE);
+        let transfer = usage
+            .transferred
+            .map(|last| last.max(self.keeping(transfer_bytes)));
+        lagging
+            .chain(transfer)
+            .fold(usual.min(usage.applied), LogIndex::min)
+    }
+
+    /// The last entry that is known to have at least `bytes` of log after it.
+    fn keeping(&self, bytes: u64) -> LogIndex {
+        let written = self.samples.back().map_or(0, |(_, written)| *written);
+        let sample = self.samples.iter().rfind(|(_, then)| written - then >= bytes);
+        sample.map_or(LogIndex(0), |(last, _)| *last)
     }
 }
 
@@ -44,34 +101,46 @@ mod tests {
     use super::*;
 
     const APPLIED: u64 = 10_000_000;
-    const LARGE: LogRetention = LogRetention {
+    const MB: u64 = 1_000_000;
+    const LARGE: LogUsage = LogUsage {
         applied: LogIndex(APPLIED),
-        average_entry_bytes: 1000,
-        snapshot_bytes: 4_000_000_000,
-        free_bytes: 100_000_000_000,
+        snapshot_bytes: 4_000 * MB,
+        free_bytes: 100_000 * MB,
+        transferred: None,
     };
 
-    fn kept(retention: LogRetention, lags: &[u64]) -> u64 {
-        APPLIED
-            - retention
-                .purgeable(lags.iter().map(|lag| LogIndex(APPLIED - lag)))
-                .0
+    /// A log of entries with 1,000 bytes each.
+    fn retention() -> LogRetention {
+        let mut retention = LogRetention::new(64 * MB);
+        for last in (0..=APPLIED).step_by(1000) {
+            retention.sample(LogIndex(0), LogIndex(last), last * 1000);
+        }
+        retention
+    }
+
+    fn kept(usage: LogUsage, lags: &[u64]) -> u64 {
+        let replicated = lags.iter().map(|lag| LogIndex(APPLIED - lag));
+        APPLIED - retention().purgeable(usage, replicated).0
     }
 
     #[test]
-    fn large_entries_keep_fewer_of_them() {
-        for (average_entry_bytes, expected) in [(0, KEPT_ENTRIES), (300, KEPT_ENTRIES), (1 << 20, 32)] {
-            assert_eq!(
-                kept(
-                    LogRetention {
-                        average_entry_bytes,
-                        ..LARGE
-                    },
-                    &[0]
-                ),
-                expected
+    fn large_entries_after_many_small_ones_count_by_their_own_size() {
+        assert_eq!(kept(LARGE, &[0]), KEPT_ENTRIES);
+        let (mut retention, applied) = (retention(), LogIndex(APPLIED + 100));
+        for count in 1..=100 {
+            retention.sample(
+                LogIndex(APPLIED),
+                LogIndex(APPLIED + count),
+                APPLIED * 1000 + count * MB,
             );
         }
+        assert_eq!(retention.samples.len(), 101);
+        assert_eq!(
+            retention
+                .purgeable(LogUsage { applied, ..LARGE }, std::iter::empty())
+                .0,
+            applied.0 - 32
+        );
     }
 
     #[test]
@@ -83,15 +152,35 @@ mod tests {
 
     #[test]
     fn a_small_store_or_volume_keeps_only_the_usual_log() {
-        let (snapshot_bytes, free_bytes) = (60_000_000, 200_000_000);
+        let (snapshot_bytes, free_bytes) = (60 * MB, 200 * MB);
         for small in [
-            LogRetention {
+            LogUsage {
                 snapshot_bytes,
                 ..LARGE
             },
-            LogRetention { free_bytes, ..LARGE },
+            LogUsage { free_bytes, ..LARGE },
         ] {
             assert_eq!(kept(small, &[20_000, APPLIED]), KEPT_ENTRIES);
         }
+    }
+
+    #[test]
+    fn a_snapshot_transfer_keeps_a_bounded_log() {
+        let since = |lag| LogUsage {
+            transferred: Some(LogIndex(APPLIED - lag)),
+            ..LARGE
+        };
+        assert_eq!(kept(since(3_000_000), &[]), 3_000_000);
+        assert_eq!(kept(since(9_000_000), &[]), 4_128_000);
+        assert_eq!(
+            kept(
+                LogUsage {
+                    free_bytes: 200 * MB,
+                    ..since(9_000_000)
+                },
+                &[]
+            ),
+            100_000
+        );
     }
 }

@@ -30,6 +30,11 @@ pub trait StorageDriver: Send + Sync {
         None
     }
 
+    /// The growth of the log between two checkpoints. The retention of the log is in proportion to it.
+    fn checkpoint_bytes(&self) -> u64 {
+        crate::maintenance::CHECKPOINT_BYTES
+    }
+
     /// Makes applying take time in a simulation. Called once.
     fn apply_pace(&self) -> Option<ApplyPace> {
         None

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, Term};
 use almadia_disk::{Disk, DiskFile};
 use bytes::Bytes;
@@ -182,6 +183,9 @@ impl SnapshotSource {
 impl Drop for SnapshotSource {
     /// Removes the hard links. If that fails, the next open removes them.
     fn drop(&mut self) {
+        if Mutant::SnapshotFilesKept.is_planted() {
+            return;
+        }
         for pin in self.pins.iter().filter(|pin| pin.open.is_none()) {
             let _ = self.disk.remove(&pin.name);
         }

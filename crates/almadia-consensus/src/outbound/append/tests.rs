@@ -41,11 +41,12 @@ fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<
     }
 }
 
-fn shared() -> (Announcements, Arc<PeerMetrics>, Arc<Liveness>) {
+fn shared() -> SharedState {
     (
         Announcements::default(),
         Arc::default(),
         Arc::new(Liveness::new(Settings::default())),
+        PurgeGuards::default(),
     )
 }
 
