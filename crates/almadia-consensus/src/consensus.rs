@@ -100,6 +100,7 @@ pub struct Consensus {
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) versions: Arc<VersionState>,
     view: Arc<ArcSwap<View>>,
+    wal: Wal,
     group_commit: GroupCommit,
     checkpoints: Checkpoints,
     keeper: KeeperHandle,
@@ -154,7 +155,7 @@ impl Consensus {
         let runtime = options.apply_runtime.clone().unwrap_or_else(Handle::current);
         let (machine, view) = StateMachine::new(applier, keeper.clone(), runtime).map_err(ended)?;
         let (checkpoint, term) = (machine.newest_checkpoint(), saved_term.clone());
-        let log = LogStorage::new(wal, checkpoint, term, metrics.clone(), liveness.clone())
+        let log = LogStorage::new(wal.clone(), checkpoint, term, metrics.clone(), liveness.clone())
             .with_file_reader(options.apply_runtime);
         let (checkpoints, views) = (machine.checkpoints(), view.clone());
         let state = StateSource::new(keeper.clone(), NewestView::new(move || views.load_full()));
@@ -200,6 +201,7 @@ impl Consensus {
             liveness,
             versions: Arc::new(VersionState::new(options.cluster_version_max)),
             view,
+            wal,
             checkpoints,
             keeper,
             network,
@@ -240,6 +242,7 @@ impl Consensus {
                 let is_removed = move || consensus.is_removed(from);
                 let service = ControlService {
                     raft,
+                    wal: self.wal.clone(),
                     vote_delay: self.vote_delay,
                     last_contact: self.last_contact.clone(),
                     saved_term: self.saved_term.clone(),

@@ -48,7 +48,8 @@
 //!
 //! `consensus.rs` (the methods) → `group_commit.rs` (into the log) → `state_machine.rs`, `applier.rs` and `log_storage.rs` (what
 //! openraft drives) → `outbound/` and `inbound.rs`
-//! (peers; their frames in `wire/`) → `elections.rs`, `read_index.rs`, `leader_lease.rs`, `purge_guard.rs` (one promise each) →
+//! (peers; their frames in `wire/`) → `elections.rs`, `read_index.rs`, `leader_lease.rs`, `purge_guard.rs`,
+//! `transfer.rs`, `rollback.rs` (one promise each) →
 //! `liveness/` and `health_monitor.rs` (slow disks and links) → `clock/` and `cluster_version/` (the time and the version in the
 //! log).
 
@@ -83,6 +84,7 @@ mod read_index;
 mod read_rounds;
 mod released;
 mod rng;
+mod rollback;
 mod saved_term;
 mod settings;
 mod sole_voter;

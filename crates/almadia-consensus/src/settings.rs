@@ -65,6 +65,8 @@ impl Settings {
             quorum_loss_probe_interval: (!planted(Bug::LeaderNeverDoubts))
                 .then_some(self.election_max_ms * 2),
             enable_leader_restore: Some(false),
+            // See `rollback.rs`.
+            allow_log_reversion: Some(true),
             max_payload_entries: self.batch_entries_max,
             // One trigger for checkpoints: the member's maintenance. openraft makes none of its own accord.
             snapshot_policy: openraft::SnapshotPolicy::Never,

@@ -5,7 +5,7 @@ use crate::error::to_text;
 use crate::liveness::health::STALL_MAX;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::network::Pipe;
-use crate::raft::{RaftVote, Types, from_position};
+use crate::raft::{RaftLogId, RaftVote, Types, from_position};
 use crate::saved_term::SavedTerm;
 use crate::settings::VOTE_TIMEOUT;
 use crate::standing::LastContact;
@@ -16,6 +16,7 @@ use crate::wire::control::{
 };
 use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{ClusterVersion, LogIndex, MemberId, Term};
+use almadia_wal::Wal;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -33,6 +34,7 @@ pub enum ControlTraffic {
 #[derive(Clone)]
 pub struct ControlService {
     pub(crate) raft: Raft,
+    pub(crate) wal: Wal,
     pub(crate) vote_delay: RestartVoteDelay,
     pub(crate) last_contact: LastContact,
     pub(crate) saved_term: SavedTerm,
@@ -102,6 +104,7 @@ impl ControlService {
         if !wire.leadership_transfer {
             self.vote_delay.wait().await;
         }
+        self.liveness.rollbacks.check_candidate(wire.last.into())?;
         let mut request = VoteRequest::new(wire.vote.into(), wire.last.into());
         request.leadership_transfer = wire.leadership_transfer;
         let requested = request.vote;
@@ -119,6 +122,7 @@ impl ControlService {
         if is_blocked || !self.liveness.pacing.may_grant_pre_vote() {
             return Err("an election is in progress".to_owned());
         }
+        self.liveness.rollbacks.check_candidate(wire.last.into())?;
         let request = VoteRequest::new(wire.vote.into(), wire.last.into());
         Ok(vote_response(
             &self.raft.pre_vote(request).await.map_err(to_text)?,
@@ -135,6 +139,7 @@ impl ControlService {
             liveness.clock.follow(term, heartbeat.time);
         }
         let mut response = if !liveness.syncs.is_blocking() {
+            self.check_own_log(heartbeat).await?;
             self.process_heartbeat(heartbeat).await?
         } else if heartbeat.accepts_deferral && is_current {
             WireHeartbeatResponse {
@@ -152,6 +157,28 @@ impl ControlService {
             response.cluster_version_max = Some(self.version_max.0);
         }
         Ok(ResponseKind::Heartbeat(response))
+    }
+
+    /// Detects that the log ends before an entry that this member has acknowledged to the leader.
+    async fn check_own_log(&self, heartbeat: WireHeartbeat) -> Result<(), String> {
+        let acknowledged: Option<RaftLogId> = heartbeat.acknowledged.unwrap_or(heartbeat.matching).into();
+        if acknowledged
+            <= self
+                .wal
+                .last()
+                .and_then(|last| from_position(last.index, last.term))
+        {
+            return Ok(());
+        }
+        // The WAL learns of a snapshot later than openraft does, and a later leader may have truncated the log.
+        let is_lost = self.raft.with_raft_state(move |state| {
+            state.vote_ref().leader_id.term <= heartbeat.vote.term
+                && state.log_ids.last() < acknowledged.as_ref()
+        });
+        if is_lost.await.map_err(to_text)? {
+            self.liveness.rollbacks.record_loss(acknowledged);
+        }
+        Ok(())
     }
 
     /// Passes a heartbeat to openraft, and returns as soon as openraft has renewed the leader's lease. openraft's own

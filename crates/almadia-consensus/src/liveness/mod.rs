@@ -21,6 +21,7 @@ pub(crate) use quorum::{is_majority, majority_bound};
 pub(crate) use syncs::SyncMonitor;
 
 use crate::clock::ClusterClock;
+use crate::rollback::Rollbacks;
 use crate::settings::Settings;
 use almadia_command::Term;
 use std::sync::{Mutex, MutexGuard};
@@ -47,6 +48,7 @@ pub(crate) struct Liveness {
     pub(crate) pacing: CampaignPacing,
     pub(crate) contacts: PeerContacts,
     pub(crate) clock: ClusterClock,
+    pub(crate) rollbacks: Rollbacks,
     /// The leader lease that followers grant. It never adapts.
     pub(crate) lease: Duration,
     state: Mutex<LivenessState>,
@@ -70,6 +72,7 @@ impl Liveness {
             pacing: CampaignPacing::new(settings),
             contacts: PeerContacts::default(),
             clock: ClusterClock::new(),
+            rollbacks: Rollbacks::default(),
             lease: Duration::from_millis(settings.election_max_ms),
             state: Mutex::default(),
         }

@@ -13,12 +13,12 @@ use crate::network::{Lane, Pipe};
 use crate::purge_guard::{PURGE_DELAY_MAX, PurgeGuards};
 use crate::raft::{Types, to_position};
 use crate::wire::append::{decode_response, encode_batch};
-use almadia_command::{LogIndex, MemberId};
+use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +56,7 @@ struct AppendSession<'s, S> {
     /// The deadline for the response to the oldest of them.
     deadline: Instant,
     peer: MemberId,
+    term: Term,
     liveness: Arc<Liveness>,
     announced: Announcements,
     peer_metrics: Arc<PeerMetrics>,
@@ -112,6 +113,7 @@ where
             needs_entries: !first.entries.is_empty(),
             deadline: Instant::now(),
             peer,
+            term: Term(first.vote.leader_id.term),
             liveness,
             announced,
             peer_metrics,
@@ -245,8 +247,16 @@ where
         *session.idle_pipe = Some(session.pipe);
         return None;
     };
-    if response.is_err() {
-        session.peer_metrics.failures.inc();
+    let rollbacks = &session.liveness.rollbacks;
+    match &response {
+        Ok(Ok(last)) => {
+            rollbacks.record_acknowledged(session.peer, session.term, *last);
+        }
+        Ok(Err(StreamAppendError::Conflict(at))) => {
+            rollbacks.record_conflict(session.peer, session.term, *at)
+        }
+        Ok(Err(StreamAppendError::HigherVote(_))) => {}
+        Err(_) => session.peer_metrics.failures.inc(),
     }
     let continues = matches!(response, Ok(Ok(_)));
     Some((response, continues.then_some(session)))

@@ -12,7 +12,7 @@ use crate::liveness::HeartbeatResponse;
 use crate::raft::{Types, to_position};
 use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat, WireHeartbeatResponse};
 use almadia_command::planted::Mutant;
-use almadia_command::{ClusterVersion, Term};
+use almadia_command::{ClusterVersion, MemberId, Term};
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use std::time::Duration;
@@ -32,6 +32,10 @@ pub(super) async fn send(
     client
         .announced
         .record_commit(to_position(batch.leader_commit.as_ref()).0);
+    let term = Term(batch.vote.leader_id.term);
+    let acknowledged = liveness
+        .rollbacks
+        .record_acknowledged(MemberId(peer), term, batch.prev_log_id);
     let heartbeat = WireHeartbeat {
         vote: (&batch.vote).into(),
         matching: batch.prev_log_id.as_ref().into(),
@@ -39,7 +43,8 @@ pub(super) async fn send(
         is_for_read: false,
         quorum: liveness.quorum().map(Into::into),
         accepts_deferral: true,
-        time: liveness.clock.for_heartbeat(Term(batch.vote.leader_id.term)),
+        time: liveness.clock.for_heartbeat(term),
+        acknowledged: (acknowledged > batch.prev_log_id).then(|| acknowledged.as_ref().into()),
     };
     let intervals = if Mutant::LateHeartbeatsIgnored.is_planted() {
         1
@@ -53,7 +58,10 @@ pub(super) async fn send(
     }
     match outcome {
         Ok(Ok(response)) => match (response?.conflict, batch.prev_log_id) {
-            (true, Some(at)) => Ok(Err(StreamAppendError::Conflict(at))),
+            (true, Some(at)) => {
+                liveness.rollbacks.record_conflict(MemberId(peer), term, at);
+                Ok(Err(StreamAppendError::Conflict(at)))
+            }
             (_, matching) => Ok(Ok(matching)),
         },
         Ok(Err(_)) => Err(network_error("the member is stopping")),

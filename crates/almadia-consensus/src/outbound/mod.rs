@@ -170,6 +170,11 @@ impl NetVote<Types> for PeerClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
+        self.requests
+            .liveness
+            .rollbacks
+            .check_candidate(request.last_log_id)
+            .map_err(network_error)?;
         // A vote counts however late it is, as long as the candidate is still in its term.
         let limit = if Mutant::LateVotesIgnored.is_planted() {
             option.hard_ttl()
@@ -187,6 +192,10 @@ impl NetVote<Types> for PeerClient {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
         let liveness = &self.requests.liveness;
+        liveness
+            .rollbacks
+            .check_candidate(request.last_log_id)
+            .map_err(network_error)?;
         if !liveness.pacing.may_campaign() {
             return Err(network_error("an election is in progress"));
         }

@@ -62,6 +62,9 @@ pub struct WireHeartbeat {
     /// Absent if the leader has no time and expects none, as in earlier releases.
     #[prost(message, optional, tag = "7")]
     pub time: Option<WireClusterTime>,
+    /// The last entry that the follower has acknowledged in this term, if that is after `matching`.
+    #[prost(message, optional, tag = "8")]
+    pub acknowledged: Option<WirePosition>,
 }
 
 /// The leader's reading of the cluster clock.

@@ -137,6 +137,7 @@ fn control_requests() -> Vec<Bytes> {
         is_for_read: true,
         quorum: Some(crate::liveness::QuorumHealth::default().into()),
         accepts_deferral: true,
+        acknowledged: Some(LAST),
         time: Some(control::WireClusterTime {
             time_ms: 1,
             is_slowed: true,
