@@ -21,6 +21,7 @@ pub use storage::{LogEnd, StorageDriver};
 use crate::bootstrap::{BootstrapError, BootstrapOptions, BootstrapService, InitialPeer, InitialState};
 use crate::identity::{Identity, IdentityError};
 use crate::limits::Limits;
+use crate::maintenance::CHECKPOINT_BYTES;
 use crate::member::Member;
 use crate::membership::ChangeRules;
 use crate::membership::read_replica::ReadReplica;
@@ -349,7 +350,12 @@ impl Joining {
             consensus_runtime: options.consensus_runtime,
         };
         start_options.apply_pace = storage.apply_pace();
-        let member = Member::start_with(parts, start_options, storage.checkpoint_bytes()).await?;
+        let member = Member::start_with(
+            parts,
+            start_options,
+            storage.checkpoint_bytes().unwrap_or(CHECKPOINT_BYTES),
+        )
+        .await?;
         peer_identity.require_version(member.reads_cluster_version());
         member.check_changes_by(options.change_rules);
         let mut wished = target_size.size();

@@ -8,6 +8,7 @@ pub mod chance;
 pub mod checks;
 pub mod clients;
 pub mod faults;
+mod features;
 pub mod history;
 pub mod jobs;
 pub mod mutants;

@@ -7,6 +7,7 @@ use crate::chance::{Chance, mix};
 use crate::checks::cluster::{Failure, Observer};
 use crate::checks::{LeaseBounds, check_all};
 use crate::clients::{Clients, Manner};
+use crate::faults::stress::Stress;
 use crate::faults::{self, Applier, Planned};
 use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
 use crate::theme::Theme;
@@ -186,6 +187,7 @@ struct Run {
     world: World,
     clients: Clients,
     applier: Applier,
+    stress: Stress,
     observer: Observer,
     /// The last target size of a set.
     last_size: u32,
@@ -245,6 +247,7 @@ fn simulate(plan: &Plan, trace: Trace) -> Report {
         world,
         clients,
         applier,
+        stress: Stress::new(plan.seed, plan.until_ms),
         observer: Observer::new(plan.is_set),
         last_size: *chance.pick(&[1, 3, 5]),
         failures: Vec::new(),
@@ -262,6 +265,9 @@ impl Run {
         watchdog::note_time(self.world.now_ms());
         self.applier.members.update(&self.observer);
         self.applier.turn(&mut self.world);
+        if let Some(kind) = self.stress.turn(&mut self.world, &mut self.clients) {
+            *self.applier.done.entry(kind).or_default() += 1;
+        }
         if self.applier.last_fault_ms() == Some(self.world.now_ms()) || !self.applier.is_idle() {
             self.observer.note_disturbance();
         }
@@ -368,6 +374,10 @@ impl Run {
             };
             // The times of faults: promises about lateness are suspended then, all others hold.
             recorded.history.disturbances = self.applier.disturbances();
+            recorded
+                .history
+                .disturbances
+                .append(&mut self.stress.disturbances);
             for finding in check_all(&recorded.history, bounds) {
                 self.fail(finding.promise.name(), finding.what);
             }
@@ -535,9 +545,9 @@ impl Run {
         words.collect::<Vec<_>>().join("; ")
     }
 
-    /// Writes and reads through every member but learners, which refuse writes.
+    /// Writes and reads through every voter and read replica.
     fn ask_all_members(&mut self) {
-        let serves = |member: almadia_member::Member| !member.is_learner();
+        let serves = |member: almadia_member::Member| !member.is_restricted_learner();
         let up: Vec<usize> = (0..self.world.hosts.len())
             .filter(|index| self.world.hosts[*index].member().is_some_and(serves))
             .collect();

@@ -99,7 +99,9 @@ impl Lessor {
     pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Option<Vec<i64>> {
         if !self.is_confirmed() && !planted(Bug::KeepAliveUnconfirmed) {
             // The holder has done its part, even if it gives up before the response. Extending a lease is always safe.
-            self.renew(leases);
+            if !Mutant::LeaseTimePassesInOutage.is_planted() {
+                self.renew(leases);
+            }
             self.confirm().await?;
         }
         self.renew(leases)
@@ -198,7 +200,9 @@ impl Lessor {
         loop {
             tokio::time::sleep(CONFIRM_INTERVAL).await;
             let has_leases = !self.inner.consensus.view().leases().is_empty();
-            if has_leases && !planted(Bug::RevokeUnconfirmed) && self.confirm().await.is_none() {
+            let skips_confirmation =
+                planted(Bug::RevokeUnconfirmed) || Mutant::LeaseTimePassesInOutage.is_planted();
+            if has_leases && !skips_confirmation && self.confirm().await.is_none() {
                 continue;
             }
             if let Some((timers, clock)) = self.timers().as_mut() {

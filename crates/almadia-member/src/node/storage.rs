@@ -30,9 +30,9 @@ pub trait StorageDriver: Send + Sync {
         None
     }
 
-    /// The growth of the log between two checkpoints. The retention of the log is in proportion to it.
-    fn checkpoint_bytes(&self) -> u64 {
-        crate::maintenance::CHECKPOINT_BYTES
+    /// The growth of the log between two checkpoints, if not the default. The retention of the log is in proportion to it.
+    fn checkpoint_bytes(&self) -> Option<u64> {
+        None
     }
 
     /// Makes applying take time in a simulation. Called once.

@@ -5,6 +5,7 @@
 mod admin;
 pub(crate) mod authentication;
 pub mod call;
+pub(crate) mod heavy;
 mod holder;
 mod intruder;
 mod locker;
@@ -197,6 +198,9 @@ impl Clients {
         if common.has_quotas {
             let chance = Chance::new(seed, "quotas");
             tasks.push(runtime.spawn(quota_admin::administer(common.clone(), chance)));
+        }
+        if world.features.has_stress {
+            tasks.push(runtime.spawn(heavy::hold_persistently(common.clone())));
         }
         if manner.has_saver {
             tasks.push(runtime.spawn(saver::save_on(common.clone(), Chance::new(seed, "saver"))));

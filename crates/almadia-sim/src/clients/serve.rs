@@ -1,7 +1,7 @@
 //! Has a member in this process serve requests, through its edge as the product does.
 
 use super::call::call;
-use crate::history::{Outcome, Refusal, Request};
+use crate::history::{Outcome, Refusal, Request, Response};
 use crate::world::directory::Entry;
 use almadia_command::{Author, Command, Kind, LeaseGrant, LeaseRevoke, LogIndex, Term};
 use almadia_etcd::{ApiError, CertificateName, ClientConnection, Config, Edge, translate};
@@ -9,7 +9,11 @@ use almadia_member::{ClientId, Member};
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;
+
+/// A run has few keys, so each stands for hundreds.
+const READ_TIME_PER_KEY: Duration = Duration::from_micros(500);
 
 /// What went through the log, to be compared with it.
 #[derive(Clone, Debug)]
@@ -68,6 +72,9 @@ pub(super) async fn serve_as(
         // it is not compared with anything.
         let refusal = Refusal::Other("answered without a leader, right after a start".to_owned());
         return (Outcome::Refused(refusal), None);
+    }
+    if let Response::Range(range) = &answered.answer.response {
+        tokio::time::sleep(READ_TIME_PER_KEY * range.kvs.len() as u32).await;
     }
     let applied = answered.entry.map(|(index, term)| Applied {
         index,

@@ -55,6 +55,9 @@ const KEEPER_MS_MAX: u64 = 3_000;
 /// The process runs for this long after a misdirected write.
 const ASTRAY_MS: u64 = 4_000;
 
+/// Before the first fault.
+const REPLICA_JOINS_MS: u64 = 2_000;
+
 /// Applies a list of faults at their times.
 pub struct Applier {
     planned: Vec<Planned>,
@@ -96,7 +99,8 @@ pub struct Applier {
 impl Applier {
     /// Prepares these faults; `seed` is for choices that depend on the state of the run.
     pub fn new(world: &World, planned: Vec<Planned>, seed: u64) -> Self {
-        let operator = Operator::new(world.directory.clone(), world.trace.clone());
+        let replica = world.hosts.iter().position(|host| host.is_replica);
+        let operator = Operator::new(world.directory.clone(), world.trace.clone(), replica);
         let (runtime, _) = world.clients();
         runtime.spawn(operator.clone().run());
         Self {
@@ -152,6 +156,12 @@ impl Applier {
         let now_ms = world.now_ms();
         self.look_at_votes(world);
         self.look_at_drains(world);
+        if now_ms == REPLICA_JOINS_MS
+            && let Some(machine) = world.hosts.iter().position(|host| host.is_replica)
+        {
+            self.damaged.insert(machine, None);
+            self.replace(machine, world);
+        }
         while let Some(planned) = self.planned.get(self.next).filter(|one| one.at_ms <= now_ms) {
             let fault = planned.fault.clone().settled(leader_of(world), self.size);
             self.next += 1;
@@ -550,13 +560,13 @@ impl Applier {
     }
 }
 
-/// Whether a running member knows a learner, or a member that never started. Such a member becomes a voter when it has caught up;
+/// Whether a running member knows a future voter, or a member that never started. Such a member becomes a voter when it has caught up;
 /// until then the majority must come from the members that were there before.
 fn is_member_joining(world: &World) -> bool {
     let running = world.hosts.iter().filter_map(|host| host.member());
     let is_awaited = |one: &ClusterMember| one.info.voter_to_be && one.info.client_urls.is_empty();
     let mut members = running.flat_map(|member| member.members());
-    members.any(|one| !one.votes || is_awaited(&one))
+    members.any(|one| !one.votes && !one.is_learner || is_awaited(&one))
 }
 
 /// The machine of the leader with the newest term; 0 when there is none.

@@ -10,6 +10,7 @@ mod platform;
 mod quorum;
 mod sets;
 mod sick;
+pub(crate) mod stress;
 mod themes;
 pub(crate) mod version_hold;
 mod words;
@@ -182,6 +183,11 @@ pub const KINDS: &[&str] = &[
     "old pod runs on",
     "volumes swapped",
     "unknown target size",
+    stress::LARGE_BATCH,
+    stress::COSTLY_REQUEST,
+    stress::HUNG_APPLY,
+    stress::MEMORY_LIMIT,
+    stress::QUORUM_PAUSED,
 ];
 
 impl Fault {

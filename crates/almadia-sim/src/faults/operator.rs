@@ -49,15 +49,18 @@ pub struct Operator {
     desk: Arc<Mutex<Desk>>,
     directory: Directory,
     trace: Trace,
+    /// The machine whose member is added as a learner.
+    replica: Option<usize>,
 }
 
 impl Operator {
     /// Creates an operator that asks the members in this directory.
-    pub fn new(directory: Directory, trace: Trace) -> Self {
+    pub fn new(directory: Directory, trace: Trace, replica: Option<usize>) -> Self {
         Self {
             desk: Arc::default(),
             directory,
             trace,
+            replica,
         }
     }
 
@@ -141,9 +144,11 @@ impl Operator {
             if let Some(asked) = up.get(attempt % up.len().max(1))
                 && let Some(entry) = self.directory.get(*asked)
             {
-                let asked = entry
-                    .process
-                    .spawn(add_once(entry.member, vec![Net::url(machine)]));
+                let asked = entry.process.spawn(add_once(
+                    entry.member,
+                    vec![Net::url(machine)],
+                    self.replica == Some(machine),
+                ));
                 let answered = timeout(ATTEMPT_MAX, asked).await;
                 if let Ok(Ok(Ok(()) | Err(MemberChangeError::Refused(MembershipRefusal::PeerUrlTaken)))) =
                     answered
@@ -162,9 +167,9 @@ impl Operator {
 /// The response to an earlier request may be lost, and a repeated request may be rejected for another reason than that the member
 /// is there already: so this reads the list first. Only an up-to-date list counts: an old one may still hold a removed member with
 /// the same URL.
-async fn add_once(member: Member, urls: Vec<String>) -> Result<(), MemberChangeError> {
+async fn add_once(member: Member, urls: Vec<String>, is_learner: bool) -> Result<(), MemberChangeError> {
     if member.read_barrier().await.is_ok() && member.members().iter().any(|one| one.info.peer_urls == urls) {
         return Ok(());
     }
-    member.add_member(urls, false).await.map(|_| ())
+    member.add_member(urls, is_learner).await.map(|_| ())
 }

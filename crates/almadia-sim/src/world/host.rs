@@ -6,10 +6,12 @@
 
 use super::calls::Calls;
 use super::life::{Flags, SharedSigns, Surroundings, live_in, look};
+use super::load::ProcessLoad;
 use super::net::{Net, VoteGiven};
 use super::wall_clock::WallClock;
 use crate::chance::Chance;
 use crate::faults::version_hold;
+use crate::features::Features;
 use almadia_command::{ClusterVersion, MemberId};
 use almadia_disk::{Loss, MemDisk};
 use almadia_member::Member;
@@ -153,6 +155,11 @@ pub struct Host {
     pub dies_inside: Option<Loss>,
     /// Its disk has been full or has returned errors at some time in this run.
     pub(crate) has_had_disk_errors: bool,
+    pub(super) features: Features,
+    /// Its member joins as a read replica.
+    pub(crate) is_replica: bool,
+    /// The load of its current process.
+    pub(crate) load: ProcessLoad,
     life: Option<Life>,
     lives: u64,
     disks: u64,
@@ -233,6 +240,9 @@ impl Host {
             pace: DiskPace::default(),
             dies_inside: None,
             has_had_disk_errors: false,
+            features: Features::default(),
+            is_replica: false,
+            load: ProcessLoad::default(),
             life: None,
             lives: 0,
             disks: 1,
@@ -261,11 +271,16 @@ impl Host {
 
     /// Whether its disk and its clock have no fault, and its process is not asked to stop.
     pub fn is_sound(&self, now_ms: u64) -> bool {
-        self.is_intact(now_ms) && self.pace == DiskPace::default()
+        self.is_intact(now_ms) && self.pace == DiskPace::default() && !self.load.state().is_busy
     }
 
-    /// Whether it is sound, except that its disk may be slow.
+    /// Whether it is sound, except that its disk may be slow and an entry may be costly.
     pub(crate) fn is_intact(&self, now_ms: u64) -> bool {
+        self.is_undamaged(now_ms) && !self.load.has_fault()
+    }
+
+    /// Whether it is intact, except that its process may hang or lack memory.
+    pub(crate) fn is_undamaged(&self, now_ms: u64) -> bool {
         // A process that stops in good order accepts no more requests.
         let stops = |life: &Life| *life.stop.borrow();
         self.clock_ppm == 0
@@ -391,6 +406,9 @@ impl Host {
         let stop = watch::Sender::new(false);
         let holds_version = now_ms < version_hold::released_at_ms(self.seed);
         let surroundings = Surroundings {
+            features: self.features,
+            is_replica: self.is_replica,
+            load: self.load.clone(),
             wall_clock: Some(self.wall_clock.reader()),
             version_max: holds_version.then_some(ClusterVersion::INITIAL),
         };
@@ -481,6 +499,7 @@ impl Host {
     fn drop_life(&mut self, net: &Net, is_silent: bool) {
         let Some(life) = self.life.take() else { return };
         net.leave(self.index, is_silent);
+        self.load = ProcessLoad::default();
         // The world's handles to the member must not outlive its runtime's clock.
         let signs = std::mem::take(&mut *look(&life.signs));
         drop(life.writer);

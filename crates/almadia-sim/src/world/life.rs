@@ -3,17 +3,19 @@
 //! Its disk, network, clock and random numbers are the world's.
 
 use super::calls::Calls;
+use super::load::ProcessLoad;
 use super::net::{Door, HostIndex, Net, Wire};
 use super::set::SetFlags;
 use crate::chance::Chance;
+use crate::features::{Features, SHORT_CHECKPOINT_BYTES};
 use almadia_command::{ClusterVersion, GroupId};
-use almadia_consensus::KeeperHandle;
+use almadia_consensus::{ApplyPace, KeeperHandle};
 use almadia_disk::MemDisk;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::{
     Ending, LogEnd, Node, NodeError, NodeOptions, PeerIdentity, Random, StorageDriver, TargetSize,
 };
-use almadia_member::{Member, Settings, WallClock};
+use almadia_member::{Limits, Member, Settings, WallClock};
 use almadia_store::Paging;
 use almadia_store::disk::Keeper;
 use almadia_wal::{Options, Wal, Writer};
@@ -54,6 +56,9 @@ pub struct Flags {
 /// What a process gets from its machine and its operator besides [`Flags`].
 #[derive(Default)]
 pub(super) struct Surroundings {
+    pub(super) features: Features,
+    pub(super) is_replica: bool,
+    pub(super) load: ProcessLoad,
     pub(super) wall_clock: Option<WallClock>,
     /// `--max-cluster-version`.
     pub(super) version_max: Option<ClusterVersion>,
@@ -151,9 +156,14 @@ async fn start(
         client_urls: vec![format!("client://{}", flags.name)],
         settings: flags.settings,
         request_limit: flags.request_limit,
+        limits: Limits {
+            memory: Some(surroundings.load.memory_budget()),
+            ..Limits::default()
+        },
         ..NodeOptions::new(flags.group, flags.name)
     };
-    let mut opened = Node::open(options, Arc::new(disk), random.clone())?;
+    let mut opened =
+        Node::open(options, Arc::new(disk), random.clone())?.with_read_replica(surroundings.is_replica);
     if let Some(wall_clock) = surroundings.wall_clock {
         opened = opened.with_wall_clock(wall_clock);
     }
@@ -175,11 +185,16 @@ async fn start(
         },
     );
     let machine = Machine {
+        load: surroundings.load,
+        has_short_log: surroundings.features.has_stress,
         recent_bytes: flags.recent_bytes,
         signs: Arc::clone(signs),
         random,
     };
     let node = joining.start(target_size, Box::new(machine)).await?;
+    if surroundings.features.has_priorities {
+        node.member().set_leader_priority(flags.host as u32 % 3);
+    }
     look(signs).member = Some(node.member().clone());
     Ok(node)
 }
@@ -196,6 +211,8 @@ pub(crate) fn log_options(life: Box<dyn FnMut() -> u64 + Send>) -> Options {
 
 /// Does the file work: the log's is driven by [`super::host::Host`], the store's is a task.
 struct Machine {
+    load: ProcessLoad,
+    has_short_log: bool,
     recent_bytes: Option<u64>,
     signs: SharedSigns,
     random: Random,
@@ -218,6 +235,14 @@ impl StorageDriver for Machine {
             self.recent_bytes
                 .map_or_else(|| Paging::new(u64::MAX, |work| work()), Paging::eager),
         )
+    }
+
+    fn checkpoint_bytes(&self) -> Option<u64> {
+        self.has_short_log.then_some(SHORT_CHECKPOINT_BYTES)
+    }
+
+    fn apply_pace(&self) -> Option<ApplyPace> {
+        Some(self.load.apply_pace())
     }
 
     fn drive_log(&mut self, wal: &Wal, writer: Writer) -> io::Result<()> {

@@ -7,11 +7,13 @@ pub mod calls;
 pub mod directory;
 pub mod host;
 pub mod life;
+pub(crate) mod load;
 pub mod net;
 pub mod set;
 pub(crate) mod wall_clock;
 
 use crate::chance::Chance;
+use crate::features::Features;
 use crate::theme::Theme;
 use crate::trace::Trace;
 use almadia_command::GroupId;
@@ -88,6 +90,7 @@ pub struct World {
     pub hands_over_until_ms: u64,
     /// The platform, when the members are pods of a set.
     pub set: Option<Set>,
+    pub(crate) features: Features,
     roads: Side,
     clients: Side,
     now_ms: u64,
@@ -109,6 +112,9 @@ impl World {
             trace.clone(),
         );
         let initial: Vec<InitialPeer> = (0..size).map(peer).collect();
+        let features = Features::of(seed);
+        let replica = (features.has_replica && !beginning.is_set && beginning.spare > 0)
+            .then(|| size + beginning.spare - 1);
         let hosts = (0..size + beginning.spare).map(|index| {
             let flags = Flags {
                 recent_bytes: recent_bytes(seed),
@@ -123,6 +129,7 @@ impl World {
             };
             let mut host = Host::new(flags, seed);
             host.wall_clock = WallClock::draw(seed, size, index);
+            (host.features, host.is_replica) = (features, replica == Some(index));
             host
         });
         let mut hosts: Vec<Host> = hosts.collect();
@@ -135,6 +142,7 @@ impl World {
         let set = beginning.is_set.then(|| Set::new(&mut hosts, size, &net, seed));
         Self {
             set,
+            features,
             voted: Vec::new(),
             hands_over_until_ms: 0,
             order: (0..hosts.len()).collect(),

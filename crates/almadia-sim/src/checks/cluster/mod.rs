@@ -4,6 +4,7 @@
 
 mod acknowledged;
 mod availability;
+mod bounds;
 mod commit;
 mod election;
 mod identity;
@@ -15,6 +16,7 @@ mod membership;
 mod progress;
 mod quotas;
 mod reachable;
+mod renewed_lease;
 mod state;
 mod survivor;
 
@@ -123,6 +125,8 @@ pub struct Observer {
     survivors: survivor::Survivors,
     availability: availability::Availability,
     progress: progress::Progress,
+    bounds: bounds::Bounds,
+    renewed_lease: renewed_lease::RenewedLease,
     log_time: log_time::LogTime,
     events: journal::KnownEvents,
     /// Pods may lose a cluster that they have bootstrapped before any other pod joins it. So the observer waits for the cluster that
@@ -201,6 +205,15 @@ impl Observer {
         }
         if let Err(text) = progress {
             self.fail("progress", now_ms, text);
+        }
+        if let Err(text) = self.bounds.look(world) {
+            self.fail("bounded", now_ms, text);
+        }
+        if world.features.has_stress
+            && !self.progress.has_ended
+            && let Err(text) = self.renewed_lease.check(&self.reference.view())
+        {
+            self.fail("renewed lease", now_ms, text);
         }
         if let Some(text) = self.memberships.news() {
             world.trace.tell(now_ms, format!("there belong: {text}"));

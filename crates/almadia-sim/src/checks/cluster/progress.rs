@@ -3,7 +3,7 @@
 //! [`availability`](super::availability) demands nothing while disks or links are slow. This check does:
 //!
 //! - While a majority of the voters has working disks and links, a write commits within a bound derived from their delays.
-//! - A leader with a hung disk is replaced within the same bound.
+//! - A leader with a hung disk or apply thread is replaced within the same bound.
 //! - While all voters are equally slow and nothing changes, the leader stays and every member stays ready.
 
 use super::availability::{Voter, Voters, connected_majority};
@@ -27,6 +27,9 @@ const STEPS_MAX: u64 = 10;
 const PROBE_MS: u64 = 500;
 
 const LOOK_MS: u64 = 100;
+
+/// Leadership moves to a voter with a higher priority after 10 s, and may then move once more.
+const PRIORITY_MS: u64 = 22_000;
 
 /// The slowest disk and link in a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -123,6 +126,9 @@ impl Progress {
             self.steady = None;
         }
         self.check_hung_leader(world, &majority, delays)?;
+        if world.hosts.iter().any(|host| host.load.state().is_busy) {
+            self.wait = None;
+        }
         self.check_commits(now_ms, revision, majority, delays)
     }
 
@@ -136,12 +142,11 @@ impl Progress {
                 let (one, other) = (host.index, voter.machine);
                 leader == host.member_id() && !world.net.is_cut(one, other) && !world.net.is_cut(other, one)
             };
-            host.is_awake(now_ms) && host.is_intact(now_ms) && majority.iter().all(follows)
+            host.is_awake(now_ms) && host.is_undamaged(now_ms) && majority.iter().all(follows)
         };
-        let mut hung = world
-            .hosts
-            .iter()
-            .filter(|host| host.sync_ms_max() > SYNC_MS_MAX && host.member().is_some());
+        let mut hung = world.hosts.iter().filter(|host| {
+            (host.sync_ms_max() > SYNC_MS_MAX || host.load.state().is_hung) && host.member().is_some()
+        });
         let Some(leader) = hung.find(leads_majority) else {
             return Ok(());
         };
@@ -150,7 +155,7 @@ impl Progress {
         self.hung_leader = Some((since_ms, majority.to_vec(), delays));
         match now_ms - since_ms > delays.bound_ms() {
             true => Err(format!(
-                "m{} has led with a hung disk since {since_ms} ms",
+                "m{} has led with a hung disk or apply thread since {since_ms} ms",
                 leader.index
             )),
             false => Ok(()),
@@ -196,7 +201,12 @@ impl Progress {
             delays,
             term: None,
         }));
-        if world.now_ms() < steady.since_ms + delays.bound_ms() {
+        let placement_ms = if world.features.has_priorities {
+            PRIORITY_MS
+        } else {
+            0
+        };
+        if world.now_ms() < steady.since_ms + delays.bound_ms() + placement_ms {
             return Ok(());
         }
         for voter in voters {

@@ -1,0 +1,152 @@
+//! Checks that a sound member's resources stay bounded, whatever happens to its peers and clients.
+
+use crate::features::SHORT_CHECKPOINT_BYTES;
+use crate::world::World;
+use crate::world::host::Host;
+use almadia_disk::Disk;
+use almadia_member::Member;
+use almadia_store::ViewAges;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const LOOK_MS: u64 = 500;
+
+/// A tenth of a heartbeat interval.
+const RAFT_TIME_MAX: Duration = Duration::from_millis(10);
+
+const VIEW_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// The time for a purge: a dial to a silent peer, and a few rounds of maintenance.
+const PURGE_MS: u64 = 8_000;
+
+/// Several bursts of clients.
+const QUEUED_MAX: usize = 500;
+
+/// What was seen of the current process of each machine.
+#[derive(Default)]
+pub(super) struct Bounds(BTreeMap<usize, Observed>);
+
+#[derive(Default)]
+struct Observed {
+    life: u64,
+    views: ViewAges,
+    /// The clock for the ages of views, which runs only while the machine is sound.
+    sound_ms: u64,
+    /// Since the machine became sound.
+    log: Vec<LogSample>,
+}
+
+struct LogSample {
+    at_ms: u64,
+    applied: u64,
+    checkpoint: u64,
+    written_bytes: u64,
+    store_bytes: u64,
+}
+
+impl Bounds {
+    pub(super) fn look(&mut self, world: &World) -> Result<(), String> {
+        let now_ms = world.now_ms();
+
+        for host in &world.hosts {
+            let Some(member) = host.member() else { continue };
+            let (observed, life) = (self.0.entry(host.index).or_default(), host.life_number());
+            if observed.life != life {
+                *observed = Observed {
+                    life,
+                    ..Observed::default()
+                };
+            }
+            // In every step, or the views between two of the member's own samples could be missed.
+            let view_age = observed
+                .views
+                .sample(&member.view(), Duration::from_millis(observed.sound_ms));
+            if !now_ms.is_multiple_of(LOOK_MS) {
+                continue;
+            }
+            if !(host.is_awake(now_ms) && host.is_sound(now_ms)) {
+                observed.log.clear();
+                continue;
+            }
+            observed.sound_ms += LOOK_MS;
+            observed
+                .check(world, host, &member, view_age)
+                .map_err(|text| format!("m{}: {text}", host.index))?;
+        }
+        Ok(())
+    }
+}
+
+impl Observed {
+    fn check(
+        &mut self,
+        world: &World,
+        host: &Host,
+        member: &Member,
+        view_age: Duration,
+    ) -> Result<(), String> {
+        let raft_time = host.load.state().raft_time_max;
+        if raft_time > RAFT_TIME_MAX {
+            return Err(format!("one entry occupied the Raft thread for {raft_time:?}"));
+        }
+        if view_age > VIEW_AGE_MAX {
+            return Err(format!(
+                "a view has been outdated for {view_age:?} and is still held"
+            ));
+        }
+        let vitals = member.vitals();
+        let queued = vitals.queued + vitals.undecided + vitals.reads_queued;
+        if queued > QUEUED_MAX && vitals.status.is_leader {
+            return Err(format!("{queued} requests are queued"));
+        }
+        // The name of each file begins with the number of its snapshot.
+        let mut snapshots = host.disk.list("snap-out").unwrap_or_default();
+        snapshots.dedup_by(|one, other| one.split('-').next() == other.split('-').next());
+        // One for each peer, and two backups.
+        if snapshots.len() > vitals.status.members.len() + 1 {
+            return Err(format!("the files of {} snapshots are kept", snapshots.len()));
+        }
+        if !world.features.has_stress {
+            return Ok(());
+        }
+        self.log.push(LogSample {
+            at_ms: world.now_ms(),
+            applied: vitals.progress.applied.0,
+            checkpoint: vitals.progress.checkpoint.0,
+            written_bytes: vitals.wal.bytes,
+            store_bytes: vitals.files.bytes,
+        });
+        self.check_log(world.now_ms(), vitals.progress.purged.0)
+    }
+
+    /// Entries must be purged [`PURGE_MS`] after they have left the longest retention, that for a snapshot transfer, and
+    /// the two checkpoints that are kept contain them.
+    fn check_log(&mut self, now_ms: u64, purged: u64) -> Result<(), String> {
+        self.log.retain(|sample| sample.applied > purged);
+        let Some((oldest, due)) = self
+            .log
+            .first()
+            .zip(self.log.iter().rfind(|sample| sample.at_ms + PURGE_MS <= now_ms))
+        else {
+            return Ok(());
+        };
+        let store_bytes = self
+            .log
+            .iter()
+            .map(|sample| sample.store_bytes)
+            .max()
+            .unwrap_or(0);
+        let is_checkpointed = self
+            .log
+            .iter()
+            .any(|sample| (oldest.applied..due.checkpoint).contains(&sample.checkpoint));
+        let bytes = due.written_bytes - oldest.written_bytes;
+        match is_checkpointed && bytes > store_bytes + 4 * SHORT_CHECKPOINT_BYTES {
+            true => Err(format!(
+                "the log still has entry {}, which {bytes} bytes followed at {} ms",
+                oldest.applied, due.at_ms
+            )),
+            false => Ok(()),
+        }
+    }
+}

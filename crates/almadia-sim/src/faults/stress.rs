@@ -1,0 +1,115 @@
+//! Adds episodes of heavy work and scarce resources to a run, beside its planned faults.
+
+use super::apply::leader_of;
+use crate::chance::Chance;
+use crate::clients::Clients;
+use crate::history::Disturbance;
+use crate::world::World;
+
+pub(super) const LARGE_BATCH: &str = "large batch";
+pub(super) const COSTLY_REQUEST: &str = "costly request";
+pub(super) const HUNG_APPLY: &str = "hung apply";
+pub(super) const MEMORY_LIMIT: &str = "memory limit";
+pub(super) const QUORUM_PAUSED: &str = "quorum paused";
+
+/// No episode begins in the first or the last part of the faults' time: the cluster bootstraps, or a costly entry would
+/// outlast the faults.
+const MARGIN_MS: u64 = 5_000;
+
+/// An episode delays the expiry of leases for this long after its end: an election, and the time for holders to reconnect.
+const AFTERMATH_MS: u64 = 6_000;
+
+/// Runs one episode at a time.
+pub(crate) struct Stress {
+    chance: Chance,
+    until_ms: u64,
+    ends_at_ms: u64,
+    next_at_ms: u64,
+    /// The episodes that may delay the expiry of leases.
+    pub(crate) disturbances: Vec<Disturbance>,
+}
+
+impl Stress {
+    pub(crate) fn new(seed: u64, until_ms: u64) -> Self {
+        Self {
+            chance: Chance::new(seed, "stress"),
+            until_ms,
+            ends_at_ms: u64::MAX,
+            next_at_ms: MARGIN_MS,
+            disturbances: Vec::new(),
+        }
+    }
+
+    /// Ends and begins the episodes that are due. Returns the kind of one that begins.
+    pub(crate) fn turn(&mut self, world: &mut World, clients: &mut Clients) -> Option<&'static str> {
+        let now_ms = world.now_ms();
+        if now_ms >= self.ends_at_ms {
+            self.ends_at_ms = u64::MAX;
+            for host in &world.hosts {
+                let mut load = host.load.state();
+                (load.blocks_apply, load.lacks_memory) = (false, false);
+            }
+        }
+        if !world.features.has_stress || now_ms < self.next_at_ms || now_ms + MARGIN_MS >= self.until_ms {
+            return None;
+        }
+        let kinds = [
+            LARGE_BATCH,
+            LARGE_BATCH,
+            COSTLY_REQUEST,
+            COSTLY_REQUEST,
+            HUNG_APPLY,
+            MEMORY_LIMIT,
+            QUORUM_PAUSED,
+        ];
+        let kind = *self.chance.pick(&kinds);
+        let machine = (leader_of(world) + *self.chance.pick(&[0, 0, 1])) % world.hosts.len();
+        let for_ms = self.begin(kind, machine, world, clients);
+        world
+            .trace
+            .tell(now_ms, format!("STRESS {kind} at m{machine}, for {for_ms} ms"));
+        self.ends_at_ms = self.until_ms.min(now_ms + for_ms);
+        self.next_at_ms = self.ends_at_ms + self.chance.between(1_000, 8_000);
+        if for_ms > 0 {
+            self.disturbances.push(Disturbance {
+                from_us: now_ms * 1000,
+                until_us: (self.ends_at_ms + AFTERMATH_MS) * 1000,
+                what: kind.to_owned(),
+            });
+        }
+        Some(kind)
+    }
+
+    /// Returns the length of the episode.
+    fn begin(&mut self, kind: &str, machine: usize, world: &mut World, clients: &mut Clients) -> u64 {
+        match kind {
+            LARGE_BATCH => {
+                clients.send_burst(world, machine, self.chance.between(30, 100));
+                0
+            }
+            COSTLY_REQUEST => {
+                // A scan of the ten keys takes about 10 ms.
+                let scans = self.chance.between(50, 450);
+                clients.send_scans(world, machine, scans);
+                scans * 10
+            }
+            HUNG_APPLY => {
+                world.hosts[machine].load.state().blocks_apply = true;
+                clients.send_scans(world, machine, 1);
+                self.chance.between(3_000, 14_000)
+            }
+            MEMORY_LIMIT => {
+                world.hosts[machine].load.state().lacks_memory = true;
+                self.chance.between(1_000, 10_000)
+            }
+            _ => {
+                let (now_ms, for_ms) = (world.now_ms(), self.chance.between(1_000, 7_000));
+                let spared = self.chance.per_mille(500).then_some(machine);
+                for host in world.hosts.iter_mut().filter(|host| Some(host.index) != spared) {
+                    host.paused_until_ms = host.paused_until_ms.max(now_ms + for_ms);
+                }
+                for_ms
+            }
+        }
+    }
+}

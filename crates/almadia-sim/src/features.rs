@@ -1,0 +1,36 @@
+//! Draws the optional features of a run, independently of its faults and of each other.
+
+use crate::chance::Chance;
+use crate::scenario::{ALL, Scenario};
+
+/// The checkpoint interval of a run with stress, so that its logs pass their retention many times.
+pub(crate) const SHORT_CHECKPOINT_BYTES: u64 = 32 * 1024;
+
+/// The optional features of one run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Features {
+    /// The episodes of [`crate::faults::stress`], a short log, and a lease whose holder never gives up.
+    pub(crate) has_stress: bool,
+    /// The members have different values of `--leader-priority`.
+    pub(crate) has_priorities: bool,
+    /// The last spare machine joins a static cluster as a read replica.
+    pub(crate) has_replica: bool,
+}
+
+impl Features {
+    /// The seeds of the scenarios have none, so that a timeline shows only what its script says.
+    pub(crate) fn of(seed: u64) -> Self {
+        let mut scenarios = ALL
+            .iter()
+            .filter_map(|(name, text)| Scenario::parse(name, text).ok());
+        if scenarios.any(|scenario| scenario.plan.seed == seed) {
+            return Self::default();
+        }
+        let mut chance = Chance::new(seed, "features");
+        Self {
+            has_stress: chance.per_mille(300),
+            has_priorities: chance.per_mille(200),
+            has_replica: chance.per_mille(200),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Gives a process's work a duration, and its memory a limit.
+
+use almadia_consensus::{ApplyPace, ApplyThread};
+use almadia_member::MemoryBudget;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The time of one visited key, the unit of [`almadia_store::Store::cost`].
+const TIME_PER_COST: Duration = Duration::from_micros(2);
+
+/// tokio's timers are no finer, so shorter work adds up until it reaches this time.
+const SLEEP_MIN: Duration = Duration::from_millis(1);
+
+/// An entry that takes this long delays clients noticeably.
+const BUSY_MIN: Duration = Duration::from_millis(100);
+
+const MEMORY_BYTES: u64 = 1 << 30;
+
+/// The load of one process. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct ProcessLoad(Arc<Mutex<LoadState>>);
+
+#[derive(Default)]
+pub(crate) struct LoadState {
+    /// A fault: the apply thread hangs at its next entry, as in a read from a hung disk.
+    pub(crate) blocks_apply: bool,
+    /// A fault: the process has used up its memory.
+    pub(crate) lacks_memory: bool,
+    /// The apply thread hangs now.
+    pub(crate) is_hung: bool,
+    /// A costly entry is being applied now.
+    pub(crate) is_busy: bool,
+    /// The longest time for which one entry has occupied the Raft thread.
+    pub(crate) raft_time_max: Duration,
+    unspent: Duration,
+}
+
+impl ProcessLoad {
+    pub(crate) fn state(&self) -> MutexGuard<'_, LoadState> {
+        self.0.lock().expect("no panic while the load is locked")
+    }
+
+    pub(crate) fn has_fault(&self) -> bool {
+        let state = self.state();
+        state.blocks_apply || state.lacks_memory
+    }
+
+    pub(super) fn memory_budget(&self) -> MemoryBudget {
+        let load = self.clone();
+        MemoryBudget {
+            bytes_max: MEMORY_BYTES,
+            used: Box::new(move || {
+                Some(if load.state().lacks_memory {
+                    MEMORY_BYTES
+                } else {
+                    0
+                })
+            }),
+        }
+    }
+
+    pub(super) fn apply_pace(&self) -> ApplyPace {
+        let load = self.clone();
+        Arc::new(move |cost, thread| Box::pin(load.clone().apply(TIME_PER_COST * cost as u32, thread)))
+    }
+
+    async fn apply(self, time: Duration, thread: ApplyThread) {
+        while thread == ApplyThread::Apply && self.state().blocks_apply {
+            self.state().is_hung = true;
+            sleep(BUSY_MIN).await;
+        }
+        let due = {
+            let mut state = self.state();
+            if thread == ApplyThread::Raft {
+                state.raft_time_max = state.raft_time_max.max(time);
+            }
+            (state.is_hung, state.is_busy) = (false, time >= BUSY_MIN);
+            state.unspent += time;
+            (state.unspent >= SLEEP_MIN).then(|| std::mem::take(&mut state.unspent))
+        };
+        if let Some(due) = due {
+            sleep(due).await;
+            self.state().is_busy = false;
+        }
+    }
+}
