@@ -8,10 +8,10 @@ use almadia_member::Member;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const VALUE_BYTES: u64 = 256 * 1024;
+pub const VALUE_BYTES: u64 = 256 * 1024;
 
 /// Bytes that do not compress.
-fn noise(mut state: u64) -> Vec<u8> {
+pub fn noise(mut state: u64) -> Vec<u8> {
     let word = |_| {
         state = (state ^ state >> 29).wrapping_mul(6_364_136_223_846_793_005) ^ 1;
         state.to_le_bytes()

@@ -3,6 +3,7 @@
 //! Disks are in memory and the network is a table. It is one test program, since each further one would compile consensus again.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on may panic")]
 
+mod applying;
 mod batching;
 mod catching_up;
 mod cluster;
@@ -26,8 +27,11 @@ mod overview;
 mod power_loss;
 mod reconcile;
 mod restoring;
+mod retention;
+mod rollback;
 mod round_trips;
 mod scrubbing;
 mod stopping;
+mod transfer;
 mod watching;
 mod world;

@@ -273,6 +273,11 @@ impl World {
         &self.disks[&id]
     }
 
+    /// Gives a stopped member another disk.
+    pub fn replace_disk(&mut self, id: MemberId, disk: MemDisk) {
+        self.disks.insert(id, disk);
+    }
+
     /// All members' ids.
     pub fn ids(&self) -> Vec<MemberId> {
         self.disks.keys().copied().collect()

@@ -1,6 +1,6 @@
 //! Does the file work of a member in tasks of the current runtime.
 
-use almadia_consensus::KeeperHandle;
+use almadia_consensus::{ApplyPace, KeeperHandle};
 use almadia_member::node::{LogEnd, StorageDriver};
 use almadia_store::Paging;
 use almadia_store::disk::Keeper;
@@ -21,7 +21,7 @@ impl SyncTime {
         self.0.store(time.as_millis() as u64, Ordering::Relaxed);
     }
 
-    async fn pass(&self) {
+    pub async fn pass(&self) {
         let started_at = Instant::now();
         while started_at.elapsed() < Duration::from_millis(self.0.load(Ordering::Relaxed)) {
             sleep(Duration::from_millis(10)).await;
@@ -34,6 +34,7 @@ impl SyncTime {
 pub struct Tasks {
     paging: Option<Arc<Paging>>,
     sync_time: SyncTime,
+    apply_pace: Option<ApplyPace>,
     log: JoinSet<()>,
     log_is_closed: Arc<AtomicBool>,
 }
@@ -42,6 +43,13 @@ impl Tasks {
     pub fn with_sync_time(sync_time: SyncTime) -> Self {
         Self {
             sync_time,
+            ..Self::default()
+        }
+    }
+
+    pub fn with_apply_pace(pace: ApplyPace) -> Self {
+        Self {
+            apply_pace: Some(pace),
             ..Self::default()
         }
     }
@@ -57,6 +65,10 @@ impl Tasks {
 impl StorageDriver for Tasks {
     fn paging(&self) -> Option<Arc<Paging>> {
         self.paging.clone()
+    }
+
+    fn apply_pace(&self) -> Option<ApplyPace> {
+        self.apply_pace.clone()
     }
 
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> Options {

@@ -1,0 +1,103 @@
+//! Tests leadership and leases while the leader applies slowly or not at all.
+
+use crate::leases::keep_trying;
+use crate::world::{SyncTime, Tasks, World, get, put};
+use almadia_command::{
+    DeleteRange, Kind, LeaseGrant, LeaseId, MemberId, Operation, OperationKind, Range, Txn,
+};
+use almadia_consensus::ApplyThread;
+use almadia_member::{HealthProblem, Member};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+const KEYS: u64 = 300;
+
+/// A cluster with [`KEYS`] keys, its leader, a follower, and the time for which the leader applies an entry that visits all keys.
+async fn start() -> (World, Member, Member, SyncTime) {
+    let (world, mut times) = (World::new(3), BTreeMap::<MemberId, SyncTime>::new());
+    for id in world.ids() {
+        let time = times.entry(id).or_default().clone();
+        let tasks = Tasks::with_apply_pace(Arc::new(move |cost, thread| {
+            let time = time.clone();
+            Box::pin(async move {
+                if cost >= KEYS {
+                    assert_eq!(thread, ApplyThread::Apply);
+                    time.pass().await;
+                }
+            })
+        }));
+        world.start_with(id, tasks).await;
+    }
+    let leader = world.member(world.leader().await);
+    for key in 0..KEYS {
+        leader.propose(put(&format!("k{key}"), "v")).await.unwrap();
+    }
+    let time = times.remove(&leader.id()).unwrap();
+    let follower = world.member(*times.keys().next().unwrap());
+    (world, leader, follower, time)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_apply_causes_no_election_and_ends_no_lease() {
+    let (_world, leader, follower, time) = start().await;
+    leader
+        .propose(Kind::LeaseGrant(LeaseGrant { id: 7, ttl: 3 }).into())
+        .await
+        .unwrap();
+    let (_holder, term) = (keep_trying(follower.clone()), leader.term());
+    time.set(25 * SECOND);
+    let scan = Range {
+        key: "k".into(),
+        range_end: "l".into(),
+        count_only: true,
+        ..Range::default()
+    };
+    let success = vec![
+        Operation {
+            kind: Some(OperationKind::Range(scan))
+        };
+        1000
+    ];
+    leader
+        .propose(
+            Kind::Txn(Txn {
+                success,
+                ..Txn::default()
+            })
+            .into(),
+        )
+        .await
+        .unwrap_err();
+    // Each of these commits waits in openraft's queue on the leader.
+    let applied = leader.view().applied();
+    for _ in 0..1500 {
+        follower.propose(put("other", "v")).await.unwrap();
+    }
+    assert_eq!(leader.view().applied(), applied);
+    sleep(30 * SECOND).await;
+    assert!(get(&leader, "other").await.is_some());
+    assert_eq!(follower.term(), term);
+    assert_eq!(follower.keep_lease_alive(LeaseId(7)).await, Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stops_applying_is_unhealthy_and_hands_over() {
+    let (world, leader, follower, time) = start().await;
+    time.set(3600 * SECOND);
+    let delete = DeleteRange {
+        key: "k".into(),
+        range_end: "l".into(),
+        prev_kv: false,
+    };
+    follower.propose(Kind::DeleteRange(delete).into()).await.unwrap();
+    sleep(5 * SECOND).await;
+    assert_eq!(leader.health().problem, Some(HealthProblem::ApplyStalled));
+    assert!(!leader.health().is_ready());
+    assert_ne!(world.leader().await, leader.id());
+    time.set(Duration::ZERO);
+    sleep(SECOND).await;
+    assert_eq!((leader.health().problem, get(&leader, "k1").await), (None, None));
+}

@@ -1,0 +1,133 @@
+//! Tests that neither a sick follower nor a long term keeps the leader's disk space.
+
+use crate::catching_up::{VALUE_BYTES, noise};
+use crate::world::{SyncTime, Tasks, World, drop_log, get};
+use almadia_command::{Compact, DeleteRange, Kind, Put};
+use almadia_consensus::Lane;
+
+use almadia_member::Member;
+
+use bytes::Bytes;
+use std::sync::LazyLock;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const VOLUME_BYTES: u64 = 64 << 20;
+static VALUE: LazyLock<Bytes> = LazyLock::new(|| noise(1).into());
+
+async fn write(member: &Member, key: u64) {
+    let put = Put {
+        key: key.to_string().into(),
+        value: VALUE.clone(),
+        ..Put::default()
+    };
+    member.propose(Kind::Put(put).into()).await.unwrap();
+}
+
+async fn compact(member: &Member) {
+    let compact = Compact {
+        revision: member.view().revision().0,
+        physical: false,
+    };
+    member.propose(Kind::Compact(compact).into()).await.unwrap();
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Sickness {
+    FullDisk,
+    HungDisk,
+    SlowDisk,
+    SlowSnapshot,
+}
+
+/// No put fails while five times the volume is written, and the follower catches up afterwards.
+async fn outlasts(sickness: Sickness) {
+    let (world, sync_time) = (World::new(3), SyncTime::default());
+    let [sick, one, other] = world.ids()[..] else {
+        unreachable!()
+    };
+    for id in [one, other] {
+        world.disk(id).set_capacity(VOLUME_BYTES);
+        world.start(id).await;
+    }
+    let leader = world.member(world.leader().await);
+    let follower = world
+        .start_with(sick, Tasks::with_sync_time(sync_time.clone()))
+        .await;
+    get(&follower, "0").await;
+    match sickness {
+        Sickness::FullDisk => world.disk(sick).set_capacity(0),
+        Sickness::HungDisk => sync_time.set(Duration::from_secs(3600)),
+        Sickness::SlowDisk => sync_time.set(Duration::from_secs(4)),
+        Sickness::SlowSnapshot => {
+            world.isolate(sick, true);
+            drop_log(&leader).await;
+            world.slow_down(Lane::Snapshot, Duration::from_secs(20));
+            world.isolate(sick, false);
+        }
+    }
+    let term = leader.term();
+    for number in 0..5 * VOLUME_BYTES / VALUE_BYTES {
+        write(&leader, number % 4).await;
+        compact(&leader).await;
+        sleep(Duration::from_millis(50)).await;
+    }
+    world.disk(sick).set_capacity(VOLUME_BYTES);
+    sync_time.set(Duration::ZERO);
+    world.slow_down(Lane::Snapshot, Duration::ZERO);
+    sleep(Duration::from_secs(25)).await;
+    assert_eq!(
+        (follower.view().revision(), follower.term()),
+        (leader.view().revision(), term)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_outlast_a_follower_with_a_full_disk() {
+    outlasts(Sickness::FullDisk).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_outlast_a_follower_with_a_hung_disk() {
+    outlasts(Sickness::HungDisk).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_outlast_a_follower_with_a_slow_disk() {
+    outlasts(Sickness::SlowDisk).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_outlast_a_follower_with_a_slow_snapshot() {
+    outlasts(Sickness::SlowSnapshot).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_releases_the_state_of_its_election() {
+    let world = World::new(1);
+    let member = world.start(world.ids()[0]).await;
+    write(&member, 0).await;
+    let held = member.view();
+    sleep(Duration::from_secs(1)).await;
+    let delete = DeleteRange {
+        key: "0".into(),
+        range_end: "a".into(),
+        prev_kv: false,
+    };
+    member.propose(Kind::DeleteRange(delete).into()).await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+    assert!(oldest_view_age(&member) >= 9);
+    drop(held);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(oldest_view_age(&member), 0);
+}
+
+fn oldest_view_age(member: &Member) -> u64 {
+    let mut writer = almadia_metrics::MetricsWriter::default();
+    member.write_metrics(&mut writer);
+    let text = writer.into_text();
+    let value = text
+        .lines()
+        .find_map(|line| line.strip_prefix("almadia_oldest_view_age_seconds "));
+    value.unwrap().parse().unwrap()
+}
