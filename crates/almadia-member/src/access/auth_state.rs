@@ -5,7 +5,8 @@
 //!
 //! - It has caught up with the leader.
 //! - The leader has the same users and roles, or has authentication disabled.
-//! - It has joined the cluster before and finds no leader. Recovery from a lost quorum needs its snapshot.
+//! - It has joined the cluster before and finds no leader, or leads but cannot commit. Recovery from a lost quorum
+//!   needs its snapshot.
 
 use super::leader_check::AuthVersion;
 use crate::leader::{LeaderRequestKind, LeaderResponseKind};
@@ -44,7 +45,7 @@ impl Member {
         let state = &self.inner.auth_state;
         state.matched_leader.load(Ordering::Acquire)
             || self.has_recovered()
-            || state.is_isolated_with_data.load(Ordering::Acquire) && !self.has_leader()
+            || state.is_isolated_with_data.load(Ordering::Acquire) && !self.can_catch_up()
             || Mutant::JoiningMemberOpen.is_planted()
     }
 
@@ -101,6 +102,12 @@ impl Member {
         }
     }
 
+    /// Whether a newer state is within reach: that of another member that leads, or entries that are committed here.
+    fn can_catch_up(&self) -> bool {
+        let leads = self.standing().borrow().leading;
+        self.has_leader() && (!leads || self.view().applied().0 < self.committed())
+    }
+
     fn has_applied_own_join(&self) -> bool {
         let applied = self.consensus().applied_membership();
         let mut members = applied.iter().flat_map(|applied| &applied.members);
@@ -114,7 +121,7 @@ pub(crate) async fn track(member: Member) {
     let matched = async {
         let mut leader_seen_at = Instant::now();
         while !member.has_recovered() {
-            if member.has_leader() {
+            if member.can_catch_up() {
                 state.is_isolated_with_data.store(false, Ordering::Release);
                 if member.matches_leader().await == Some(true) {
                     return;

@@ -1,7 +1,7 @@
 //! Sends requests without permission to every member, and checks that none is served.
 //!
 //! A member that has not applied the enabling of authentication may serve its old data in two cases: it has been
-//! running since before, or it has data and no leader. No member may accept a change.
+//! running since before, or it has data and follows no leader. No member may accept a change.
 
 use super::Common;
 use super::authentication::{self, GUEST, connect};
@@ -107,7 +107,8 @@ impl Attempt {
             return Ok(());
         }
         let is_local = matches!(self, Self::SerializableRead | Self::Watch | Self::Hash);
-        let is_isolated_with_data = !entry.member.has_leader() && applied() > LogIndex(0);
+        let follows = entry.member.has_leader() && !entry.member.standing().borrow().leading;
+        let is_isolated_with_data = !follows && applied() > LogIndex(0);
         if is_local && applied_before < enabled_at && (!started_later || is_isolated_with_data) {
             return Ok(());
         }

@@ -249,3 +249,21 @@ async fn the_leader_checks_a_forwarded_membership_change() {
         );
     }
 }
+
+/// Such a leader never catches up, for example when all disks are full.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_leader_that_cannot_commit_decides_by_its_last_state() {
+    let (cluster, tokens) = protected().await;
+    let world = &cluster.world;
+    for id in world.ids() {
+        world.crash(id).await;
+    }
+    world.slow_down(almadia_consensus::Lane::Append, Duration::from_secs(3600));
+    for id in world.ids().into_iter().filter(|id| *id != cluster.leader.id()) {
+        world.start(id).await;
+    }
+    let id = world.leader().await;
+    snapshot(&cluster, id, Some(&tokens.root)).await.unwrap();
+    assert!(snapshot(&cluster, id, None).await.is_err());
+    assert!(world.member(id).has_leader() && !world.member(id).has_recovered());
+}
