@@ -350,12 +350,8 @@ impl Joining {
             consensus_runtime: options.consensus_runtime,
         };
         start_options.apply_pace = storage.apply_pace();
-        let member = Member::start_with(
-            parts,
-            start_options,
-            storage.checkpoint_bytes().unwrap_or(CHECKPOINT_BYTES),
-        )
-        .await?;
+        let checkpoint_bytes = storage.checkpoint_bytes().unwrap_or(CHECKPOINT_BYTES);
+        let member = Member::start_with(parts, start_options, checkpoint_bytes).await?;
         peer_identity.require_version(member.reads_cluster_version());
         member.check_changes_by(options.change_rules);
         let mut wished = target_size.size();
