@@ -226,7 +226,7 @@ const RAFT_AND_MEMBERSHIP: &[Setting] = &[
         "election-timeout",
         "MS",
         "Election timeout in milliseconds, from five times --heartbeat-interval to 50000. A follower \
-         starts an election after 30% to 60% of this time without a heartbeat. Use the same value on all \
+         starts an election after 90% to 120% of this time without a heartbeat. Use the same value on all \
          members",
     )
     .defaults_to("1000"),
