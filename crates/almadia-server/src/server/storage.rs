@@ -92,7 +92,6 @@ pub(super) fn with_remedy(error: ServerError, directory: &Path) -> ServerError {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
             "The path is a file; set --data-dir to a directory"
         }
-        ErrorKind::ResourceBusy => "Stop that process, or choose another directory with --data-dir",
         _ => return error,
     };
     ServerError::Directory {
@@ -154,7 +153,8 @@ mod tests {
         );
         check(ErrorKind::StorageFull, Some("Free up disk space"));
         check(ErrorKind::NotADirectory, Some("set --data-dir to a directory"));
-        check(ErrorKind::ResourceBusy, Some("Stop that process"));
+        // The error for a locked directory contains its remedy already.
+        check(ErrorKind::ResourceBusy, None);
         check(ErrorKind::InvalidData, None);
     }
 }
