@@ -3,10 +3,11 @@
 //! Handshakes do not wait for each other. At their bound the oldest is ended, so that clients that never finish theirs keep no
 //! others out.
 
+mod socket;
+
 use crate::handshakes::Handshakes;
 use crate::listen::{self, ListenError, Listening, Speaks};
 use crate::log_throttle::LogThrottle;
-use crate::peers::configure_socket;
 use crate::tls::{Acceptor, CLIENT_CERTIFICATE_FLAGS, HandshakeFailure};
 use crate::transport::{Socket, Transport};
 use crate::url::GivenUrl;
@@ -224,7 +225,7 @@ impl Door {
             let permit = listen::permit(&self.permits).await;
             let (socket, peer) = listener.accept().await;
             if let Socket::Tcp(stream) = &socket
-                && let Err(error) = configure_socket(stream)
+                && let Err(error) = socket::configure(stream)
             {
                 debug!(?peer, %error, "client disconnected before its socket was configured");
                 continue;

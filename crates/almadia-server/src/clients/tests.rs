@@ -220,3 +220,18 @@ async fn a_dropped_listener_refuses_connections_at_once() {
     let refused = std::net::TcpStream::connect(address).unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
 }
+
+#[tokio::test]
+async fn the_kernel_keeps_a_silent_client_for_five_minutes() {
+    use rustix::net::sockopt;
+    let urls = ["http://127.0.0.1:0".into()];
+    let mut listener = ClientListener::bind(&urls, 1, None).await.unwrap();
+    let _client = TcpStream::connect(listener.addresses()[0]).await.unwrap();
+    let Transport::Plain(Socket::Tcp(socket)) = listener.accept().await.stream else {
+        panic!("the connection is plain TCP");
+    };
+    assert_eq!(sockopt::tcp_user_timeout(&socket), Ok(0));
+    assert_eq!(sockopt::socket_keepalive(&socket), Ok(true));
+    let probing = sockopt::tcp_keepintvl(&socket).unwrap() * sockopt::tcp_keepcnt(&socket).unwrap();
+    assert_eq!((sockopt::tcp_keepidle(&socket).unwrap() + probing).as_secs(), 300);
+}
