@@ -4,6 +4,10 @@
 //! them match. It never opens a connection and never reads what follows. A rejected side gets a refusal frame with the reason as text, so
 //! that the dialing member can log it.
 
+mod process;
+
+pub use process::PeerProcess;
+
 use almadia_command::{ClusterId, ClusterVersion, GroupId, MemberId};
 use almadia_consensus::Lane;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -29,6 +33,12 @@ const JOINS: u8 = 1;
 
 /// Follows them when the sender offers the connection to the listener, see [`Hello::encode_offering`].
 const OFFERS: u8 = 2;
+
+/// Follows them when the sender only wants the listener's hello, see [`Hello::encode_probing`].
+const PROBES: u8 = 3;
+
+/// Takes the place of the three above in an ordinary hello that has a [`PeerProcess`].
+const NO_PURPOSE: u8 = 0;
 
 const MAGIC: [u8; 4] = *b"ALMD";
 const KIND_HELLO: u8 = 1;
@@ -203,6 +213,11 @@ impl Hello {
         self.encode_with(OFFERS)
     }
 
+    /// Like [`Hello::encode`], for a connection that is closed after the listener's hello.
+    pub fn encode_probing(&self) -> Bytes {
+        self.encode_with(PROBES)
+    }
+
     fn encode_with(&self, purpose: u8) -> Bytes {
         let mut bytes = BytesMut::from(self.encode());
         bytes.put_u8(purpose);
@@ -274,12 +289,22 @@ pub fn is_offering(bytes: &[u8]) -> bool {
     has_purpose(bytes, OFFERS)
 }
 
-fn has_purpose(mut bytes: &[u8], purpose: u8) -> bool {
+/// True for the bytes of [`Hello::encode_probing`].
+pub fn is_probing(bytes: &[u8]) -> bool {
+    has_purpose(bytes, PROBES)
+}
+
+fn has_purpose(bytes: &[u8], purpose: u8) -> bool {
+    trailer(bytes).and_then(<[u8]>::first) == Some(&purpose)
+}
+
+/// The bytes after the fields of a hello.
+fn trailer(mut bytes: &[u8]) -> Option<&[u8]> {
     let is_hello = bytes
         .try_get_u32()
         .is_ok_and(|magic| magic.to_be_bytes() == MAGIC)
         && bytes.try_get_u8().is_ok_and(|kind| kind == KIND_HELLO);
-    is_hello && take_hello(&mut bytes).is_some() && bytes.first() == Some(&purpose)
+    (is_hello && take_hello(&mut bytes).is_some()).then_some(bytes)
 }
 
 /// Decodes a first frame. Bytes after the known fields are ignored: a later version may add some.

@@ -4,6 +4,7 @@
 //! `docs/internals/peers.md` has its promises.
 
 mod dialer;
+mod duplicates;
 mod frame;
 mod handshake;
 mod listener;
@@ -17,18 +18,20 @@ pub use crate::released::{Cut, Who};
 pub use dialer::PeerDialer;
 pub use listener::{Accept, Accepted, PeerListener};
 pub use resolver::{Resolve, Resolving, SystemResolver};
-pub(crate) use socket::configure as configure_socket;
 
 use crate::metrics::Traffic;
 use almadia_command::MemberId;
+use almadia_member::hello::PeerProcess;
 use almadia_member::identity::Identity;
 use almadia_member::node::PeerIdentity;
+use duplicates::ProcessTable;
 use reverse::ReverseConnections;
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 
 /// Connecting to one address takes this long at most.
 pub const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -81,6 +84,10 @@ pub struct LocalPeer {
     cut: watch::Sender<PeerIsolation>,
     traffic: Traffic,
     reverse: Arc<ReverseConnections>,
+    process: PeerProcess,
+    processes: Arc<ProcessTable>,
+    /// The refusal of a peer that has found this process to be a duplicate.
+    duplicate_refusal: Arc<SetOnce<String>>,
 }
 
 impl Deref for LocalPeer {
@@ -99,6 +106,9 @@ impl From<PeerIdentity> for LocalPeer {
             cut: watch::Sender::new(PeerIsolation::None),
             traffic: Traffic::default(),
             reverse: Arc::default(),
+            process: PeerProcess::new(RandomState::new().hash_one(()), &[]),
+            processes: Arc::default(),
+            duplicate_refusal: Arc::default(),
         }
     }
 }
@@ -114,6 +124,17 @@ impl LocalPeer {
     pub fn joining(mut self, joins: bool) -> Self {
         self.joins = joins;
         self
+    }
+
+    /// The same for a process that advertises these peer URLs.
+    pub(crate) fn advertising(mut self, peer_urls: &[String]) -> Self {
+        self.process = PeerProcess::new(self.process.id, peer_urls);
+        self
+    }
+
+    /// Returns a peer's refusal once that peer has found another process at this member's registered URLs.
+    pub(crate) async fn rejected_as_duplicate(&self) -> &str {
+        self.duplicate_refusal.wait().await
     }
 
     /// Isolates the member from peers, or ends that: open connections end, new ones are refused in both directions. An exercise for people;
@@ -152,6 +173,8 @@ impl LocalPeer {
     }
 }
 
+#[cfg(test)]
+mod duplicate_tests;
 #[cfg(test)]
 mod moved_tests;
 #[cfg(test)]

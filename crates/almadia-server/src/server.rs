@@ -143,6 +143,7 @@ pub struct Server {
     local_peer: LocalPeer,
     log_times: LogTimes,
     _peers: AbortOnDrop,
+    _duplicates: AbortOnDrop,
     /// Reads certificates again while the member lives.
     _certificates: Certificates,
     _marker: Marker,
@@ -227,12 +228,32 @@ async fn run_until_stopped(
         }
         serving.await;
     };
-    match server.node.run(stop.into(), serve).await? {
+    let ending = tokio::select! {
+        ending = server.node.run(stop.into(), serve) => ending?,
+        // No orderly stop: a duplicate must send nothing more in the member's name.
+        refusal = server.local_peer.rejected_as_duplicate() => return Err(duplicate_error(config, refusal)),
+    };
+    match ending {
         Ending::Stopped | Ending::ScaledDown => Ok(()),
         Ending::Removed => Err(ServerError::Removed { member: id, cluster }),
         Ending::ScaleDownCancelled => Err(ServerError::WantedAgain),
         // Nothing had requested it: a supervisor must see that.
         Ending::ConsensusEnded(error) => Err(ServerError::Ended(error)),
+    }
+}
+
+fn duplicate_error(config: &ServerConfig, refusal: &str) -> ServerError {
+    let cause = DiskError {
+        action: "use",
+        name: "its member ID".to_owned(),
+        cause: io::Error::other(refusal),
+    };
+    ServerError::Directory {
+        directory: config.data_dir.display().to_string(),
+        cause: Box::new(cause.into()),
+        remedy: "This directory is a copy, for example on a cloned machine. To add this machine to the cluster, run \
+                 \"almadia member add\" and start it with an empty data directory. To move the member here, stop the \
+                 other process and run \"almadia member update\"",
     }
 }
 
@@ -290,7 +311,9 @@ impl Server {
             .with_max_cluster_version(checked.cluster_version_max);
         // Only now, so that a directory with an unusable identity stays unchanged.
         let marker = Marker::write(&config.data_dir, disk);
-        let local_peer = LocalPeer::from(opened.peer_identity().clone()).joining(first_start::joins(config));
+        let local_peer = LocalPeer::from(opened.peer_identity().clone())
+            .joining(first_start::joins(config))
+            .advertising(&config.advertise_peer_urls);
         let dialer = PeerDialer::new(local_peer.clone())
             .with_tls(certificates.dialer.clone())
             .with_listed(config.listed_peers());
@@ -300,17 +323,17 @@ impl Server {
         let acceptor = joining.acceptor().clone();
         let accept: Accept =
             Arc::new(move |Accepted { lane, from, pipe, .. }| acceptor.accept(lane, from, pipe));
+        let offers = dialer.clone().offer_reverse_connections(accept.clone());
         let listening = AbortOnDrop(peers.spawn(async move {
-            tokio::join!(
-                listener.serve(accept.clone()),
-                dialer.offer_reverse_connections(accept)
-            );
+            tokio::join!(listener.serve(accept), offers);
         }));
         let threads = StorageThreads::new(budgets.paging.clone());
         let log_times = threads.log_times.clone();
         let target_size = TargetSizeWatch::new(config);
         let node = joining.start(Box::new(target_size), Box::new(threads)).await?;
         node.member().set_leader_priority(checked.leader_priority);
+        let member = node.member().clone();
+        let duplicates = dialer.detect_duplicates(Arc::new(move |peer| member.registered_peer_urls(peer)));
         let advertised = config.advertise_peer_urls.clone();
         tokio::spawn(first_start::compare(node.member().clone(), advertised));
         tokio::spawn(first_start::warn_if_alone(node.member().clone(), config.clone()));
@@ -319,6 +342,7 @@ impl Server {
             local_peer,
             log_times,
             _peers: listening,
+            _duplicates: AbortOnDrop(peers.spawn(duplicates)),
             _certificates: certificates,
             _marker: marker,
         })

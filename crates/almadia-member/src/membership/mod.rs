@@ -296,6 +296,12 @@ impl Member {
         self.consensus().applied_members()
     }
 
+    /// A member's peer URLs by the newest membership in the log; after a restart, the applied one may be much older.
+    pub fn registered_peer_urls(&self, id: MemberId) -> Vec<String> {
+        let found = self.consensus().members().into_iter().find(|one| one.id == id);
+        found.map(|one| one.info.peer_urls).unwrap_or_default()
+    }
+
     /// True when this id once belonged to the cluster and does not any more.
     pub fn is_removed(&self, id: MemberId) -> bool {
         self.consensus().is_removed(id)

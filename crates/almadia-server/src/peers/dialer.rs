@@ -3,8 +3,10 @@
 //! `moved` has the other ways to a peer that does not answer at its URLs.
 
 mod moved;
+mod verify;
 
-use super::handshake::{HandshakeError, Purpose};
+use super::duplicates::{DUPLICATE_PREFIX, VerdictReceiver};
+use super::handshake::{HandshakeError, Purpose, RemotePeer};
 use super::pump::Ballast;
 use super::resolver::{Resolve, SystemResolver};
 use super::reverse::Route;
@@ -144,9 +146,16 @@ impl PeerDialer {
         let address = route.address.clone();
         // Requests may arrive over an offered connection, so a member with TLS offers no plain one.
         let is_safe = route.tls_host.is_some() || self.tls.is_none();
-        let is_member = hello.cluster.get() != 0 && theirs.cluster == hello.cluster;
-        let used = (is_safe && is_member).then(|| self.who.reverse.note_route(theirs.from, route));
-        Ok(self.pipe(stream, address, hello.to, lane_of(hello), Box::new(used)))
+        let is_member = hello.cluster.get() != 0 && theirs.hello.cluster == hello.cluster;
+        let used = (is_safe && is_member).then(|| self.who.reverse.note_route(theirs.hello.from, route));
+        Ok(self.pipe(
+            stream,
+            address,
+            hello.to,
+            theirs.verdict,
+            lane_of(hello),
+            Box::new(used),
+        ))
     }
 
     /// Connects and shakes hands; returns the peer's hello too.
@@ -155,7 +164,7 @@ impl PeerDialer {
         route: &Route,
         hello: &Hello,
         purpose: Purpose,
-    ) -> Result<(PeerStream, Hello), Attempt> {
+    ) -> Result<(PeerStream, RemotePeer), Attempt> {
         let unreachable = |reason: &str| Attempt::Unreachable(reason.to_owned());
         if self.who.cut().is_from(hello.to) {
             return Err(unreachable("cut off by fault injection"));
@@ -177,12 +186,17 @@ impl PeerDialer {
         stream: &mut PeerStream,
         hello: &Hello,
         purpose: Purpose,
-    ) -> Result<Hello, Attempt> {
-        handshake::introduce(stream, hello, purpose)
+    ) -> Result<RemotePeer, Attempt> {
+        handshake::introduce(stream, &self.who, hello, purpose)
             .await
             .map_err(|error| {
-                if matches!(error, HandshakeError::RemovedByPeer) {
-                    self.who.was_removed();
+                match &error {
+                    HandshakeError::RemovedByPeer => self.who.was_removed(),
+                    HandshakeError::RefusedByPeer(reason) if reason.starts_with(DUPLICATE_PREFIX) => {
+                        // The first refusal is enough.
+                        let _ = self.who.duplicate_refusal.set(reason.clone());
+                    }
+                    _ => {}
                 }
                 match error.is_refusal() {
                     true => Attempt::Refused(error.to_string()),
@@ -196,12 +210,14 @@ impl PeerDialer {
         stream: PeerStream,
         address: Address,
         peer: MemberId,
+        verdict: Option<VerdictReceiver>,
         lane: Lane,
         ballast: Ballast,
     ) -> Pipe {
         let cut = pump::CutFrom {
             cuts: self.who.cuts(),
             peer,
+            verdict,
         };
         pump::start(
             stream,

@@ -3,11 +3,12 @@
 //! The rules are in `almadia_member::hello`.
 
 use super::LocalPeer;
+use super::duplicates::{DuplicateError, VerdictReceiver};
 use super::frame::{FrameError, put_header, read_one};
 use almadia_command::MemberId;
 use almadia_member::hello::{
-    FirstFrame, HELLO_BYTES_MAX, Hello, HelloError, HelloRefusal, admit, check, decode, encode_refusal,
-    encode_removed, is_joining, is_offering,
+    FirstFrame, HELLO_BYTES_MAX, Hello, HelloError, HelloRefusal, PeerProcess, admit, check, decode,
+    encode_refusal, encode_removed, is_joining, is_offering, is_probing,
 };
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -27,6 +28,9 @@ pub(super) enum HandshakeError {
     /// The members do not match.
     #[error(transparent)]
     Refused(#[from] HelloRefusal),
+    /// The other side runs on a copy of a member's data directory.
+    #[error(transparent)]
+    Duplicate(#[from] DuplicateError),
     /// The other side refused us.
     #[error("{0}")]
     RefusedByPeer(String),
@@ -48,7 +52,11 @@ impl HandshakeError {
     pub(super) fn is_refusal(&self) -> bool {
         matches!(
             self,
-            Self::Refused(_) | Self::RefusedByPeer(_) | Self::RemovedByPeer | Self::CutOff
+            Self::Refused(_)
+                | Self::Duplicate(_)
+                | Self::RefusedByPeer(_)
+                | Self::RemovedByPeer
+                | Self::CutOff
         )
     }
 }
@@ -62,14 +70,25 @@ pub(super) enum Purpose {
     Join,
     /// For the listener to keep as a reverse connection.
     Offer,
+    /// Only to learn which process answers.
+    Probe,
+}
+
+/// The other side of a completed handshake.
+pub(super) struct RemotePeer {
+    pub(super) hello: Hello,
+    /// `None` for an earlier release.
+    pub(super) process: Option<PeerProcess>,
+    pub(super) verdict: Option<VerdictReceiver>,
 }
 
 /// The dialer's part: sends a hello, and checks and returns the answering one.
 pub(super) async fn introduce<S>(
     stream: &mut S,
+    who: &LocalPeer,
     ours: &Hello,
     purpose: Purpose,
-) -> Result<Hello, HandshakeError>
+) -> Result<RemotePeer, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -78,15 +97,24 @@ where
         Purpose::Lane => ours.encode(),
         Purpose::Join => ours.encode_joining(),
         Purpose::Offer => ours.encode_offering(),
+        Purpose::Probe => ours.encode_probing(),
     };
-    say(stream, &hello).await?;
-    match decode(&read_one(stream, HELLO_BYTES_MAX).await?)? {
+    say(stream, &who.process.append_to(hello)).await?;
+    let frame = read_one(stream, HELLO_BYTES_MAX).await?;
+    match decode(&frame)? {
         FirstFrame::Hello(theirs) => {
             if purpose == Purpose::Join {
                 ours.join(&theirs);
             }
             check(&ours, &theirs)?;
-            Ok(theirs)
+            let process = PeerProcess::of(&frame);
+            let tracked = process.filter(|_| purpose != Purpose::Probe);
+            let verdict = tracked.and_then(|process| who.processes.track(&theirs, process));
+            Ok(RemotePeer {
+                hello: theirs,
+                process,
+                verdict,
+            })
         }
         FirstFrame::Refusal(reason) => Err(HandshakeError::RefusedByPeer(reason)),
         FirstFrame::Removed(cluster) if cluster == ours.cluster => Err(HandshakeError::RemovedByPeer),
@@ -97,7 +125,10 @@ where
 }
 
 /// The listener's part: checks the peer's hello, and answers with a hello or a refusal.
-pub(super) async fn receive<S>(stream: &mut S, who: &LocalPeer) -> Result<(Hello, Purpose), HandshakeError>
+pub(super) async fn receive<S>(
+    stream: &mut S,
+    who: &LocalPeer,
+) -> Result<(RemotePeer, Purpose), HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -121,6 +152,8 @@ where
         Purpose::Join
     } else if is_offering(&frame) {
         Purpose::Offer
+    } else if is_probing(&frame) {
+        Purpose::Probe
     } else {
         Purpose::Lane
     };
@@ -133,8 +166,22 @@ where
         let _ = say(stream, &told).await;
         return Err(refusal.into());
     }
-    say(stream, &ours.encode()).await?;
-    Ok((theirs, purpose))
+    let process = PeerProcess::of(&frame);
+    // A probe is answered at once: two members that verify each other must not wait for each other.
+    let admitted = match process.filter(|_| purpose != Purpose::Probe) {
+        Some(process) => who.processes.admit(&theirs, process).await,
+        None => Ok(None),
+    };
+    if let Err(duplicate) = &admitted {
+        let _ = say(stream, &encode_refusal(&duplicate.to_string())).await;
+    }
+    let remote = RemotePeer {
+        hello: theirs,
+        process,
+        verdict: admitted?,
+    };
+    say(stream, &who.process.append_to(ours.encode())).await?;
+    Ok((remote, purpose))
 }
 
 async fn say<S: AsyncWrite + Unpin>(stream: &mut S, frame: &[u8]) -> Result<(), FrameError> {

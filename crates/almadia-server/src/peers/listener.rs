@@ -3,7 +3,7 @@
 //! A connection without a finished handshake takes no place of one with it, and delays no other: at the bound the oldest unfinished one
 //! ends.
 
-use super::handshake::{HandshakeError, Purpose};
+use super::handshake::{HandshakeError, Purpose, RemotePeer};
 use super::reverse::Offered;
 use super::socket::{Address, PeerStream};
 use super::{CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake, pump, socket};
@@ -160,11 +160,17 @@ impl Host {
         };
         let cuts = self.who.cuts();
         let shaken = timeout(HANDSHAKE_MAX, handshake::receive(&mut stream, &self.who));
-        let (theirs, purpose) = match shaken.await {
+        let (remote, purpose) = match shaken.await {
+            Ok(Ok((_, Purpose::Probe))) => return stranger.end_as_peer(),
             Ok(Ok(received)) => received,
             Ok(Err(error)) => return self.complain(&error, &peer),
             Err(_) => return self.complain_of_silence(&peer),
         };
+        let RemotePeer {
+            hello: theirs,
+            verdict,
+            ..
+        } = remote;
         let Ok(connection) = self.connections.clone().try_acquire_owned() else {
             return self.complain_of_number(&theirs.from_name, &peer);
         };
@@ -182,6 +188,7 @@ impl Host {
         let cut = pump::CutFrom {
             cuts,
             peer: theirs.from,
+            verdict,
         };
         let counted = self.who.traffic().connect(theirs.from);
         let pipe = pump::start(stream, peer, lane, cut, counted, Box::new(connection));
@@ -232,6 +239,10 @@ impl Host {
         if error.is_hang_up() {
             // Probes of supervisors do nothing else.
             debug!(%peer, "connection on the peer port was closed before the handshake");
+        } else if matches!(error, HandshakeError::Duplicate(_)) {
+            if self.log_throttle.is_due(&error.to_string()) {
+                warn!(%peer, %error, "rejected a cloned member; stop it and delete its copy of the data directory");
+            }
         } else if error.is_refusal() {
             if self.log_throttle.is_due(&error.to_string()) {
                 info!(%peer, %error, "rejected peer connection");

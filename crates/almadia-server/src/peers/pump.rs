@@ -3,6 +3,7 @@
 //! One task for each connection; reading and writing do not wait for each other. All queued frames leave in one write; a full pipe stops
 //! the reading, so that the other side's sender waits. It never logs a frame.
 
+use super::duplicates::{self, VerdictReceiver};
 use super::frame::{FrameError, FrameReader, put_header};
 use super::socket::{Address, PeerStream};
 use super::{PeerIsolation, STALL_MAX};
@@ -30,10 +31,11 @@ const SNAPSHOT_FRAMES_MAX: usize = 4;
 /// A value that lives as long as the connection (the permit of an accepted one).
 pub(super) type Ballast = Box<dyn std::any::Any + Send>;
 
-/// Signals the isolation from the connection's peer.
+/// Signals the isolation from the connection's peer, or that the peer is a duplicate.
 pub(super) struct CutFrom {
     pub(super) cuts: watch::Receiver<PeerIsolation>,
     pub(super) peer: MemberId,
+    pub(super) verdict: Option<VerdictReceiver>,
 }
 
 impl CutFrom {
@@ -52,7 +54,7 @@ pub(super) fn start(
     stream: PeerStream,
     peer: Address,
     lane: Lane,
-    cut: CutFrom,
+    mut cut: CutFrom,
     counted: Connected,
     ballast: Ballast,
 ) -> Pipe {
@@ -65,8 +67,10 @@ pub(super) fn start(
     tokio::spawn(async move {
         let _ballast = ballast;
         tokio::select! {
-            end = run(stream, outgoing, incoming, &counted) => report(end, &peer),
+            biased;
+            () = duplicates::exposed(cut.verdict.take()) => debug!(%peer, "closed the connection to a duplicate member"),
             () = cut.begun() => debug!(%peer, "peer connection closed by fault injection"),
+            end = run(stream, outgoing, incoming, &counted) => report(end, &peer),
         }
     });
     Pipe { send, receive }

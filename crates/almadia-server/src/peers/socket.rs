@@ -24,7 +24,7 @@ const KEEPALIVE_PROBES: u32 = 3;
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
 /// Sends small frames at once, and detects a dead other side.
-pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;

@@ -347,9 +347,14 @@ async fn garbage_in_the_middle_ends_the_pipe() {
     let mut two = listen(identity(2, 7)).await;
     let mut raw = TcpStream::connect(two.address).await.unwrap();
     let hello = LocalPeer::new(&identity(1, 7)).hello(MemberId(2), "m2", Lane::Append as u8);
-    handshake::introduce(&mut raw, &hello, handshake::Purpose::Lane)
-        .await
-        .unwrap();
+    handshake::introduce(
+        &mut raw,
+        &LocalPeer::new(&identity(1, 7)),
+        &hello,
+        handshake::Purpose::Lane,
+    )
+    .await
+    .unwrap();
     let mut accepted = two.accepted.recv().await.unwrap();
     let mut bytes = Vec::new();
     frame::put_header(&mut bytes, b"good").unwrap();

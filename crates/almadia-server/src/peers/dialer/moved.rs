@@ -59,11 +59,12 @@ impl PeerDialer {
         let mut offered = self.who.reverse.take(hello.to, needs_tls).await?;
         // One round trip, like a connect: the peer's machine may be gone.
         let introduced = self.introduce(&mut offered.stream, hello, Purpose::Lane);
-        timeout(CONNECT_MAX, introduced).await.ok()?.ok()?;
+        let theirs = timeout(CONNECT_MAX, introduced).await.ok()?.ok()?;
         Some(self.pipe(
             offered.stream,
             offered.address,
             hello.to,
+            theirs.verdict,
             lane_of(hello),
             Box::new(offered.permit),
         ))
@@ -106,15 +107,15 @@ impl PeerDialer {
         let hello = self.who.hello(peer, "", Lane::Forward as u8);
         let (mut stream, _) = self.open(&route, &hello, Purpose::Offer).await.ok()?;
         let (theirs, purpose) = handshake::receive(&mut stream, &self.who).await.ok()?;
-        if theirs.from != peer || purpose != Purpose::Lane {
+        if theirs.hello.from != peer || purpose != Purpose::Lane {
             return None;
         }
-        let lane = theirs.known_lane()?;
+        let lane = theirs.hello.known_lane()?;
         Some(Accepted {
             lane,
             from: peer,
-            name: theirs.from_name,
-            pipe: self.pipe(stream, route.address, peer, lane, Box::new(())),
+            name: theirs.hello.from_name,
+            pipe: self.pipe(stream, route.address, peer, theirs.verdict, lane, Box::new(())),
         })
     }
 }

@@ -1,0 +1,65 @@
+//! Dials the registered peer URLs of members to find out which process answers there.
+
+use super::PeerDialer;
+use crate::peers::duplicates::{Claim, Verdict};
+use crate::peers::handshake::Purpose;
+use crate::peers::reverse::Route;
+use almadia_command::MemberId;
+use almadia_consensus::Lane;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The pause between two dials for a process that is not known to be the registered one.
+const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Returns a member's peer URLs by the newest membership; none for an unknown member.
+pub(crate) type RegisteredUrls = Arc<dyn Fn(MemberId) -> Vec<String> + Send + Sync>;
+
+impl PeerDialer {
+    /// Verifies each process that this member shakes hands with. Runs until dropped.
+    pub(crate) async fn detect_duplicates(self, registered: RegisteredUrls) {
+        let mut tasks = JoinSet::new();
+        loop {
+            for claim in self.who.processes.new_claims().await {
+                tasks.spawn(self.clone().keep_verifying(claim, registered.clone()));
+            }
+            while tasks.try_join_next().is_some() {}
+        }
+    }
+
+    async fn keep_verifying(self, claim: Claim, registered: RegisteredUrls) {
+        let table = &self.who.processes;
+        while !table.forget_unused(claim) {
+            if table.is_in_doubt(claim) {
+                table.decide(claim, self.verify(claim, registered(claim.0)).await);
+            }
+            tokio::time::sleep(VERIFY_INTERVAL).await;
+        }
+    }
+
+    /// The dial begins after the claim's handshake, so a process is never taken for a duplicate of its predecessor.
+    async fn verify(&self, (member, process): Claim, urls: Vec<String>) -> Verdict {
+        // An earlier release passes the connection on to the lane's service, and this lane's is not disturbed by that.
+        let hello = self.who.hello(member, "", Lane::Founding as u8);
+        for url in urls {
+            let (tls_host, mut addresses) = self.resolve(&url).await.unwrap_or_default();
+            // If one name leads to both processes, all peers must choose the same one.
+            addresses.sort_by_cached_key(ToString::to_string);
+            for address in addresses {
+                let route = Route {
+                    address,
+                    tls_host: tls_host.clone(),
+                };
+                match self.open(&route, &hello, Purpose::Probe).await {
+                    Ok((_, theirs)) if theirs.process == Some(process) => return Verdict::Registered,
+                    Ok((_, theirs)) if theirs.hello.cluster == hello.cluster => {
+                        return Verdict::Duplicate(url);
+                    }
+                    Ok(_) | Err(_) => {}
+                }
+            }
+        }
+        Verdict::Unreachable
+    }
+}

@@ -1,0 +1,192 @@
+//! Tracks the processes that use each member ID, and rejects copies of a member.
+//!
+//! The process that answers at a member's registered peer URLs is the member, and any other one is a duplicate. While
+//! none answers there, the member may have moved, so its connections are accepted. `dialer/verify.rs` does the dialing.
+
+use almadia_command::MemberId;
+use almadia_member::hello::{Hello, PeerProcess};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+/// Begins the refusal that makes a duplicate exit. It is part of the peer protocol.
+pub(super) const DUPLICATE_PREFIX: &str = "duplicate member: ";
+
+/// A suspicious process's handshake waits this long for the verdict. A later verdict closes its connections.
+const VERDICT_WAIT_MAX: Duration = Duration::from_millis(800);
+
+/// A process without connections is forgotten this long after its last handshake.
+const UNUSED_MAX: Duration = Duration::from_secs(10);
+
+/// Further processes are not verified, and the oldest location of a duplicate is forgotten.
+const TRACKED_MAX: usize = 256;
+
+/// A process that claims to be a member.
+pub(super) type Claim = (MemberId, PeerProcess);
+
+/// Each connection holds one, so the receivers count a process's connections.
+pub(super) type VerdictReceiver = watch::Receiver<Verdict>;
+
+/// The result of dialing a member's registered peer URLs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Pending,
+    Unreachable,
+    /// This process answered.
+    Registered,
+    /// Another process answered at this URL. The verdict is final.
+    Duplicate(String),
+}
+
+/// Why a process may not act as the member that it claims to be.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DuplicateError {
+    #[error("{DUPLICATE_PREFIX}{name} has the ID of member {member}, which is already running at {url}")]
+    Running {
+        name: String,
+        member: MemberId,
+        url: String,
+    },
+    #[error(
+        "{name} advertises the peer URLs of an earlier duplicate of member {member}, and does not answer at the \
+         registered ones. If the member has moved, run \"almadia member update {member} --peer-urls=...\""
+    )]
+    Restarted { name: String, member: MemberId },
+}
+
+/// The processes that this member has shaken hands with recently.
+#[derive(Debug, Default)]
+pub(super) struct ProcessTable {
+    state: Mutex<State>,
+    arrived: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    claims: BTreeMap<Claim, Entry>,
+    /// The claims whose verification has not started.
+    new: Vec<Claim>,
+    /// A supervisor restarts a duplicate, which must not pass for a moved member while the original restarts.
+    duplicate_locations: VecDeque<(MemberId, u32)>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    verdict: watch::Sender<Verdict>,
+    last_handshake: Instant,
+}
+
+impl ProcessTable {
+    /// Records a handshake. Returns `None` for a peer that cannot be verified.
+    pub(super) fn track(&self, hello: &Hello, process: PeerProcess) -> Option<VerdictReceiver> {
+        let (claim, state) = ((hello.from, process), &mut *self.state());
+        let is_full = state.claims.len() >= TRACKED_MAX && !state.claims.contains_key(&claim);
+        if hello.cluster.get() == 0 || is_full {
+            return None;
+        }
+        let entry = state.claims.entry(claim).or_insert_with(|| {
+            state.new.push(claim);
+            self.arrived.notify_one();
+            Entry {
+                verdict: watch::Sender::new(Verdict::Pending),
+                last_handshake: Instant::now(),
+            }
+        });
+        entry.last_handshake = Instant::now();
+        Some(entry.verdict.subscribe())
+    }
+
+    /// Like [`ProcessTable::track`], for a process that has dialed this member. An ordinary restart does not wait.
+    pub(super) async fn admit(
+        &self,
+        hello: &Hello,
+        process: PeerProcess,
+    ) -> Result<Option<VerdictReceiver>, DuplicateError> {
+        let Some(mut receiver) = self.track(hello, process) else {
+            return Ok(None);
+        };
+        let (name, member) = (hello.from_name.clone(), hello.from);
+        let location = (member, process.location);
+        let was_duplicate = self.state().duplicate_locations.contains(&location);
+        let has_rival = self.state().has_rival((member, process));
+        if was_duplicate || has_rival {
+            let decided = receiver.wait_for(|verdict| *verdict != Verdict::Pending);
+            let _ = timeout(VERDICT_WAIT_MAX, decided).await;
+        }
+        let verdict = receiver.borrow().clone();
+        match verdict {
+            Verdict::Duplicate(url) => {
+                let locations = &mut self.state().duplicate_locations;
+                locations.retain(|known| *known != location);
+                locations.push_front(location);
+                locations.truncate(TRACKED_MAX);
+                Err(DuplicateError::Running { name, member, url })
+            }
+            Verdict::Pending | Verdict::Unreachable if was_duplicate => {
+                Err(DuplicateError::Restarted { name, member })
+            }
+            _ => Ok(Some(receiver)),
+        }
+    }
+
+    /// Waits for claims whose verification must start. Cancel safe.
+    pub(super) async fn new_claims(&self) -> Vec<Claim> {
+        self.arrived.notified().await;
+        std::mem::take(&mut self.state().new)
+    }
+
+    /// Whether the claim's verdict may change.
+    pub(super) fn is_in_doubt(&self, claim: Claim) -> bool {
+        let state = self.state();
+        state
+            .claims
+            .get(&claim)
+            .is_some_and(|entry| match *entry.verdict.borrow() {
+                Verdict::Pending | Verdict::Unreachable => true,
+                // `member update` may have registered the rival.
+                Verdict::Registered => state.has_rival(claim),
+                Verdict::Duplicate(_) => false,
+            })
+    }
+
+    pub(super) fn decide(&self, claim: Claim, verdict: Verdict) {
+        if let Some(entry) = self.state().claims.get(&claim) {
+            entry.verdict.send_replace(verdict);
+        }
+    }
+
+    /// Forgets a process that seems to have ended; true if it did.
+    pub(super) fn forget_unused(&self, claim: Claim) -> bool {
+        let claims = &mut self.state().claims;
+        let is_unused =
+            |entry: &Entry| entry.verdict.is_closed() && entry.last_handshake.elapsed() >= UNUSED_MAX;
+        claims.get(&claim).is_some_and(is_unused) && claims.remove(&claim).is_some()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state
+            .lock()
+            .expect("no task panics while it holds the table")
+    }
+}
+
+impl State {
+    /// Whether another process is connected under the same member ID.
+    fn has_rival(&self, (member, process): Claim) -> bool {
+        let mut claims = self.claims.iter();
+        claims.any(|(other, entry)| other.0 == member && other.1 != process && !entry.verdict.is_closed())
+    }
+}
+
+/// Returns once the process of a connection has turned out to be a duplicate.
+pub(super) async fn exposed(verdict: Option<VerdictReceiver>) {
+    let is_duplicate = |verdict: &Verdict| matches!(verdict, Verdict::Duplicate(_));
+    if let Some(mut verdict) = verdict
+        && verdict.wait_for(is_duplicate).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
+}
