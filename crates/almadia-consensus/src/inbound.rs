@@ -85,7 +85,7 @@ pub async fn serve_append(
             Ok(response) if send.send(encode_response(&response)).await.is_ok() => {}
             Ok(_) => return,
             Err(error) => {
-                tracing::warn!(peer = %from, %error, "failed to append log entries because Raft has stopped; closing the connection");
+                tracing::debug!(peer = %from, %error, "failed to append log entries because Raft has stopped; closing the connection");
                 return;
             }
         }
@@ -218,7 +218,10 @@ async fn receive_snapshot(
         ..ReceiptKind::ResumeAt(snapshot::FileOffset { file, offset }).into()
     };
     reply(pipe, receipt).await?;
-    Ok((vote, receive_files(keeper, pipe, sink).await?))
+    let mut sink = receive_files(keeper, pipe, sink).await?;
+    // openraft treats damage that is found during the installation as fatal.
+    let verify = move |_: &mut Keeper| sink.verify_resumed_files().map(|()| sink);
+    Ok((vote, keeper.run(verify).await.map_err(to_text)?.map_err(to_text)?))
 }
 
 async fn receive_files(

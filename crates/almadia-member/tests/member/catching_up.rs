@@ -103,3 +103,25 @@ async fn a_snapshot_that_does_not_fit_is_not_sent_until_a_compaction_makes_it_fi
     until("the shortage is over", || leader.snapshot_bytes_max().is_none()).await;
     assert!(get(&member, "3").await == Some(noise(3)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_complete_file_that_was_damaged_between_two_attempts_is_sent_again() {
+    let (world, leader, follower) = left_behind(0..4).await;
+    let disk = world.disk(follower);
+    let complete_file = || {
+        let names = disk.list("snap-in").unwrap().into_iter();
+        let mut paths = names.map(|name| format!("snap-in/{name}"));
+        paths.find(|path| !path.ends_with(".part") && !disk.contents(path).unwrap().is_empty())
+    };
+    world.slow_down(Lane::Snapshot, Duration::from_millis(100));
+    world.isolate(follower, false);
+    until("a file is complete", || complete_file().is_some()).await;
+    world.crash(follower).await;
+    disk.flip_bit(&complete_file().unwrap(), 100, 0);
+    let member = world.start(follower).await;
+    until("the follower catches up", || {
+        member.view().revision() == leader.view().revision()
+    })
+    .await;
+    assert!(get(&member, "0").await == Some(noise(0)));
+}

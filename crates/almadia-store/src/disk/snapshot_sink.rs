@@ -14,7 +14,7 @@ use super::load::load;
 use super::manifest::Manifest;
 use super::names::{self, INCOMING_DIR, SEGMENT_DIR};
 use super::segment::SegmentInfo;
-use super::segment_reader::{differs, file_checksum};
+use super::segment_reader::{differs, file_checksum, verify_file};
 use super::snapshot_source::{SnapshotFile, list_files};
 use crate::Store;
 
@@ -50,6 +50,8 @@ struct Arriving {
     bytes: u64,
     /// The checksum of the bytes received so far.
     checksum: u32,
+    /// An earlier attempt completed the file, and this one has not read it.
+    is_unverified: bool,
 }
 
 impl SnapshotSink {
@@ -84,6 +86,7 @@ impl SnapshotSink {
             let [partial, complete] = [false, true].map(|is_complete| names::incoming(segment, is_complete));
             if found.contains(&complete) {
                 arriving.bytes = segment.bytes;
+                arriving.is_unverified = true;
                 adopted.insert(complete);
             } else if found.contains(&partial) {
                 // It was never synced. If a power loss has damaged it, the checksum of the whole file shows that.
@@ -94,6 +97,7 @@ impl SnapshotSink {
                     file: Some(file),
                     bytes,
                     checksum,
+                    is_unverified: false,
                 };
                 adopted.insert(partial);
             }
@@ -198,6 +202,26 @@ impl SnapshotSink {
             .inspect_err(|_| drop(self.disk.remove(&partial)))?;
         arriving.bytes = end;
         Ok(())
+    }
+
+    /// Verifies the files that earlier attempts completed. Call it once all files have arrived: on an unreliable link,
+    /// reading them at each resumption could take longer than a connection lasts.
+    ///
+    /// # Errors
+    /// A file is damaged or unreadable. All such files are removed, so that only they are sent again.
+    pub fn verify_resumed_files(&mut self) -> Result<(), KeeperError> {
+        let mut result = Ok(());
+        for (segment, arriving) in self.manifest.segments.iter().zip(&mut self.arriving) {
+            let name = incoming(segment, true);
+            if std::mem::take(&mut arriving.is_unverified)
+                && let Err(error) = verify_file(self.disk.as_ref(), &name, segment)
+            {
+                *arriving = Arriving::default();
+                self.disk.remove(&name)?;
+                result = Err(error);
+            }
+        }
+        result
     }
 
     /// Verifies everything and makes the snapshot the state of `keeper`, with one manifest: a crash at any point leaves the old state or
