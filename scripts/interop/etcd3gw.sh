@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests of the Python client `etcd3gw`, which talks to the JSON gateway, against a cluster of three members, and says how
 # many passed. The tests come in the client's source package.
-# The bar: all 39.
+# The bar: all 39, and a watch of large values.
 #
 #   scripts/interop/etcd3gw.sh            see lib.sh for SERVER, ALMADIA, …
 set -euo pipefail
@@ -23,3 +23,5 @@ run_pytest 300 etcd3gw
 
 echo "etcd3gw $client_version against $server: $passed passed (bar $bar), $unexpected failed that should not"
 require_bar "$bar"
+"$work/venv/bin/python" -B "$checkout/scripts/interop/etcd3gw_watch.py" "$TOOZ_TEST_ETCD_PORT"
+echo "etcd3gw receives large watch events"

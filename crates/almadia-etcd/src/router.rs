@@ -46,6 +46,8 @@ struct State<B> {
     /// Set once the member has started.
     shared: SetOnce<Arc<Shared<B>>>,
     startup: StartupStatus,
+    /// The body of `/version` until then.
+    version_json: String,
     metrics: Arc<Metrics>,
     connections: ConnectionTable,
 }
@@ -73,6 +75,7 @@ impl<B: Backend> Edge<B> {
         let state = State {
             shared: SetOnce::new(),
             startup: status,
+            version_json: web::version_json(&config.version, &config.storage_version),
             connections: ConnectionTable::new(&config.limits, metrics.bounds.clone()),
             metrics,
         };
@@ -126,7 +129,9 @@ impl<B: Backend> Edge<B> {
         mut self,
         request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Infallible> {
-        if let Some(response) = startup::probe(&request, &self.state.startup, &self.state.metrics) {
+        let state = &self.state;
+        if let Some(response) = startup::probe(&request, &state.startup, &state.metrics, &state.version_json)
+        {
             return Ok(response);
         }
         if timeout(START_MAX, self.started()).await.is_ok() {

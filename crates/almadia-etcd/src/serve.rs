@@ -9,7 +9,8 @@ use crate::http::startup::StartupStatus;
 use crate::router::Edge;
 use crate::transport::coalesce::Coalesced;
 use crate::transport::connection::{Handler, Protocol, Requests, admit};
-use crate::transport::connection_info::{ConnectionInfo, Origin};
+use crate::transport::connection_info::{ConnectionInfo, Origin, Served};
+use crate::transport::connection_table::Pool;
 use almadia_member::Member;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
@@ -54,7 +55,7 @@ pub async fn serve<B, I, IO, E>(
 }
 
 /// [`serve`] for a member that is still starting, until `member` returns it with its settings. Before, `status` answers
-/// probes, other requests of HTTP/1 wait, and HTTP/2 connections are held back.
+/// probes, other requests of HTTP/1 wait, and gRPC connections are held back.
 pub async fn serve_starting<B, I, IO, E>(
     member: impl Future<Output = (Arc<B>, Config)> + Send + 'static,
     status: StartupStatus,
@@ -178,20 +179,22 @@ fn begin<B: Backend, IO>(
 ) where
     IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
 {
-    let Some(slot) = edge.connections().enter() else {
+    let table = edge.connections();
+    let slot = match io.served() {
+        Served::Metrics => table.enter(Pool::Metrics),
+        Served::Grpc => table.enter(Pool::Clients),
+        Served::Everything | Served::Http => {
+            table.enter(Pool::Clients).or_else(|| table.enter(Pool::Overflow))
+        }
+    };
+    let Some(slot) = slot else {
         return;
     };
     let activity = slot.activity().clone();
     let edge = edge.serving(io.served());
     let started = edge.clone();
     let handler: Handler = Arc::new(move |request| edge.clone().call(request));
-    let requests = Requests::new(
-        handler,
-        protocol,
-        activity.clone(),
-        io.address(),
-        io.certificate(),
-    );
+    let requests = Requests::new(handler, protocol, &slot, io.address(), io.certificate());
     let protocol = protocol.clone();
     tokio::spawn(async move {
         let _alive = alive;
@@ -202,7 +205,7 @@ fn begin<B: Backend, IO>(
         let mut io = Coalesced::new(io, activity);
         let is_admitted = tokio::select! {
             biased;
-            is_admitted = admit(&mut io, started.started()) => is_admitted,
+            is_admitted = admit(&mut io, &slot, started.started()) => is_admitted,
             () = &mut stop => false,
         };
         if is_admitted {

@@ -4,7 +4,8 @@ use super::routes::Route;
 use super::{Whole, refusal};
 use crate::transport::activity::Activity;
 use crate::transport::chunked_body::{self, PIECE_BYTES, Rest};
-use crate::transport::response_budget::ResponseBudget;
+use crate::transport::response_budget::{ResponseBudget, ResponsePermit};
+use crate::transport::single_chunk;
 use crate::transport::wire::PREFIX_BYTES;
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame};
@@ -74,8 +75,7 @@ impl Answers {
         self.next("{\"result\":", "}\n").await
     }
 
-    /// The next one as JSON between `before` and `behind`. A long one waits for its turn before it is gathered, leaves in pieces, and is
-    /// cut off when its client takes none.
+    /// The next one as JSON between `before` and `behind`. A long one waits for its turn before it is gathered.
     async fn next(&mut self, before: &str, behind: &str) -> Result<Option<Body>, Status> {
         let mut permit = None;
         loop {
@@ -97,10 +97,7 @@ impl Answers {
                 json.extend_from_slice(behind.as_bytes());
                 return Ok(Some(match permit {
                     None => Body::new(Whole::new(json.into())),
-                    permit => {
-                        let connection = self.connection.clone();
-                        chunked_body::body(Rest::of_text(json.into()), permit, connection, self.patience)
-                    }
+                    Some(permit) => self.long_body(json, permit),
                 }));
             }
             let body = &mut self.body;
@@ -112,6 +109,21 @@ impl Answers {
                 Ok(data) => self.gathered.extend_from_slice(&data),
                 Err(frame) => refused_by(&frame)?,
             }
+        }
+    }
+
+    fn long_body(&self, json: Vec<u8>, permit: ResponsePermit) -> Body {
+        match self.connection.clone() {
+            Some(connection) if self.route.gives_stream && !connection.is_http2() => {
+                let frame = single_chunk::frame(json, permit, self.budget.clone(), connection, self.patience);
+                Body::new(Whole::new(frame))
+            }
+            connection => chunked_body::body(
+                Rest::of_text(json.into()),
+                Some(permit),
+                connection,
+                self.patience,
+            ),
         }
     }
 

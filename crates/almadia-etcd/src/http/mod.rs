@@ -188,13 +188,17 @@ impl HttpBody for Whole {
 fn version<B: Backend>(shared: &Shared<B>) -> Response<Body> {
     let downgrade_target = shared.backend.downgrade_target();
     let version = cluster_version(&downgrade_target, &shared.config);
+    json_response(StatusCode::OK, version_json(&shared.config.version, version))
+}
+
+/// The body of `/version`.
+pub(crate) fn version_json(server: &str, cluster: &str) -> String {
     // In this order, because scripts search the text.
-    let text = format!(
+    format!(
         r#"{{"etcdserver":{},"etcdcluster":{version},"storage":{version}}}"#,
-        json!(shared.config.version),
-        version = json!(version),
-    );
-    json_response(StatusCode::OK, text)
+        json!(server),
+        version = json!(cluster)
+    )
 }
 
 /// `/debug/vars`: the state of consensus under etcd's name. etcd's numbers about Go's memory have no counterpart here.

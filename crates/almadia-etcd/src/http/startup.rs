@@ -1,6 +1,6 @@
 //! Answers probes and refuses requests while the member has not started.
 
-use super::{TEXT, health, respond};
+use super::{JSON, TEXT, health, respond};
 use crate::metrics::Metrics;
 use crate::transport::wire::is_grpc;
 use almadia_member::Phase;
@@ -19,6 +19,7 @@ pub(crate) fn probe(
     request: &Request<Body>,
     status: &StartupStatus,
     metrics: &Metrics,
+    version_json: &str,
 ) -> Option<Response<Body>> {
     if is_grpc(request) || !matches!(*request.method(), Method::GET | Method::HEAD) {
         return None;
@@ -29,6 +30,7 @@ pub(crate) fn probe(
             respond(StatusCode::OK, TEXT, "ok\n".to_owned())
         }
         "/metrics" => super::metrics::respond_starting(metrics, phase),
+        "/version" => respond(StatusCode::OK, JSON, version_json.to_owned()),
         "/health" => health::answer(false, &reason),
         _ => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n")),
     })

@@ -149,6 +149,10 @@ impl Activity {
         self.0.written.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_http2(&self) -> bool {
+        self.0.preface.load(Ordering::Relaxed) == PREFACE.len()
+    }
+
     pub(crate) fn connection(&self) -> &ClientConnection {
         &self.0.connection
     }
@@ -197,7 +201,7 @@ impl Activity {
             written: load(&self.0.written),
             begun: load(&self.0.begun),
             is_working: self.0.under_way.is_any(),
-            is_http2: self.0.preface.load(Ordering::Relaxed) == PREFACE.len(),
+            is_http2: self.is_http2(),
         }
     }
 }

@@ -11,7 +11,8 @@
 //! while the socket takes them, and never more than [`BUFFER_BYTES_MAX`]: at the bound a write goes to the socket at
 //! once, and waits when the socket is full. Shutting down writes the rest first.
 
-use crate::transport::activity::{Activity, PREFACE};
+use crate::transport::activity::Activity;
+use crate::transport::request_kind;
 use crate::transport::reset_pause::ResetPause;
 use crate::transport::resets::Resets;
 
@@ -108,14 +109,16 @@ impl<IO> Coalesced<IO> {
 }
 
 impl<IO: AsyncRead + Unpin> Coalesced<IO> {
-    /// Whether the client speaks HTTP/2, by its first bytes. Cancel safe.
-    pub(crate) async fn is_http2(&mut self) -> io::Result<bool> {
-        while self.unread.len() < PREFACE.len() && PREFACE.starts_with(&self.unread) {
+    /// Reads ahead until the first bytes show whether the client may be a gRPC client. Cancel safe.
+    pub(crate) async fn may_be_grpc(&mut self) -> io::Result<bool> {
+        loop {
+            if let Some(may_be_grpc) = request_kind::may_be_grpc(&self.unread) {
+                return Ok(may_be_grpc);
+            }
             if self.io.read_buf(&mut self.unread).await? == 0 {
                 return Ok(false);
             }
         }
-        Ok(self.unread.starts_with(PREFACE))
     }
 
     fn poll_io(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

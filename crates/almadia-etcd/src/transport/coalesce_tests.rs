@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
+use crate::transport::activity::PREFACE;
 use crate::transport::connection_table::ConnectionTable;
 use crate::transport::reset_pause::{COUNTED_FOR, PAUSE_MIN, PAUSES_APART, RESETS_AT_ONCE};
 use proptest::prelude::*;

@@ -5,8 +5,10 @@
 use super::activity::{Activity, Begun, Ending};
 use super::authority::AuthorityFilter;
 use super::connection_table::ConnectionSlot;
+use super::half_close::{HalfClosable, PendingResponse, PendingResponses};
 use super::idle_timer::IdleTimer;
 use super::linger::Lingering;
+use super::request_kind::{is_open_ended, is_probe};
 use super::stream_limit::StreamLimit;
 use crate::config::Config;
 use crate::error::ApiError;
@@ -25,8 +27,9 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -47,6 +50,9 @@ const STREAM_ERRORS_MAX: usize = 10_000;
 /// A connection is held back for this long at most: its client may reach another member meanwhile.
 const HELD_MAX: Duration = Duration::from_secs(5);
 
+/// The time in which a connection beyond the connection limit must send its probe.
+const OVERFLOW_MAX: Duration = Duration::from_secs(1);
+
 /// At a stop, how long to wait for the first bytes of a new client, and how often to check.
 const FIRST_WORDS_MAX: Duration = Duration::from_millis(200);
 const FIRST_WORDS_PAUSE: Duration = Duration::from_millis(5);
@@ -59,6 +65,7 @@ pub(crate) struct Protocol {
     header_bytes_max: usize,
     header_timeout: Duration,
     idle_timeout: Duration,
+    half_close_timeout: Duration,
 }
 
 impl Protocol {
@@ -73,6 +80,8 @@ impl Protocol {
             .http1()
             .timer(TokioTimer::new())
             .header_read_timeout(None)
+            // Otherwise hyper copies each frame into a buffer that is outside the memory budget and never shrinks.
+            .writev(true)
             .max_buf_size(header_bytes.max(HTTP1_BUFFER_BYTES_MIN));
         // One message as large as can be arrives without waiting, and a connection's client can make this member hold two.
         let window = u32::try_from(config.message_bytes_max()).unwrap_or(u32::MAX >> 1);
@@ -94,6 +103,8 @@ impl Protocol {
             header_bytes_max: header_bytes,
             header_timeout: limits.header_timeout,
             idle_timeout: limits.idle_timeout,
+            // Long enough for the response to a request that times out.
+            half_close_timeout: config.request_timeout.saturating_mul(2),
         }
     }
 
@@ -110,8 +121,21 @@ impl Protocol {
         let activity = slot.activity().clone();
         let lingers = Arc::new(AtomicBool::new(false));
         let io = AuthorityFilter::new(Lingering::new(io, Arc::clone(&lingers)), self.header_bytes_max);
+        let io = HalfClosable::new(
+            io,
+            requests.pending.clone(),
+            activity.clone(),
+            self.half_close_timeout,
+        );
+        let is_overflow = slot.is_overflow();
+        let stop = async {
+            match is_overflow {
+                true => drop(tokio::time::timeout(OVERFLOW_MAX, stop).await),
+                false => stop.await,
+            }
+        };
         let mut connection = pin!(self.builder.serve_connection(TokioIo::new(io), requests));
-        let mut timer = IdleTimer::new(self.header_timeout, self.idle_timeout, Instant::now());
+        let mut timer = IdleTimer::new(self.header_timeout, self.idle_timeout, Instant::now().into_std());
         let (mut stop, mut is_asked_to_end) = (pin!(after_first_words(stop, &activity)), false);
         let mut ended = pin!(activity.ended());
         let mut look = pin!(tokio::time::sleep(timer.pause()));
@@ -132,7 +156,7 @@ impl Protocol {
                     connection.as_mut().graceful_shutdown();
                 }
                 () = look.as_mut() => {
-                    let now = Instant::now();
+                    let now = Instant::now().into_std();
                     match timer.look(activity.seen(), now) {
                         // It was asked to end, and nothing has come of it.
                         Some(why) if is_asked_to_end || why == Ending::SlowHeaders => return slot.ended(why),
@@ -143,32 +167,39 @@ impl Protocol {
                         }
                         None => slot.note_quiet_since(timer.quiet_since()),
                     }
-                    look.as_mut().reset(tokio::time::Instant::from_std(now + timer.pause()));
+                    look.as_mut().reset(Instant::from_std(now + timer.pause()));
                 }
             }
         }
     }
 }
 
-/// Holds an HTTP/2 connection back until the member has `started`. HTTP/1 passes at once.
+/// Holds a gRPC client back until the member has `started`, and never admits it beyond the connection limit.
 ///
 /// A gRPC client sends requests to every server that has answered its handshake. As long as this one is silent, the client
 /// uses the other members, and can be sure that no request has been lost here. Returns false when it has waited too long.
 pub(crate) async fn admit<IO: AsyncRead + Unpin>(
     io: &mut Coalesced<IO>,
+    slot: &ConnectionSlot,
     started: impl Future<Output = ()>,
 ) -> bool {
-    let speaks_http1 = async {
+    let speaks_http = async {
         // A connection that fails here fails again when it is served.
-        if io.is_http2().await.unwrap_or(false) {
+        if io.may_be_grpc().await.unwrap_or(false) {
             std::future::pending().await
         }
     };
+    let held_max = if slot.is_overflow() {
+        OVERFLOW_MAX
+    } else {
+        HELD_MAX
+    };
     tokio::select! {
         biased;
-        () = started => true,
-        () = speaks_http1 => true,
-        () = tokio::time::sleep(HELD_MAX) => false,
+        () = started, if !slot.is_overflow() => true,
+        () = speaks_http => true,
+        _ = slot.activity().ended() => false,
+        () = tokio::time::sleep(held_max) => false,
     }
 }
 
@@ -193,6 +224,8 @@ pub(crate) struct Requests {
     handler: Handler,
     stream_limit: StreamLimit,
     activity: Activity,
+    is_overflow: bool,
+    pending: Arc<PendingResponses>,
     from: Option<SocketAddr>,
     certificate: Option<CertificateName>,
 }
@@ -202,14 +235,16 @@ impl Requests {
     pub(crate) fn new(
         handler: Handler,
         protocol: &Protocol,
-        activity: Activity,
+        slot: &ConnectionSlot,
         from: Option<SocketAddr>,
         certificate: Option<CertificateName>,
     ) -> Self {
         Self {
             handler,
             stream_limit: protocol.stream_limit.clone(),
-            activity,
+            activity: slot.activity().clone(),
+            is_overflow: slot.is_overflow(),
+            pending: Arc::default(),
             from,
             certificate,
         }
@@ -223,9 +258,19 @@ impl Service<http::Request<Incoming>> for Requests {
 
     fn call(&self, mut request: http::Request<Incoming>) -> Answering {
         let begun = self.activity.begin();
-        if request.version() == http::Version::HTTP_2 && self.stream_limit.refuses() {
+        if self.is_overflow && !is_probe(&request) {
+            self.activity.end(Ending::Evicted);
             return Answering {
                 begun,
+                pending: None,
+                answer: Box::pin(std::future::pending()),
+            };
+        }
+        let is_http2 = request.version() == http::Version::HTTP_2;
+        if is_http2 && self.stream_limit.refuses(|| is_probe(&request)) {
+            return Answering {
+                begun,
+                pending: None,
                 answer: Box::pin(ready(Ok(refusal(is_grpc(&request))))),
             };
         }
@@ -239,6 +284,7 @@ impl Service<http::Request<Incoming>> for Requests {
         }
         Answering {
             begun,
+            pending: (!is_http2 && !is_open_ended(&request)).then(|| self.pending.begin()),
             answer: (self.handler)(request.map(Body::new)),
         }
     }
@@ -256,6 +302,7 @@ fn refusal(is_grpc: bool) -> http::Response<Body> {
 /// A request that is being answered.
 pub(crate) struct Answering {
     begun: Begun,
+    pending: Option<PendingResponse>,
     answer: Answer,
 }
 
@@ -263,8 +310,11 @@ impl Future for Answering {
     type Output = Result<http::Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = std::task::ready!(self.answer.as_mut().poll(context));
+        let Ok(response) = std::task::ready!(self.answer.as_mut().poll(context));
         self.begun.is_answered();
-        Poll::Ready(answer)
+        Poll::Ready(Ok(match self.pending.take() {
+            Some(pending) => response.map(|body| pending.until_end_of(body)),
+            None => response,
+        }))
     }
 }

@@ -12,6 +12,20 @@ use std::time::{Duration, Instant};
 /// Between two warnings that there are too many connections.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
+/// Connections of [`Pool::Metrics`] and of [`Pool::Overflow`], each. It is below what the listeners accept, so that
+/// one more can arrive and evict an idle one.
+const PROBE_CONNECTIONS_MAX: usize = 128;
+
+/// Connections that share a limit, and evict only each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pool {
+    Clients,
+    /// Those of `--listen-metrics-urls`.
+    Metrics,
+    /// Those that arrive while [`Pool::Clients`] is full. They are short-lived and serve only probes.
+    Overflow,
+}
+
 /// All open connections. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionTable(Arc<Inner>);
@@ -32,7 +46,8 @@ struct Open {
     next: u64,
     /// Bytes of closed connections: received, sent.
     past: (u64, u64),
-    by_number: BTreeMap<u64, Entry>,
+    /// The connections of each [`Pool`], by number.
+    pools: [BTreeMap<u64, Entry>; 3],
     warned: Option<Instant>,
 }
 
@@ -46,6 +61,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     table: ConnectionTable,
+    pool: Pool,
     number: u64,
     activity: Activity,
     quiet_since_ms: Arc<AtomicU64>,
@@ -66,12 +82,18 @@ impl ConnectionTable {
 
     /// A slot for one more connection. At the bound the one that is idle for longest is closed; if none is idle, there
     /// is no slot.
-    pub(crate) fn enter(&self) -> Option<ConnectionSlot> {
+    pub(crate) fn enter(&self, pool: Pool) -> Option<ConnectionSlot> {
         let inner = &self.0;
         let mut open = inner.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.by_number.len() >= inner.connections_max && !open.evict() {
-            inner.metrics.connections_refused.inc();
-            open.warn(inner.connections_max);
+        let max = match pool {
+            Pool::Clients => inner.connections_max,
+            Pool::Metrics | Pool::Overflow => PROBE_CONNECTIONS_MAX,
+        };
+        if open.pools[pool as usize].len() >= max && !open.evict(pool) {
+            if pool == Pool::Clients {
+                inner.metrics.connections_refused.inc();
+                open.warn(max);
+            }
             return None;
         }
         let number = open.next;
@@ -86,12 +108,13 @@ impl ConnectionTable {
             activity: activity.clone(),
             quiet_since_ms: quiet_since_ms.clone(),
         };
-        open.by_number.insert(number, entry);
+        open.pools[pool as usize].insert(number, entry);
         drop(open);
         inner.metrics.connections_opened.inc();
         inner.metrics.connections.inc();
         Some(ConnectionSlot {
             table: self.clone(),
+            pool,
             number,
             activity,
             quiet_since_ms,
@@ -101,7 +124,7 @@ impl ConnectionTable {
     /// Bytes of all connections so far, received and sent.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let seen = open.by_number.values().map(|entry| entry.activity.seen());
+        let seen = open.entries().map(|entry| entry.activity.seen());
         seen.fold(open.past, |(received, sent), seen| {
             (received + seen.read, sent + seen.written)
         })
@@ -110,10 +133,7 @@ impl ConnectionTable {
     /// Requests and streams in flight: of all connections, and of the one that has most.
     pub(crate) fn requests(&self) -> (usize, usize) {
         let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts = open
-            .by_number
-            .values()
-            .map(|entry| entry.activity.under_way().count());
+        let counts = open.entries().map(|entry| entry.activity.under_way().count());
         counts.fold((0, 0), |(all, most), count| (all + count, most.max(count)))
     }
 
@@ -124,18 +144,21 @@ impl ConnectionTable {
 }
 
 impl Open {
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.pools.iter().flat_map(BTreeMap::values)
+    }
+
     /// Ends the connection that has been idle for longest; false when all have something in flight. It leaves at once,
     /// so that no second one is ended for the same newcomer.
-    fn evict(&mut self) -> bool {
-        let idle = self
-            .by_number
+    fn evict(&mut self, pool: Pool) -> bool {
+        let idle = self.pools[pool as usize]
             .iter()
             .filter(|(_, entry)| !entry.activity.seen().is_working);
         let longest = idle.min_by_key(|(_, entry)| entry.quiet_since_ms.load(Ordering::Relaxed));
         let Some(number) = longest.map(|(number, _)| *number) else {
             return false;
         };
-        if let Some(entry) = self.by_number.remove(&number) {
+        if let Some(entry) = self.pools[pool as usize].remove(&number) {
             self.leave(&entry);
             entry.activity.end(Ending::Evicted);
         }
@@ -169,6 +192,10 @@ impl ConnectionSlot {
         &self.activity
     }
 
+    pub(crate) fn is_overflow(&self) -> bool {
+        self.pool == Pool::Overflow
+    }
+
     /// Notes since when nothing is in flight on the connection.
     pub(super) fn note_quiet_since(&mut self, at: Instant) {
         self.quiet_since_ms.store(self.table.ms(at), Ordering::Relaxed);
@@ -176,14 +203,17 @@ impl ConnectionSlot {
 
     /// Notes that this side ends the connection, and why.
     pub(super) fn ended(&mut self, why: Ending) {
-        self.table.0.metrics.note_ended(why);
+        // An overflow connection has been counted as refused.
+        if !self.is_overflow() {
+            self.table.0.metrics.note_ended(why);
+        }
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut open = self.table.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(entry) = open.by_number.remove(&self.number) {
+        if let Some(entry) = open.pools[self.pool as usize].remove(&self.number) {
             open.leave(&entry);
         }
         self.table.0.metrics.connections.dec();
@@ -207,19 +237,21 @@ mod tests {
     #[tokio::test]
     async fn a_newcomer_takes_the_place_of_the_idlest() {
         let table = table(3);
-        let mut places: Vec<ConnectionSlot> = (0..3).map(|_| table.enter().expect("there is room")).collect();
+        let mut places: Vec<ConnectionSlot> = (0..3)
+            .map(|_| table.enter(Pool::Clients).expect("there is room"))
+            .collect();
         let now = Instant::now() + Duration::from_secs(100);
         places[0].note_quiet_since(now + Duration::from_secs(2));
         places[1].note_quiet_since(now);
         places[2].note_quiet_since(now + Duration::from_secs(1));
         let _working = places[1].activity().under_way().begin();
-        let newcomer = table.enter().expect("one of them is idle");
+        let newcomer = table.enter(Pool::Clients).expect("one of them is idle");
         assert_eq!(places[2].activity().ended().await, Ending::Evicted);
         let _first = newcomer.activity().under_way().begin();
         let _last = places[0].activity().under_way().begin();
         let _stream = places[0].activity().under_way().open();
         assert_eq!(table.requests(), (4, 2));
-        assert!(table.enter().is_none(), "all have something to do");
+        assert!(table.enter(Pool::Clients).is_none(), "all have something to do");
         let metrics = &table.0.metrics;
         assert_eq!(
             (

@@ -104,6 +104,11 @@ impl ResponseBudget {
         }
     }
 
+    /// Whether any response is waiting for a permit.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.metrics.answers_waiting.get() > 0
+    }
+
     /// Keys that all large responses may hold together.
     pub(crate) fn keys_max(&self) -> u64 {
         self.bytes_max / KEY_BYTES

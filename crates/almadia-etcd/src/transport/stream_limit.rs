@@ -13,6 +13,9 @@ use std::time::{Duration, Instant};
 /// Between two warnings that there are too many.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
+/// Streams beyond the limit that only probes may use; more are refused.
+const PROBE_STREAMS_MAX: usize = 256;
+
 /// The streams of all connections. Cheap to clone; spawns their tasks, so it knows when they end.
 #[derive(Clone, Debug)]
 pub(super) struct StreamLimit(Arc<Inner>);
@@ -40,9 +43,10 @@ impl StreamLimit {
     }
 
     /// Whether one more must be refused; counts it.
-    pub(super) fn refuses(&self) -> bool {
+    pub(super) fn refuses(&self, is_probe: impl FnOnce() -> bool) -> bool {
         let inner = &self.0;
-        if inner.open.load(Ordering::Relaxed) < inner.max {
+        let open = inner.open.load(Ordering::Relaxed);
+        if open < inner.max || (open - inner.max < PROBE_STREAMS_MAX && is_probe()) {
             return false;
         }
         inner.metrics.requests_refused.inc();

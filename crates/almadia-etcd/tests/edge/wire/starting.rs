@@ -1,6 +1,7 @@
 //! Tests answers of a member that has not started: some come at once, others wait.
 
 use super::http2::{SETTINGS, greeting};
+use super::probes::{assert_http2_ok, http2_probe};
 use crate::double::Double;
 use almadia_etcd::{Config, serve_starting};
 use almadia_member::Phase;
@@ -88,6 +89,7 @@ async fn a_starting_member_lives_and_is_not_ready() {
         ("/livez?verbose", 200),
         ("/livez/serializable_read", 200),
         ("/metrics", 200),
+        ("/version", 200),
         ("/readyz", 503),
         ("/health", 503),
         ("/", 503),
@@ -106,6 +108,8 @@ async fn a_starting_member_lives_and_is_not_ready() {
         health.contains(&format!(r#"{{"health":"false","reason":"{REASON}"}}"#)),
         "{health}"
     );
+    assert!(edge.get("/version").await.contains(r#""etcdcluster":"3.7.0""#));
+    assert_http2_ok(edge.connect(&http2_probe()).await).await;
     let head = edge.ask("HEAD /livez HTTP/1.0\r\n\r\n").await;
     assert!(
         head.starts_with("HTTP/1.0 200 ") && head.ends_with("\r\n\r\n"),
