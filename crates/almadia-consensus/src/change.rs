@@ -249,6 +249,14 @@ impl Consensus {
         })
     }
 
+    /// Whether `id` votes by the membership that is applied here; during joint consensus, in both configurations.
+    pub fn is_full_voter(&self, id: MemberId) -> bool {
+        membership::decode_stored(self.view().membership()).is_ok_and(|stored| {
+            let configs = stored.membership().get_joint_config();
+            !configs.is_empty() && configs.iter().all(|voters| voters.contains(&id.0))
+        })
+    }
+
     /// Whether this member was removed, by the entries that are applied here.
     pub fn is_removed(&self, id: MemberId) -> bool {
         !planted(Bug::RemovedNotTold) && membership::lists_as_removed(self.view().membership(), id)

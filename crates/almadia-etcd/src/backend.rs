@@ -193,8 +193,15 @@ impl Backend for Member {
         Self::count_quota_rejection(self);
     }
 
-    fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
-        Self::read_barrier(self)
+    async fn read_barrier(&self) -> Result<(), ReadError> {
+        Self::read_barrier(self).await?;
+        if Self::awaits_vote(self) {
+            // `etcdctl endpoint health` is a linearizable read, after which an operator stops the next member. The vote
+            // follows within moments; if it does not, the read is still correct.
+            let limit = Self::request_limit(self) / 2;
+            let _ = Box::pin(tokio::time::timeout(limit, self.wait_for_vote())).await;
+        }
+        Ok(())
     }
 
     fn request_limit(&self) -> Option<Duration> {
@@ -394,6 +401,11 @@ pub trait ClusterBackend {
         self.is_learner()
     }
 
+    /// Whether this member is meant to vote, but does not count towards the quorum yet.
+    fn awaits_vote(&self) -> bool {
+        false
+    }
+
     /// A peer that runs a release with fewer commands than this one, or does not answer.
     fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {
         async { None }
@@ -472,6 +484,10 @@ impl ClusterBackend for Member {
 
     fn is_restricted_learner(&self) -> bool {
         Self::is_restricted_learner(self)
+    }
+
+    fn awaits_vote(&self) -> bool {
+        Self::awaits_vote(self)
     }
 
     fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {

@@ -57,6 +57,10 @@ impl<B: Backend> GuardedBackend<B> {
         self.unchecked.is_stopping()
     }
 
+    pub(crate) fn awaits_vote(&self) -> bool {
+        self.unchecked.awaits_vote()
+    }
+
     pub(crate) fn is_restricted_learner(&self) -> bool {
         self.unchecked.is_restricted_learner()
     }

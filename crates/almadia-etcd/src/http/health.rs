@@ -12,6 +12,8 @@ use std::fmt::Write;
 use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
 
+const AWAITS_VOTE: &str = "this new member does not vote yet";
+
 /// The checks of `/livez`.
 static LIVE: [Check; 1] = [Check::View];
 
@@ -134,8 +136,10 @@ async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializabl
             return Some("RAFT NO LEADER".to_owned());
         }
     }
-    let error = shared.check_readable(serializable).await.err()?;
-    Some(format!("RANGE ERROR:{}", error.code_and_text().1))
+    if let Err(error) = shared.check_readable(serializable).await {
+        return Some(format!("RANGE ERROR:{}", error.code_and_text().1));
+    }
+    (!serializable && shared.backend.awaits_vote()).then(|| AWAITS_VOTE.to_owned())
 }
 
 /// The problem that makes the member unready, if it has one.
@@ -222,6 +226,7 @@ impl Check {
             Self::NonLearner if shared.backend.is_restricted_learner() => {
                 Err("not supported for learner".to_owned())
             }
+            Self::NonLearner if shared.backend.awaits_vote() => Err(AWAITS_VOTE.to_owned()),
             Self::NonLearner => Ok(()),
         }
     }

@@ -69,6 +69,7 @@ async fn watch<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body
 impl<B: Backend> Shared<B> {
     fn serving(&self, service: &str) -> ServingStatus {
         match service {
+            "" if self.backend.awaits_vote() => ServingStatus::NotServing,
             "" if self.backend.has_leader() && self.backend.health().is_ready() => ServingStatus::Serving,
             "" => ServingStatus::NotServing,
             LIVENESS => ServingStatus::Serving,

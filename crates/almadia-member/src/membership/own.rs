@@ -13,6 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// Between two checks whether a new voter has got its vote.
+const VOTE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
 /// A member's identity, and its state from joining to leaving.
 pub(crate) struct OwnMembership {
     cluster: ClusterId,
@@ -24,6 +27,8 @@ pub(crate) struct OwnMembership {
     random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     /// Stays true once set; see [`Member::is_learner`].
     has_vote: AtomicBool,
+    /// Stays true once set; see [`Member::awaits_vote`].
+    is_full_voter: AtomicBool,
     rules: Mutex<ChangeRules>,
     is_stopping: AtomicBool,
     removed: watch::Sender<bool>,
@@ -48,6 +53,7 @@ impl OwnMembership {
             request_limit,
             random: Mutex::new(random),
             has_vote: AtomicBool::new(false),
+            is_full_voter: AtomicBool::new(false),
             rules: Mutex::default(),
             is_stopping: AtomicBool::new(false),
             removed: watch::Sender::new(false),
@@ -109,6 +115,27 @@ impl Member {
         let has_vote = own.as_ref().is_some_and(|own| !own.is_learner);
         self.inner.membership.has_vote.store(has_vote, Ordering::Relaxed);
         own.is_some_and(|own| own.is_learner)
+    }
+
+    /// True while this member is meant to vote, but cannot yet replace another voter in the quorum. False for learners
+    /// and read replicas. Cheap for voters.
+    pub fn awaits_vote(&self) -> bool {
+        let is_full_voter = &self.inner.membership.is_full_voter;
+        if is_full_voter.load(Ordering::Relaxed) || self.read_replica().is_some() {
+            return false;
+        }
+        if self.consensus().is_full_voter(self.id()) {
+            is_full_voter.store(true, Ordering::Relaxed);
+            return false;
+        }
+        !self.is_learner() && !self.is_removed(self.id())
+    }
+
+    /// Returns once [`Member::awaits_vote`] is false.
+    pub async fn wait_for_vote(&self) {
+        while self.awaits_vote() {
+            tokio::time::sleep(VOTE_CHECK_INTERVAL).await;
+        }
     }
 
     /// Sets the rules for membership changes that clients request from this member.

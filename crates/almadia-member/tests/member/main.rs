@@ -22,6 +22,7 @@ mod leases;
 mod limits;
 mod lost_quorum;
 mod membership;
+mod new_voter;
 mod once;
 mod overview;
 mod power_loss;

@@ -144,7 +144,9 @@ async fn serve(
         Arc::new(move || state.now()),
         edge,
         Box::pin(Incoming(clients)),
-        Box::pin(async move { stop.requested().await }),
+        Box::pin(async move {
+            stop.requested().await;
+        }),
     )
     .await;
 }
@@ -180,6 +182,7 @@ async fn say_when_ready(member: Member, addresses: String, others: String) {
         }
         tokio::time::sleep(READY_PAUSE).await;
     }
+    member.wait_for_vote().await;
     let status = member.status();
     log::print(&format!(
         "almadia {} is ready: clients {addresses}, member {}, cluster {}, term {}{others}",

@@ -32,6 +32,7 @@ struct State {
     asked: Vec<Asked>,
     refusal: Option<MemberChangeError>,
     is_learner: bool,
+    awaits_vote: bool,
     takes: Duration,
     removal_author: Bytes,
 }
@@ -55,6 +56,11 @@ impl ClusterDouble {
     /// Makes the double a learner, or a voter again.
     pub fn be_learner(&self, is_learner: bool) {
         self.state.lock().expect("no test panics holding it").is_learner = is_learner;
+    }
+
+    /// Makes the double a new voter that does not vote yet, or ends that.
+    pub fn await_vote(&self, awaits_vote: bool) {
+        self.state.lock().expect("no test panics holding it").awaits_vote = awaits_vote;
     }
 
     /// The encoded author of the last removal.
@@ -143,6 +149,14 @@ impl ClusterBackend for Double {
         } else {
             Err(MoveLeaderError::BadTransferee)
         }
+    }
+
+    fn awaits_vote(&self) -> bool {
+        self.cluster
+            .state
+            .lock()
+            .expect("no test panics holding it")
+            .awaits_vote
     }
 
     fn is_learner(&self) -> bool {

@@ -66,3 +66,17 @@ async fn serving_with_a_leader() {
     scene.stop().await;
     assert!(watching.message().await.is_err(), "a stop ends it");
 }
+
+#[tokio::test]
+async fn a_new_voter_is_live_but_not_ready_until_it_votes() {
+    let scene = Scene::new().await;
+    let mut client = HealthClient::new(scene.channel().await);
+    let passes = async |path| crate::http::client::get(scene.address, path).await.status == 200;
+    for votes in [false, true] {
+        scene.double.cluster.await_vote(!votes);
+        let checked = client.check(asking("")).await.unwrap().into_inner();
+        assert_eq!(checked.status() == ServingStatus::Serving, votes);
+        assert_eq!([passes("/readyz").await, passes("/health").await], [votes; 2]);
+        assert!(passes("/livez").await && passes("/health?serializable=true").await);
+    }
+}

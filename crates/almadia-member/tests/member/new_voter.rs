@@ -1,0 +1,60 @@
+//! Tests when a member that was added as a voter begins to count.
+
+use crate::membership::{add, join};
+use crate::world::{World, put};
+use almadia_command::MemberId;
+use almadia_member::Member;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The two voters that remain while a third is replaced. Returns the leader and the follower.
+async fn two_voters() -> (World, Member, MemberId) {
+    let world = World::new(2);
+    // Joint consensus then lasts longer than the pause between two checks for the vote.
+    world.set_round_trip(Duration::from_millis(100));
+    world.start_all().await;
+    let leader = world.member(world.leader().await);
+    sleep(Duration::from_secs(3)).await;
+    let follower = world.ids().into_iter().find(|id| *id != leader.id()).unwrap();
+    (world, leader, follower)
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_member_may_fail_once_the_new_voter_no_longer_awaits_its_vote() {
+    for leader_fails in [false, true] {
+        let (mut world, leader, follower) = two_voters().await;
+        let id = add(&leader, 1, false).await.member;
+        let new = join(&mut world, &leader, id, 1).await;
+        assert!(new.awaits_vote() && !leader.awaits_vote());
+        timeout(TIMEOUT, new.wait_for_vote()).await.unwrap();
+        world
+            .crash(if leader_fails { leader.id() } else { follower })
+            .await;
+        new.propose(put("k", "v")).await.unwrap();
+    }
+}
+
+/// kubeadm promotes a learner only after it has started.
+#[tokio::test(start_paused = true)]
+async fn a_learner_awaits_no_vote() {
+    let (mut world, leader, _) = two_voters().await;
+    let id = add(&leader, 1, true).await.member;
+    let learner = join(&mut world, &leader, id, 1).await;
+    timeout(TIMEOUT, learner.wait_for_vote()).await.unwrap();
+    assert!(learner.is_learner());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_failure_before_the_new_voter_starts_lasts_until_that_member_returns() {
+    let (mut world, leader, follower) = two_voters().await;
+    let id = add(&leader, 1, false).await.member;
+    world.crash(follower).await;
+    world.admit(id);
+    let new = world.start(id).await;
+    assert!(leader.propose(put("k", "v")).await.is_err() && new.awaits_vote());
+    world.start(follower).await;
+    timeout(TIMEOUT, new.wait_for_vote()).await.unwrap();
+    new.propose(put("k", "v")).await.unwrap();
+}
