@@ -261,8 +261,12 @@ impl Maintenance {
             spares.err()
         };
         let spares = self.on_keeper(work).await?;
+        if matches!(spares, Some(WalError::Closed)) {
+            // The member is stopping, which says nothing about its disk.
+            return Ok(());
+        }
         let is_new = set_flag(&files.spares_fail, spares.is_some());
-        if let Some(error) = spares.filter(|error| is_new && !matches!(error, WalError::Closed)) {
+        if let Some(error) = spares.filter(|_| is_new) {
             tracing::warn!(%error, "failed to preallocate WAL files; rejecting writes until a retry succeeds. Check the free \
              space on the data volume");
         }

@@ -511,6 +511,7 @@ impl Node {
     /// # Errors
     /// The error that had stopped the log, if any.
     pub async fn shutdown(mut self) -> Result<(), NodeError> {
+        self.member.begin_to_stop();
         self.member.shutdown().await;
         self.acceptor.close();
         self.member.inner.storage.close_log();

@@ -1,7 +1,8 @@
 //! Tests the times and authors that whole clusters record, with wrong clocks.
 
+use crate::captured_log::CapturedLog;
 use crate::world::{Tasks, World, put};
-use almadia_command::{Author, Cause, MemberId};
+use almadia_command::{Author, Cause, Kind, LeaseGrant, MemberId, Put};
 use almadia_member::Member;
 use almadia_member::node::ForceNewCluster;
 use almadia_store::EventKind;
@@ -191,4 +192,33 @@ async fn the_survivor_of_a_lost_quorum_keeps_the_version_and_the_times() {
         member.view().provenance(before.revision()).time_ms as i64,
         time_ms
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn steps_of_the_clocks_are_logged_and_affect_neither_leases_nor_elections() {
+    let (log, cluster) = (CapturedLog::start(), Cluster::start(&[0; 3]).await);
+    let leader = cluster.world.member(cluster.world.leader().await);
+    let grant = LeaseGrant { id: 1, ttl: 60 };
+    leader.propose(Kind::LeaseGrant(grant).into()).await.unwrap();
+    let leased = Put {
+        key: "leased".into(),
+        lease: 1,
+        ..Put::default()
+    };
+    leader.propose(Kind::Put(leased).into()).await.unwrap();
+    let (term, ids) = (leader.term(), cluster.world.ids());
+
+    ids.iter().for_each(|id| cluster.set_error(*id, YEAR_MS));
+    sleep(20 * SECOND).await;
+    write(&leader).await;
+    cluster.set_error(leader.id(), 2 * YEAR_MS);
+    sleep(10 * SECOND).await;
+    log.expect_line(&["this member's clock differs from the cluster clock"]);
+    ids.iter().for_each(|id| cluster.set_error(*id, -YEAR_MS));
+    sleep(29 * SECOND).await;
+    log.expect_line(&["the cluster clock is ahead of the members' clocks"]);
+    assert!(crate::world::get(&leader, "leased").await.is_some());
+    sleep(2 * SECOND).await;
+    assert!(crate::world::get(&leader, "leased").await.is_none());
+    assert_eq!(leader.term(), term);
 }

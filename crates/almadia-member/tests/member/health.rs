@@ -1,10 +1,10 @@
 //! Tests leadership, readiness and logging with sick disks and long round trips.
 
+use crate::captured_log::CapturedLog;
 use crate::world::{SyncTime, Tasks, World, get, put};
 use almadia_command::{MemberId, Term};
 use almadia_disk::Disk;
 use almadia_member::{HealthProblem, Member};
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -214,42 +214,9 @@ async fn small_writes_pass_a_flood_of_large_ones() {
     assert_eq!(follower.term(), cluster.term);
 }
 
-thread_local! {
-    static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
-
-/// The log of this test's thread. The subscriber is global: with one per thread, another test could disable a message for all.
-struct CapturedLog;
-
-impl std::io::Write for CapturedLog {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        LOG.with_borrow_mut(|log| log.write(bytes))
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl CapturedLog {
-    #[track_caller]
-    fn expect_line(&self, words: &[&str]) {
-        let text = String::from_utf8(LOG.with_borrow(Vec::clone)).unwrap();
-        let has_all = |line: &str| words.iter().all(|word| line.contains(word));
-        assert!(text.lines().any(has_all), "no line has {words:?}:\n{text}");
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_log_reports_clock_skew_elections_and_a_lost_quorum() {
-    let log = CapturedLog;
-    let subscriber = tracing_subscriber::fmt()
-        .with_ansi(false)
-        .with_writer(|| CapturedLog);
-    tracing::subscriber::set_global_default(subscriber.finish()).unwrap();
-    // Another test may have reached a message first, while there was no subscriber.
-    tracing::callsite::rebuild_interest_cache();
-    LOG.take();
+    let log = CapturedLog::start();
     let cluster = Cluster::start(3, Duration::ZERO).await;
     cluster.world.member(cluster.leader).set_wall_clock(|| 1_000_000);
     cluster.follower().set_wall_clock(|| 1_360_000);

@@ -5,6 +5,7 @@
 
 mod applying;
 mod batching;
+mod captured_log;
 mod catching_up;
 mod cluster;
 mod cluster_clock;
@@ -20,6 +21,7 @@ mod leaderless;
 mod learners;
 mod leases;
 mod limits;
+mod log_messages;
 mod lost_quorum;
 mod membership;
 mod new_voter;

@@ -5,6 +5,7 @@
 
 mod json;
 mod outlet;
+mod shutdown_filter;
 
 use super::values::Values;
 use super::{ConfigError, Settings, called_as_etcd};
@@ -86,6 +87,8 @@ impl LogOutput {
         }
     }
 }
+
+pub(super) static SHUTDOWN_FILTER: shutdown_filter::ShutdownFilter = shutdown_filter::ShutdownFilter::new();
 
 /// The outputs of this process, once it logs.
 static OUTLETS: OnceLock<Outlets> = OnceLock::new();
@@ -174,10 +177,20 @@ fn install(format: LogFormat, filter: Targets, is_terminal: bool, outlets: &'sta
     };
     match format {
         LogFormat::Console | LogFormat::AsStarted => {
-            builder.with_ansi(is_terminal).finish().with(filter).init();
+            builder
+                .with_ansi(is_terminal)
+                .finish()
+                .with(filter)
+                .with(&SHUTDOWN_FILTER)
+                .init();
         }
-        LogFormat::Json => builder.event_format(json::Json).finish().with(filter).init(),
-        LogFormat::JsonNested => builder.json().finish().with(filter).init(),
+        LogFormat::Json => builder
+            .event_format(json::Json)
+            .finish()
+            .with(filter)
+            .with(&SHUTDOWN_FILTER)
+            .init(),
+        LogFormat::JsonNested => builder.json().finish().with(filter).with(&SHUTDOWN_FILTER).init(),
     }
 }
 

@@ -146,6 +146,7 @@ async fn serve(
         Box::pin(Incoming(clients)),
         Box::pin(async move {
             stop.requested().await;
+            log::SHUTDOWN_FILTER.begin();
         }),
     )
     .await;

@@ -348,6 +348,12 @@ impl World {
         }
     }
 
+    /// Stops a member in order, as SIGTERM does.
+    pub async fn stop(&self, id: MemberId) {
+        let node = self.links.lock().unwrap().up.remove(&id);
+        node.unwrap().shutdown().await.unwrap();
+    }
+
     /// Crashes a member's whole machine: it does not even refuse connections.
     pub async fn vanish(&self, id: MemberId) {
         self.links.lock().unwrap().vanished.insert(id);
