@@ -56,3 +56,18 @@ fn health(health: Health) -> Value {
         "leader_priority": health.leader_priority,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::HealthProblem;
+
+    #[test]
+    fn the_report_names_a_health_problem() {
+        let mut stalled = Health::default();
+        stalled.problem = Some(HealthProblem::DiskStalled);
+        let report = health(stalled);
+        assert_eq!(report["problem"], "disk_stalled");
+        assert_eq!(report["fails_readiness"], true);
+    }
+}

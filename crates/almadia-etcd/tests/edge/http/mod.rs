@@ -7,6 +7,7 @@ mod beside;
 pub mod client;
 mod console;
 mod endpoints;
+mod fencing;
 mod gateway;
 mod history;
 mod hostile;

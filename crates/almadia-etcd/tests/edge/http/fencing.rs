@@ -1,0 +1,28 @@
+//! Tests that the create revision of a lock's key is a fencing token.
+
+use super::client::post;
+use crate::double::Scene;
+use serde_json::json;
+
+#[tokio::test]
+async fn each_holder_has_a_higher_create_revision_even_with_the_same_lease() {
+    let scene = Scene::new().await;
+    let call =
+        async |path, body: serde_json::Value| post(scene.address, path, &body.to_string()).await.json();
+    for lease in [1, 2] {
+        call("/v3/lease/grant", json!({"ID": lease, "TTL": 600})).await;
+    }
+    let mut last_token = 0;
+    for lease in [2, 1, 1, 2] {
+        let key = call("/v3/lock/lock", json!({"name": "YQ==", "lease": lease})).await["key"].take();
+        let found = call("/v3/kv/range", json!({"key": key})).await;
+        let token: u64 = found["kvs"][0]["create_revision"]
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap();
+        assert!(token > last_token, "{token} after {last_token}");
+        last_token = token;
+        call("/v3/lock/unlock", json!({"key": key})).await;
+    }
+}
