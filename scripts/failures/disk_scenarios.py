@@ -1,6 +1,5 @@
 """Scenarios with slow, hung and full disks."""
 
-import contextlib
 import functools
 import statistics
 import subprocess
@@ -11,7 +10,7 @@ from collections.abc import Iterator
 from clients import NEVER, Probe, metrics, readiness_failure, seconds_until, serves_reads, status
 from scenario import Measurement, Scenario, errors, seconds, timeouts
 from sync_delay import HANG
-from testbed import MIB, Testbed, memory_goal_mib, peak_memory_mib
+from testbed import MIB, Testbed, fill_volume, memory_goal_mib, peak_memory_mib
 
 from lib.member import Member
 from lib.outcome import retryable, wait_for
@@ -104,15 +103,24 @@ def leader_disk_full(bed: Testbed) -> Iterator[Measurement]:
     leader, followers = bed.roles()
     # Large enough to outgrow the files that etcd has allocated in advance.
     writer = bed.writer(followers, value_bytes=16 << 10)
-    filler = leader.data_dir.parent / "filler"
-    with contextlib.suppress(OSError), filler.open("wb", buffering=0) as file:
-        while True:
-            file.write(bytes(MIB))
+    filler = fill_volume(leader)
     full_at = time.monotonic()
     time.sleep(10)
     yield seconds("longest gap between writes", writer.longest_gap(full_at), goal=2)
     filler.unlink()
     yield seconds("rejoins after space is freed", bed.seconds_to_rejoin(leader), tolerance=2)
+
+
+def sync_fails(bed: Testbed) -> Iterator[Measurement]:
+    # The flag must have no effect: without syncs, the leader would not notice the fault.
+    bed.start(slow_disks=True, flags=["--unsafe-no-fsync"])
+    leader, followers = bed.roles()
+    writer, disk = bed.writer(followers), bed.disks[bed.index(leader)]
+    disk.fails = True
+    yield seconds("the member exits", seconds_until(lambda: not leader.pid, 20))
+    yield seconds("longest gap between writes", writer.longest_gap(), goal=3)
+    disk.fails = False
+    leader.start()
 
 
 def snapshot_without_space(bed: Testbed) -> Iterator[Measurement]:
@@ -158,6 +166,7 @@ SCENARIOS = [
     ),
     Scenario("leader-disk-hangs", "the leader's disk hangs", leader_disk_hangs, runs_alone=True),
     Scenario("leader-disk-full", "only the leader's volume is full", leader_disk_full),
+    Scenario("sync-fails", "the leader's syncs fail", sync_fails, runs_on_etcd=False),
     # etcd's log and database together do not fit on these volumes.
     Scenario(
         "snapshot-without-space",

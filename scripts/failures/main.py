@@ -29,6 +29,10 @@ SHORT = [
     "leader-disk-full",
     "leader-isolated",
     "leader-disk-hangs",
+    "sync-fails",
+    "cloned-member",
+    "rolling-replacement",
+    "clean-stops",
     "slow-reader",
     "watched-delete",
 ]
@@ -39,14 +43,14 @@ UNSHARE += ["--map-root-user"] if os.geteuid() else []
 
 
 def parse_options() -> argparse.Namespace:
-    listing = "\n".join(f"  {name:24}{scenario.situation}" for name, scenario in SCENARIOS.items())
+    listing = "\n".join(f"  {name:30}{scenario.situation}" for name, scenario in SCENARIOS.items())
     parser = argparse.ArgumentParser(
         prog="run.sh",
         description=__doc__,
         epilog=f"scenarios:\n{listing}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("patterns", nargs="*", metavar="SCENARIO", help="names or patterns like 'loss-*'; default: all")
+    parser.add_argument("patterns", nargs="*", metavar="SCENARIO", help="names or patterns; default: all but lasting-*")
     parser.add_argument("--short", action="store_true", help="the selection for CI, on Almadia only")
     parser.add_argument("--system", choices=["almadia", "etcd", "both"], help="default: both")
     parser.add_argument("--jobs", type=int, default=6, help="scenarios that mostly wait run this many at a time")
@@ -66,7 +70,8 @@ def parse_options() -> argparse.Namespace:
     )
     parser.add_argument("--etcd-cache", type=Path, required=True, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    options.patterns = options.patterns or (SHORT if options.short else ["*"])
+    default = [name for name in SCENARIOS if not name.startswith("lasting-")]
+    options.patterns = options.patterns or (SHORT if options.short else default)
     options.system = options.system or ("almadia" if options.short else "both")
     for pattern in options.patterns:
         if not fnmatch.filter(SCENARIOS, pattern):

@@ -8,6 +8,7 @@ this file installs the filter on itself, passes the notification descriptor to a
 
 import contextlib
 import ctypes
+import errno
 import fcntl
 import math
 import os
@@ -39,6 +40,8 @@ class SyncDelay:
     def __init__(self, address: Path) -> None:
         self.seconds = 0.0
         self.delayed_count = 0
+        # Syncs return EIO after their delay.
+        self.fails = False
         self.wrapper = [sys.executable, "-B", __file__, str(address)]
         self._server = socket.create_server(str(address), family=socket.AF_UNIX)
         threading.Thread(target=self._accept, daemon=True).start()
@@ -65,9 +68,10 @@ class SyncDelay:
                     notification = bytearray(NOTIF_BYTES)
                     fcntl.ioctl(listener, IOCTL_NOTIF_RECV, notification)
                     held.append((time.monotonic(), bytes(notification[:8])))
-                    self.delayed_count += self.seconds > 0
+                    self.delayed_count += self.seconds > 0 or self.fails
             while held and held[0][0] + self.seconds <= time.monotonic():
-                response = held.pop(0)[1] + struct.pack("qiI", 0, 0, RESPONSE_CONTINUE)
+                error, flags = (-errno.EIO, 0) if self.fails else (0, RESPONSE_CONTINUE)
+                response = held.pop(0)[1] + struct.pack("qiI", 0, error, flags)
                 with contextlib.suppress(FileNotFoundError):
                     fcntl.ioctl(listener, IOCTL_NOTIF_SEND, bytearray(response))
 

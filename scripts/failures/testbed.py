@@ -168,6 +168,15 @@ def probe_keys(member: Member) -> dict[bytes, bytes]:
     return {b"": b""} | {base64.b64decode(kv["key"]): base64.b64decode(kv["value"]) for kv in response.get("kvs", [])}
 
 
+def fill_volume(member: Member) -> Path:
+    """Takes all free space of a member's volume, and returns the file that holds it."""
+    filler = member.data_dir.parent / "filler"
+    with contextlib.suppress(OSError), filler.open("ab", buffering=0) as file:
+        while True:
+            file.write(bytes(MIB))
+    return filler
+
+
 def reset_peak_memory(member: Member) -> None:
     Path(f"/proc/{member.pid}/clear_refs").write_text("5")
 
