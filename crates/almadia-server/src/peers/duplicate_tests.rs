@@ -1,4 +1,4 @@
-//! Tests that a copy of a member is rejected, and that a moved or restarted member is not.
+//! Tests that cloned members are rejected, and moved or restarted ones are not.
 
 use super::tests::{Listening, identity, listen};
 use super::*;
