@@ -1,5 +1,6 @@
 //! Sends large batches and costly requests, and holds a lease through them.
 
+use super::authentication::root_actor;
 use super::{Clients, Common};
 use crate::history::PutRequest;
 use crate::world::World;
@@ -75,7 +76,11 @@ pub(super) async fn hold_persistently(common: Common) {
                         id: PERSISTENT_LEASE.0,
                         ttl: PERSISTENT_TTL_S,
                     };
-                    let _ = member.propose(Kind::LeaseGrant(grant).into()).await;
+                    let command = Command {
+                        kind: Some(Kind::LeaseGrant(grant)),
+                        actor: Some(root_actor()),
+                    };
+                    let _ = member.propose(command).await;
                 }
                 member.keep_lease_alive(PERSISTENT_LEASE).await
             };
