@@ -3,7 +3,7 @@
 
 With --old, checks instead that members of an earlier release and of PROGRAM form one cluster, through an upgrade of
 one member after the other and a rollback of one. The cluster version rises only when nothing holds it back, and the
-earlier release is refused from then on.
+earlier release is refused from then on. A release with the same cluster version is upgraded while clients write.
 
 Each directory beside this file holds what a release stored: the data directories of three members that were killed
 while clients wrote, a backup, the expected contents, and the release's commands, flags and metrics. The stored members
@@ -22,8 +22,11 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import threading
 import time
+import uuid
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -133,6 +136,22 @@ def verify_c171415(program: str, members: Sequence[Member], is_backup: bool) -> 
         require_output(program, members, "members", *re.findall(r"^([0-9a-f]{16}),", text, re.MULTILINE))
 
 
+def verify_61ab31f(program: str, members: Sequence[Member], is_backup: bool) -> None:
+    """The expected files are packed with the data. The backup is an encrypted archive, restored to a point."""
+    with tarfile.open(HERE / "61ab31f/data.tar.xz") as archive:
+        files = {Path(file.name).name: archive.extractfile(file) for file in archive if "expected/" in file.name}
+        expected = {name: file.read().decode() for name, file in files.items() if file}
+    require_keys(read_all(program, members, "/app/"), json.loads(expected["then" if is_backup else "now"]))
+    if is_backup:
+        return
+    history = patiently(program, members, "history", "--prefix", "/app/", "--values", "-o", "json")
+    for found, wanted in zip(history.splitlines(), expected["history"].splitlines(), strict=True):
+        if not json.loads(wanted).items() <= json.loads(found).items():
+            fail(f"the history has {found}, not {wanted}")
+    require_output(program, members, "history --events", "ana")
+    require_output(program, members, "quota list", "/full/")
+
+
 @dataclasses.dataclass(frozen=True)
 class Release:
     name: str
@@ -141,12 +160,21 @@ class Release:
     # The command that restores the backup; it runs beside the unpacked data.
     restore: Sequence[str]
     flags: Sequence[str] = ()
+    # Its data has times and authors.
+    has_history: bool = False
 
 
 RELEASES = [
     Release("060cd3b", 47000, verify_060cd3b, ["snapshot", "restore", str(HERE / "060cd3b/backup.almadia")]),
     # It holds more values than this budget.
     Release("c171415", 47100, verify_c171415, ["backup", "restore", "backups"], ["--memory-budget-bytes=64MiB"]),
+    Release(
+        "61ab31f",
+        28100,
+        verify_61ab31f,
+        ["backup", "restore", "encrypted", "--identity=test-identity", "--to-revision=66"],
+        has_history=True,
+    ),
 ]
 
 
@@ -227,16 +255,21 @@ def require_provenance(program: str, members: Sequence[Member], old_key: str) ->
         fail(f"the history of a new key lacks its time or author: {new}")
 
 
+def require_read_only_user(program: str, members: Sequence[Member]) -> None:
+    require_output(program, members, "role get reader", "key/")
+    cli(program, members, "get", "key/1", user="ana:anapw")
+    with contextlib.suppress(OSError):
+        cli(program, members, "put", "key/1", "x", user="ana:anapw")
+        fail("the read-only user ana may write now")
+
+
 def check_data(program: str, release: Release) -> None:
     with stored_cluster(program, release) as (members, directory):
         release.verify(program, members, False)
         require_output(program, members, "user list", "ana", "root")
-        require_output(program, members, "role get reader", "key/")
-        cli(program, members, "get", "key/1", user="ana:anapw")
-        with contextlib.suppress(OSError):
-            cli(program, members, "put", "key/1", "x", user="ana:anapw")
-            fail("the read-only user ana may write now")
-        require_provenance(program, members, "key/7")
+        if not release.has_history:
+            require_read_only_user(program, members)
+            require_provenance(program, members, "key/7")
         with Member(*server_command(program), name="restored") as restored:
             restore = [program, *release.restore, *restored.identity()]
             subprocess.run(restore, cwd=directory, stdout=subprocess.DEVNULL, check=True)
@@ -331,6 +364,48 @@ def check_mixed_cluster(program: str, old: str, release: Release) -> None:
     print(f"releases: members of {release.name} and of this release run together: {len(written)} writes")
 
 
+def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
+    """Upgrades each member and rolls one back while clients write. In each state each member leads once."""
+    is_over = threading.Event()
+    acknowledged: set[bytes] = set()
+
+    def write(client: str) -> None:
+        while not is_over.is_set():
+            key = f"load/{uuid.uuid4()}"
+            # A write that fails promises nothing. Each state below must acknowledge some.
+            with contextlib.suppress(OSError):
+                cli(client, members, "put", key, "value")
+                acknowledged.add(key.encode())
+
+    def require_writes() -> None:
+        count, deadline = len(acknowledged), time.monotonic() + 60
+        while len(acknowledged) < count + 10:
+            if time.monotonic() > deadline:
+                fail("the mixed cluster accepts no writes")
+            time.sleep(0.1)
+
+    with stored_cluster(old, release) as (members, _), ThreadPoolExecutor() as pool:
+        writers = [pool.submit(write, client) for client in (old, program)]
+        try:
+            require_writes()
+            for number, binary in [(0, program), (1, program), (2, program), (1, old), (1, program)]:
+                members[number].stop()
+                Cluster.set_binary(members[number], binary)
+                members[number].start(ROOT_PASSWORD)
+                for leader in members:
+                    patiently(program, members, "move-leader", leader.name)
+                    require_writes()
+        finally:
+            is_over.set()
+        for writer in writers:
+            writer.result()
+        for member in members:
+            if lost := acknowledged - read_all(program, [member], "load/").keys():
+                fail(f"{member.name} has lost {len(lost)} acknowledged writes")
+        release.verify(program, members, False)
+    print(f"releases: a rolling upgrade from {release.name} kept all {len(acknowledged)} acknowledged writes")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=os.path.abspath)
@@ -343,7 +418,8 @@ def main() -> None:
     make_timeouts_retryable()
     releases = [release for release in RELEASES if arguments.release in (None, release.name)]
     if arguments.old:
-        check_mixed_cluster(arguments.program, arguments.old, releases[0])
+        check = check_rolling_upgrade if releases[0].has_history else check_mixed_cluster
+        check(arguments.program, arguments.old, releases[0])
         return
     if not arguments.release:
         check_surface(arguments.program)
