@@ -51,8 +51,7 @@ struct AppendSession<'s, S> {
     /// The size of each batch in flight, in order, and the index before its entries.
     in_flight: VecDeque<(usize, LogIndex)>,
     in_flight_bytes: usize,
-    /// The stream is more than one batch without entries.
-    needs_entries: bool,
+    started_at: Instant,
     /// The deadline for the response to the oldest of them.
     deadline: Instant,
     peer: MemberId,
@@ -110,7 +109,7 @@ where
             delayed: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            needs_entries: !first.entries.is_empty(),
+            started_at: Instant::now(),
             deadline: Instant::now(),
             peer,
             term: Term(first.vote.leader_id.term),
@@ -174,10 +173,7 @@ where
                     }
                 }
                 batch = next_batch(&mut self.input), if can_send => match batch {
-                    Some(batch) => {
-                        self.needs_entries = true;
-                        self.on_batch(batch);
-                    }
+                    Some(batch) => self.on_batch(batch),
                     None => self.input = None,
                 },
                 () = tokio::time::sleep_until(due.unwrap_or(self.deadline)), if due.is_some() => {
@@ -197,13 +193,11 @@ where
         }
     }
 
-    /// During a snapshot transfer openraft sends each commit index in a stream of its own, which needs no entry.
+    /// openraft also sends a commit index in a short stream of its own, at a position that may be long purged. Such a
+    /// stream delays a purge only if it hangs, because the next stream waits for it.
     fn delays_purge(&self) -> bool {
-        self.needs_entries
-            && self
-                .in_flight
-                .front()
-                .is_some_and(|(_, last)| self.purge_guards.is_overtaken(*last))
+        let is_overtaken = |(_, last): &(usize, LogIndex)| self.purge_guards.is_overtaken(*last);
+        self.in_flight.front().is_some_and(is_overtaken) && self.started_at.elapsed() >= PURGE_DELAY_MAX
     }
 
     /// Whether the peer responds to heartbeats and has unsynced writes. A new stream would only wait for the same disk.

@@ -168,6 +168,25 @@ async fn a_silent_peer_is_given_up() {
     assert!(responses.next().await.is_none(), "and the stream ends");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_delays_a_purge_ends_even_without_entries() {
+    for (count, purged, ends) in [(2, 9, true), (0, 9, true), (2, 8, false)] {
+        let (mut idle_pipe, (pipe, _peer), shared) = (None, Pipe::pair(), shared());
+        shared.3.request_purge(LogIndex(purged), LogIndex(0));
+        let session = AppendSession::begin(
+            &mut idle_pipe,
+            (PEER, pipe),
+            (batch(8, count), stream::empty()),
+            shared,
+        );
+        assert_eq!(
+            timeout(A_WHILE, next(Some(session))).await.is_ok(),
+            ends,
+            "{count} entries, purged to {purged}"
+        );
+    }
+}
+
 /// Nothing is in flight: the next stream goes over the same connection.
 #[tokio::test(start_paused = true)]
 async fn a_pipe_without_batches_in_flight_is_reused() {
