@@ -18,6 +18,15 @@ pub(crate) struct Features {
 }
 
 impl Features {
+    /// The `--leader-priority` of a machine's member.
+    pub(crate) fn leader_priority(self, machine: usize) -> u32 {
+        if self.has_priorities {
+            machine as u32 % 3
+        } else {
+            0
+        }
+    }
+
     /// The seeds of the scenarios have none, so that a timeline shows only what its script says.
     pub(crate) fn of(seed: u64) -> Self {
         let mut scenarios = ALL

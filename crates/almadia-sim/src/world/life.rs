@@ -192,9 +192,8 @@ async fn start(
         random,
     };
     let node = joining.start(target_size, Box::new(machine)).await?;
-    if surroundings.features.has_priorities {
-        node.member().set_leader_priority(flags.host as u32 % 3);
-    }
+    node.member()
+        .set_leader_priority(surroundings.features.leader_priority(flags.host));
     look(signs).member = Some(node.member().clone());
     Ok(node)
 }

@@ -80,9 +80,17 @@ impl Availability {
             let member = world.hosts[voter.machine].member();
             member.is_some_and(|member| member.is_surplus())
         };
-        if now_ms < world.hands_over_until_ms || majority.iter().any(is_leaving) {
+        let priority = |machine| world.features.leader_priority(machine);
+        let is_outranked = |voter: &Voter| {
+            Some(voter.id) == leader
+                && (0..world.hosts.len()).any(|other| priority(other) > priority(voter.machine))
+        };
+        if now_ms < world.hands_over_until_ms
+            || majority.iter().any(is_leaving)
+            || majority.iter().any(is_outranked)
+        {
             // A leader that hands over leadership takes no writes meanwhile, and does not know whether its successor runs. A surplus member
-            // of a set may hand over at any time.
+            // of a set may hand over at any time, and so may a leader without the highest priority.
             self.serve_no_more(|_| false, now_ms);
         } else {
             self.note_serving(&majority, leader, now_ms);

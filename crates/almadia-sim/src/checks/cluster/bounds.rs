@@ -19,6 +19,9 @@ const VIEW_AGE_MAX: Duration = Duration::from_secs(15);
 /// The time for a purge: a dial to a silent peer, and a few rounds of maintenance.
 const PURGE_MS: u64 = 8_000;
 
+/// The time in which a sound machine finishes a backup.
+const BACKUP_MS: u64 = 4_000;
+
 /// Several bursts of clients.
 const QUEUED_MAX: usize = 500;
 
@@ -32,6 +35,8 @@ struct Observed {
     views: ViewAges,
     /// The clock for the ages of views, which runs only while the machine is sound.
     sound_ms: u64,
+    /// By that clock, when the number of snapshots was last within its bound.
+    few_snapshots_ms: u64,
     /// Since the machine became sound.
     log: Vec<LogSample>,
 }
@@ -102,8 +107,10 @@ impl Observed {
         // The name of each file begins with the number of its snapshot.
         let mut snapshots = host.disk.list("snap-out").unwrap_or_default();
         snapshots.dedup_by(|one, other| one.split('-').next() == other.split('-').next());
-        // One for each peer, and two backups.
-        if snapshots.len() > vitals.status.members.len() + 1 {
+        // One for each peer, and two backups. More backups may be left from a slow disk, but not for long.
+        if snapshots.len() <= vitals.status.members.len() + 1 {
+            self.few_snapshots_ms = self.sound_ms;
+        } else if self.sound_ms > self.few_snapshots_ms + BACKUP_MS {
             return Err(format!("the files of {} snapshots are kept", snapshots.len()));
         }
         if !world.features.has_stress {
