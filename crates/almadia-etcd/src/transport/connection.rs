@@ -1,6 +1,6 @@
 //! Serves one connection, HTTP/1 or HTTP/2, until it ends, stalls or misbehaves.
 //!
-//! It decides nothing about a request. Bounds of a connection: docs/internals/edge.md.
+//! It decides nothing about a request. Bounds of a connection: docs/internals/limits.md.
 
 use super::activity::{Activity, Begun, Ending};
 use super::authority::AuthorityFilter;
