@@ -23,6 +23,20 @@ prepare() {
     rustc --version
     (source scripts/lib/tools.sh && need_packages git=git cc=gcc /usr/include/stdio.h=libc6-dev ip=iproute2)
     cargo fetch --locked || return 75
+    if [ "${CI:-}" = true ] && [ ! -e target ]; then reuse_dependencies; fi
+}
+
+# Keeps the compiled third-party crates between clean clones on one machine, which must run one clone at a time.
+# Cargo judges the workspace's own crates by modification times, so those are always compiled again.
+reuse_dependencies() {
+    local cache=${XDG_CACHE_HOME:-$HOME/.cache}/almadia-tools/target profile
+    mkdir target
+    for profile in debug release sim; do
+        mkdir -p "$cache/$profile"
+        ln -s "$cache/$profile" "target/$profile"
+    done
+    find "$cache" -mindepth 1 -maxdepth 4 -regextype posix-extended \
+        -regex '.*/((lib)?(almadia|xtask|base2histogram)[^/]*|incremental)' -prune -exec rm -rf {} +
 }
 
 deny() {
