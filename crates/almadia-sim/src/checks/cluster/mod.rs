@@ -17,6 +17,7 @@ mod progress;
 mod quotas;
 mod reachable;
 mod renewed_lease;
+mod replicated;
 mod state;
 mod survivor;
 
@@ -127,6 +128,7 @@ pub struct Observer {
     progress: progress::Progress,
     bounds: bounds::Bounds,
     renewed_lease: renewed_lease::RenewedLease,
+    replicated: replicated::Replicated,
     log_time: log_time::LogTime,
     events: journal::KnownEvents,
     /// Pods may lose a cluster that they have bootstrapped before any other pod joins it. So the observer waits for the cluster that
@@ -185,6 +187,7 @@ impl Observer {
             self.look(glimpse, now_ms, &world.trace);
         }
         self.reachable.look(world);
+        self.replicated.look(world);
         for glimpse in &glimpses {
             let result = leader_lease::check(world, glimpse, self.leaders.newest_term());
             self.note("leader lease", now_ms, glimpse.host, result);
@@ -299,6 +302,8 @@ impl Observer {
             .committed
             .check(&mut seen.committed, glimpse, &seen.log, &self.slots);
         self.note("commit", now_ms, host, result);
+        let result = self.replicated.check(glimpse, &seen.log, &self.committed);
+        self.note("replicated", now_ms, host, result);
         seen.log.forget_purged(&glimpse.wal);
         if glimpse.standing != seen.standing {
             tell_standing(glimpse, &seen.standing, now_ms, trace, self.committed.len());

@@ -1,0 +1,49 @@
+//! Checks that a member has every committed entry for which a leader has counted it.
+//!
+//! The leader repairs a follower that lacks such an entry, so clients would notice only if the other copies were lost as well.
+
+use super::Glimpse;
+use super::commit::Committed;
+use super::log_matching::Followed;
+use crate::world::World;
+use almadia_command::MemberId;
+use std::collections::BTreeMap;
+
+const LOOK_MS: u64 = 50;
+
+/// The last committed entry that each member has acknowledged.
+#[derive(Default)]
+pub(super) struct Replicated(BTreeMap<MemberId, u64>);
+
+impl Replicated {
+    /// Records the leaders' replication progress.
+    pub(super) fn look(&mut self, world: &World) {
+        if !world.now_ms().is_multiple_of(LOOK_MS) {
+            return;
+        }
+        let members = world.hosts.iter().filter_map(|host| host.member());
+        for leader in members.filter(|member| member.standing().borrow().leading) {
+            let vitals = leader.vitals();
+            for (id, matching) in vitals.replicated {
+                let index = self.0.entry(id).or_default();
+                *index = matching.min(vitals.progress.committed).0.max(*index);
+            }
+        }
+    }
+
+    pub(super) fn check(
+        &self,
+        glimpse: &Glimpse,
+        log: &Followed,
+        committed: &Committed,
+    ) -> Result<(), String> {
+        let index = self.0.get(&glimpse.id).copied().unwrap_or(0);
+        let is_applied = index <= glimpse.view.applied().0.0;
+        match committed.term_at(index) {
+            Some(term) if !is_applied && log.term_at(index) != Some(term) => Err(format!(
+                "acknowledged entry {index} of term {term}, but does not have it"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
