@@ -108,6 +108,10 @@ pub const ALL: &[(&str, &str)] = &[
         include_str!("../scenarios/a-long-round-trip.txt"),
     ),
     (
+        "slow-disks-far-apart",
+        include_str!("../scenarios/slow-disks-far-apart.txt"),
+    ),
+    (
         "the-leaders-disk-hangs",
         include_str!("../scenarios/the-leaders-disk-hangs.txt"),
     ),
