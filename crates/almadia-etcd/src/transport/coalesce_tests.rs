@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::transport::activity::PREFACE;
-use crate::transport::connection_table::ConnectionTable;
+use crate::transport::connection_table::{ConnectionTable, Pool};
 use crate::transport::reset_pause::{COUNTED_FOR, PAUSE_MIN, PAUSES_APART, RESETS_AT_ONCE};
 use proptest::prelude::*;
 use std::task::Waker;
@@ -279,7 +279,7 @@ async fn a_read_ends_at_the_bound_of_resets() {
 async fn many_connections_reset_no_faster_than_a_few() {
     for count in [10, 25, 250] {
         let table = ConnectionTable::new(&Limits::default(), Metrics::default().bounds);
-        let slots: Vec<_> = (0..count).map(|_| table.enter().unwrap()).collect();
+        let slots: Vec<_> = (0..count).map(|_| table.enter(Pool::Clients).unwrap()).collect();
         let begun = Instant::now();
         let floods = slots
             .iter()
