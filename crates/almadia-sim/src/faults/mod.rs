@@ -317,6 +317,8 @@ mod tests {
         let planned: BTreeSet<&str> = plans
             .flat_map(|plan| plan.faults)
             .map(|planned| planned.fault.kind())
+            // Drawn during a run. `--every-fault` checks that they occur.
+            .chain(stress::EPISODES.iter().copied())
             .collect();
         assert_eq!(planned, KINDS.iter().copied().collect());
     }

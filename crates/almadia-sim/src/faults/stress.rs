@@ -12,6 +12,17 @@ pub(super) const HUNG_APPLY: &str = "hung apply";
 pub(super) const MEMORY_LIMIT: &str = "memory limit";
 pub(super) const QUORUM_PAUSED: &str = "quorum paused";
 
+/// The kinds to draw from. A repeated kind is drawn more often.
+pub(super) const EPISODES: &[&str] = &[
+    LARGE_BATCH,
+    LARGE_BATCH,
+    COSTLY_REQUEST,
+    COSTLY_REQUEST,
+    HUNG_APPLY,
+    MEMORY_LIMIT,
+    QUORUM_PAUSED,
+];
+
 /// No episode begins in the first or the last part of the faults' time: the cluster bootstraps, or a costly entry would
 /// outlast the faults.
 const MARGIN_MS: u64 = 5_000;
@@ -53,16 +64,7 @@ impl Stress {
         if !world.features.has_stress || now_ms < self.next_at_ms || now_ms + MARGIN_MS >= self.until_ms {
             return None;
         }
-        let kinds = [
-            LARGE_BATCH,
-            LARGE_BATCH,
-            COSTLY_REQUEST,
-            COSTLY_REQUEST,
-            HUNG_APPLY,
-            MEMORY_LIMIT,
-            QUORUM_PAUSED,
-        ];
-        let kind = *self.chance.pick(&kinds);
+        let kind = *self.chance.pick(EPISODES);
         let machine = (leader_of(world) + *self.chance.pick(&[0, 0, 1])) % world.hosts.len();
         let for_ms = self.begin(kind, machine, world, clients);
         world
