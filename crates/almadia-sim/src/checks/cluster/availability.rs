@@ -94,6 +94,7 @@ impl Availability {
             self.serve_no_more(|_| false, now_ms);
         } else {
             self.note_serving(&majority, leader, now_ms);
+            self.wait_for_quorum(&majority, voters, now_ms);
         }
         if leader.is_some() {
             self.leaderless_since_ms = None;
@@ -132,6 +133,30 @@ impl Availability {
                     .entry(voter.machine)
                     .or_insert((leader, voter.life, now_ms));
             }
+        }
+    }
+
+    /// When a voter drops out, the quorum may depend on one that is still catching up. The others then wait for it to settle.
+    fn wait_for_quorum(&mut self, majority: &[Voter], voters: &Voters, now_ms: u64) {
+        let serving = self.serving.clone();
+        let has_quorum_since = |at_ms: &u64| {
+            let has_served = |voter: &&Voter| {
+                serving
+                    .get(&voter.machine)
+                    .is_some_and(|(_, _, since_ms)| since_ms <= at_ms)
+            };
+            is_majority(
+                &majority.iter().filter(has_served).map(|voter| voter.id).collect(),
+                voters,
+            )
+        };
+        let starts = serving.values().map(|(_, _, since_ms)| *since_ms);
+        let Some(quorum_ms) = starts.filter(has_quorum_since).min() else {
+            return;
+        };
+        self.serve_no_more(|machine| serving[&machine].2 >= quorum_ms, now_ms);
+        for (machine, (leader, life, _)) in serving {
+            self.serving.entry(machine).or_insert((leader, life, quorum_ms));
         }
     }
 
@@ -351,6 +376,21 @@ mod tests {
         }
         let refused = put(1, 6_000, 6_100, Outcome::Refused(Refusal::LeaseNotFound));
         assert_eq!(watched().finish(&[refused], 20_000), Ok(()));
+    }
+
+    #[test]
+    fn a_quorum_that_depends_on_a_newcomer_gets_time_to_settle() {
+        let voters = [BTreeSet::from([1, 2, 3].map(MemberId))];
+        for (at_ms, is_found) in [(9_500, true), (11_000, false), (13_500, true)] {
+            let mut availability = Availability::default();
+            for (now_ms, machines) in [(1_000, &[0, 1][..]), (9_000, &[0, 1, 2]), (10_000, &[0, 2])] {
+                let majority: Vec<_> = machines.iter().map(|machine| voter(*machine, 1)).collect();
+                availability.note_serving(&majority, Some(MemberId(1)), now_ms);
+                availability.wait_for_quorum(&majority, &voters, now_ms);
+            }
+            let calls = [put(0, at_ms, at_ms + 100, Outcome::Unknown)];
+            assert_eq!(availability.finish(&calls, 20_000).is_err(), is_found, "{at_ms}");
+        }
     }
 
     #[test]

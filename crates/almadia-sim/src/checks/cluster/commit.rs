@@ -32,8 +32,11 @@ impl Committed {
         if until < *checked {
             return Err(format!("committed went from {checked} back to {until}"));
         }
+        // Between the installation of a snapshot and the purge, the log may still end in entries that were never committed.
+        let applied = glimpse.view.applied().0.0;
+        let is_superseded = log.bounds().is_some_and(|(_, last)| last < applied);
         for index in *checked + 1..=until {
-            let here = log.term_at(index);
+            let here = log.term_at(index).filter(|_| !is_superseded);
             match (here, self.term_at(index)) {
                 (Some(here), Some(known)) if here != known => {
                     return Err(format!(
