@@ -46,7 +46,7 @@ pub(crate) enum TtlLookup {
         granted_s: i64,
         remaining: Duration,
     },
-    /// The lease does not exist or has expired.
+    /// The lease does not exist.
     NotFound,
     /// This member cannot confirm that it leads.
     NotLeader,

@@ -144,12 +144,13 @@ impl LeaseTimers {
         Renewal::Renewed(running.ttl_s)
     }
 
-    /// Seconds granted and time left of a lease that has not expired.
+    /// Seconds granted and time left. An expired lease exists until its revocation is applied: if that entry is lost, the
+    /// next leader continues from the last checkpoint.
     pub fn time_left(&self, id: LeaseId, now: Instant) -> Option<(i64, Duration)> {
         let running = self.running.get(&id)?;
         let left = running.deadline.saturating_duration_since(now);
-        // On the wire, 0 ms means that the lease has expired.
-        (!running.expired).then_some((running.ttl_s, left.max(Duration::from_millis(1))))
+        // On the wire, 0 ms means that the lease does not exist.
+        Some((running.ttl_s, left.max(Duration::from_millis(1))))
     }
 
     /// Every lease with its deadline, by id.

@@ -97,12 +97,13 @@ fn a_lease_ends_at_its_deadline() {
     assert_eq!(scene.ending(), []);
     assert_eq!(scene.left_ms(2), Some(1));
     scene.pass(1);
-    assert_eq!(scene.left_ms(2), None, "it has reached its end");
-    assert_eq!(scene.renew(2), Renewal::Pending, "and is renewed no more");
+    assert_eq!(scene.left_ms(2), Some(1), "it exists until it is revoked");
+    assert_eq!(scene.renew(2), Renewal::Pending, "but is renewed no more");
     scene.pass(5000);
     assert_eq!(scene.ending(), [LeaseId(2), LeaseId(1)]);
     scene.revoke(2);
     assert_eq!(scene.renew(2), Renewal::Unknown);
+    assert_eq!(scene.left_ms(2), None);
     scene.timers.requeue_expired([LeaseId(2), LeaseId(1)]);
     assert_eq!(
         scene.ending(),
@@ -132,7 +133,7 @@ fn remaining_time_is_noted() {
     scene.pass(49_999);
     assert_eq!(scene.timers.take_checkpoints(9, scene.now), []);
     let mut noted = Vec::new();
-    while scene.left_ms(1).is_some() {
+    while scene.ending().is_empty() {
         scene.pass(1);
         let notes = scene.timers.take_checkpoints(9, scene.now);
         if !notes.is_empty() {
