@@ -95,6 +95,18 @@ impl PurgeGuards {
         requested.is_some_and(|(upto, since)| last < upto && since.elapsed() >= PURGE_DELAY_MAX)
     }
 
+    /// Runs `work` for a follower that has the log up to `last`. Cancels it and returns `None` when a purge overtakes it.
+    pub async fn unless_overtaken<T>(&self, last: LogIndex, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match tokio::time::timeout(PURGE_DELAY_MAX, &mut work).await {
+                Ok(output) => return Some(output),
+                Err(_) if self.is_overtaken(last) => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
     fn table(&self) -> MutexGuard<'_, GuardTable> {
         self.0.lock().expect("no panic while the guards are locked")
     }

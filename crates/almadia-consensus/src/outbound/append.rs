@@ -36,7 +36,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>;
 
-type SharedState = (Announcements, Arc<PeerMetrics>, Arc<Liveness>, PurgeGuards);
+const OVERTAKEN: &str = "the peer has fallen behind the retained log";
+
+/// What a session shares with the rest of the member.
+struct SharedState {
+    announced: Announcements,
+    peer_metrics: Arc<PeerMetrics>,
+    liveness: Arc<Liveness>,
+    purge_guards: PurgeGuards,
+}
 
 struct AppendSession<'s, S> {
     idle_pipe: &'s mut Option<Pipe>,
@@ -56,10 +64,7 @@ struct AppendSession<'s, S> {
     deadline: Instant,
     peer: MemberId,
     term: Term,
-    liveness: Arc<Liveness>,
-    announced: Announcements,
-    peer_metrics: Arc<PeerMetrics>,
-    purge_guards: PurgeGuards,
+    shared: SharedState,
 }
 
 /// Opens the pipe if need be and starts the stream.
@@ -76,15 +81,23 @@ where
     let reusable = client.append.take().filter(|pipe| !pipe.send.is_closed());
     let pipe = match reusable {
         Some(pipe) => pipe,
-        None => client.dial(Lane::Append).await?,
+        None => {
+            // A paused peer accepts the connection and never completes the handshake.
+            let (last, dial) = (
+                to_position(first.prev_log_id.as_ref()).0,
+                client.dial(Lane::Append),
+            );
+            let dialed = client.state.purge_guards.unless_overtaken(last, dial).await;
+            dialed.ok_or_else(|| network_error(OVERTAKEN))??
+        }
     };
     let requests = &client.requests;
-    let shared = (
-        client.announced.clone(),
-        requests.peer_metrics.clone(),
-        requests.liveness.clone(),
-        client.state.purge_guards.clone(),
-    );
+    let shared = SharedState {
+        announced: client.announced.clone(),
+        peer_metrics: requests.peer_metrics.clone(),
+        liveness: requests.liveness.clone(),
+        purge_guards: client.state.purge_guards.clone(),
+    };
     let peer = (MemberId(requests.target), pipe);
     let session = AppendSession::begin(&mut client.append, peer, (first, input), shared);
     Ok(futures_util::stream::unfold(Some(session), next).boxed())
@@ -98,7 +111,7 @@ where
         idle_pipe: &'s mut Option<Pipe>,
         (peer, pipe): (MemberId, Pipe),
         (first, input): (AppendEntriesRequest<Types>, S),
-        (announced, peer_metrics, liveness, purge_guards): SharedState,
+        shared: SharedState,
     ) -> Self {
         let mut session = Self {
             idle_pipe,
@@ -113,10 +126,7 @@ where
             deadline: Instant::now(),
             peer,
             term: Term(first.vote.leader_id.term),
-            liveness,
-            announced,
-            peer_metrics,
-            purge_guards,
+            shared,
         };
         session.on_batch(first);
         session
@@ -132,7 +142,8 @@ where
     }
 
     fn send(&mut self, batch: &AppendEntriesRequest<Types>) {
-        self.announced
+        self.shared
+            .announced
             .record_commit(to_position(batch.leader_commit.as_ref()).0);
         if self.in_flight.is_empty() {
             self.deadline = Instant::now() + RESPONSE_TIMEOUT;
@@ -154,7 +165,7 @@ where
                 return None;
             }
             if self.delays_purge() {
-                return Some(Err(network_error("the peer has fallen behind the retained log")));
+                return Some(Err(network_error(OVERTAKEN)));
             }
             let due = self.delayed.as_ref().map(|(_, until)| *until);
             tokio::select! {
@@ -196,13 +207,14 @@ where
     /// openraft also sends a commit index in a short stream of its own, at a position that may be long purged. Such a
     /// stream delays a purge only if it hangs, because the next stream waits for it.
     fn delays_purge(&self) -> bool {
-        let is_overtaken = |(_, last): &(usize, LogIndex)| self.purge_guards.is_overtaken(*last);
+        let is_overtaken = |(_, last): &(usize, LogIndex)| self.shared.purge_guards.is_overtaken(*last);
         self.in_flight.front().is_some_and(is_overtaken) && self.started_at.elapsed() >= PURGE_DELAY_MAX
     }
 
     /// Whether the peer responds to heartbeats and has unsynced writes. A new stream would only wait for the same disk.
     fn is_peer_syncing(&self) -> bool {
-        let last = self.liveness.contacts.heartbeat(self.peer.0, self.liveness.lease);
+        let liveness = &self.shared.liveness;
+        let last = liveness.contacts.heartbeat(self.peer.0, liveness.lease);
         last.and_then(|response| response.health)
             .is_some_and(|health| health.is_syncing)
     }
@@ -241,7 +253,7 @@ where
         *session.idle_pipe = Some(session.pipe);
         return None;
     };
-    let rollbacks = &session.liveness.rollbacks;
+    let rollbacks = &session.shared.liveness.rollbacks;
     match &response {
         Ok(Ok(last)) => {
             rollbacks.record_acknowledged(session.peer, session.term, *last);
@@ -250,7 +262,7 @@ where
             rollbacks.record_conflict(session.peer, session.term, *at)
         }
         Ok(Err(StreamAppendError::HigherVote(_))) => {}
-        Err(_) => session.peer_metrics.failures.inc(),
+        Err(_) => session.shared.peer_metrics.failures.inc(),
     }
     let continues = matches!(response, Ok(Ok(_)));
     Some((response, continues.then_some(session)))

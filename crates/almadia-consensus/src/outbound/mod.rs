@@ -263,20 +263,19 @@ impl NetSnapshot<Types> for PeerClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let (peer, liveness) = (self.requests.target, &self.requests.liveness);
-        let health = liveness
-            .contacts
-            .heartbeat(peer, liveness.lease)
-            .and_then(|response| response.health);
+        let heartbeat = liveness.contacts.heartbeat(peer, liveness.lease);
+        let health = heartbeat.and_then(|response| response.health);
         // The peer could not install a snapshot, and each attempt costs the leader a checkpoint.
         if health.is_some_and(|health| health.is_stalled && health.is_syncing) {
             return Err(network_error("the peer's disk is stalled or full").into());
         }
         // The snapshot that is sent may be newer, but openraft resumes replication after this index.
-        let guard = self
-            .state
-            .purge_guards
-            .hold(to_position(snapshot.meta.last_log_id.as_ref()).0);
+        let index = to_position(snapshot.meta.last_log_id.as_ref()).0;
+        let hold = || self.state.purge_guards.hold(index);
+        // A silent peer holds no log while the dial waits for its timeout.
+        let guard = heartbeat.map(|_| hold());
         let pipe = self.dial(Lane::Snapshot).await?;
+        let guard = guard.unwrap_or_else(hold);
         let started_at = Instant::now();
         let sent = tokio::select! {
             biased;

@@ -5,7 +5,7 @@
 
 use crate::keeper::{KeeperHandle, NewestView};
 use crate::network::Pipe;
-use crate::purge_guard::{PURGE_DELAY_MAX, PurgeGuards};
+use crate::purge_guard::PurgeGuards;
 use crate::raft::{RaftVote, Types};
 use crate::wire::snapshot::{Chunk, FrameKind, Receipt, ReceiptKind, SnapshotFrame, SnapshotHeader, decode};
 use almadia_store::disk::SnapshotSource;
@@ -153,16 +153,10 @@ async fn transfer(
     let index = source.applied().0;
     // The files may hold deleted data, so a slow receiver keeps them no longer than it keeps the log. The next transfer
     // resumes with the files that the two snapshots share.
-    let overtaken = async {
-        while !state.purge_guards.is_overtaken(index) {
-            tokio::time::sleep(PURGE_DELAY_MAX).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        sent = send_files(&mut pipe, vote, state, source, sent_bytes) => sent?,
-        () = overtaken => return Err(failure("the log after the snapshot was purged during the transfer")),
-    }
+    let sending = send_files(&mut pipe, vote, state, source, sent_bytes);
+    let sent = state.purge_guards.unless_overtaken(index, sending).await;
+    sent.ok_or_else(|| failure("the log after the snapshot was purged during the transfer"))??;
+    // This wait holds no file. With a deadline, an installation that takes longer would be repeated forever.
     match receive_receipt(&mut pipe).await?.kind {
         Some(ReceiptKind::Done(seen)) => Ok(SnapshotResponse::new(seen.into())),
         other => Err(failure(format!(

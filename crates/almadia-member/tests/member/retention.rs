@@ -4,9 +4,7 @@ use crate::catching_up::{VALUE_BYTES, noise};
 use crate::world::{SyncTime, Tasks, World, drop_log, get};
 use almadia_command::{Compact, DeleteRange, Kind, Put};
 use almadia_consensus::Lane;
-
 use almadia_member::Member;
-
 use bytes::Bytes;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -38,6 +36,7 @@ enum Sickness {
     HungDisk,
     SlowDisk,
     SlowSnapshot,
+    Paused,
 }
 
 /// No put fails while five times the volume is written, and the follower catches up afterwards.
@@ -59,6 +58,7 @@ async fn outlasts(sickness: Sickness) {
         Sickness::FullDisk => world.disk(sick).set_capacity(0),
         Sickness::HungDisk => sync_time.set(Duration::from_secs(3600)),
         Sickness::SlowDisk => sync_time.set(Duration::from_secs(4)),
+        Sickness::Paused => world.silence(sick, true),
         Sickness::SlowSnapshot => {
             world.isolate(sick, true);
             drop_log(&leader).await;
@@ -74,6 +74,7 @@ async fn outlasts(sickness: Sickness) {
     }
     world.disk(sick).set_capacity(VOLUME_BYTES);
     sync_time.set(Duration::ZERO);
+    world.silence(sick, false);
     world.slow_down(Lane::Snapshot, Duration::ZERO);
     sleep(Duration::from_secs(25)).await;
     assert_eq!(
@@ -100,6 +101,11 @@ async fn puts_outlast_a_follower_with_a_slow_disk() {
 #[tokio::test(start_paused = true)]
 async fn puts_outlast_a_follower_with_a_slow_snapshot() {
     outlasts(Sickness::SlowSnapshot).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_outlast_a_paused_follower() {
+    outlasts(Sickness::Paused).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -42,12 +42,12 @@ fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<
 }
 
 fn shared() -> SharedState {
-    (
-        Announcements::default(),
-        Arc::default(),
-        Arc::new(Liveness::new(Settings::default())),
-        PurgeGuards::default(),
-    )
+    SharedState {
+        announced: Announcements::default(),
+        peer_metrics: Arc::default(),
+        liveness: Arc::new(Liveness::new(Settings::default())),
+        purge_guards: PurgeGuards::default(),
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,7 +69,7 @@ async fn unanswered_batches_are_bounded_in_bytes() {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_reports_pending_syncs_is_not_given_up() {
     let (mut idle_pipe, (pipe, _peer), shared) = (None, Pipe::pair(), shared());
-    let liveness = shared.2.clone();
+    let liveness = shared.liveness.clone();
     let session = AppendSession::begin(
         &mut idle_pipe,
         (PEER, pipe),
@@ -172,7 +172,7 @@ async fn a_silent_peer_is_given_up() {
 async fn a_stream_that_delays_a_purge_ends_even_without_entries() {
     for (count, purged, ends) in [(2, 9, true), (0, 9, true), (2, 8, false)] {
         let (mut idle_pipe, (pipe, _peer), shared) = (None, Pipe::pair(), shared());
-        shared.3.request_purge(LogIndex(purged), LogIndex(0));
+        shared.purge_guards.request_purge(LogIndex(purged), LogIndex(0));
         let session = AppendSession::begin(
             &mut idle_pipe,
             (PEER, pipe),

@@ -360,6 +360,17 @@ impl World {
         self.crash(id).await;
     }
 
+    /// Isolates a member so that a dial to it hangs, as to a paused process, or ends that.
+    pub fn silence(&self, id: MemberId, is_silent: bool) {
+        self.isolate(id, is_silent);
+        let vanished = &mut self.links.lock().unwrap().vanished;
+        if is_silent {
+            vanished.insert(id);
+        } else {
+            vanished.remove(&id);
+        }
+    }
+
     /// Sets the round trip between members; call it before they start.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.links.lock().unwrap().round_trip = round_trip;
