@@ -6,6 +6,7 @@ use almadia_etcd::RootPassword;
 use almadia_member::Member;
 
 const FLAG: &str = "--root-password-file";
+const FLAG_VARIABLE: &str = "ALMADIA_ROOT_PASSWORD_FILE";
 const FILE_VARIABLE: &str = "ETCD_ROOT_PASSWORD_FILE";
 
 /// They are not in the table of settings, whose values may be printed. The first one wins, as in Bitnami's image.
@@ -34,6 +35,14 @@ impl RootSetting {
         let flag = values.text("root-password-file").map(|path| (FLAG, path));
         let mut given = flag.into_iter().chain(variables);
         let Some((source, text)) = given.next() else {
+            // A script or template with an undefined value sets the variable to the empty string.
+            let is_empty_password = |(key, text): &&(String, String)| {
+                text.is_empty() && (key == FLAG_VARIABLE || VARIABLES.contains(&key.as_str()))
+            };
+            let empty = environment.iter().filter(is_empty_password);
+            warnings.extend(
+                empty.map(|(key, _)| format!("{key} is empty, so it does NOT enable authentication")),
+            );
             return Ok(None);
         };
         warnings.extend(given.map(|(other, _)| format!("ignoring {other} because {source} is set")));

@@ -167,6 +167,17 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_root_password_causes_a_warning() {
+        for key in [
+            "ETCD_ROOT_PASSWORD",
+            "ETCD_ROOT_PASSWORD_FILE",
+            "ALMADIA_ROOT_PASSWORD_FILE",
+        ] {
+            assert!(warnings(key, "").unwrap().contains(&format!("{key} is empty")));
+        }
+    }
+
+    #[test]
     fn a_read_replica_has_both_prefixes() {
         for key in ["ALMADIA_READ_REPLICA", "ETCD_READ_REPLICA"] {
             let environment = [(key.to_owned(), "true".to_owned())];
