@@ -37,12 +37,12 @@ const EXTENSIBLE: [&str; 2] = [
 const EXTENSIBLE_FILES: [&str; 2] = ["almadia/history.proto", "almadia/usage.proto"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Read at run time: after the repository has moved, the build must not read the files at the old place.
-    let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
+    // Relative to the package, where Cargo runs this script. With an absolute path, a moved checkout compiles again.
+    let root = Path::new("../../proto");
     for file in FILES {
         println!("cargo:rerun-if-changed={}", root.join(file).display());
     }
-    let descriptors = protox::compile(FILES, [&root])?;
+    let descriptors = protox::compile(FILES, [root])?;
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
     let described: String = pool.files().map(|file| describe(&file)).collect();
     let out = std::env::var("OUT_DIR")?;
