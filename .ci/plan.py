@@ -1,14 +1,17 @@
 """Reads the table of stages and decides their order. Runs nothing but git."""
 
 import dataclasses
+import functools
 import hashlib
 import subprocess
 import sys
-from pathlib import Path
+
+from history import Turn
 
 # A line of the tier `background` starts a build at the lowest priority, which a later stage repeats and so waits for.
 TIERS = ("always", "background", "changed", "full")
-LAST_FULL_RUN = Path(".ci/last-full-run")
+# Every stage of the tier `changed` gets its turn within this many runs.
+ROTATION_RUNS = 5
 
 
 @dataclasses.dataclass(frozen=True)
@@ -20,6 +23,8 @@ class Stage:
     command: str
     # Why this run includes the stage.
     reason: str = ""
+    # Whether the run reserves time for this stage of the rotation.
+    is_due: bool = False
 
     @property
     def is_optional(self) -> bool:
@@ -50,9 +55,9 @@ def git(*arguments: str) -> str | None:
     return done.stdout.strip()
 
 
-def changed_paths() -> list[str] | None:
-    """Returns the files changed since the last full run, committed or not; None if this clone lacks that commit."""
-    base = LAST_FULL_RUN.read_text().strip() if LAST_FULL_RUN.exists() else ""
+@functools.cache
+def changed_paths(base: str) -> list[str] | None:
+    """Returns the files changed since a commit, committed or not; None if this clone lacks that commit."""
     tracked = git("diff", "--name-only", "--no-renames", base, "--") if base else None
     if tracked is None:
         return None
@@ -73,16 +78,25 @@ def select_all(stages: list[Stage]) -> list[Stage]:
     return [dataclasses.replace(stage, reason="full") for stage in stages]
 
 
-def select_by_tier(stages: list[Stage], commit: str, changed: list[str] | None) -> list[Stage]:
-    """Returns the tier `always`, then the stages whose paths changed, then the rest of the tier `changed`.
+def select_by_tier(stages: list[Stage], commit: str, turns: dict[str, Turn]) -> list[Stage]:
+    """Returns the tier `always`, then the stages whose paths changed since their last turn, then the other rotating ones.
 
-    The commit hash shuffles the last two groups, so that different commits try different stages when not all fit.
+    In both groups the longest wait goes first, and the commit hash breaks ties. The share of the rotation that has
+    waited longest is due, so that paths that change in every commit do not starve it.
     """
-    shuffled = sorted((stage for stage in stages if stage.tier == "changed"), key=lambda s: digest(commit + s.name))
-    touched = [stage for stage in shuffled if changed is None or any(path.startswith(stage.paths) for path in changed)]
-    groups = {
-        "always": [stage for stage in stages if stage.tier in ("always", "background")],
-        "paths": touched,
-        "rotation": [stage for stage in shuffled if stage not in touched],
-    }
-    return [dataclasses.replace(stage, reason=reason) for reason, group in groups.items() for stage in group]
+    rotating = [stage for stage in stages if stage.tier == "changed"]
+    rotating.sort(key=lambda stage: (turns.get(stage.name, Turn()).time, digest(commit + stage.name)))
+    unreserved = sum(stage.seconds for stage in rotating) / ROTATION_RUNS
+    planned: list[Stage] = []
+    for stage in rotating:
+        changed = changed_paths(turns.get(stage.name, Turn()).commit)
+        is_touched = changed is None or any(path.startswith(stage.paths) for path in changed)
+        planned.append(dataclasses.replace(stage, reason="paths" if is_touched else "rotation", is_due=unreserved > 0))
+        unreserved -= stage.seconds
+    fixed = [dataclasses.replace(stage, reason="always") for stage in stages if stage.tier in ("always", "background")]
+    return fixed + sorted(planned, key=lambda stage: stage.reason != "paths")
+
+
+def reserved_after(stage: Stage, stages: list[Stage]) -> int:
+    """Returns the seconds that a stage must leave for the due stages after it."""
+    return 0 if stage.is_due else sum(later.seconds for later in stages[stages.index(stage) :] if later.is_due)

@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import dataclasses
+import math
 import os
 import re
 import shutil
@@ -13,13 +14,18 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import history
 import plan
 from plan import Stage
 
 SKIPPED, RETRYABLE = 3, 75
 ATTEMPTS_MAX = 3
-# Leaves two of the 50 minutes for stopping the last stage.
-BUDGET_SECONDS = 48 * 60
+# Leaves two of the 75 minutes for stopping the last stage.
+BUDGET_SECONDS = 73 * 60
+# The tier `always` may exceed the budget. It fails at this time, so that the run reports before a limit of 90 minutes.
+DEADLINE_SECONDS = 88 * 60
+# The part of the budget that the tier `always` should leave to the rotation.
+ROTATION_SECONDS = 20 * 60
 # A stage is hung after this multiple of its expected time, plus --slack.
 LIMIT_FACTOR = 4
 # Between SIGTERM and SIGKILL, for a script to remove its containers and processes.
@@ -36,6 +42,7 @@ class Report:
     skipped: list[str] = dataclasses.field(default_factory=list)
     out_of_time: list[str] = dataclasses.field(default_factory=list)
     not_reached: list[str] = dataclasses.field(default_factory=list)
+    warnings: list[str] = dataclasses.field(default_factory=list)
 
     def note_output(self, stage: Stage, output: str) -> None:
         """Records what a stage says that it skipped or retried by itself."""
@@ -48,6 +55,7 @@ class Report:
     def last_line(self, seconds: float) -> str:
         groups = {
             "failed": self.failed,
+            "WARNING": self.warnings,
             "retried": self.retried or ["none"],
             "skipped": self.skipped or ["none"],
             "did not fit": self.out_of_time or ["none"],
@@ -86,8 +94,8 @@ def group_is_running(group: int) -> bool:
 
 
 class Runner:
-    def __init__(self, options: argparse.Namespace, logs: Path) -> None:
-        self.options, self.logs = options, logs
+    def __init__(self, options: argparse.Namespace, logs: Path, commit: str, stages: list[Stage]) -> None:
+        self.options, self.logs, self.commit, self.stages = options, logs, commit, stages
         self.report = Report()
         self.started_at = time.monotonic()
         self.estimated_seconds = self.measured_seconds = 0.0
@@ -95,15 +103,21 @@ class Runner:
     def elapsed(self) -> float:
         return time.monotonic() - self.started_at
 
-    def expected_seconds(self, stage: Stage) -> float:
+    def scaled(self, seconds: float) -> float:
         """Scales an estimate by how much slower than estimated the run has been so far."""
         slowdown = self.measured_seconds / self.estimated_seconds if self.estimated_seconds else 1
-        return stage.seconds * min(max(slowdown, 1), 3)
+        return seconds * min(max(slowdown, 1), 3)
+
+    def remaining_seconds(self, stage: Stage) -> float:
+        """Returns how much of the run's time a stage may use."""
+        if stage.is_optional:
+            return float(self.options.budget - self.elapsed() - self.scaled(plan.reserved_after(stage, self.stages)))
+        return float(self.options.deadline - self.elapsed()) if stage.reason == "always" else math.inf
 
     def limit_seconds(self, stage: Stage) -> float:
         # FULL=1 runs longer forms of the tests, and a named stage may have to build what it needs.
         factor = LIMIT_FACTOR * (4 if stage.reason in ("full", "named") else 1)
-        return float(factor * self.expected_seconds(stage) + self.options.slack)
+        return float(factor * self.scaled(stage.seconds) + self.options.slack)
 
     def shell(self, command: str) -> list[str]:
         prelude = f"source {self.options.prelude}\n" if self.options.prelude else ""
@@ -127,7 +141,7 @@ class Runner:
         """Runs a stage until it has a result, records that, and returns it in words."""
         for attempt in range(1, ATTEMPTS_MAX + 1):
             limit, started_at = self.limit_seconds(stage), time.monotonic()
-            remaining = self.options.budget - self.elapsed() if stage.is_optional else limit
+            remaining = self.remaining_seconds(stage)
             code, output = self.execute(stage, attempt, min(limit, remaining))
             seconds = time.monotonic() - started_at
             is_broken = NEVER_RETRIED.search(output)
@@ -136,13 +150,15 @@ class Runner:
                 self.measured_seconds += seconds
                 self.report.note_output(stage, output)
                 self.report.passed.append(f"{stage.name} {seconds:.0f}s")
+                history.record(stage.name, self.commit, "passed")
                 return f"ok ({seconds:.0f} s)"
             # 3 is also the exit code of `almadia` for an unreachable cluster, which `set -e` passes on.
             if code == SKIPPED and not is_broken and "SKIPPED" in "".join(output.splitlines()[-3:]):
                 self.report.skipped.append(stage.name)
+                history.record(stage.name, self.commit, "skipped")
                 return "skipped"
-            if code is None and remaining < limit and not is_broken:
-                self.report.out_of_time.append(f"{stage.name} (stopped after {seconds:.0f}s)")
+            if code is None and remaining < limit and stage.is_optional and not is_broken:
+                self.postpone(stage, f" (stopped after {seconds:.0f}s)")
                 return "stopped, because the run's time is up"
             if code != RETRYABLE or is_broken or attempt == ATTEMPTS_MAX:
                 break
@@ -152,15 +168,27 @@ class Runner:
         self.report.failed.append(f"{stage.name} ({cause}, attempt {attempt})")
         return f"FAILED ({cause})"
 
-    def run(self, stages: list[Stage], background: contextlib.ExitStack) -> None:
-        for stage in stages:
+    def warn(self, text: str) -> None:
+        self.report.warnings.append(text)
+        print(f"=== WARNING: {text}", flush=True)
+
+    def postpone(self, stage: Stage, detail: str = "") -> None:
+        self.report.out_of_time.append(stage.name + detail)
+        if stage.is_due:
+            self.warn(f"{stage.name} missed its turn")
+
+    def run(self, background: contextlib.ExitStack) -> None:
+        first_rotating = next((stage for stage in self.stages if stage.is_optional), None)
+        for stage in self.stages:
+            if stage is first_rotating and (left := self.options.budget - self.elapsed()) < ROTATION_SECONDS:
+                self.warn(f"the rotation got {max(left, 0):.0f} s instead of {ROTATION_SECONDS} s")
             if self.report.failed and not self.options.keep_going:
                 self.report.not_reached.append(stage.name)
             elif stage.tier == "background" and stage.reason != "named":
                 command = ["nice", "-n", "19", *self.shell(stage.command)]
                 background.enter_context(process_group(command, self.logs / f"{stage.name}.log"))
-            elif stage.is_optional and self.elapsed() + self.expected_seconds(stage) > self.options.budget:
-                self.report.out_of_time.append(stage.name)
+            elif stage.is_optional and self.scaled(stage.seconds) > self.remaining_seconds(stage):
+                self.postpone(stage)
             else:
                 print(f"=== {stage.name} [{stage.reason}, at {self.elapsed():.0f} s]: {stage.command}", flush=True)
                 try:
@@ -173,9 +201,10 @@ class Runner:
 def print_plan(stages: list[Stage], budget: float) -> None:
     total = 0
     for stage in stages:
-        fits = not stage.is_optional or total + stage.seconds <= budget
+        fits = not stage.is_optional or total + stage.seconds + plan.reserved_after(stage, stages) <= budget
         total += stage.seconds if fits else 0
-        print(f"{stage.name:<24} {stage.reason:<9} {stage.seconds:>6} s  {stage.command if fits else '(does not fit)'}")
+        reason = stage.reason + (", due" if stage.is_due else "")
+        print(f"{stage.name:<26} {reason:<13} {stage.seconds:>6} s  {stage.command if fits else '(does not fit)'}")
     print(f"ci: an estimated {total} s")
 
 
@@ -185,6 +214,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--plan", action="store_true", help="print the stages in order, and run nothing")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
     parser.add_argument("--budget", type=float, default=BUDGET_SECONDS, metavar="SECONDS", help="default: %(default)s")
+    parser.add_argument("--deadline", type=float, default=DEADLINE_SECONDS, metavar="SECONDS", help="of the tier `always`")
+    parser.add_argument("--save-history", action="store_true", help=f"update {history.COMMITTED}, and run nothing")
     parser.add_argument("--slack", type=float, default=300, metavar="SECONDS", help="added to each stage's time limit")
     # .ci/run sets these.
     parser.add_argument("--table", type=Path, required=True, help=argparse.SUPPRESS)
@@ -192,24 +223,27 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_intermixed_args()
 
 
-def select_stages(options: argparse.Namespace, commit: str, is_full: bool) -> list[Stage]:
-    table = plan.parse_table(options.table.read_text())
+def select_stages(options: argparse.Namespace, table: list[Stage], commit: str) -> list[Stage]:
     if options.names:
         return plan.select_named(table, options.names)
-    if is_full:
+    if os.environ.get("FULL") == "1":
         return plan.select_all(table)
-    changed = plan.changed_paths()
-    if changed is None:
-        print(f"ci: this clone lacks the commit in {plan.LAST_FULL_RUN}, so every path counts as changed")
-    return plan.select_by_tier(table, commit, changed)
+    if not history.LOCAL.exists():
+        print(f"ci: this machine has no record of earlier runs; the rotation continues from {history.COMMITTED}")
+    return plan.select_by_tier(table, commit, history.load())
 
 
 def main() -> int:
-    options, is_full = parse_options(), os.environ.get("FULL") == "1"
-    commit = plan.git("rev-parse", "HEAD")
-    seed = os.environ.setdefault("CI_SEED", str(plan.digest(commit or "")))
-    print(f"ci: commit {commit or 'unknown'}, CI_SEED={seed}")
-    stages = select_stages(options, commit or "", is_full)
+    options = parse_options()
+    table = plan.parse_table(options.table.read_text())
+    if options.save_history:
+        history.save([stage.name for stage in table if stage.tier in ("changed", "full")])
+        print(f"ci: updated {history.COMMITTED}; commit that file")
+        return 0
+    commit = plan.git("rev-parse", "HEAD") or "unknown"
+    seed = os.environ.setdefault("CI_SEED", str(plan.digest(commit)))
+    print(f"ci: commit {commit}, CI_SEED={seed}")
+    stages = select_stages(options, table, commit)
     if options.plan:
         print_plan(stages, options.budget)
         return 0
@@ -223,12 +257,9 @@ def main() -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
 
-    runner = Runner(options, artefacts / "logs")
+    runner = Runner(options, artefacts / "logs", commit, stages)
     with contextlib.ExitStack() as background:
-        runner.run(stages, background)
-    if is_full and not options.names and not runner.report.failed and plan.git("status", "--porcelain") == "":
-        plan.LAST_FULL_RUN.write_text(f"{commit}\n")
-        print(f"ci: recorded this commit in {plan.LAST_FULL_RUN}; commit that file")
+        runner.run(background)
     print(f"ci: logs and screenshots are in {artefacts}")
     print(runner.report.last_line(runner.elapsed()))
     return 1 if runner.report.failed else 0

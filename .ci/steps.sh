@@ -87,6 +87,9 @@ suite() { CARGO_TARGET_DIR=$tools/interop with_etcd "scripts/interop/$1.sh"; }
 # simulate COUNT OPTION...: seeds come in rounds of 20, so repeating every nineteenth covers all kinds.
 simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
 
+# more_seeds FIRST: the fixed seeds run in parts that fit into the rotation.
+more_seeds() { simulate 80 --from "$1" --at-least-hours 7 --at-least-operations 340000 --at-least-at-once 5 --every-fault; }
+
 # fuzz SECONDS, soak SECONDS: for each target. Without --workspace, Cargo would rebuild with other features.
 fuzz() {
     ALMADIA_FUZZ_SECONDS=$1 cargo test --workspace --test fuzz --test decoders -- --nocapture --test-threads=2

@@ -3,6 +3,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -23,9 +24,9 @@ class RunnerTest(unittest.TestCase):
     def setUp(self) -> None:
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (self.root / ".ci").mkdir()
-        (self.root / ".gitignore").write_text("ran\ntable\nartefacts\n")
+        (self.root / ".gitignore").write_text("ran\ntable\nartefacts\ncache\n")
         self.git("init")
-        self.record(self.commit())
+        self.commit()
 
     def git(self, *arguments: str) -> str:
         command = ["git", "-c", "user.name=test", "-c", "user.email=test@example.org", *arguments]
@@ -36,16 +37,15 @@ class RunnerTest(unittest.TestCase):
         self.git("commit", "--allow-empty", "--message=change")
         return self.git("rev-parse", "HEAD")
 
-    def record(self, commit: str) -> None:
-        (self.root / ".ci/last-full-run").write_text(commit)
-
     def run_ci(self, stages: list[str], *options: str, **env: str) -> tuple[int, list[str]]:
-        """Returns the exit code and the stages in the order of their attempts; sets `last_line`."""
+        """Returns the exit code and the stages in the order of their attempts; sets `output` and `last_line`."""
         (self.root / "table").write_text("\n".join(stages))
         (self.root / "ran").write_text("")
         command = [sys.executable, "-B", str(ROOT / ".ci/runner.py"), "--table=table", *options]
+        env["XDG_CACHE_HOME"] = str(self.root / "cache")
         done = subprocess.run(command, cwd=self.root, env=ENVIRONMENT | env, capture_output=True, text=True)
-        self.last_line = (done.stdout + done.stderr).splitlines()[-1]
+        self.output = done.stdout + done.stderr
+        self.last_line = self.output.splitlines()[-1]
         return done.returncode, (self.root / "ran").read_text().split()
 
     def test_only_75_is_retried(self) -> None:
@@ -89,21 +89,43 @@ class RunnerTest(unittest.TestCase):
         status = Path(f"/proc/{(self.root / 'pid').read_text().strip()}/status")
         self.assertTrue(not status.exists() or "zombie" in status.read_text())
 
-    def test_changed_paths_go_first_and_the_commit_rotates_the_rest(self) -> None:
-        stages = [stage(name, tier="changed", paths=f"{name}/") for name in "abcdefghijklmnop"]
+    def test_changed_paths_go_first_and_then_the_longest_wait(self) -> None:
+        stages = [stage(name, tier="changed", paths=f"{name}.rs") for name in "abcd"]
         stages += [stage("first"), stage("never", tier="full")]
-        (self.root / "f").mkdir()
-        (self.root / "f/file").touch()
-        _, order = self.run_ci(stages)
-        self.assertEqual((order[:2], len(order)), (["first", "f"], 17))
-        self.assertEqual(self.run_ci(stages)[1], order)
+        for name in "cadb":
+            self.run_ci(stages, name)
+        (self.root / "d.rs").touch()
         self.commit()
-        _, next_order = self.run_ci(stages)
-        self.assertEqual(next_order[:2], ["first", "f"])
-        self.assertNotEqual(next_order, order)
+        self.assertEqual(self.run_ci(stages), (0, ["first", *"dcab"]))
+        self.assertNotIn("WARNING", self.last_line)
+        self.run_ci(stages, "d")
+        self.assertEqual(self.run_ci(stages), (0, ["first", *"cabd"]))
+
+    def test_every_stage_gets_its_turn_although_other_paths_keep_changing(self) -> None:
+        stages = [stage(name, tier="changed", paths="busy" if name < "e" else "quiet") for name in "abcdefghij"]
+        self.run_ci(stages)
+        (self.root / "busy").touch()
+        turns = []
+        for _ in range(7):
+            self.run_ci(stages, "--plan", "--budget=300")
+            turns.append(re.findall(r"echo (\w) >>ran", self.output))
+            self.assertEqual(len(self.run_ci(stages, *turns[-1])[1]), 3)
+            self.assertLess(turns[-1][0], "e")
+        for first in range(3):
+            self.assertEqual(set().union(*turns[first : first + 5]), set("abcdefghij"))
+
+    def test_a_changed_stage_leaves_time_for_a_due_one(self) -> None:
+        stages = [stage(name, tier="changed", paths=f"{name}.rs") for name in "ab"]
+        self.run_ci(stages, "a", "b")
+        (self.root / "b.rs").touch()
+        self.assertEqual(self.run_ci(stages, "--budget=190"), (0, ["a"]))
+        self.assertEqual(self.run_ci(stages, "--budget=0"), (0, []))
+        self.assertIn("WARNING: the rotation got 0 s instead of 1200 s, b missed its turn;", self.last_line)
+
+    def test_the_deadline_fails_a_fixed_stage(self) -> None:
+        self.assertEqual(self.run_ci([stage("a", "sleep 1000"), stage("b")], "--deadline=3"), (1, ["a"]))
 
     def test_the_budget_limits_only_optional_stages(self) -> None:
-        self.record("0" * 40)
         stages = [stage("a", seconds=900), stage("b", tier="changed", seconds=900), stage("c", tier="changed")]
         self.assertEqual(self.run_ci(stages, "--budget=500"), (0, ["a", "c"]))
         self.assertIn("did not fit: b;", self.last_line)
@@ -116,13 +138,16 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(self.run_ci([stage("a", "sleep 1000", tier="changed", seconds=1)], "--budget=3"), (0, ["a"]))
         self.assertIn("did not fit: a (stopped", self.last_line)
 
-    def test_a_full_run_has_every_stage_and_is_recorded(self) -> None:
+    def test_a_full_run_has_every_stage(self) -> None:
         stages = [stage("a"), stage("b", tier="changed"), stage("c", tier="full")]
-        head = self.commit()
-        self.assertEqual(self.run_ci([*stages, stage("d", "false")], FULL="1")[0], 1)
-        self.assertNotEqual((self.root / ".ci/last-full-run").read_text(), head)
-        self.assertEqual(self.run_ci(stages, "--budget=0", FULL="1"), (0, ["a", "b", "c"]))
-        self.assertEqual((self.root / ".ci/last-full-run").read_text(), head)
+        self.assertEqual(self.run_ci(stages, "--budget=0", "--deadline=0", FULL="1"), (0, ["a", "b", "c"]))
+
+    def test_a_new_machine_continues_from_the_saved_history_which_omits_failures(self) -> None:
+        stages = [stage(name, tier="changed") for name in "abcd"] + [stage("e", "false", tier="changed")]
+        self.run_ci(stages, FULL="1")
+        self.assertEqual(self.run_ci(stages, "--save-history"), (0, []))
+        shutil.rmtree(self.root / "cache")
+        self.assertEqual(self.run_ci(stages, "--keep-going"), (1, [*"eabcd"]))
 
     def test_a_background_command_runs_beside_later_stages_and_ends_with_the_run(self) -> None:
         stages = [
