@@ -150,12 +150,12 @@ class Runner:
                 self.measured_seconds += seconds
                 self.report.note_output(stage, output)
                 self.report.passed.append(f"{stage.name} {seconds:.0f}s")
-                history.record(stage.name, self.commit, "passed")
+                self.record(stage, "passed")
                 return f"ok ({seconds:.0f} s)"
             # 3 is also the exit code of `almadia` for an unreachable cluster, which `set -e` passes on.
             if code == SKIPPED and not is_broken and "SKIPPED" in "".join(output.splitlines()[-3:]):
                 self.report.skipped.append(stage.name)
-                history.record(stage.name, self.commit, "skipped")
+                self.record(stage, "skipped")
                 return "skipped"
             if code is None and remaining < limit and stage.is_optional and not is_broken:
                 self.postpone(stage, f" (stopped after {seconds:.0f}s)")
@@ -167,6 +167,10 @@ class Runner:
         cause = f"stopped after {seconds:.0f} s" if code is None else f"exit code {code}"
         self.report.failed.append(f"{stage.name} ({cause}, attempt {attempt})")
         return f"FAILED ({cause})"
+
+    def record(self, stage: Stage, result: str) -> None:
+        if stage.tier != "always":
+            history.record(stage.name, self.commit, result)
 
     def warn(self, text: str) -> None:
         self.report.warnings.append(text)
@@ -237,7 +241,7 @@ def main() -> int:
     options = parse_options()
     table = plan.parse_table(options.table.read_text())
     if options.save_history:
-        history.save([stage.name for stage in table if stage.tier in ("changed", "full")])
+        history.save([stage.name for stage in table])
         print(f"ci: updated {history.COMMITTED}; commit that file")
         return 0
     commit = plan.git("rev-parse", "HEAD") or "unknown"
