@@ -32,13 +32,13 @@ impl Committed {
         if until < *checked {
             return Err(format!("committed went from {checked} back to {until}"));
         }
-        // Between the installation of a snapshot and the purge, the log may still end in entries that were never committed.
-        let applied = glimpse.view.applied().0.0;
-        let is_superseded = log.bounds().is_some_and(|(_, last)| last < applied);
+        // While a snapshot is installed, the commit index is the snapshot's. The shorter log that it replaces may end in
+        // entries that were never committed.
+        let is_superseded = log.bounds().is_some_and(|(_, last)| last < until);
         for index in *checked + 1..=until {
-            let here = log.term_at(index).filter(|_| !is_superseded);
+            let here = log.term_at(index);
             match (here, self.term_at(index)) {
-                (Some(here), Some(known)) if here != known => {
+                (Some(here), Some(known)) if here != known && !is_superseded => {
                     return Err(format!(
                         "entry {index} is committed with term {known} and, here, with term {here}"
                     ));
