@@ -1,0 +1,111 @@
+"""Follows docs/operating/backup.md."""
+
+import json
+import re
+import shutil
+
+from lab import Lab, expect, find, scenario
+from machine import stop
+from pages import Step
+
+
+@scenario
+def snapshot(lab: Lab) -> None:
+    old_id = lab.start()
+    lab.admin.run(lab["backup:save"])
+    saved = lab.data
+    lab.write()
+    for member in lab.members:
+        lab.admin.copy("backup.db", member)
+    retire_cluster(lab)
+    restore(lab, lab["backup:restore"], saved, old_id)
+
+
+@scenario
+def scheduled(lab: Lab) -> None:
+    a, b, c = lab.members
+    old_id = lab.start()
+    cron = lab["backup:cron"].replace("0 * * * * ", "")
+    a.run(cron)
+    lab.write()
+    a.run(lab["backup:max-rate"])
+    saved = lab.data
+    lab.write()
+    a.run(lab["backup:verify-series"])
+    for member in (b, c):
+        shutil.copytree(a.home / "backups/almadia", member.home / "backups/almadia")
+    retire_cluster(lab)
+    restore(lab, lab["backup:restore-newest"], saved, old_id)
+    # The entry has no --endpoints, so it depends on the flags of the restored member.
+    a.run(cron)
+
+
+@scenario
+def to_a_point(lab: Lab) -> None:
+    old_id = start_with_archive(lab, lab["backup:follow"])
+    saved, time = lab.data, last_write_time(lab)
+    lab.write()
+    stop_archive(lab)
+    lab.admin.run(lab["backup:list"])
+    lab.admin.run(lab["backup:verify-archive"])
+    retire_cluster(lab)
+    restore(lab, lab["backup:restore-to-time"].replace("2026-03-01T09:30:00Z", time), saved, old_id)
+
+
+@scenario
+def encrypted(lab: Lab) -> None:
+    a = lab.members[0]
+    public_key = find(r"age1\w+", a.run(lab["backup:keygen"]))
+    old_id = start_with_archive(lab, lab["backup:follow-encrypted"].replace("age1…", public_key))
+    stop_archive(lab)
+    find("is encrypted", lab.admin.run(lab["backup:verify-archive"], code=1))
+    for member in lab.members:
+        a.copy("identity.txt", member)
+    retire_cluster(lab)
+    restore(lab, lab["backup:restore-encrypted"], lab.data, old_id)
+
+
+def retire_cluster(lab: Lab) -> None:
+    """Performs step 2 of a restore."""
+    stop(*lab.members)
+    for member in lab.members:
+        member.run(lab["backup:move-away"])
+
+
+def restore(lab: Lab, step: Step, saved: dict[str, str], old_id: str) -> None:
+    """Performs steps 3 to 5 of a restore, which must give a new cluster with the data in `saved`."""
+    a, old_revision = lab.members[0], lab.revision
+    for member in lab.members:
+        member.run(member.own(step))
+    lab.data = saved
+    expect("the cluster ID is new", lab.start("backup:start") != old_id, True)
+    lab.admin.run(lab["backup:compare"])
+    a.run(lab["backup:health"])
+    # A client that resumes from a revision of the old cluster must be told to list the keys again.
+    find("compacted", a.run(f"almadia get /app/config --rev {old_revision}", code=1))
+
+
+def start_with_archive(lab: Lab, follow: Step) -> str:
+    """Starts a cluster and its backup job, writes changes that no snapshot contains, and returns the cluster ID."""
+    lab.start_s3()
+    cluster_id = lab.start()
+    lab.admin.start(follow)
+    wait_for_archive(lab)
+    lab.write()
+    return cluster_id
+
+
+def wait_for_archive(lab: Lab, timeline: int = 1) -> None:
+    interval = re.compile(rf"^{timeline} +\w+ +\d+ +{lab.revision} ", re.MULTILINE)
+    # The command fails until the job has stored its first object.
+    command = "sleep 0.3; almadia backup list s3://backups/prod || true"
+    lab.wait(f"revision {lab.revision} in timeline {timeline}", lambda: interval.search(lab.admin.run(command)))
+
+
+def stop_archive(lab: Lab) -> None:
+    wait_for_archive(lab)
+    stop(lab.admin)
+
+
+def last_write_time(lab: Lab) -> str:
+    return str(json.loads(lab.members[0].run(f"almadia history --from-revision {lab.revision} -o json"))["time"])

@@ -1,0 +1,78 @@
+"""Follows docs/operating/disaster-recovery.md."""
+
+from lab import Lab, expect, find, scenario
+from machine import stop
+from page_backup import restore, start_with_archive, stop_archive, wait_for_archive
+from pages import Step
+
+
+@scenario
+def force_new_cluster(lab: Lab) -> None:
+    old_id = lose_majority(lab)
+    recover(lab, lab["disaster-recovery:force"], old_id)
+
+
+@scenario
+def force_from_survivor(lab: Lab) -> None:
+    old_id = lose_majority(lab)
+    survivor = lab.wait_for_log(lab.members[1], r"no quorum.*last_term=\d+ last_index=\d+ survivor=(\S+)\s")[1]
+    recover(lab, lab["disaster-recovery:force-from"].replace("b@5c1f0e6d2a9b7733", survivor), old_id)
+
+
+@scenario
+def save_survivor(lab: Lab) -> None:
+    old_id = lose_majority(lab)
+    find("the snapshot may be incomplete", lab.admin.run(lab["disaster-recovery:save"]))
+    lab.members[1].lose_disk()
+    for member in lab.members:
+        lab.admin.copy("survivor.db", member, "backup.db")
+    restore(lab, lab["backup:restore"], lab.data, old_id)
+
+
+@scenario
+def from_continuous_backup(lab: Lab) -> None:
+    old_id = start_with_archive(lab, lab["backup:follow"])
+    saved, revision = lab.data, lab.revision
+    lab.write()
+    wait_for_archive(lab)
+    for member in lab.members:
+        member.lose_disk()
+    stop_archive(lab)
+    restore(lab, lab["disaster-recovery:restore-to-revision"].replace("91764", revision), saved, old_id)
+    lab.admin.start(lab["backup:follow"])
+    wait_for_archive(lab, timeline=2)
+    find(r"^1 ", lab.admin.run(lab["backup:list"]))
+    lab.admin.run(lab["backup:verify-archive"])
+
+
+def lose_majority(lab: Lab) -> str:
+    """Leaves only `b`, which has served every write, and returns the cluster ID."""
+    a, _, c = lab.members
+    cluster_id = lab.start()
+    a.lose_disk()
+    c.lose_disk()
+    return cluster_id
+
+
+def recover(lab: Lab, force: Step, old_id: str) -> None:
+    a, b, c = lab.members
+    stop(b)
+    b.start(force)
+    expect("the survivor's log", lab.wait_for_log(b, "forced a new cluster|has no quorum")[0], "forced a new cluster")
+    new_id = lab.check(b)
+    expect("the cluster ID is new", new_id != old_id, True)
+    lab.admin.run(lab["disaster-recovery:list"])
+
+    lab.admin.run(lab["disaster-recovery:add"])
+    a.start(lab["disaster-recovery:join"])
+    lab.check(a, b)
+    printed = lab.admin.run(c.own(lab["disaster-recovery:add"]).replace("add a", "add c"))
+    join, members = c.own(lab["disaster-recovery:join"]), r"--initial-cluster (\S+)"
+    c.start(join.replace(find(members, join.commands), find(members, printed)))
+    expect("cluster ID", lab.check(), new_id)
+
+    # The flag acts only once, so neither keeping nor removing it may split the cluster.
+    for step in (force, b.own(lab["install:three-members"])):
+        stop(b)
+        b.start(step)
+        expect("cluster ID after a restart", lab.check(), new_id)
