@@ -38,6 +38,8 @@ start_pacemaker() {
     done
     # The names of their shared memory files contain process IDs, which repeat between machines.
     mount -t tmpfs tmpfs /dev/shm
+    # The controller manager's pod mounts this directory, and the kubelet cannot create it in the read-only overlay.
+    mkdir -p "$dir/usr/libexec/kubernetes/kubelet-plugins/volume/exec"
     mount -t overlay overlay -o "lowerdir=$dir/usr:/usr" /usr
     install -d -o hacluster -g haclient /var/lib/pacemaker/{,cib,cores,pengine} /var/log/pacemaker
     mkdir -p /var/lib/corosync /run/resource-agents
