@@ -156,8 +156,11 @@ row_scale() {
     kubectl rollout status statefulset/almadia --timeout 90s >/dev/null
     kubectl scale statefulset almadia --replicas 3 >/dev/null
     wait_for 120 "three members again" members_are 3
+    # A member leaves the cluster before its pod is deleted, and `restarts` lists terminating pods too.
+    pods_deleted() { [ "$(restarts | wc -w)" = 3 ]; }
+    wait_for 120 "the deletion of two pods" pods_deleted
     end_writing
-    [ "$(restarts)" = "$before" ] || fail "a member was restarted"
+    [ "$(restarts)" = "$before" ] || fail "a member was restarted: the restart counts were $before and are $(restarts)"
 }
 
 # The pod and its claim are deleted: the same name comes back on an empty volume, and is let in unattended.
