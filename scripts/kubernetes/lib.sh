@@ -7,6 +7,7 @@ source scripts/lib/tools.sh
 source scripts/lib/debian.sh
 source scripts/lib/engine.sh
 source scripts/lib/images.sh
+source scripts/kubernetes/failure-logs.sh
 
 kubernetes_version=${KUBERNETES_RELEASE:-$(sed -n 's#^\tk8s.io/kubernetes v##p' scripts/kubernetes/programs/go.mod)}
 lab=alk-${work##*.}
@@ -311,6 +312,7 @@ clean_up() {
     local code=$? file number
     trap - EXIT INT TERM
     set +e
+    print_failure_logs "$code" "$work"
     stop_engine
     for file in "$work"/machine-*.pid; do stop_machine "$(basename "$file" .pid)"; done 2>/dev/null
     for file in "$work"/*.pid; do kill -9 "$(cat "$file")"; done 2>/dev/null

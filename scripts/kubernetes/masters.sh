@@ -75,7 +75,8 @@ if [ -n "$down" ]; then
     clean_up
 fi
 leave_running() {
-    local name
+    local code=$? name
+    print_failure_logs "$code" "$work" || true
     stop_engine
     for name in load prometheus; do stop "$name" 2>/dev/null || true; done
     echo "The cluster is still running: try $work/bin/kubectl get nodes. To remove it, run scripts/kubernetes/masters.sh --down"
