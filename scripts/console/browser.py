@@ -541,7 +541,7 @@ def listed(page):
 
 def the_resources(page):
     step("each member has health, memory, disk, CPU, uptime, version and alarms")
-    whole = lambda row: re.fullmatch(r"\S+ ok [\d.]+ MiB [\d.]+ .iB \d+ % [\d.]+ s \d+\.\d+\.\d+ none –", " ".join(row))
+    whole = lambda row: re.fullmatch(r"\S+ ok [\d.]+ MiB [\d.]+ .iB \d+ % [\d.]+ (s|min) \d+\.\d+\.\d+ none –", " ".join(row))
     wait("three whole rows", lambda: len(list(filter(whole, rows(page, "resources")))) == 3)
 
 
