@@ -12,7 +12,7 @@ row_any_order() {
     local number client_pod code=0
     run_pod deploy/kubernetes/client-pod.yaml almadia-client >"$work/client-pod" 2>&1 &
     client_pod=$!
-    wait_for 10 "the client pod" client_pod_runs
+    wait_for 60 "the client pod" client_pod_runs
     pod_start 2
     pod_start 0
     if almadia_at "0 2" --timeout 5s put early x >/dev/null 2>&1; then fail "two of three empty members have founded a cluster"; fi
