@@ -20,8 +20,9 @@ from lib.outcome import make_timeouts_retryable, retryable
 LOADS = ["put", "get", "serializable-get", "txn", "range", "list", "kube", "keepalive", "watch"]
 
 
-def almadia(*arguments, attempts=1):
-    for _ in range(attempts):
+def almadia(*command, flags_by_attempt=((),)):
+    for flags in flags_by_attempt:
+        arguments = [*command, *flags]
         done = subprocess.run([ALMADIA, *map(str, arguments)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         if not done.returncode:
             return
@@ -39,8 +40,9 @@ def only_stalled(report):
 
 
 def bench(*arguments):
-    """On a busy machine a stall of the disk may outlast so short a measurement, which then fails."""
-    almadia("bench", "--rounds=1", "--warm-up=1ms", "--duration=300ms", "--timeout=1m", *arguments, attempts=3)
+    """A measurement fails if no request completes in it, so a slow or busy machine needs a longer one."""
+    durations = [[f"--duration={duration}"] for duration in ["300ms", "2s", "6s"]]
+    almadia("bench", "--rounds=1", "--warm-up=1ms", "--timeout=1m", *arguments, flags_by_attempt=durations)
 
 
 def stop(member):
