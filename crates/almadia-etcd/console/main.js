@@ -19,6 +19,7 @@ const VIEWS = ["cluster", "keys", "requests", "usage", "learn"];
 const OPEN_TO_ALL = ["keys", "learn"];
 let views = VIEWS;
 let view = null;
+let isDrawScheduled = false;
 
 function open(name) {
   const next = views.includes(name) ? name : views[0];
@@ -56,6 +57,16 @@ function draw() {
   timeline.draw();
   resources.draw();
   charts.draw();
+}
+
+// Draws once for all updates that arrive together. A browser that drew each of them could fall further and further behind.
+function scheduleDraw() {
+  if (isDrawScheduled) return;
+  isDrawScheduled = true;
+  queueMicrotask(() => {
+    isDrawScheduled = false;
+    draw();
+  });
 }
 
 function tabs() {
@@ -127,7 +138,7 @@ keys.begin();
 usage.begin();
 timeline.begin();
 charts.begin();
-onChange(draw);
+onChange(scheduleDraw);
 document.addEventListener("visibilitychange", draw);
 window.addEventListener("hashchange", () => open(location.hash.slice(1)));
 open(location.hash.slice(1));
