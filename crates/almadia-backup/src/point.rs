@@ -104,7 +104,13 @@ pub(crate) fn revision(text: &str) -> Result<i64, &'static str> {
 pub(crate) fn parse_time(flag: &str, given: &str) -> Result<Target, BadTime> {
     let text = given.trim().trim_matches(['"', '\'']);
     if let Some(age_ms) = age_ms(text) {
-        return Ok(Target::Age(age_ms));
+        return match ambiguity(text) {
+            None => Ok(Target::Age(age_ms)),
+            Some(why) => Err(BadTime {
+                cause: format!("{flag} '{given}' is not a valid time: {why}"),
+                guess: Target::Age(age_ms),
+            }),
+        };
     }
     let text = text.to_ascii_uppercase();
     // 0 would mean an unknown time.
@@ -136,12 +142,31 @@ pub(crate) fn parse_time(flag: &str, given: &str) -> Result<Target, BadTime> {
     })
 }
 
+/// Why an age has a second meaning.
+fn ambiguity(age: &str) -> Option<&'static str> {
+    let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
+    let words = Vec::from_iter(age.split_whitespace());
+    if words
+        .windows(2)
+        .any(|pair| pair[0].ends_with(is_numeric) && pair[1].starts_with(is_numeric))
+    {
+        return Some("each number needs a unit, as in 1h30m");
+    }
+    // Months do not follow hours.
+    let mut units = age
+        .split(|letter: char| !letter.is_ascii_alphabetic())
+        .take_while(|unit| !unit.starts_with(['h', 'H']));
+    let is_capital_m = |unit: &str| {
+        unit.strip_prefix('M')
+            .is_some_and(|rest| rest.is_empty() || rest.eq_ignore_ascii_case("ago"))
+    };
+    units
+        .any(is_capital_m)
+        .then_some("M is ambiguous; write m for minutes, or 30d for a month")
+}
+
 /// Reads `10m`, `1d12h`, `-10m`, `now-10m` and `10 minutes ago`.
 fn age_ms(text: &str) -> Option<u64> {
-    // Some tools use `M` for months.
-    if text.ends_with('M') {
-        return None;
-    }
     let text = text.to_ascii_lowercase().replace([' ', '\t'], "");
     if text == "now" {
         return Some(0);
@@ -273,6 +298,8 @@ mod tests {
             ("-10m", 600),
             ("now-10m", 600),
             ("1h30m", 5400),
+            ("1H30M", 5400),
+            ("10 MIN AGO", 600),
             ("1h 30m", 5400),
             ("1.5h", 5400),
             ("2d", 172_800),
@@ -294,7 +321,13 @@ mod tests {
             ("09:30", "needs a date"),
             ("600", "without a unit"),
             ("2026-02-30T09:30:00Z", "not a valid time"),
-            ("1M", "not a valid time"),
+            ("1M", "M is ambiguous"),
+            ("1M ago", "M is ambiguous"),
+            ("1 M AGO", "M is ambiguous"),
+            ("1Mago", "M is ambiguous"),
+            ("now-1M", "M is ambiguous"),
+            ("1M2d", "M is ambiguous"),
+            ("1 30m", "needs a unit"),
             ("+10m", "not a valid time"),
             ("1h30", "not a valid time"),
             ("99999999999999999999d", "not a valid time"),
