@@ -8,6 +8,7 @@ use almadia_client::output::{Report, size, tell_line};
 use almadia_client::snapshot::save;
 use serde_json::json;
 
+use crate::archive::{self, Catalog};
 use crate::bucket::Deletion;
 use crate::cannot_use;
 use crate::download::{DownloadArguments, WriteBehind};
@@ -23,6 +24,11 @@ pub(crate) async fn run(
 ) -> Result<Report, CommandError> {
     // First, so that wrong credentials cost no snapshot, and a wrong clock cannot make the new backup the oldest.
     let earlier = place.list().await?;
+    if recipients.is_empty() && is_encrypted(place, earlier.keys().next_back()).await {
+        tell_line(&format!(
+            "almadia: warning: {place} has encrypted backups, but this one is not encrypted; specify --recipient"
+        ));
+    }
     let name = place::new_name() + if recipients.is_empty() { "" } else { SUFFIX };
     let file = place.stage()?;
     let path = file.path().to_owned();
@@ -58,4 +64,13 @@ pub(crate) async fn run(
         text,
         json!({ "name": name, "bytes": bytes, "deleted": deleted }),
     ))
+}
+
+/// Whether the newest backup or the archive's last timeline is encrypted. The job may lack permission to list the archive.
+async fn is_encrypted(place: &Place, newest: Option<&String>) -> bool {
+    let catalog = Catalog::load(&place.subfolder(archive::FOLDER))
+        .await
+        .unwrap_or_default();
+    newest.is_some_and(|name| name.ends_with(SUFFIX))
+        || catalog.timelines().last().is_some_and(|last| last.is_encrypted)
 }
