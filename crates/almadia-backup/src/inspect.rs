@@ -6,7 +6,7 @@ use almadia_client::snapshot::status;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::archive::{Archive, Interval};
+use crate::archive::{Archive, Interval, Transition};
 use crate::cannot_use;
 use crate::encryption::IdentityArguments;
 use crate::place::Place;
@@ -43,7 +43,8 @@ pub(crate) async fn list(place: &Place) -> Result<Report, CommandError> {
         text += &intervals_table(&intervals);
         json.extend(intervals.iter().map(interval_json));
         let holes = archive.catalog().holes().into_iter().map(|hole| hole.to_string());
-        for warning in holes.chain(archive.unfinished()) {
+        let timelines = archive.catalog().timelines().into_iter();
+        for warning in holes.chain(timelines.filter_map(|timeline| archive.incompleteness(timeline))) {
             tell_line(&format!("almadia: warning: {warning}"));
         }
     }
@@ -55,7 +56,10 @@ pub(crate) async fn verify(place: &Place, identity: &IdentityArguments) -> Resul
     let Some(archive) = Archive::find(place, identity).await? else {
         return verify_backup(place, identity).await;
     };
-    let count = archive.verify().await?;
+    let (count, warnings) = archive.verify().await?;
+    for warning in &warnings {
+        tell_line(&format!("almadia: warning: {warning}"));
+    }
     let mut report = if place.list().await?.is_empty() {
         Report::new("", json!({}))
     } else {
@@ -70,7 +74,7 @@ pub(crate) async fn verify(place: &Place, identity: &IdentityArguments) -> Resul
     );
     report.text.extend(text.bytes());
     let intervals = Vec::from_iter(intervals.iter().map(interval_json));
-    report.json["archive"] = json!({ "objects": count, "intervals": intervals });
+    report.json["archive"] = json!({ "objects": count, "intervals": intervals, "warnings": warnings });
     Ok(report)
 }
 
@@ -86,17 +90,15 @@ async fn verify_backup(place: &Place, identity: &IdentityArguments) -> Result<Re
 }
 
 fn intervals_table(intervals: &[Interval]) -> String {
-    let row = |(at, &Interval { first, last, bytes }): (usize, &Interval)| {
-        let before = at.checked_sub(1).map(|before| intervals[before].last);
-        let change = before.and_then(|before| {
-            if before.timeline.cluster_id == first.timeline.cluster_id {
-                (before.time_ms < first.time_ms).then_some("after a gap")
-            } else if before.timeline.lineage == first.timeline.lineage {
-                Some("after a restore")
-            } else {
-                Some("another cluster")
-            }
-        });
+    let row = |(&Interval { first, last, bytes }, transition)| {
+        let change = match transition {
+            Transition::First => None,
+            Transition::Settings => Some("other settings"),
+            Transition::Gap => Some("after a gap"),
+            Transition::Rollback => Some("after a rollback"),
+            Transition::Restore => Some("after a restore"),
+            Transition::OtherCluster => Some("another cluster"),
+        };
         let notes = change
             .into_iter()
             .chain(first.timeline.is_encrypted.then_some("encrypted"));
@@ -113,7 +115,7 @@ fn intervals_table(intervals: &[Interval]) -> String {
     };
     table(
         &INTERVAL_TITLES,
-        &Vec::from_iter(intervals.iter().enumerate().map(row)),
+        &Vec::from_iter(intervals.iter().zip(Transition::of_each(intervals)).map(row)),
     )
 }
 

@@ -93,6 +93,19 @@ impl Catalog {
         chunks.max_by_key(|chunk| chunk.end).copied()
     }
 
+    /// The start and the end of a timeline's chunks, whether or not they are restorable.
+    pub(super) fn extent(&self, timeline: Timeline) -> Option<(Point, Point)> {
+        let (start, end) = (self.chunks_of(timeline).first()?.start, self.head(timeline)?.end);
+        Some((Point::at(timeline, start), Point::at(timeline, end)))
+    }
+
+    /// The timeline that was written last.
+    pub(crate) fn newest_timeline(&self) -> Option<Timeline> {
+        self.timelines()
+            .into_iter()
+            .max_by_key(|timeline| self.recency(*timeline))
+    }
+
     /// The retention clock of the archive.
     pub(crate) fn clock_ms(&self) -> u64 {
         self.chunks.iter().map(|chunk| chunk.clock_ms).max().unwrap_or(0)
@@ -146,19 +159,26 @@ impl Catalog {
 
     /// The restorable intervals, by timeline and then oldest first.
     pub(crate) fn intervals(&self) -> Vec<Interval> {
+        let continued = self.timelines().into_iter().filter_map(|timeline| {
+            let start = self.predecessor(timeline)?;
+            self.route(start).map(|_| (timeline, start.mark(), 0))
+        });
+        let snapshots = self
+            .snapshots
+            .iter()
+            .map(|one| (one.timeline, one.mark, one.bytes));
         let mut intervals: Vec<Interval> = Vec::new();
-        for snapshot in &self.snapshots {
-            let (timeline, mark) = (snapshot.timeline, snapshot.mark);
+        for (timeline, mark, bytes) in continued.chain(snapshots).collect::<BTreeSet<_>>() {
             match intervals.last_mut() {
                 Some(known) if known.last.timeline == timeline && mark.position <= known.last.position() => {
-                    known.bytes += snapshot.bytes;
+                    known.bytes += bytes;
                 }
                 _ => {
                     let chain = self.chain(timeline, mark);
                     intervals.push(Interval {
                         first: Point::at(timeline, mark),
                         last: Point::at(timeline, chain.last().map_or(mark, |chunk| chunk.end)),
-                        bytes: snapshot.bytes + chain.iter().map(|chunk| chunk.bytes).sum::<u64>(),
+                        bytes: bytes + chain.iter().map(|chunk| chunk.bytes).sum::<u64>(),
                     });
                 }
             }
@@ -166,14 +186,13 @@ impl Catalog {
         intervals
     }
 
-    /// The holes after the first snapshot of each timeline. Chunks before it are not needed.
+    /// The holes after the first restorable point of each timeline. Chunks before it are not needed.
     pub(crate) fn holes(&self) -> Vec<Hole> {
-        let mut holes = Vec::new();
-        for timeline in self.timelines() {
+        let (mut holes, mut firsts) = (Vec::new(), self.intervals());
+        firsts.dedup_by_key(|interval| interval.first.timeline);
+        for Interval { first, .. } in firsts {
+            let (timeline, mut reached) = (first.timeline, first.mark());
             let snapshots = self.snapshots_of(timeline).iter().map(|one| (one.mark, one.mark));
-            let Some((mut reached, _)) = snapshots.clone().next() else {
-                continue;
-            };
             let chunks = self.chunks_of(timeline).iter().map(|one| (one.start, one.end));
             for (start, end) in chunks.chain(snapshots).collect::<BTreeSet<_>>() {
                 if start.position > reached.position {
@@ -221,7 +240,12 @@ impl Point {
         Position::new(self.revision, self.sequence)
     }
 
-    pub(super) fn mark(self) -> Mark {
+    /// The same state in another timeline of its branch.
+    pub(super) fn on(self, timeline: Timeline) -> Self {
+        Self { timeline, ..self }
+    }
+
+    pub(crate) fn mark(self) -> Mark {
         Mark {
             position: self.position(),
             time_ms: self.time_ms,

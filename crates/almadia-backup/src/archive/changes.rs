@@ -145,6 +145,10 @@ impl Changes<'_> {
         let (events, sequences) = (content.events.into_iter(), from.sequence + 1..=to.sequence);
         self.events
             .extend(events.filter(|event| sequences.contains(&event.sequence)));
-        self.reached = end;
+        // One job's placeholders are at earlier revisions than the events that another job has archived.
+        self.reached = Position {
+            sequence: end.sequence.max(from.sequence),
+            ..end
+        };
     }
 }

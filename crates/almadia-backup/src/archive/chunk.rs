@@ -47,6 +47,11 @@ impl<'a> ChunkReader<'a> {
         self.index.excluded
     }
 
+    /// Whether the job was still waiting for a snapshot when it stored the chunk.
+    pub(super) fn awaits_snapshot(&self) -> bool {
+        self.index.awaits_snapshot
+    }
+
     /// The uncompressed size of the blocks that the query needs.
     pub(super) fn raw_bytes(&self, query: &Query) -> u64 {
         let blocks = self.selected(query).into_iter();

@@ -83,6 +83,9 @@ pub(super) struct Index {
     pub excluded: Vec<Bytes>,
     #[prost(message, repeated, tag = "3")]
     blocks: Vec<Block>,
+    /// No snapshot led to the chunk when it was stored. This tells a snapshot that was never taken from a lost one.
+    #[prost(bool, tag = "4")]
+    pub awaits_snapshot: bool,
 }
 
 /// Describes one block. Blocks follow each other without space between them.
@@ -113,6 +116,14 @@ impl Query {
     pub(crate) fn everything() -> Self {
         Self {
             ranges: vec![prefix_range(b"")],
+            events: true,
+        }
+    }
+
+    /// All events and no key.
+    pub(crate) fn events() -> Self {
+        Self {
+            ranges: Vec::new(),
             events: true,
         }
     }
@@ -186,7 +197,12 @@ impl Records {
 }
 
 /// Encodes the chunk with this name from consecutive records.
-pub(crate) fn encode(name: &str, excluded: &[Bytes], records: &[Records]) -> Vec<Bytes> {
+pub(crate) fn encode(
+    name: &str,
+    excluded: &[Bytes],
+    awaits_snapshot: bool,
+    records: &[Records],
+) -> Vec<Bytes> {
     let mut sorted = Vec::with_capacity(records.iter().map(|records| records.count).sum());
     for records in records {
         let mut rest = &records.bytes[..];
@@ -198,6 +214,7 @@ pub(crate) fn encode(name: &str, excluded: &[Bytes], records: &[Records]) -> Vec
         name: name.to_owned(),
         excluded: excluded.to_vec(),
         blocks: Vec::new(),
+        awaits_snapshot,
     };
     let (mut parts, mut raw, mut first) = (Vec::new(), Vec::new(), 0);
     for (at, (key, body)) in sorted.iter().enumerate() {
@@ -365,7 +382,7 @@ mod tests {
 
     #[test]
     fn a_chunk_has_golden_bytes() {
-        let parts = encode("n", &["x".into()], &[one_put()]);
+        let parts = encode("n", &["x".into()], false, &[one_put()]);
         let block = b"\x0c\0\0\0\xc0\x01k\x09\x08\x07\x18\x09\x30\x01\x42\x01v";
         assert_eq!(parts[1], block[..]);
         let index = [

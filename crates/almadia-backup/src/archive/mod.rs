@@ -7,6 +7,7 @@ mod catalog;
 mod changes;
 mod chunk;
 mod format;
+mod leases;
 mod name;
 mod object;
 mod replay;
@@ -15,7 +16,9 @@ mod retention;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod timelines;
 mod verify;
+mod walk;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,10 +34,15 @@ pub(crate) use self::catalog::{Catalog, Interval, Point};
 pub(crate) use self::changes::Item;
 use self::chunk::ChunkReader;
 pub(crate) use self::format::{Query, Records, encode as encode_chunk};
+pub(crate) use self::leases::{ASSUMED_TTL_SECONDS, is_placeholder, placeholder};
 pub(crate) use self::name::{Chunk, Mark, Position, Snapshot, Timeline, Witness};
 use self::object::ReadError;
+pub(crate) use self::replay::Restored;
 pub(crate) use self::resolve::{Scope, Target};
 pub(crate) use self::retention::expired;
+use self::timelines::Route;
+pub(crate) use self::timelines::Transition;
+pub(crate) use self::walk::{Walked, Window};
 use crate::encryption::{Identities, IdentityArguments};
 use crate::place::Place;
 
@@ -110,7 +118,7 @@ impl Archive {
     }
 
     /// Fails if a chunk is missing anywhere.
-    pub(crate) fn check_complete(&self) -> Result<(), CommandError> {
+    fn check_complete(&self) -> Result<(), CommandError> {
         match self.catalog().holes().first() {
             Some(hole) => Err(self.error_at(hole.after, format!("{self}: {hole}"))),
             None => Ok(()),
@@ -127,6 +135,33 @@ impl Archive {
                 Ok(reader) => return Ok(reader.excluded()),
                 Err(error) => self.discard(chunk.name(), error).await?,
             }
+        }
+    }
+
+    /// The prefixes whose state at a point is unknown.
+    pub(crate) async fn excluded_at(&self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+        self.excluded_on(&self.route(point)?).await
+    }
+
+    async fn excluded_on(&self, route: &Route) -> Result<Vec<Bytes>, CommandError> {
+        let mut excluded = Vec::new();
+        for (_, to) in &route.legs {
+            excluded.extend(self.excluded(to.timeline).await?);
+        }
+        excluded.sort_unstable();
+        excluded.dedup_by(|later, earlier| later.starts_with(earlier));
+        Ok(excluded)
+    }
+
+    fn route(&self, point: Point) -> Result<Route, CommandError> {
+        self.catalog().route(point).ok_or_else(|| self.lost(point))
+    }
+
+    /// Whether the private key of a timeline is missing.
+    async fn is_locked(&self, timeline: Timeline) -> bool {
+        match self.catalog().head(timeline).filter(|_| timeline.is_encrypted) {
+            Some(head) => matches!(ChunkReader::open(self, head).await, Err(ReadError::Locked(_))),
+            None => false,
         }
     }
 
@@ -162,6 +197,33 @@ impl Archive {
         catalog.remove(|name| unusable.contains_key(name));
         self.catalog.replace(Rc::new(catalog));
         Ok(())
+    }
+
+    /// Discards the snapshot from which a point was being read, and returns the error of that attempt.
+    async fn abandon(&self, base: Snapshot, point: Point, error: ReadError) -> CommandError {
+        self.discard(base.name(), error)
+            .await
+            .err()
+            .unwrap_or_else(|| self.lost(point))
+    }
+
+    /// Whether an object was discarded since then.
+    fn has_changed_since(&self, catalog: &Rc<Catalog>) -> bool {
+        !Rc::ptr_eq(catalog, &self.catalog())
+    }
+
+    /// Repeats a failed attempt if it has discarded an object, because other objects may have the same content.
+    async fn around_damage<T>(
+        &self,
+        mut attempt: impl AsyncFnMut() -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        loop {
+            let catalog = self.catalog();
+            match attempt().await {
+                Err(_) if self.has_changed_since(&catalog) => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// The error for a point that was restorable before an object was discarded.

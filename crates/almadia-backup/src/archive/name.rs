@@ -157,6 +157,11 @@ impl Position {
         }
     }
 
+    /// The last revision of which any change is before the position.
+    pub(crate) fn last_started(self) -> i64 {
+        self.revision + i64::from(self.sub > 0)
+    }
+
     /// Whether the change with this revision and sub comes after the position.
     pub(crate) fn precedes(self, revision: i64, sub: u32) -> bool {
         (revision, sub) >= (self.revision + 1, self.sub)

@@ -5,23 +5,25 @@
 use std::path::Path;
 
 use almadia_client::error::CommandError;
-use almadia_client::output::Report;
 use almadia_client::snapshot::restore::{self, RestoreArguments};
 use almadia_command::Revision;
 use almadia_proto::almadia_v1::RevisionChanges;
 use almadia_store::disk::{self, KeeperError, Options, ReplayTarget, Replayed};
-use almadia_store::{Paging, Provenance, Record};
+use almadia_store::{Paging, Provenance, Record, View};
 use bytes::Bytes;
 use prost::Message;
+use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::Archive;
 use super::catalog::Point;
 use super::changes::Item;
 use super::format::Query;
+use super::leases::{LeaseRepair, is_placeholder};
 use super::name::Snapshot;
 use super::object::ReadError;
 use super::snapshot::VerifyingReader;
+use super::timelines::Route;
 use crate::cannot_use;
 
 /// Changes are passed to the store's thread in batches of this size. The task waits while one batch is queued.
@@ -33,70 +35,168 @@ const VALUES_BYTES_MAX: u64 = 8 << 20;
 /// Changes for the store; `None` after the last ones.
 type Batch = Option<Vec<Replayed>>;
 
+/// What a restored state lacks.
+pub(crate) struct Restored {
+    pub excluded: Vec<Bytes>,
+    /// The lease events between the snapshot and the point that were not archived.
+    pub dropped_events: u64,
+}
+
 impl Archive {
-    /// Writes the data directory of `arguments`, which must be inside `scratch`.
+    /// Writes the data directory of `arguments`, which must be inside `scratch`. Returns the JSON of `snapshot restore`.
     pub(crate) async fn restore(
         &self,
         point: Point,
-        excluded: &[Bytes],
         arguments: &RestoreArguments,
         scratch: &Path,
-    ) -> Result<Report, CommandError> {
-        loop {
-            let (base, snapshot) = self.open_base(point, scratch).await?;
-            let (tx, rx) = mpsc::channel(1);
-            let (owned, excluded) = (arguments.clone(), excluded.to_vec());
-            let write = move || write(&owned, (base, snapshot), point, excluded, rx);
-            let writing = tokio::task::spawn_blocking(write);
-            let sent = self
-                .send_changes(Point::at(point.timeline, base.mark), point, tx)
-                .await;
-            let written = writing.await.map_err(CommandError::failed)?;
-            match sent.map_err(ReadError::Failed).and(written) {
-                Ok(report) => return Ok(report),
-                // The next round uses the snapshot before it.
-                Err(error) => self.discard(base.name(), error).await?,
-            }
+    ) -> Result<(Value, Restored), CommandError> {
+        self.around_damage(async || {
             let directory = &arguments.data_dir;
             if directory.exists() {
                 std::fs::remove_dir_all(directory).map_err(cannot_use(directory))?;
             }
+            let (route, restored) = self.plan_restore(point).await?;
+            match self.replay(&route, point, &restored, arguments, scratch).await {
+                Ok(json) => Ok((json, restored)),
+                Err(error) => Err(self.abandon(route.base, point, error).await),
+            }
+        })
+        .await
+    }
+
+    async fn plan_restore(&self, point: Point) -> Result<(Route, Restored), CommandError> {
+        let mut route = self
+            .catalog()
+            .stable_route(point)
+            .ok_or_else(|| self.lost(point))?;
+        let mut dropped_events = self.count_dropped_events(&route).await?;
+        let shortest = self.route(point)?;
+        if dropped_events > 0 && shortest.base.mark.position == point.position() {
+            (route, dropped_events) = (shortest, 0);
         }
+        let excluded = self.excluded_on(&route).await?;
+        Ok((
+            route,
+            Restored {
+                excluded,
+                dropped_events,
+            },
+        ))
+    }
+
+    async fn count_dropped_events(&self, route: &Route) -> Result<u64, CommandError> {
+        let (query, mut count) = (Query::events(), 0);
+        for (from, to) in route.legs.iter().filter(|(from, to)| from.sequence < to.sequence) {
+            count += to.sequence - from.sequence;
+            let mut events = self.changes(*from, *to, &query);
+            while let Some(Item::Event(event)) = events.next().await? {
+                count -= u64::from(!is_placeholder(&event));
+            }
+        }
+        Ok(count)
+    }
+
+    async fn replay(
+        &self,
+        route: &Route,
+        point: Point,
+        restored: &Restored,
+        arguments: &RestoreArguments,
+        scratch: &Path,
+    ) -> Result<Value, ReadError> {
+        let snapshot = self.open_snapshot(route.base, scratch).await?;
+        let tables = snapshot.tables().map_err(ReadError::damaged)?;
+        let repair = (restored.dropped_events > 0).then(|| LeaseRepair::after(&tables));
+        let name = format!(
+            "{} {}",
+            state_name(point, route.base, &tables, restored),
+            arguments.bump_revision
+        );
+        let target = ReplayTarget::new(Revision(point.revision), restored.excluded.clone());
+        let ((tx, rx), arguments) = (mpsc::channel(1), arguments.clone());
+        let writing = tokio::task::spawn_blocking(move || write(&arguments, &name, snapshot, &target, rx));
+        let sent = self.send_changes(route, point, repair, tx).await;
+        let written = writing.await.map_err(CommandError::failed)?;
+        sent.map_err(ReadError::Failed).and(written)
     }
 
     /// Also succeeds if the store has stopped receiving: it reports its own error.
     async fn send_changes(
         &self,
-        from: Point,
-        to: Point,
+        route: &Route,
+        point: Point,
+        mut repair: Option<LeaseRepair>,
         tx: mpsc::Sender<Batch>,
     ) -> Result<(), CommandError> {
-        let query = Query::everything();
-        let mut changes = self.changes(from, to, &query);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some(item) = changes.next().await? {
-            bytes += size_of::<Replayed>();
-            batch.push(match item {
-                Item::Revision(revision) => {
-                    bytes += revision.encoded_len();
-                    replayed(revision)?
-                }
-                Item::Event(event) => {
-                    bytes += event.payload.len();
-                    Replayed::Event(Bytes::copy_from_slice(&event.payload))
-                }
-            });
-            if bytes >= BATCH_BYTES {
-                bytes = 0;
-                if tx.send(Some(std::mem::take(&mut batch))).await.is_err() {
-                    return Ok(());
+        let (query, mut batch, mut bytes) = (Query::everything(), Vec::new(), 0);
+        for (from, to) in &route.legs {
+            let mut changes = self.changes(*from, *to, &query);
+            while let Some(item) = changes.next().await? {
+                bytes += size_of::<Replayed>() + add_item(&mut batch, item, repair.as_mut())?;
+                if bytes >= BATCH_BYTES {
+                    bytes = 0;
+                    if tx.send(Some(std::mem::take(&mut batch))).await.is_err() {
+                        return Ok(());
+                    }
                 }
             }
         }
+        let grants = repair
+            .into_iter()
+            .flat_map(|repair| repair.finish(point.revision));
+        batch.extend(grants.map(Replayed::Event));
         for last in [Some(batch), None] {
             let _ = tx.send(last).await;
         }
         Ok(())
+    }
+}
+
+/// What the IDs derive from, besides the revision and the flags. Members compare hashes of their states, so the name
+/// includes the snapshot exactly where that leaves a trace in the state.
+fn state_name(point: Point, base: Snapshot, tables: &View, restored: &Restored) -> String {
+    let (timeline, start) = (point.timeline, base.mark.position);
+    let mut name = format!(
+        "{} {} {} {} {}",
+        timeline.number, timeline.cluster_id, timeline.lineage, timeline.settings, point.sequence
+    );
+    // The snapshot's hash of the history includes the changes of excluded keys.
+    if !restored.excluded.is_empty() {
+        name += &format!(" excluded after {} {}", base.timeline.number, start.revision);
+    }
+    if restored.dropped_events > 0 {
+        name += &format!(" dropped {} after {}", restored.dropped_events, start.sequence);
+    }
+    // Only a replayed change clears alarms and renews leases.
+    let has_aged_lease = tables.leases().iter().any(|(_, lease)| lease.remaining_ms != 0);
+    if start == point.position() && (has_aged_lease || tables.alarms().raised().next().is_some()) {
+        name += &base.name();
+    }
+    name
+}
+
+/// Returns the size of the item.
+fn add_item(
+    batch: &mut Vec<Replayed>,
+    item: Item,
+    repair: Option<&mut LeaseRepair>,
+) -> Result<usize, CommandError> {
+    match item {
+        Item::Revision(revision) => {
+            if let Some(repair) = repair {
+                repair.note_revision(&revision);
+            }
+            let bytes = revision.encoded_len();
+            batch.push(replayed(revision)?);
+            Ok(bytes)
+        }
+        Item::Event(event) => {
+            match repair {
+                Some(repair) => batch.extend(repair.repair(&event).into_iter().map(Replayed::Event)),
+                None => batch.push(Replayed::Event(Bytes::copy_from_slice(&event.payload))),
+            }
+            Ok(event.payload.len())
+        }
     }
 }
 
@@ -116,28 +216,23 @@ fn replayed(revision: RevisionChanges) -> Result<Replayed, CommandError> {
 
 fn write(
     arguments: &RestoreArguments,
-    (base, snapshot): (Snapshot, disk::Archive<VerifyingReader>),
-    point: Point,
-    excluded: Vec<Bytes>,
+    state_name: &str,
+    snapshot: disk::Archive<VerifyingReader>,
+    target: &ReplayTarget,
     mut rx: mpsc::Receiver<Batch>,
-) -> Result<Report, ReadError> {
+) -> Result<Value, ReadError> {
     let batches = std::iter::from_fn(|| match rx.blocking_recv() {
         Some(batch) => Some(batch?.into_iter().map(Ok).collect()),
         None => Some(vec![Err("the restore was interrupted")]),
     });
-    let (revision, mut damage) = (Revision(point.revision), None);
-    // The revision alone does not determine the state: users and leases change without one.
-    let state_name = format!("{} {} {}", base.name(), point.sequence, arguments.bump_revision);
-    let report = restore::run_with(arguments, revision, &state_name, |disk, beginning| {
-        let (snapshot, target) = (
-            snapshot.paged(Paging::eager(VALUES_BYTES_MAX)),
-            ReplayTarget::new(revision, excluded),
-        );
+    let mut damage = None;
+    let report = restore::run_with(arguments, target.revision, state_name, |disk, beginning| {
+        let snapshot = snapshot.paged(Paging::eager(VALUES_BYTES_MAX));
         let store = snapshot.replay(
             disk,
             Options::default(),
             Some(beginning),
-            &target,
+            target,
             batches.flatten(),
         );
         if let Err(error @ KeeperError::Damaged(_)) = &store {
@@ -145,5 +240,7 @@ fn write(
         }
         store
     });
-    report.map_err(|error| damage.unwrap_or(ReadError::Failed(error)))
+    report
+        .map(|report| report.json)
+        .map_err(|error| damage.unwrap_or(ReadError::Failed(error)))
 }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use almadia_client::error::CommandError;
 use almadia_proto::almadia_v1::JournalEvent;
+use bytes::Bytes;
 
 use super::Archive;
 use super::catalog::{Catalog, Interval, Point};
@@ -12,9 +13,9 @@ use super::chunk::ChunkReader;
 use super::format::{Content, Query};
 use super::name::{Chunk, Position, Timeline};
 use super::object::ReadError;
-use crate::point::format_time;
+use crate::point::{self, format_time, now_ms};
 
-/// Two clusters whose timelines end this close to each other were both being archived, so neither is the newest.
+/// Two timelines that end this close to each other were both being written, so neither is the newest.
 const CONCURRENT_MS: u64 = 5000;
 
 /// A requested point.
@@ -39,6 +40,7 @@ pub(crate) struct Scope {
 /// The target in one timeline.
 #[derive(Clone, Copy)]
 struct Candidate {
+    interval: Interval,
     point: Point,
     /// For a revision, the time at which it was written; 0 if unknown.
     written_ms: u64,
@@ -57,14 +59,14 @@ impl Archive {
             return Err(self.error_near(target, scope, format!("{self} has no timeline {number}")));
         }
         if target == Target::Newest {
-            return self.newest(scope);
+            return self.newest(scope).await;
         }
         'plan: loop {
             let mut intervals = self.intervals();
             intervals.retain(|interval| scope.allows(interval.first.timeline) && target.is_in(interval));
             scope.prefer(&mut intervals, |interval| interval.first.timeline);
             let mut candidates = Vec::new();
-            for interval in intervals {
+            for interval in self.without_locked_copies(intervals).await {
                 match self.find_in(interval, target).await {
                     Ok(candidate) => candidates.push(candidate),
                     Err((chunk, error)) => {
@@ -73,8 +75,21 @@ impl Archive {
                     }
                 }
             }
-            return self.choose(target, scope, &candidates);
+            return self.choose(target, scope, candidates).await;
         }
+    }
+
+    /// The same state in another timeline, if damage has made a point unrestorable.
+    pub(crate) async fn substitute(&self, lost: Point, scope: Scope) -> Option<Point> {
+        if self.catalog().route(lost).is_some() {
+            return None;
+        }
+        let found = self.resolve(Target::Time(lost.time_ms), scope).await.ok()?;
+        let point = lost.on(found.timeline);
+        self.catalog()
+            .route(point)
+            .filter(|_| found.timeline.differs_in_settings(lost.timeline))
+            .map(|_| point)
     }
 
     pub(super) fn error_near(&self, target: Target, scope: Scope, cause: String) -> CommandError {
@@ -82,7 +97,7 @@ impl Archive {
     }
 
     /// Fails rather than return an older point because a chunk is missing.
-    fn newest(&self, scope: Scope) -> Result<Point, CommandError> {
+    async fn newest(&self, scope: Scope) -> Result<Point, CommandError> {
         let catalog = self.catalog();
         let mut intervals = catalog.intervals();
         intervals.retain(|interval| scope.allows(interval.first.timeline));
@@ -90,7 +105,7 @@ impl Archive {
         let newest = intervals
             .iter()
             .max_by_key(|one| catalog.recency(one.last.timeline));
-        let Some(&Interval { first, last, .. }) = newest else {
+        let Some(&newest @ Interval { first, last, .. }) = newest else {
             return Err(self.outside(Target::Newest, scope));
         };
         let is_after = |after: Point| after.timeline == last.timeline && after.mark() >= last.mark();
@@ -104,14 +119,71 @@ impl Archive {
                 format!("{self}: every chunk of timeline {number} is missing"),
             ));
         }
-        let is_concurrent = |other: &Point| {
-            other.timeline.cluster_id != last.timeline.cluster_id
-                && other.time_ms > first.time_ms
-                && other.time_ms.abs_diff(last.time_ms) < CONCURRENT_MS
+        let is_concurrent = |other: Point| {
+            other.time_ms > first.time_ms && other.time_ms.abs_diff(last.time_ms) < CONCURRENT_MS
         };
-        match intervals.iter().map(|other| other.last).find(is_concurrent) {
-            Some(other) => Err(self.ambiguous(Target::Newest, other, last)),
-            None => Ok(last),
+        let is_rival =
+            |other: &Point| other.timeline.cluster_id != last.timeline.cluster_id && is_concurrent(*other);
+        if let Some(other) = intervals.iter().map(|other| other.last).find(is_rival) {
+            return Err(self.ambiguous(Target::Newest, other, last, ""));
+        }
+        intervals.retain(|other| {
+            other.meets(&newest) && (other.last.position() >= last.position() || is_concurrent(other.last))
+        });
+        intervals.push(newest);
+        intervals.sort_by_key(|one| (Reverse(one.last.position()), one.last.timeline));
+        let intervals = self.without_locked_copies(intervals).await;
+        let ends = Vec::from_iter(intervals.iter().map(|interval| interval.last));
+        let complete = self.most_complete(Target::Newest, &ends).await?;
+        if complete.position() < ends[0].position() {
+            return Err(self.ambiguous(
+                Target::Newest,
+                complete,
+                ends[0],
+                ", which is later but excludes more keys",
+            ));
+        }
+        Ok(Point {
+            time_ms: complete.time_ms.max(last.time_ms),
+            ..complete
+        })
+    }
+
+    /// Leaves out the intervals without a private key whose history another interval has.
+    async fn without_locked_copies(&self, mut intervals: Vec<Interval>) -> Vec<Interval> {
+        for at in (0..intervals.len()).rev() {
+            let one = intervals[at];
+            if intervals.iter().any(|other| other.meets(&one)) && self.is_locked(one.first.timeline).await {
+                intervals.remove(at);
+            }
+        }
+        intervals
+    }
+
+    /// The first of these points that has every key of the others.
+    async fn most_complete(&self, target: Target, points: &[Point]) -> Result<Point, CommandError> {
+        if let [only] = points {
+            return Ok(*only);
+        }
+        let mut exclusions = Vec::new();
+        for point in points {
+            exclusions.push(self.excluded_at(*point).await?);
+        }
+        let is_excluded_by_all = |prefix: &Bytes| {
+            exclusions
+                .iter()
+                .all(|others| others.iter().any(|other| prefix.starts_with(other)))
+        };
+        match exclusions
+            .iter()
+            .position(|own| own.iter().all(is_excluded_by_all))
+        {
+            Some(at) => Ok(points[at]),
+            None => {
+                let other = exclusions.iter().position(|other| *other != exclusions[0]);
+                let other = points[other.expect("equal exclusions have a most complete one")];
+                Err(self.ambiguous(target, points[0], other, ", which excludes other keys"))
+            }
         }
     }
 
@@ -121,6 +193,7 @@ impl Archive {
         if target == Target::Revision(first.revision) {
             let snapshot = catalog.base(first.timeline, first.position());
             return Ok(Candidate {
+                interval,
                 point: first,
                 written_ms: snapshot.map_or(0, |snapshot| snapshot.written_ms),
                 is_first: true,
@@ -156,23 +229,34 @@ impl Archive {
             (point.revision, point.sequence) = (position.revision, position.sequence);
         }
         Ok(Candidate {
+            interval,
             point,
             written_ms,
             is_first: false,
         })
     }
 
-    fn choose(&self, target: Target, scope: Scope, candidates: &[Candidate]) -> Result<Point, CommandError> {
-        let Some(best) = candidates.iter().max_by_key(|one| !one.is_first) else {
+    /// Of equal candidates the oldest timeline wins, so that a new timeline does not change the result.
+    async fn choose(
+        &self,
+        target: Target,
+        scope: Scope,
+        mut candidates: Vec<Candidate>,
+    ) -> Result<Point, CommandError> {
+        candidates.sort_by_key(|one| one.is_first);
+        let Some((best, others)) = candidates.split_first() else {
             return Err(self.outside(target, scope));
         };
-        match candidates.iter().find(|other| !best.is_same_history(other)) {
-            Some(other) => Err(self.ambiguous(target, other.point, best.point)),
-            None => Ok(best.point),
+        if let Some(other) = others.iter().find(|other| !best.is_same_history(other, target)) {
+            return Err(self.ambiguous(target, best.point, other.point, ""));
         }
+        // A restored cluster lacks the keys that its source excluded, whatever its own settings are.
+        let copies = others.iter().filter(|other| other.interval.meets(&best.interval));
+        let points = Vec::from_iter([best].into_iter().chain(copies).map(|one| one.point));
+        self.most_complete(target, &points).await
     }
 
-    fn ambiguous(&self, target: Target, one: Point, other: Point) -> CommandError {
+    fn ambiguous(&self, target: Target, one: Point, other: Point, difference: &str) -> CommandError {
         let [one, other] = [one, other].map(|point| {
             let timeline = point.timeline;
             format!(
@@ -181,12 +265,12 @@ impl Archive {
             )
         });
         CommandError::failed(format!(
-            "{target} is ambiguous in {self}: it is {one}, and {other}; choose one with --timeline"
+            "{target} is ambiguous in {self}: it is {one}, and {other}{difference}; choose one with --timeline"
         ))
     }
 
     /// The error for a target that no interval contains.
-    fn outside(&self, target: Target, scope: Scope) -> CommandError {
+    pub(super) fn outside(&self, target: Target, scope: Scope) -> CommandError {
         let catalog = self.catalog();
         let mut intervals = catalog.intervals();
         intervals.retain(|interval| scope.allows(interval.first.timeline));
@@ -261,6 +345,16 @@ impl Target {
     }
 }
 
+impl From<point::Target> for Target {
+    /// An age counts from this machine's clock.
+    fn from(target: point::Target) -> Self {
+        match target {
+            point::Target::Revision(revision) => Self::Revision(revision),
+            _ => Self::Time(target.time_ms(now_ms()).unwrap_or(0)),
+        }
+    }
+}
+
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -272,7 +366,7 @@ impl fmt::Display for Target {
 }
 
 impl Scope {
-    fn allows(self, timeline: Timeline) -> bool {
+    pub(crate) fn allows(self, timeline: Timeline) -> bool {
         self.timeline.is_none_or(|number| number == timeline.number)
     }
 
@@ -286,7 +380,7 @@ impl Scope {
 
 impl Candidate {
     /// Timelines share history if a restored cluster starts where the old one was, or if only their settings differ.
-    fn is_same_history(&self, other: &Self) -> bool {
+    fn is_same_history(&self, other: &Self, target: Target) -> bool {
         let (one, two) = (self.point.timeline, other.point.timeline);
         if self.written_ms != 0 && other.written_ms != 0 {
             return self.written_ms == other.written_ms;
@@ -295,8 +389,12 @@ impl Candidate {
         if self.written_ms == other.written_ms && (self.is_first || other.is_first) {
             return one.is_related(two.cluster_id, two.lineage);
         }
-        one.cluster_id == two.cluster_id
-            && (self.point.revision == other.point.revision || one.settings != two.settings)
+        // Inside two timelines, an equal number of a revision without a time proves nothing.
+        let is_comparable = self.is_first || other.is_first || matches!(target, Target::Time(_));
+        self.interval.meets(&other.interval)
+            || (is_comparable
+                && one.cluster_id == two.cluster_id
+                && self.point.revision == other.point.revision)
     }
 }
 

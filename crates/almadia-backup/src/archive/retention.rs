@@ -1,7 +1,7 @@
 //! Decides which objects of an archive have expired.
 
 use super::catalog::Catalog;
-use super::name::{Chunk, Snapshot};
+use super::name::{Chunk, Snapshot, Timeline};
 
 /// The objects that no point of the last `keep_ms` before `newest` needs. If they are deleted in this order, no chain has
 /// a hole at any moment.
@@ -17,6 +17,13 @@ pub(crate) fn expired(catalog: &Catalog, newest: &Chunk, keep_ms: u64) -> Vec<St
         let age_ms = newest.end.time_ms.checked_sub(time_ms);
         newest.clock_ms.saturating_sub(clock_ms) >= keep_ms && age_ms.is_none_or(|age_ms| age_ms >= keep_ms)
     };
+    // The points before the first snapshot of a timeline are restored from its predecessor.
+    let needs_predecessor = |timeline: &Timeline| {
+        let first = catalog.snapshots_of(*timeline).first();
+        first.is_none_or(|one| !is_old(one.clock_ms, one.mark.time_ms))
+    };
+    let successors = catalog.timelines().into_iter().filter(needs_predecessor);
+    let continued = Vec::from_iter(successors.filter_map(|one| Some(catalog.predecessor(one)?.timeline)));
     let mut names = Vec::new();
     for timeline in catalog.timelines() {
         if !timeline.is_related(newest.timeline.cluster_id, newest.timeline.lineage) {
@@ -33,6 +40,7 @@ pub(crate) fn expired(catalog: &Catalog, newest: &Chunk, keep_ms: u64) -> Vec<St
         names.extend(older.iter().map(Snapshot::name));
         names.extend(chunks.iter().filter(|chunk| !is_needed(chunk)).map(Chunk::name));
         if timeline != newest.timeline
+            && !continued.contains(&timeline)
             && kept.iter().all(|one| is_old(one.clock_ms, one.mark.time_ms))
             && head.is_none_or(|head| is_old(head.clock_ms, head.end.time_ms))
         {

@@ -16,6 +16,7 @@ use super::changes::Item;
 use super::format::Query;
 use super::name::Snapshot;
 use super::object::ReadError;
+use super::timelines::Route;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -28,7 +29,7 @@ pub(super) struct VerifyingReader {
 
 impl Archive {
     /// Passes the versions of these keys up to a point to `visit`, oldest first. The last version of a key is its state
-    /// at the point; a deletion has version 0.
+    /// at the point; a deletion has version 0. After damage, the versions start again from an older snapshot.
     pub(crate) async fn visit_versions(
         &self,
         at: Point,
@@ -39,46 +40,47 @@ impl Archive {
             ranges: ranges.to_vec(),
             events: false,
         };
-        let (base, snapshot) = self.open_base(at, &std::env::temp_dir()).await?;
-        for record in snapshot.records() {
-            let pair = match record {
-                Ok(record) if !query.contains(record.key()) => continue,
-                Ok(record) => KeyValue::decode(record.encoded()).map_err(ReadError::damaged),
-                Err(error) => Err(ReadError::damaged(error)),
-            };
-            match pair {
-                Ok(pair) => visit(pair)?,
-                // An older snapshot cannot take over: `visit` has seen newer versions.
-                Err(error) => {
-                    self.discard(base.name(), error).await?;
-                    return Err(self.lost(at));
+        let excluded = self.excluded_at(at).await?;
+        self.around_damage(async || {
+            let route = self.route(at)?;
+            // The caller would take outdated versions of further excluded keys for their state.
+            if route.legs.len() > 1 && self.excluded_on(&route).await? != excluded {
+                return Err(self.lost(at));
+            }
+            match self.visit_route(&route, &query, visit).await {
+                Ok(()) => Ok(()),
+                Err(error) => Err(self.abandon(route.base, at, error).await),
+            }
+        })
+        .await
+    }
+
+    async fn visit_route(
+        &self,
+        route: &Route,
+        query: &Query,
+        visit: &mut dyn FnMut(KeyValue) -> Result<(), CommandError>,
+    ) -> Result<(), ReadError> {
+        for record in self
+            .open_snapshot(route.base, &std::env::temp_dir())
+            .await?
+            .records()
+        {
+            let record = record.map_err(ReadError::damaged)?;
+            if query.contains(record.key()) {
+                visit(KeyValue::decode(record.encoded()).map_err(ReadError::damaged)?)?;
+            }
+        }
+        for (from, to) in &route.legs {
+            let mut changes = self.changes(*from, *to, query);
+            while let Some(item) = changes.next().await? {
+                if let Item::Revision(revision) = item {
+                    let mut pairs = revision.changes.into_iter().filter_map(|change| change.kv);
+                    pairs.try_for_each(&mut *visit)?;
                 }
             }
         }
-        let mut changes = self.changes(Point::at(at.timeline, base.mark), at, &query);
-        while let Some(item) = changes.next().await? {
-            if let Item::Revision(revision) = item {
-                let mut pairs = revision.changes.into_iter().filter_map(|change| change.kv);
-                pairs.try_for_each(&mut *visit)?;
-            }
-        }
         Ok(())
-    }
-
-    /// Opens the newest snapshot from which the point can be restored.
-    pub(super) async fn open_base(
-        &self,
-        point: Point,
-        scratch: &Path,
-    ) -> Result<(Snapshot, disk::Archive<VerifyingReader>), CommandError> {
-        loop {
-            let base = self.catalog().base(point.timeline, point.position());
-            let base = base.ok_or_else(|| self.lost(point))?;
-            match self.open_snapshot(base, scratch).await {
-                Ok(snapshot) => return Ok((base, snapshot)),
-                Err(error) => self.discard(base.name(), error).await?,
-            }
-        }
     }
 
     /// A snapshot in a bucket is downloaded to `scratch` first.

@@ -1,4 +1,4 @@
-//! Reads every object of an archive, and checks that no chunk is missing.
+//! Reads every object of an archive, and checks that none is missing.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +8,14 @@ use super::Archive;
 use super::catalog::Point;
 use super::chunk::ChunkReader;
 use super::format::Query;
-use super::name::{Chunk, Snapshot};
+use super::name::{Chunk, Snapshot, Timeline};
 use super::object::ReadError;
 use super::resolve::{Scope, Target};
 
 impl Archive {
-    /// Returns the number of verified objects. The error describes the first fault.
-    pub(crate) async fn verify(&self) -> Result<usize, CommandError> {
+    /// Returns the number of verified objects, and warnings. The error describes the first fault.
+    pub(crate) async fn verify(&self) -> Result<(usize, Vec<String>), CommandError> {
+        let mut awaiting = BTreeSet::new();
         let (mut verified, mut first_damaged) = (BTreeSet::new(), None);
         // If chunks vanish meanwhile, the listing is repeated, and the second pass finds those that replaced them.
         for _ in 0..2 {
@@ -23,7 +24,7 @@ impl Archive {
                 if verified.contains(&chunk.name()) {
                     continue;
                 }
-                let outcome = self.verify_chunk(*chunk).await;
+                let outcome = self.verify_chunk(*chunk, &mut awaiting).await;
                 if self.note(chunk.name(), outcome, &mut verified).await? {
                     first_damaged = Some(Point::at(chunk.timeline, chunk.start));
                 }
@@ -35,11 +36,14 @@ impl Archive {
                 first_damaged.get_or_insert(Point::at(snapshot.timeline, snapshot.mark));
             }
         }
-        self.check_verified(first_damaged).map(|()| verified.len())
+        self.check_verified(first_damaged)?;
+        Ok((verified.len(), self.check_snapshots(&awaiting)?))
     }
 
-    async fn verify_chunk(&self, chunk: Chunk) -> Result<(), ReadError> {
+    /// Adds the chunk to `awaiting` if it was stored before a snapshot.
+    async fn verify_chunk(&self, chunk: Chunk, awaiting: &mut BTreeSet<Chunk>) -> Result<(), ReadError> {
         let reader = ChunkReader::open(self, chunk).await?;
+        awaiting.extend(reader.awaits_snapshot().then_some(chunk));
         reader.read(&Query::everything()).await.map(drop)
     }
 
@@ -81,13 +85,42 @@ impl Archive {
         }
     }
 
+    /// Fails if a timeline has lost all its snapshots. What an interrupted job also leaves behind is only a warning.
+    fn check_snapshots(&self, awaiting: &BTreeSet<Chunk>) -> Result<Vec<String>, CommandError> {
+        let (catalog, mut warnings) = (self.catalog(), Vec::new());
+        for timeline in catalog.timelines() {
+            let (number, chunks) = (timeline.number, catalog.chunks_of(timeline).iter());
+            let once_restorable = chunks
+                .filter(|chunk| !awaiting.contains(chunk))
+                .map(|chunk| chunk.end)
+                .min();
+            match (once_restorable, catalog.snapshots_of(timeline).first()) {
+            (Some(end), None) => {
+                let cause = format!(
+                    "{self}: the snapshot of timeline {number} is missing; copy it back, or delete the \
+                         timeline's objects (t{number:04}-*)"
+                );
+                return Err(self.error_at(Point::at(timeline, end), cause));
+            }
+            (Some(end), Some(first)) if end.position < first.mark.position => warnings.push(format!(
+                "{self}: the snapshot for the changes of timeline {number} before {} is missing, or has expired",
+                Point::at(timeline, first.mark)
+            )),
+            _ => warnings.extend(self.incompleteness(timeline)),
+        }
+        }
+        Ok(warnings)
+    }
+
     /// Describes the newest timeline if it has no snapshot, or no chunk.
     pub(crate) fn unfinished(&self) -> Option<String> {
-        let catalog = self.catalog();
-        let timelines = catalog.timelines().into_iter();
-        let newest = timelines.max_by_key(|timeline| catalog.recency(*timeline))?;
-        let number = newest.number;
-        match (catalog.snapshots_of(newest), catalog.chunks_of(newest)) {
+        self.incompleteness(self.catalog().newest_timeline()?)
+    }
+
+    /// The same for any timeline.
+    pub(crate) fn incompleteness(&self, timeline: Timeline) -> Option<String> {
+        let (catalog, number) = (self.catalog(), timeline.number);
+        match (catalog.snapshots_of(timeline), catalog.chunks_of(timeline)) {
             ([], _) => Some(format!(
                 "{self}: the snapshot of timeline {number} is missing, or is not finished yet"
             )),

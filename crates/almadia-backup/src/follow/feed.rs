@@ -9,10 +9,11 @@ use almadia_proto::message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
+use super::backlog::EventBacklog;
 use super::monitor::Operation;
 use super::source::{SourceError, advance};
-use super::{Job, RETRY_PAUSE};
-use crate::archive::{Chunk, Mark, Records, Witness};
+use super::{Job, Progress, RETRY_PAUSE};
+use crate::archive::{Mark, Records, Witness, is_placeholder};
 
 /// When this much waits for the writer, the feed stops reading. The cluster keeps the changes until it compacts them.
 const QUEUE_BYTES_MAX: usize = 12 << 20;
@@ -40,6 +41,7 @@ pub(super) type Queue = mpsc::UnboundedReceiver<(Batch, OwnedSemaphorePermit)>;
 
 pub(super) struct Feed<'a> {
     job: &'a Job<'a>,
+    progress: &'a Progress,
     cluster_id: u64,
     /// Everything up to here is in the queue, or has left it.
     end: Mark,
@@ -49,11 +51,13 @@ pub(super) struct Feed<'a> {
 }
 
 impl<'a> Feed<'a> {
-    /// A feed of the changes after a chunk.
-    pub(super) fn after(job: &'a Job<'a>, head: &Chunk) -> (Self, Queue) {
+    /// A feed of the changes after the last stored chunk.
+    pub(super) fn after(job: &'a Job<'a>, progress: &'a Progress) -> (Self, Queue) {
+        let head = *progress.stored.borrow();
         let (tx, rx) = mpsc::unbounded_channel();
         let feed = Self {
             job,
+            progress,
             cluster_id: head.timeline.cluster_id,
             end: head.end,
             witness: head.witness,
@@ -88,27 +92,63 @@ impl<'a> Feed<'a> {
         self.read(false, STALL_MIN).await
     }
 
-    async fn read(&mut self, follow: bool, mut stall_max: Duration) -> Result<(), SourceError> {
+    async fn read(&mut self, follow: bool, stall_max: Duration) -> Result<(), SourceError> {
+        loop {
+            self.job
+                .source
+                .check(self.cluster_id, self.end, self.witness)
+                .await?;
+            match self.read_stream(follow, stall_max).await {
+                Err(error) if error.has_dropped_events() => self.read_backlog(stall_max).await?,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Reads the journal and the revisions separately, up to the current revision.
+    async fn read_backlog(&mut self, stall_max: Duration) -> Result<(), SourceError> {
+        let (source, after) = (&self.job.source, self.end.position.revision);
+        let (journal, last) = source.journal(self.cluster_id).await?;
+        let reason =
+            "the journal has dropped changes to users, roles, quotas or members that were not archived yet";
+        let mut backlog = EventBacklog::after(self.end, journal)
+            .ok_or_else(|| SourceError::Discontinued(reason.to_owned()))?;
+        let mut stream = source.revisions(self.cluster_id, after + 1, last).await?;
+        tracing::warn!(
+            after,
+            "the journal has dropped lease events; archiving all other changes"
+        );
+        while let Some(mut response) = stream.next(stall_max).await? {
+            loop {
+                let (part, is_last) = backlog.take_part(&mut response);
+                for dropped in part.events.iter().filter(|event| is_placeholder(event)) {
+                    self.job.monitor.note_dropped_event();
+                    self.progress.dropped_sequence.set(dropped.sequence);
+                }
+                self.enqueue(part).await?;
+                if is_last {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_stream(&mut self, follow: bool, mut stall_max: Duration) -> Result<(), SourceError> {
         let (source, start, position) = (&self.job.source, self.end, self.end.position);
-        source.check(self.cluster_id, position, self.witness).await?;
         let mut stream = source.changes(self.cluster_id, position, follow).await?;
         let (mut told, mut advanced_at) = (None, Instant::now());
-        while let Some(mut response) = stream.next(stall_max).await? {
+        while let Some(response) = stream.next(stall_max).await? {
             let is_behind = response
                 .position
                 .is_some_and(|at| at.revision < response.current_revision);
             let has_advanced = is_behind || response.position != told;
             told = response.position;
-            let has_import = cut_at_import(&mut response, self.end);
-            self.enqueue(response).await;
+            self.enqueue(response).await?;
             if self.end.position > position || (!is_behind && self.end > start) {
                 stall_max = STALL_MIN;
             }
-            if has_import {
-                return Err(SourceError::Discontinued(
-                    "an import has replaced the cluster's data".to_owned(),
-                ));
-            } else if has_advanced {
+            if has_advanced {
                 advanced_at = Instant::now();
                 self.job.monitor.note_success(Operation::Read);
             } else if advanced_at.elapsed() > stall_max {
@@ -118,7 +158,8 @@ impl<'a> Feed<'a> {
         Ok(())
     }
 
-    async fn enqueue(&mut self, response: ChangesResponse) {
+    async fn enqueue(&mut self, mut response: ChangesResponse) -> Result<(), SourceError> {
+        let has_import = cut_at_import(&mut response, self.end);
         let batch = Batch::of(response, self.end, self.witness);
         // A larger batch waits until the queue is empty.
         let share = (size_of::<Batch>() + batch.bytes).min(QUEUE_BYTES_MAX) as u32;
@@ -128,6 +169,12 @@ impl<'a> Feed<'a> {
         let _ = self
             .tx
             .send((batch, permit.expect("the semaphore is never closed")));
+        if has_import {
+            return Err(SourceError::Discontinued(
+                "an import has replaced the cluster's data".to_owned(),
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -250,8 +297,8 @@ mod tests {
         assert_eq!(rest.end.position, Position::new(5, 0));
         let expected = first(response(vec![revision(5, 4..6)], vec![], (5, 0, 49)));
         assert_eq!(
-            encode_chunk("", &[], &[rest.records]),
-            encode_chunk("", &[], &[expected.records])
+            encode_chunk("", &[], false, &[rest.records]),
+            encode_chunk("", &[], false, &[expected.records])
         );
     }
 

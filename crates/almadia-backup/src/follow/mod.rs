@@ -4,6 +4,7 @@
 //! [writer](writer) stores them as chunks, and the [upkeep](upkeep) takes snapshots and deletes what is no longer needed.
 //! The job keeps no state of its own: after a restart, the names of the archive's objects tell where to continue.
 
+mod backlog;
 mod feed;
 mod monitor;
 mod snapshot;
@@ -111,6 +112,8 @@ struct Progress {
     is_restorable: watch::Sender<bool>,
     /// The archive's retention clock at the last listing. Another job may have advanced it.
     listed_clock_ms: Cell<u64>,
+    /// The last event that the journal dropped before this job read it. Only a later snapshot has the exact leases.
+    dropped_sequence: Cell<u64>,
 }
 
 /// Runs until a signal arrives, or until the job is refused.
@@ -191,7 +194,7 @@ impl<'a> Job<'a> {
     /// Stores changes until the timeline cannot be continued, or with `None` until a signal arrives.
     async fn extend(&self, progress: &Progress, stop: &watch::Sender<bool>) -> Option<Ended> {
         let head = *progress.stored.borrow();
-        let (mut feed, queue) = Feed::after(self, &head);
+        let (mut feed, queue) = Feed::after(self, progress);
         // The queue closes when the feed is dropped.
         let reading = async move {
             tokio::select! {

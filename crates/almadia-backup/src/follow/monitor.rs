@@ -48,6 +48,8 @@ metrics! {
         revision: Gauge => "almadia_backup_follow_revision", "The newest revision that can be restored.";
         timeline: Gauge => "almadia_backup_follow_timeline", "The number of the timeline that the job writes.";
         gaps: Counter => "almadia_backup_follow_gaps_total", "Gaps in the archive that this job has detected.";
+        dropped_events: Counter => "almadia_backup_follow_dropped_lease_events_total",
+            "Lease and compaction events that the cluster dropped before this job read them.";
         last_snapshot: Gauge => "almadia_backup_follow_last_snapshot_timestamp_seconds",
             "The cluster time of the newest snapshot in the archive; 0 if there is none.";
         stored_bytes: Counter => "almadia_backup_follow_stored_bytes_total", "Bytes of stored chunks and snapshots.";
@@ -102,6 +104,10 @@ impl Monitor {
 
     pub(super) fn note_stored(&self, bytes: u64) {
         self.metrics.stored_bytes.inc_by(bytes);
+    }
+
+    pub(super) fn note_dropped_event(&self) {
+        self.metrics.dropped_events.inc();
     }
 
     pub(super) fn note_gap(&self) {

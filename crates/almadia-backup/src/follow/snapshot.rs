@@ -88,6 +88,7 @@ pub(super) async fn take(job: &Job<'_>, progress: &Progress) -> Result<Snapshot,
         .await;
         mark.time_ms = mark.time_ms.max(now_ms.min(stored.borrow().end.time_ms));
     }
+    mark.time_ms = mark.time_ms.max(before.end.time_ms);
     let snapshot = Snapshot {
         timeline: before.timeline,
         mark,

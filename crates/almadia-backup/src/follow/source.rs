@@ -1,6 +1,7 @@
 //! Calls the cluster's History service.
 
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::without_origin;
 use almadia_proto::almadia_v1::history_client::HistoryClient;
-use almadia_proto::almadia_v1::{ChangesRequest, ChangesResponse, RevisionAtRequest, RevisionAtResponse};
+use almadia_proto::almadia_v1::{
+    ChangesRequest, ChangesResponse, JournalEvent, RevisionAtRequest, RevisionAtResponse,
+};
 use almadia_proto::message;
 use bytes::Bytes;
 use tokio::time::timeout;
@@ -21,6 +24,9 @@ const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
 
 /// The longest wait for a further response of a stream that only re-reads.
 const REREAD_SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// A part of the error with which a member ends a stream that would skip an event.
+const DROPPED_EVENTS: &str = "the journal no longer has all events";
 
 /// The members of the cluster.
 pub(super) struct Source {
@@ -57,6 +63,13 @@ impl From<CommandError> for SourceError {
             }),
             error => Self::Failed(error),
         }
+    }
+}
+
+impl SourceError {
+    /// Whether the journal lacks a requested event. The revisions may still be there.
+    pub(super) fn has_dropped_events(&self) -> bool {
+        matches!(self, Self::Discontinued(reason) if reason.contains(DROPPED_EVENTS))
     }
 }
 
@@ -104,32 +117,84 @@ impl Source {
         self.open(cluster_id, message).await
     }
 
-    /// Where a timeline starts: after this revision and the events that follow it.
+    /// These revisions with values, and no events.
+    pub(super) async fn revisions(
+        &self,
+        cluster_id: u64,
+        first: i64,
+        last: i64,
+    ) -> Result<ChangeStream, SourceError> {
+        let message = message!(ChangesRequest {
+            exclude_prefixes: self.excluded.clone(),
+            start_revision: first,
+            end_revision: last,
+            values: true,
+        });
+        self.open(cluster_id, message).await
+    }
+
+    /// All events that the journal has kept, which bounds their size, and the revision up to which they were read.
+    pub(super) async fn journal(&self, cluster_id: u64) -> Result<(Vec<JournalEvent>, i64), SourceError> {
+        let revision = self.status().await?.current_revision;
+        let message = message!(ChangesRequest {
+            start_revision: revision,
+            end_revision: revision,
+            events: true,
+            event_payloads: true,
+        });
+        let (mut stream, mut events) = (self.open(cluster_id, message).await?, Vec::new());
+        while let Some(response) = stream.next(REREAD_SILENCE_MAX).await? {
+            events.extend(response.events);
+        }
+        Ok((events, revision))
+    }
+
+    /// Where a timeline starts: after this revision, and after the events that follow it up to `sequence`.
     pub(super) async fn start_at(
         &self,
         cluster_id: u64,
         revision: i64,
+        sequence: u64,
     ) -> Result<(Mark, Witness), SourceError> {
-        self.reread(cluster_id, revision, revision, None).await
+        self.reread(cluster_id, &self.excluded, revision..=revision, 0..=sequence)
+            .await
     }
 
-    /// Checks that the cluster's history up to a position is the archived one.
+    /// Checks that the cluster's history up to a mark is the archived one.
     pub(super) async fn check(
         &self,
         cluster_id: u64,
-        end: Position,
+        end: Mark,
         witness: Witness,
     ) -> Result<(), SourceError> {
-        let last = end.revision + i64::from(end.sub > 0);
-        let first = witness.revision.min(last);
-        let (reached, found) = self.reread(cluster_id, first, last, Some(end.sequence)).await?;
-        if found == witness && reached.position.revision >= last && reached.position.sequence >= end.sequence
+        let (last, sequence) = (end.position.last_started(), end.position.sequence);
+        let revisions = witness.revision.min(last)..=last;
+        let (Mark { position, .. }, found) = match self
+            .reread(cluster_id, &self.excluded, revisions, sequence..=sequence)
+            .await
         {
-            return Ok(());
-        }
-        Err(SourceError::Discontinued(
-            "the cluster's history differs from the archived one, so the cluster was restored".to_owned(),
-        ))
+            Err(error) if error.has_dropped_events() => {
+                return self.check_times(cluster_id, end, witness).await;
+            }
+            outcome => outcome?,
+        };
+        require_same(found == witness && position.revision >= last && position.sequence >= sequence)
+    }
+
+    /// The same if the witness cannot be reproduced, because it was dropped or depends on other excluded prefixes. A
+    /// cluster that was rolled back has written the same positions at later times.
+    pub(super) async fn check_times(
+        &self,
+        cluster_id: u64,
+        end: Mark,
+        witness: Witness,
+    ) -> Result<(), SourceError> {
+        let revision = witness.revision.min(end.position.last_started());
+        let (reached, found) = self
+            .reread(cluster_id, &[], revision..=revision, 0..=end.position.sequence)
+            .await?;
+        // A mark can be a millisecond before the excluded revision at its position.
+        require_same(reached.position.revision >= revision && found.time_ms <= end.time_ms + 1)
     }
 
     /// When a revision was written; 0 if that is unknown.
@@ -149,20 +214,21 @@ impl Source {
         read.await.unwrap_or(0)
     }
 
-    /// Reads revisions without their values, and the event with this sequence, or all events up to the last revision.
+    /// Reads revisions without their values, and events. From sequence 0, dropped events are not an error.
     async fn reread(
         &self,
         cluster_id: u64,
-        first: i64,
-        last: i64,
-        sequence: Option<u64>,
+        excluded: &[Bytes],
+        revisions: RangeInclusive<i64>,
+        sequences: RangeInclusive<u64>,
     ) -> Result<(Mark, Witness), SourceError> {
+        let (first, last) = revisions.into_inner();
         let message = message!(ChangesRequest {
-            exclude_prefixes: self.excluded.clone(),
+            exclude_prefixes: excluded.to_vec(),
             start_revision: first,
             end_revision: last,
             events: true,
-            start_sequence: sequence.unwrap_or(0),
+            start_sequence: *sequences.start(),
         });
         let mut stream = self.open(cluster_id, message).await?;
         let mut reached = Mark::default();
@@ -173,7 +239,7 @@ impl Source {
         while let Some(mut response) = stream.next(REREAD_SILENCE_MAX).await? {
             response
                 .events
-                .retain(|event| sequence.is_none_or(|last| event.sequence <= last));
+                .retain(|event| sequences.contains(&event.sequence));
             advance(&mut reached, &mut witness, &response);
         }
         Ok((reached, witness))
@@ -223,6 +289,13 @@ impl ChangeStream {
             Err(_) => Err(CommandError::failed("the member has stopped sending changes").into()),
         }
     }
+}
+
+fn require_same(is_same_history: bool) -> Result<(), SourceError> {
+    let reason = "the cluster's history differs from the archived one, so the cluster was restored";
+    is_same_history
+        .then_some(())
+        .ok_or_else(|| SourceError::Discontinued(reason.to_owned()))
 }
 
 /// Asks the member that `cluster` has used last.

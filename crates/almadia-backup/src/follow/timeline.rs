@@ -12,7 +12,7 @@ use tonic::Code;
 use super::monitor::Operation;
 use super::source::SourceError;
 use super::{Job, Progress, RETRY_PAUSE, writer};
-use crate::archive::{Catalog, Chunk, Point, Scope, Target, Timeline};
+use crate::archive::{Catalog, Chunk, Mark, Point, Scope, Target, Timeline, Witness};
 
 /// The codes by which an object store rejects the bucket's name or the credentials.
 const STORE_REFUSALS: [&str; 4] = [
@@ -74,35 +74,93 @@ async fn try_open(job: &Job<'_>, ended: Option<&Ended>) -> Result<Progress, Open
     if let Some(head) = resumable.and_then(|timeline| catalog.head(timeline))
         && ended.is_none_or(|ended| ended.timeline != head.timeline)
     {
-        match job
-            .source
-            .check(new.cluster_id, head.end.position, head.witness)
-            .await
-        {
-            Ok(()) => return Ok(begin(job, &catalog, head, "resuming the archive")),
-            Err(SourceError::Discontinued(reason)) => gap = Some(reason),
-            Err(SourceError::Failed(error)) => return Err(OpenError::Failed(Operation::Read, error)),
+        match continuation(job.source.check(new.cluster_id, head.end, head.witness).await)? {
+            Ok(()) => return Ok(resume(job, &catalog, head)),
+            Err(reason) => gap = Some(reason),
         }
     }
-    let started = job.source.start_at(new.cluster_id, status.current_revision).await;
-    let (start, witness) = started.map_err(|error| match error {
-        SourceError::Discontinued(reason) => OpenError::Failed(Operation::Read, CommandError::failed(reason)),
-        SourceError::Failed(error) => OpenError::Failed(Operation::Read, error),
-    })?;
-    // It is empty, but another job, or this one after a restart, can resume from it.
+    let previous = catalog.newest_timeline().and_then(|old| catalog.head(old));
+    if let Some(old) = previous.filter(|old| ended.is_none() && old.timeline.differs_in_settings(new)) {
+        match continuation(start_after(job, &old).await)? {
+            Ok(start) => {
+                let head = store_start(job, &catalog, new, start).await?;
+                return Ok(begin(
+                    job,
+                    &catalog,
+                    head,
+                    "continuing in a new timeline with other settings",
+                ));
+            }
+            Err(reason) => gap = Some(reason),
+        }
+    }
+    let started = continuation(
+        job.source
+            .start_at(new.cluster_id, status.current_revision, u64::MAX)
+            .await,
+    )?;
+    let (mut start, witness) = started
+        .map_err(CommandError::failed)
+        .map_err(failed(Operation::Read))?;
+    // A rollback also sets the log time back, and readers would take the timeline for a continuation.
+    if let Some(old) = previous.filter(|old| old.timeline.differs_in_settings(new)) {
+        start.time_ms = start.time_ms.max(status.now_ms.min(old.end.time_ms + 1));
+    }
+    let head = store_start(job, &catalog, new, (start, witness)).await?;
+    report_gap(job, &catalog, &head, gap);
+    Ok(begin(job, &catalog, head, "starting a new timeline"))
+}
+
+/// Separates the reason why the history is discontinued from a failure.
+fn continuation<T>(outcome: Result<T, SourceError>) -> Result<Result<T, String>, OpenError> {
+    match outcome {
+        Ok(value) => Ok(Ok(value)),
+        Err(SourceError::Discontinued(reason)) => Ok(Err(reason)),
+        Err(SourceError::Failed(error)) => Err(OpenError::Failed(Operation::Read, error)),
+    }
+}
+
+/// The start of a timeline that continues one with other settings.
+async fn start_after(job: &Job<'_>, old: &Chunk) -> Result<(Mark, Witness), SourceError> {
+    let (cluster_id, end) = (old.timeline.cluster_id, Point::at(old.timeline, old.end));
+    job.source.check_times(cluster_id, old.end, old.witness).await?;
+    let (_, witness) = job
+        .source
+        .start_at(cluster_id, end.revision, end.sequence)
+        .await?;
+    job.source.check(cluster_id, end.mark(), witness).await?;
+    Ok((end.mark(), witness))
+}
+
+/// The first chunk is empty, but another job, or this one after a restart, can resume from it.
+async fn store_start(
+    job: &Job<'_>,
+    catalog: &Catalog,
+    timeline: Timeline,
+    (start, witness): (Mark, Witness),
+) -> Result<Chunk, OpenError> {
     let head = Chunk {
-        timeline: new,
+        timeline,
         start,
         end: start,
         witness,
         clock_ms: catalog.clock_ms(),
         bytes: 0,
     };
-    writer::store(job, &head, &[])
-        .await
-        .map_err(failed(Operation::Store))?;
-    report_gap(job, &catalog, &head, gap);
-    Ok(begin(job, &catalog, head, "starting a new timeline"))
+    let stored = writer::store(job, &head, true, &[]).await;
+    stored
+        .map(|()| head)
+        .map_err(|error| OpenError::Failed(Operation::Store, error))
+}
+
+fn resume(job: &Job<'_>, catalog: &Catalog, head: Chunk) -> Progress {
+    if !catalog.snapshots_of(head.timeline).is_empty()
+        && catalog.base(head.timeline, head.end.position).is_none()
+    {
+        job.monitor.note_gap();
+        tracing::warn!(reason = "a chunk is missing", "the archive has a gap");
+    }
+    begin(job, catalog, head, "resuming the archive")
 }
 
 fn check_version(status: &RevisionAtResponse) -> Result<(), CommandError> {
@@ -167,29 +225,25 @@ fn check_location(job: &Job<'_>, catalog: &Catalog, new: Timeline) -> Result<(),
 }
 
 fn report_gap(job: &Job<'_>, catalog: &Catalog, head: &Chunk, reason: Option<String>) {
-    let newest = catalog
-        .timelines()
-        .into_iter()
-        .max_by_key(|old| catalog.recency(*old));
-    let Some(old) = newest.and_then(|old| catalog.head(old)) else {
+    let Some(old) = catalog.newest_timeline() else {
         return;
     };
-    let (after, until) = (
-        Point::at(old.timeline, old.end),
-        Point::at(head.timeline, head.end),
-    );
-    if old.timeline.cluster_id != head.timeline.cluster_id {
-        let (cluster, previous) = (head.timeline.cluster_id, old.timeline.cluster_id);
+    let (cluster, previous) = (head.timeline.cluster_id, old.cluster_id);
+    let has_archived_cluster = catalog.timelines().iter().any(|one| one.cluster_id == cluster);
+    if !has_archived_cluster {
         tracing::info!(
             cluster = %format_args!("{cluster:016x}"),
             previous = %format_args!("{previous:016x}"),
             "the cluster ID has changed, as after a restore"
         );
-    } else if let Some(reason) = reason {
-        job.monitor.note_gap();
-        tracing::warn!(%after, %until, reason, "the archive has a gap");
     } else {
-        tracing::info!(%after, %until, "the excluded prefixes or the recipients have changed");
+        let after = catalog
+            .head(old)
+            .map(|last| tracing::field::display(Point::at(old, last.end)));
+        let until = Point::at(head.timeline, head.end);
+        let reason = reason.as_deref().unwrap_or("no timeline can be continued");
+        job.monitor.note_gap();
+        tracing::warn!(after, %until, reason, "the archive has a gap");
     }
 }
 
@@ -201,6 +255,7 @@ fn begin(job: &Job<'_>, catalog: &Catalog, head: Chunk, event: &str) -> Progress
         stored: watch::Sender::new(head),
         is_restorable: watch::Sender::new(false),
         listed_clock_ms: Cell::new(catalog.clock_ms()),
+        dropped_sequence: Cell::new(0),
     }
 }
 

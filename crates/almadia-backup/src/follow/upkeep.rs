@@ -75,7 +75,8 @@ impl Upkeep<'_> {
         self.progress.listed_clock_ms.set(catalog.clock_ms());
         let base = catalog.base(head.timeline, head.end.position);
         self.note_base(base);
-        if is_snapshot_due(&catalog, &head, base, job.snapshot_interval_ms)
+        let exact = base.filter(|base| base.mark.position.sequence >= self.progress.dropped_sequence.get());
+        if is_snapshot_due(&catalog, &head, exact, job.snapshot_interval_ms)
             && self.next_snapshot_at <= Instant::now()
         {
             self.take_snapshot().await;

@@ -98,7 +98,7 @@ impl<'a> Writer<'a> {
             start: self.head.end,
             ..self.head
         };
-        let _ = store(self.job, &end, &[]).await;
+        let _ = store(self.job, &end, self.awaits_snapshot(), &[]).await;
     }
 
     /// Receives until the deadline, or until a final chunk is due. Returns false once the queue is closed.
@@ -126,6 +126,10 @@ impl<'a> Writer<'a> {
         self.span_ms += batch.clock_step_ms;
     }
 
+    fn awaits_snapshot(&self) -> bool {
+        !*self.progress.is_restorable.borrow()
+    }
+
     fn is_final_due(&self) -> bool {
         // Retention deletes whole chunks, so none spans much more than the time between two snapshots.
         self.span_ms >= FINAL_SPAN_MS.min(self.job.snapshot_interval_ms)
@@ -142,13 +146,20 @@ impl<'a> Writer<'a> {
             start: part.start,
             ..self.head
         };
-        while let Err(error) = store(self.job, &chunk, &self.records[part.first..]).await {
+        while let Err(error) = store(
+            self.job,
+            &chunk,
+            self.awaits_snapshot(),
+            &self.records[part.first..],
+        )
+        .await
+        {
             self.job.monitor.note_failure(Operation::Store, &error);
             sleep(RETRY_PAUSE).await;
         }
         self.job.monitor.note_success(Operation::Store);
         self.progress.stored.send_replace(chunk);
-        if *self.progress.is_restorable.borrow() {
+        if !self.awaits_snapshot() {
             self.job.monitor.note_restorable(&chunk);
         }
         if is_final {
@@ -184,11 +195,16 @@ fn merge(parts: &mut Vec<Part>, mut part: Part) -> Part {
 }
 
 /// Encodes, encrypts and stores a chunk.
-pub(super) async fn store(job: &Job<'_>, chunk: &Chunk, records: &[Records]) -> Result<(), CommandError> {
+pub(super) async fn store(
+    job: &Job<'_>,
+    chunk: &Chunk,
+    awaits_snapshot: bool,
+    records: &[Records],
+) -> Result<(), CommandError> {
     let name = chunk.name();
     let parts = job
         .recipients
-        .encrypt_parts(encode_chunk(&name, &job.excluded, records));
+        .encrypt_parts(encode_chunk(&name, &job.excluded, awaits_snapshot, records));
     let parts = parts.map_err(CommandError::failed)?;
     let bytes = parts.iter().map(|part| part.len() as u64).sum();
     let limit = STORE_TIMEOUT_MIN + Duration::from_secs(bytes / STORE_BYTES_PER_SECOND_MIN);

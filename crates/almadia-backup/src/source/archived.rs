@@ -3,13 +3,13 @@
 use std::ops::ControlFlow;
 
 use almadia_client::error::CommandError;
-use almadia_proto::almadia_v1::KeyChange;
+use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 
 use super::previous::LatestVersions;
 use super::selection::overlaps;
 use super::{Item, Point, Query, Visitor};
-use crate::archive::{self, Archive, Interval, Scope, Timeline};
+use crate::archive::{self, Archive, Scope, Timeline, Walked, Window, is_placeholder};
 use crate::history::diff::printable;
 use crate::point::{Target, now_ms};
 
@@ -19,61 +19,79 @@ const STALE_MS: u64 = 60_000;
 /// An archive, and the part of it that a command may use.
 pub(crate) struct ArchivedHistory {
     pub(super) archive: Archive,
-    /// Oldest first.
-    intervals: Vec<Interval>,
     scope: Scope,
+    /// The lineage of the scope's cluster.
+    lineage: u64,
+}
+
+/// The state of a command while it reads changes without a gap.
+struct Span {
+    start: archive::Point,
+    latest: LatestVersions,
+    has_read_start: bool,
+    /// Why some previous versions are unknown.
+    unread: Option<CommandError>,
+    dropped_events: u64,
 }
 
 impl ArchivedHistory {
     pub(crate) fn new(archive: Archive, timeline: Option<u32>) -> Result<Self, CommandError> {
-        let mut intervals = archive.intervals();
-        if let Some(number) = timeline {
-            intervals.retain(|interval| interval.first.timeline.number == number);
-            if intervals.is_empty() {
-                return Err(CommandError::failed(format!(
-                    "the archive has no timeline {number}; 'almadia backup list' shows its timelines"
-                )));
-            }
-        }
         let scope = Scope {
             timeline,
             cluster_id: None,
         };
-        Ok(Self {
+        let history = Self {
             archive,
-            intervals,
             scope,
-        })
+            lineage: 0,
+        };
+        match timeline {
+            Some(number) if history.ends().is_empty() => Err(CommandError::failed(format!(
+                "the archive has no timeline {number}; 'almadia backup list' shows its timelines"
+            ))),
+            _ => Ok(history),
+        }
     }
 
     pub(crate) fn restrict_to(&mut self, cluster_id: u64, lineage: u64) -> Result<(), CommandError> {
-        self.archive.check_cluster(cluster_id, lineage)?;
-        let is_related = |timeline: Timeline| {
-            timeline.cluster_id == cluster_id || lineage != 0 && timeline.lineage == lineage
-        };
-        self.intervals
-            .retain(|interval| is_related(interval.first.timeline));
-        self.scope.cluster_id = Some(cluster_id);
-        Ok(())
+        (self.scope.cluster_id, self.lineage) = (Some(cluster_id), lineage);
+        self.archive.check_cluster(cluster_id, lineage)
     }
 
+    /// After a rollback, the highest revision is not the last one.
     pub(super) fn end(&self) -> Option<i64> {
         let is_own = |last: &archive::Point| Some(last.timeline.cluster_id) == self.scope.cluster_id;
-        let lasts = self.intervals.iter().map(|interval| interval.last);
-        lasts.filter(is_own).map(|last| last.revision).max()
+        self.ends().into_iter().rfind(is_own).map(|last| last.revision)
     }
 
-    pub(crate) async fn resolve(&self, target: Target, timeline: Option<u32>) -> Result<Point, CommandError> {
+    /// The ends of the usable intervals, the most recently written one last.
+    fn ends(&self) -> Vec<archive::Point> {
+        let catalog = self.archive.catalog();
+        let ends = catalog.intervals().into_iter().map(|interval| interval.last);
+        let mut ends = Vec::from_iter(ends.filter(|last| self.may_use(last.timeline)));
+        ends.sort_by_cached_key(|last| catalog.recency(last.timeline));
+        ends
+    }
+
+    fn may_use(&self, timeline: Timeline) -> bool {
+        self.scope.allows(timeline)
+            && self
+                .scope
+                .cluster_id
+                .is_none_or(|id| timeline.is_related(id, self.lineage))
+    }
+
+    pub(crate) async fn resolve(
+        &self,
+        target: impl Into<archive::Target>,
+        timeline: Option<u32>,
+    ) -> Result<Point, CommandError> {
         let scope = Scope {
             timeline: timeline.or(self.scope.timeline),
             ..self.scope
         };
-        let point = self.archive.resolve(absolute(target), scope).await?;
-        if !self
-            .intervals
-            .iter()
-            .any(|interval| interval.first.timeline == point.timeline)
-        {
+        let point = self.archive.resolve(target.into(), scope).await?;
+        if !self.may_use(point.timeline) {
             return Err(CommandError::failed(format!(
                 "{point} belongs to another cluster ({:x}); 'almadia backup list' shows the restorable intervals",
                 point.timeline.cluster_id
@@ -103,147 +121,145 @@ impl ArchivedHistory {
         Some(
             self.archive
                 .catalog()
-                .nearest(absolute(target), self.scope)?
+                .nearest(target.into(), self.scope)?
                 .to_string(),
         )
     }
 
     pub(super) async fn changes(&self, query: &Query, visit: Visitor<'_>) -> Result<(), CommandError> {
-        let since_ms = query.since_ms.unwrap_or(0);
-        if since_ms == 0 && query.first_revision == 0 {
-            self.archive.check_complete()?;
-        }
-        let ends_before = |point: archive::Point| {
-            query.until_ms.is_some_and(|until_ms| until_ms < point.time_ms)
-                || query.last_revision < point.revision
+        let window = Window {
+            revisions: query.first_revision..=query.last_revision,
+            times_ms: query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX),
         };
-        let mut before: Option<archive::Point> = None;
-        for mut interval in self.intervals.iter().copied() {
-            let (first, last) = (interval.first, interval.last);
-            let same_cluster =
-                before.filter(|before| before.timeline.cluster_id == first.timeline.cluster_id);
-            match same_cluster.filter(|before| before.position() >= first.position()) {
-                // Two jobs with different settings have archived the same changes.
-                Some(before) if before.position() >= last.position() => continue,
-                Some(before) => {
-                    interval.first = archive::Point {
-                        timeline: first.timeline,
-                        ..before
-                    }
-                }
-                None if since_ms >= first.time_ms.max(1) || query.first_revision > first.revision => {}
-                None if before.is_some_and(ends_before) => {}
-                None => notify(visit, missing_between(before, first))?,
-            }
-            before = Some(last);
-            let is_outside = ends_before(interval.first)
-                || since_ms > last.time_ms
-                || query.first_revision > last.revision;
-            if !is_outside && self.interval_changes(&interval, query, visit).await?.is_break() {
-                return Ok(());
-            }
-        }
-        let stale = before.filter(|last| !ends_before(*last) && last.time_ms + STALE_MS < now_ms());
-        notify(visit, stale.map(|last| format!("the archive ends at {last}")))
-    }
-
-    async fn interval_changes(
-        &self,
-        interval: &Interval,
-        query: &Query,
-        visit: Visitor<'_>,
-    ) -> Result<ControlFlow<()>, CommandError> {
-        let _ = visit(Item::Timeline(interval.first.timeline.number))?;
-        let excluded = self.archive.excluded(interval.first.timeline).await?;
-        let excluded = excluded
-            .iter()
-            .filter(|prefix| query.keys.as_ref().is_some_and(|keys| overlaps(keys, prefix)));
-        let excluded = Vec::from_iter(excluded.map(|prefix| printable(prefix))).join(", ");
-        if !excluded.is_empty() {
-            let _ = visit(Item::Notice(&format!(
-                "the archive excludes the keys under {excluded}"
-            )))?;
-        }
-        let (from, to) = self.bounds(interval, query).await?;
         let wanted = archive::Query {
             ranges: Vec::from_iter(query.keys.clone()),
             events: query.events,
         };
-        let mut changes = self.archive.changes(from, to, &wanted);
-        let (mut latest, mut has_read_start) = (LatestVersions::default(), false);
-        while let Some(item) = changes.next().await? {
-            let flow = match item {
-                archive::Item::Event(event) => visit(Item::Event(&event))?,
-                archive::Item::Revision(mut revision) => {
-                    for change in revision.changes.iter_mut().filter(|_| query.previous) {
-                        // The state at the start costs a whole snapshot, so it is read only when it is needed.
-                        if !has_read_start && !latest.has_overflowed && needs_start(change, &latest) {
-                            let mut remember = |pair| {
-                                latest.replace(&pair);
-                                Ok(())
-                            };
-                            self.archive
-                                .visit_versions(from, &wanted.ranges, &mut remember)
-                                .await?;
-                            has_read_start = true;
-                        }
-                        change.previous = change.kv.as_ref().and_then(|pair| {
-                            latest.replace(pair).filter(|previous| precedes(previous, pair))
-                        });
+        let mut walk = self
+            .archive
+            .walk(|timeline| self.may_use(timeline), window.clone(), &wanted)
+            .await?;
+        let mut span: Option<Span> = None;
+        while let Some(walked) = walk.next().await? {
+            let flow = match (walked, &mut span) {
+                (Walked::Branch(notice) | Walked::Missing(notice), _) => visit(Item::Notice(&notice))?,
+                (Walked::Start(start), span) => {
+                    notify(
+                        visit,
+                        span.replace(Span::at(start)).iter().flat_map(Span::notices),
+                    )?;
+                    notify(visit, self.exclusion_notice(start.timeline, query).await?)?;
+                    visit(Item::Timeline(start.timeline.number))?
+                }
+                (Walked::Item(archive::Item::Event(event)), Some(span)) if is_placeholder(&event) => {
+                    span.dropped_events += 1;
+                    ControlFlow::Continue(())
+                }
+                (Walked::Item(archive::Item::Event(event)), _) => visit(Item::Event(&event))?,
+                (Walked::Item(archive::Item::Revision(mut revision)), span) => {
+                    if let Some(span) = span.as_mut().filter(|_| query.previous) {
+                        span.add_previous(&mut revision, &self.archive, &wanted).await?;
                     }
                     visit(Item::Revision(&revision))?
                 }
             };
             if flow.is_break() {
-                return Ok(flow);
+                return notify(visit, span.iter().flat_map(Span::notices));
             }
         }
-        if latest.has_overflowed {
-            let _ = visit(Item::Notice(
-                "some previous values are not shown because of their total size; select fewer keys",
-            ))?;
-        }
-        Ok(ControlFlow::Continue(()))
+        let stale = self
+            .ends()
+            .pop()
+            .filter(|last| !window.ends_before(*last) && last.time_ms + STALE_MS < now_ms());
+        let stale = stale.map(|last| format!("the archive ends at {last}"));
+        notify(visit, span.iter().flat_map(Span::notices).chain(stale))
     }
 
-    /// The part of the interval that the query needs: after the first point, up to the second.
-    async fn bounds(
+    async fn exclusion_notice(
         &self,
-        interval: &Interval,
+        timeline: Timeline,
         query: &Query,
-    ) -> Result<(archive::Point, archive::Point), CommandError> {
-        let (mut from, mut to) = (interval.first, interval.last);
-        let scope = Scope {
-            timeline: Some(from.timeline.number),
-            cluster_id: None,
+    ) -> Result<Option<String>, CommandError> {
+        let mut excluded = self.archive.excluded(timeline).await?;
+        excluded.retain(|prefix| query.keys.as_ref().is_some_and(|keys| overlaps(keys, prefix)));
+        let excluded = Vec::from_iter(excluded.iter().map(|prefix| printable(prefix))).join(", ");
+        Ok((!excluded.is_empty()).then(|| format!("the archive excludes the keys under {excluded}")))
+    }
+}
+
+impl Span {
+    fn at(start: archive::Point) -> Self {
+        Self {
+            start,
+            latest: LatestVersions::default(),
+            has_read_start: false,
+            unread: None,
+            dropped_events: 0,
+        }
+    }
+
+    async fn add_previous(
+        &mut self,
+        revision: &mut RevisionChanges,
+        archive: &Archive,
+        query: &archive::Query,
+    ) -> Result<(), CommandError> {
+        for change in &mut revision.changes {
+            // The state at the start costs a whole snapshot, so it is read only when it is needed.
+            if !self.has_read_start && !self.latest.has_overflowed && needs_start(change, &self.latest) {
+                self.has_read_start = true;
+                if let Err(error) = self.read_start(archive, query).await {
+                    // The changes stay readable if the snapshot is damaged, or is encrypted to an earlier key.
+                    if archive
+                        .catalog()
+                        .base(self.start.timeline, self.start.position())
+                        .is_some()
+                    {
+                        return Err(error);
+                    }
+                    (self.latest, self.unread) = (LatestVersions::default(), Some(error));
+                }
+            }
+            change.previous = change.kv.as_ref().and_then(|pair| {
+                self.latest
+                    .replace(pair)
+                    .filter(|previous| precedes(previous, pair))
+            });
+        }
+        Ok(())
+    }
+
+    async fn read_start(&mut self, archive: &Archive, query: &archive::Query) -> Result<(), CommandError> {
+        let excluded = archive.excluded_at(self.start).await?;
+        let mut remember = |pair: KeyValue| {
+            if !excluded.iter().any(|prefix| pair.key.starts_with(prefix)) {
+                self.latest.replace(&pair);
+            }
+            Ok(())
         };
-        let resolve = |target| self.archive.resolve(target, scope);
-        if let Some(since_ms) = query.since_ms.filter(|since_ms| *since_ms > from.time_ms) {
-            from = resolve(archive::Target::Time(since_ms - 1)).await?;
-        }
-        if let Some(until_ms) = query.until_ms.filter(|until_ms| *until_ms < to.time_ms) {
-            to = resolve(archive::Target::Time(until_ms)).await?;
-        }
-        if (from.revision + 2..=to.revision).contains(&query.first_revision) {
-            from = resolve(archive::Target::Revision(query.first_revision - 1)).await?;
-        }
-        // Events that follow the last revision carry its number, and are wanted too.
-        if (from.revision..to.revision - 1).contains(&query.last_revision) {
-            to = resolve(archive::Target::Revision(query.last_revision + 1)).await?;
-        }
-        Ok((from, to))
+        archive
+            .visit_versions(self.start, &query.ranges, &mut remember)
+            .await
+    }
+
+    fn notices(&self) -> impl Iterator<Item = String> {
+        let overflow = "some previous values are not shown because of their total size; select fewer keys";
+        let count = self.dropped_events;
+        let notices = [
+            self.latest.has_overflowed.then(|| overflow.to_owned()),
+            self.unread
+                .as_ref()
+                .map(|error| format!("some previous values are not shown: {error}")),
+            (count > 0).then(|| format!("{count} lease and compaction events were not archived")),
+        ];
+        notices.into_iter().flatten()
     }
 }
 
-fn notify(visit: Visitor<'_>, notice: Option<String>) -> Result<(), CommandError> {
-    notice.map_or(Ok(()), |notice| visit(Item::Notice(&notice)).map(drop))
-}
-
-fn absolute(target: Target) -> archive::Target {
-    match target {
-        Target::Revision(revision) => archive::Target::Revision(revision),
-        _ => archive::Target::Time(target.time_ms(now_ms()).unwrap_or(0)),
-    }
+fn notify(visit: Visitor<'_>, notices: impl IntoIterator<Item = String>) -> Result<(), CommandError> {
+    notices
+        .into_iter()
+        .try_for_each(|notice| visit(Item::Notice(&notice)).map(drop))
 }
 
 /// Whether the change replaces a version from before the first change that was read.
@@ -258,18 +274,4 @@ fn needs_start(change: &KeyChange, latest: &LatestVersions) -> bool {
 fn precedes(previous: &KeyValue, pair: &KeyValue) -> bool {
     pair.version == 0
         || (previous.create_revision, previous.version + 1) == (pair.create_revision, pair.version)
-}
-
-/// Describes what the archive lacks between the end of one interval, if any, and the start of the next.
-fn missing_between(before: Option<archive::Point>, first: archive::Point) -> Option<String> {
-    match before {
-        None => (first.revision > 1).then(|| format!("the archive begins after {first}")),
-        Some(before) if before.timeline.cluster_id == first.timeline.cluster_id => {
-            Some(format!("the archive has a gap from {before} to {first}"))
-        }
-        Some(_) => Some(format!(
-            "timeline {} of the archive begins at {first}, and is of another cluster ({:x})",
-            first.timeline.number, first.timeline.cluster_id
-        )),
-    }
 }

@@ -48,6 +48,16 @@ pub(super) async fn lineage(cluster: &Cluster) -> Result<u64, CommandError> {
     Ok(look_up(cluster, Target::Age(0)).await?.lineage)
 }
 
+/// The current revision.
+pub(super) async fn latest(cluster: &Cluster) -> Result<Point, CommandError> {
+    let found = look_up(cluster, Target::Age(0)).await?;
+    Ok(Point {
+        revision: found.current_revision,
+        time_ms: found.now_ms,
+        archived: None,
+    })
+}
+
 /// Finds the point that `target` names.
 pub(super) async fn resolve(cluster: &Cluster, target: Target) -> Result<Point, CommandError> {
     point_of(target, &look_up(cluster, target).await?).map_err(|(cause, nearest)| {

@@ -141,6 +141,14 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// The newest point.
+    pub async fn latest(&self) -> Result<Point, CommandError> {
+        match self {
+            Self::Live(cluster) => live::latest(cluster).await,
+            Self::Archived(history) => history.resolve(archive::Target::Newest, None).await,
+        }
+    }
+
     /// Describes the restorable point that is nearest to `target`.
     pub async fn nearest(&self, target: Target) -> Option<String> {
         match self {
@@ -160,7 +168,7 @@ impl<'a> Source<'a> {
     /// The prefixes whose state at `point` is unknown.
     pub async fn excluded(&self, point: Point) -> Result<Vec<Bytes>, CommandError> {
         match (self, point.archived) {
-            (Self::Archived(history), Some(point)) => history.archive.excluded(point.timeline).await,
+            (Self::Archived(history), Some(point)) => history.archive.excluded_at(point).await,
             _ => Ok(Vec::new()),
         }
     }

@@ -199,3 +199,22 @@ fn nothing_expires_through_a_jump_a_missing_snapshot_or_another_cluster() {
         0
     );
 }
+
+#[test]
+fn a_timeline_stays_while_its_successor_needs_it() {
+    let (old, new) = (
+        chain(timeline(1), 0, 100),
+        Timeline {
+            number: 2,
+            settings: 1,
+            ..timeline(1)
+        },
+    );
+    let head = chunk(new, 100, 200);
+    let both = catalog(&(&old | &[head.name(), snapshot(new, 150).name()].into()));
+    assert_eq!(restorable(&both), (0..=200).collect());
+    assert_eq!(
+        [60_000, 50_000].map(|keep_ms| expired(&both, &head, keep_ms).len()),
+        [0, old.len()]
+    );
+}

@@ -3,6 +3,8 @@
 mod chains;
 mod origin;
 mod reading;
+mod restoring;
+mod walking;
 
 use std::path::PathBuf;
 
@@ -105,6 +107,8 @@ fn change(rng: &mut Rng, revision: i64, sub: u32, time_ms: u64, value_bytes: usi
 /// A backup location in a temporary directory.
 struct Location {
     root: TempDir,
+    excluded: Vec<Bytes>,
+    awaits_snapshot: bool,
     timeline: Timeline,
     keys: (RecipientArguments, IdentityArguments),
 }
@@ -127,7 +131,16 @@ impl Location {
                 Default::default()
             },
             root,
+            excluded: vec!["/skipped/".into()],
+            awaits_snapshot: false,
         }
+    }
+
+    /// Starts the next timeline.
+    fn change_settings(&mut self, excluded: &[&'static str]) {
+        self.timeline.number += 1;
+        self.timeline.settings += 1;
+        self.excluded = excluded.iter().map(|prefix| Bytes::from(*prefix)).collect();
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -149,7 +162,7 @@ impl Location {
                 Item::Event(event) => records.push_event(&event),
             }
         }
-        let parts = encode_chunk(&chunk.name(), &["/skipped/".into()], &[records]);
+        let parts = encode_chunk(&chunk.name(), &self.excluded, self.awaits_snapshot, &[records]);
         let parts = self.keys.0.load().unwrap().encrypt_parts(parts).unwrap();
         std::fs::write(self.path(&chunk.name()), parts.concat()).unwrap();
         self.path(&chunk.name())
@@ -166,7 +179,7 @@ impl Location {
     }
 
     /// Only its name is used.
-    fn put_snapshot(&self, mark: Mark) {
+    fn put_snapshot(&self, mark: Mark) -> PathBuf {
         let snapshot = Snapshot {
             timeline: self.timeline,
             mark,
@@ -174,6 +187,7 @@ impl Location {
             ..Snapshot::default()
         };
         std::fs::write(self.path(&snapshot.name()), "").unwrap();
+        self.path(&snapshot.name())
     }
 
     async fn open(&self) -> Archive {

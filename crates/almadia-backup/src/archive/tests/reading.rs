@@ -254,7 +254,7 @@ async fn a_revision_of_two_histories_is_ambiguous() {
     );
     for (target, timeline, expected) in [
         (Target::Revision(2), Some(1), 1),
-        (Target::Revision(1), None, 2),
+        (Target::Revision(1), None, 1),
         (Target::Revision(3), None, 1),
         (Target::Newest, None, 2),
     ] {

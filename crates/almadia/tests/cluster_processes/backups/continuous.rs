@@ -5,11 +5,14 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use almadia_proto::etcdserverpb::LeaseGrantRequest;
+use almadia_proto::etcdserverpb::lease_client::LeaseClient;
+use futures_util::{StreamExt, stream};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::{almadia, json as parsed};
-use crate::deployment::{Deployment, PROGRAM, failed, succeeded};
+use crate::deployment::{Deployment, PROGRAM, STABLE_LEADER, failed, succeeded};
 
 /// A key pair for this test only.
 const RECIPIENT: &str = "age12v6xktetgpjsy6zkzwurxe309m44sxax0pr0d9ntdumjs5akkq6qf4v0kh";
@@ -146,6 +149,7 @@ async fn an_archive_restores_an_earlier_revision() {
         (&restored["keys"], &restored["excluded_prefixes"]),
         (&json!(2), &json!(["/events/"]))
     );
+    assert_eq!(restored["later_access_changes"], 1, "{restored}");
     let heir = started(heir).await;
     let found = parsed(&heir.almadia(&["get", "/app/", "--prefix", "-o", "json"]));
     assert_eq!(
@@ -185,4 +189,67 @@ fn undo_needs_the_timeline(heir: &Deployment, location: &str, identity: &Path) {
     let line = failed(&heir.almadia(&Vec::from_iter(undo.split(' ').chain(["--timeout=1m"]))));
     assert!(line.contains("add --timeline 1"), "{line}");
     assert!(run(heir, &format!("{undo} --timeline 1")).contains("nothing to write"));
+}
+
+/// Promise: without a compaction, neither a full journal nor a change of settings leaves a gap.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_job_catches_up_after_dropped_lease_events() {
+    let cluster = started(Deployment::planned_with(1, &[STABLE_LEADER])).await;
+    let (folder, identity) = (
+        cluster.directory().join("backups"),
+        cluster.directory().join("identity"),
+    );
+    std::fs::write(&identity, IDENTITY).unwrap();
+    let location = folder.to_str().unwrap();
+    run(&cluster, "put /app/a 2");
+    let killed = start(follow(&cluster, location));
+    archived(&cluster, location, 1, 2).await;
+    drop(killed);
+    for line in [
+        "lease grant 2h --id 5b",
+        "put /app/b 3 --lease 5b",
+        "role add later",
+    ] {
+        run(&cluster, line);
+    }
+    let channel = tonic::transport::Endpoint::new(cluster.urls[0].clone())
+        .unwrap()
+        .connect_lazy();
+    let grant = async |_| {
+        let request = LeaseGrantRequest { id: 0, ttl: 7200 };
+        LeaseClient::new(channel.clone())
+            .lease_grant(request)
+            .await
+            .unwrap();
+    };
+    stream::iter(0..13_000).for_each_concurrent(200, grant).await;
+    run(&cluster, "put /app/c 4");
+    let mut changed = follow(&cluster, location);
+    changed.arg("--exclude=/other/");
+    let _job = start(changed);
+    archived(&cluster, location, 2, 4).await;
+
+    let (identity, directory) = (identity.display(), cluster.directory().join("restored"));
+    let line = format!(
+        "backup restore {location} --to-revision 3 --identity {identity} --data-dir {}",
+        directory.display()
+    );
+    let restored = cluster.almadia(&Vec::from_iter(line.split(' ')));
+    let (text, warnings) = (succeeded(&restored), String::from_utf8_lossy(&restored.stderr));
+    assert!(
+        text.contains("with 2 keys") && text.contains("single-member cluster"),
+        "{text}"
+    );
+    assert!(warnings.contains("not restored: add role later"), "{warnings}");
+    let history = cluster.almadia(&["history", "--from", location, &format!("--identity={identity}")]);
+    let notices = String::from_utf8_lossy(&history.stderr);
+    assert!(
+        notices.contains("events were not archived") && !notices.contains("gap"),
+        "{notices}"
+    );
+    let plain = cluster.almadia(&["backup", "create", location, "--timeout=1m"]);
+    assert!(
+        String::from_utf8_lossy(&plain.stderr).contains("this one is not encrypted"),
+        "{plain:?}"
+    );
 }

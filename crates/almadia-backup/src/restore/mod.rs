@@ -3,23 +3,26 @@
 //! In a set only the first member restores, as a cluster of one, and the others join it. Restored ids derive from the backup: a member
 //! that restored again after losing its disk would vote under its old id, without its log.
 
+mod report;
+
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::Duration;
 
 use almadia_client::error::CommandError;
-use almadia_client::output::{Report, escaped, tell, tell_line};
+use almadia_client::output::{Report, tell};
 use almadia_client::snapshot::restore::{self, RestoreArguments};
 use almadia_member::Phase;
+use almadia_member::identity::{IDENT_FILE, Identity};
 use almadia_member::naming::MEMBERS_MAX;
 use futures_util::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::archive::{self, Archive, Point, Scope, Target};
 use crate::encryption::IdentityArguments;
 use crate::place::{self, Place};
-use crate::point::{self, PointArguments, format_time, now_ms};
+use crate::point::PointArguments;
 use crate::{cannot_use, sync_directory};
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -78,36 +81,38 @@ async fn restore_place(
     arguments: &Arguments,
     directory: &Path,
 ) -> Result<Report, CommandError> {
-    if let Some((archive, point)) = choose_point(place, arguments).await? {
-        return restore_point(&archive, point, &arguments.snapshot, directory).await;
+    let scope = Scope {
+        timeline: arguments.point.timeline,
+        cluster_id: None,
+    };
+    if let Some((archive, mut point)) = choose_point(place, arguments, scope).await? {
+        loop {
+            match restore_point(&archive, point, &arguments.snapshot, directory).await {
+                Err(error) => point = archive.substitute(point, scope).await.ok_or(error)?,
+                restored => return restored,
+            }
+        }
     }
     let identities = arguments.identity.load()?;
     let restore = async |mut staged: RestoreArguments, scratch: &Path| {
         staged.file = identities.decrypt_file(place.fetch(scratch).await?, scratch)?;
-        restore::run(&staged)
+        Ok((restore::run(&staged)?.json, ()))
     };
-    restore_whole(&arguments.snapshot, directory, restore).await
+    Ok(restore_whole(&arguments.snapshot, directory, restore).await?.0)
 }
 
 /// The point of the archive to restore; `None` if no point is requested, and a single backup is the newest state.
 async fn choose_point(
     place: &Place,
     arguments: &Arguments,
+    scope: Scope,
 ) -> Result<Option<(Archive, Point)>, CommandError> {
-    let scope = Scope {
-        timeline: arguments.point.timeline,
-        cluster_id: None,
-    };
-    let absolute = |target: point::Target| match target {
-        point::Target::Revision(revision) => Target::Revision(revision),
-        _ => Target::Time(target.time_ms(now_ms()).unwrap_or(0)),
-    };
     let archive = Archive::find(place, &arguments.identity).await?;
     let target = match (arguments.point.target(), &archive) {
-        (Ok(target), _) => target.map_or(Target::Newest, absolute),
+        (Ok(target), _) => target.map_or(Target::Newest, Target::from),
         (Err(bad), None) => return Err(bad.into_error(None)),
         (Err(bad), Some(archive)) => {
-            let guess = absolute(bad.guess);
+            let guess = Target::from(bad.guess);
             let exact = archive.resolve(guess, scope).await.ok();
             let nearest = exact.or_else(|| archive.catalog().nearest(guess, scope));
             return Err(bad.into_error(nearest.map(|point| point.to_string())));
@@ -138,53 +143,20 @@ async fn restore_point(
     arguments: &RestoreArguments,
     directory: &Path,
 ) -> Result<Report, CommandError> {
-    let excluded = archive.excluded(point.timeline).await?;
-    let restore = async |staged: RestoreArguments, scratch: &Path| {
-        archive.restore(point, &excluded, &staged, scratch).await
-    };
-    let mut report = restore_whole(arguments, directory, restore).await?;
-    let excluded = Vec::from_iter(excluded.iter().map(|prefix| escaped(prefix)));
-    let (timeline, time) = (point.timeline, format_time(point.time_ms));
-    let mut text = format!(
-        "the state is that of cluster {:016x} at {point}, from timeline {}
-",
-        timeline.cluster_id, timeline.number
-    );
-    if !excluded.is_empty() {
-        text += &format!(
-            "keys with these excluded prefixes were not restored: {}
-",
-            excluded.join(", ")
-        );
-    }
-    report.text.extend(text.bytes());
-    report.json["point"] = json!({ "timeline": timeline.number, "revision": point.revision, "time": time });
-    report.json["excluded_prefixes"] = excluded.into();
-    for warning in warnings(archive, point, arguments.bump_revision) {
-        tell_line(&format!("almadia: warning: {warning}"));
-    }
+    let restore =
+        async |staged: RestoreArguments, scratch: &Path| archive.restore(point, &staged, scratch).await;
+    let (mut report, restored) = restore_whole(arguments, directory, restore).await?;
+    report::add_point(&mut report, archive, point, &restored, arguments.bump_revision).await;
     Ok(report)
 }
 
-/// What did not prevent the restore of a point, but needs attention.
-fn warnings(archive: &Archive, point: Point, bump: u64) -> impl Iterator<Item = String> {
-    let head = archive.catalog().head(point.timeline);
-    let highest = head.map_or(point.revision, |head| head.end.position.revision);
-    let is_too_small = bump > 0 && point.revision.saturating_add_unsigned(bump) <= highest;
-    let small_bump = is_too_small.then(|| {
-        format!("the old cluster reached revision {highest}, so with this --bump-revision its clients see revisions twice")
-    });
-    let damages = archive.damages().into_iter();
-    let damages = damages.map(|damage| format!("{damage}; the restore did not need it"));
-    damages.chain(archive.unfinished()).chain(small_bump)
-}
-
-/// `restore` receives the arguments with a temporary data directory, and a directory for its own temporary files.
-async fn restore_whole(
+/// `restore` receives the arguments with a temporary data directory, and a directory for its own temporary files. It
+/// returns the JSON of `snapshot restore`, and a result that is passed on.
+async fn restore_whole<T>(
     snapshot: &RestoreArguments,
     directory: &Path,
-    restore: impl AsyncFnOnce(RestoreArguments, &Path) -> Result<Report, CommandError>,
-) -> Result<Report, CommandError> {
+    restore: impl AsyncFnOnce(RestoreArguments, &Path) -> Result<(Value, T), CommandError>,
+) -> Result<(Report, T), CommandError> {
     let scratch = directory.with_added_extension("restoring");
     let cannot = cannot_use(&scratch);
     if scratch.exists() {
@@ -201,17 +173,15 @@ async fn restore_whole(
             data_dir: data_dir.clone(),
             ..snapshot.clone()
         };
-        let mut json = restore(staged, &scratch).await?.json;
+        let (json, result) = restore(staged, &scratch).await?;
+        let identity = fs::read(data_dir.join(IDENT_FILE)).map_err(&cannot)?;
+        let identity = Identity::read(&identity).map_err(CommandError::failed)?;
         fs::rename(&data_dir, directory).map_err(cannot_use(directory))?;
         sync_directory(&directory.join(".."))?;
-        json["data_dir"] = directory.display().to_string().into();
-        let text = format!(
-            "{}: restored at revision {} with {} keys\n",
-            directory.display(),
-            json["revision"],
-            json["keys"]
-        );
-        Ok(Report::new(text, json))
+        Ok((
+            report::of_cluster(json, &identity, &directory.to_string_lossy()),
+            result,
+        ))
     }
     .await;
     fs::remove_dir_all(&scratch).map_err(cannot)?;

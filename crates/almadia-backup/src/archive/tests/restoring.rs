@@ -1,0 +1,282 @@
+//! Restores and verifies the archives of a real store.
+
+use std::sync::Arc;
+
+use almadia_client::key_range::prefix_range;
+use almadia_client::snapshot::restore::RestoreArguments;
+use almadia_command::{
+    ClusterVersion, Command, Control, ControlKind, Entry, Kind, LeaseCheckpoint, LeaseGrant, LeaseId,
+    LeaseRemaining, LeaseRevoke, LogIndex, Put, Revision, Term,
+};
+use almadia_disk::{MemDisk, RealDisk};
+use almadia_store::disk::{ArchiveSource, Keeper, Options};
+use almadia_store::{Store, View};
+use aws_lc_rs::digest::{SHA256, digest};
+use clap::Parser;
+use prost::Message;
+
+use super::*;
+
+/// A store, and the steps of its history.
+struct Recorder {
+    keeper: Keeper,
+    store: Store,
+    index: u64,
+    steps: Vec<Step>,
+}
+
+impl Recorder {
+    fn new() -> Self {
+        let (keeper, store) = Keeper::open(Arc::new(MemDisk::new()), Options::default()).unwrap();
+        let mut recorder = Self {
+            keeper,
+            store,
+            index: 0,
+            steps: Vec::new(),
+        };
+        recorder.enter(Control::from(ControlKind::RaiseVersion(ClusterVersion::HISTORY.0)).into());
+        recorder
+    }
+
+    fn put(&mut self, key: &str, lease: i64) {
+        self.apply(Kind::Put(Put {
+            key: key.to_owned().into(),
+            lease,
+            ..Put::default()
+        }));
+    }
+
+    /// A refused command changes nothing.
+    fn apply(&mut self, kind: Kind) {
+        self.enter(Command::from(kind).into());
+    }
+
+    fn enter(&mut self, mut entry: Entry) {
+        let before = self.mark().position;
+        self.index += 1;
+        entry.time_ms = START_MS + self.index;
+        let _ = self.store.apply_entry(LogIndex(self.index), Term(1), &entry);
+        let (view, mark) = (self.store.publish(), self.mark());
+        let (revision, time_ms) = (mark.position.revision, mark.time_ms);
+        let changes = view.records_after(Revision(before.revision)).map(|record| {
+            let (sub, kv) = (record.sub(), KeyValue::decode(record.encoded()).ok());
+            let changes = vec![message!(KeyChange { sub, kv })];
+            Item::Revision(message!(RevisionChanges {
+                revision,
+                time_ms,
+                changes
+            }))
+        });
+        let events = view.journal().events_from(before.sequence + 1).map(|event| {
+            let (sequence, payload) = (event.sequence, event.payload);
+            Item::Event(message!(JournalEvent {
+                sequence,
+                revision,
+                time_ms,
+                payload
+            }))
+        });
+        self.steps.extend(changes.chain(events).map(|item| Step {
+            item: Some(item),
+            mark,
+        }));
+    }
+
+    fn mark(&mut self) -> Mark {
+        let view = self.store.publish();
+        Mark {
+            position: Position::new(view.revision().get(), view.journal().last_sequence()),
+            time_ms: START_MS + self.index,
+        }
+    }
+
+    fn put_snapshot(&mut self, location: &Location) -> PathBuf {
+        let source = ArchiveSource::new(self.keeper.snapshot(&self.store.publish()).unwrap());
+        let mut bytes = Vec::new();
+        while (bytes.len() as u64) < source.bytes() {
+            bytes.extend(source.read(bytes.len() as u64, 1 << 20).unwrap());
+        }
+        let path = location.put_snapshot(self.mark());
+        std::fs::write(&path, [&bytes, digest(&SHA256, &bytes).as_ref()].concat()).unwrap();
+        path
+    }
+
+    /// Stores the steps since the last call.
+    fn put_chunk(&mut self, location: &Location) -> PathBuf {
+        let path = location.put_chunk(&self.steps);
+        self.steps.drain(..self.steps.len() - 1);
+        path
+    }
+}
+
+/// A location without excluded prefixes, and with a snapshot of an empty store.
+fn started() -> (Location, Recorder, PathBuf) {
+    let (mut location, mut recorder) = (Location::new(false), Recorder::new());
+    location.excluded.clear();
+    let snapshot = recorder.put_snapshot(&location);
+    (location, recorder, snapshot)
+}
+
+/// Returns the cluster ID and the state.
+async fn restore(location: &Location, target: Target) -> (String, Arc<View>) {
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        arguments: RestoreArguments,
+    }
+    let (archive, scratch) = (location.open().await, tempfile::tempdir().unwrap());
+    let mut arguments = Line::parse_from(["restore", "archive"]).arguments;
+    arguments.data_dir = scratch.path().join("data");
+    let point = archive.resolve(target, Scope::default()).await.unwrap();
+    let (json, _) = archive.restore(point, &arguments, scratch.path()).await.unwrap();
+    let disk = Arc::new(RealDisk::open(&arguments.data_dir).unwrap());
+    (
+        json["cluster_id"].to_string(),
+        Keeper::open(disk, Options::default()).unwrap().1.publish(),
+    )
+}
+
+/// Promise: later snapshots never change the ID of a point, and members have one ID exactly if they have one state.
+#[tokio::test]
+async fn the_cluster_id_follows_the_state() {
+    for (is_excluding, remaining_ms) in [(false, 0), (false, 5000), (true, 0)] {
+        let (mut location, mut recorder, first) = started();
+        location.excluded.extend(is_excluding.then(|| "/events/".into()));
+        recorder.apply(Kind::LeaseGrant(LeaseGrant { id: 1, ttl: 60 }));
+        let leases = vec![LeaseRemaining {
+            id: 1,
+            remaining_ms,
+            granted: 0,
+        }];
+        recorder.apply(Kind::LeaseCheckpoint(LeaseCheckpoint { leases, term: 1 }));
+        recorder.put("/events/a", 0);
+        recorder.put("/app/a", 1);
+        recorder.put_chunk(&location);
+        let (id, state) = restore(&location, Target::Revision(3)).await;
+        let compare = async || {
+            let (other_id, other) = restore(&location, Target::Newest).await;
+            [other_id == id, other.sections() == state.sections()]
+        };
+        recorder.put_snapshot(&location);
+        assert_eq!(compare().await, [true; 2]);
+        std::fs::write(first, "damaged").unwrap();
+        assert_eq!(compare().await, [!is_excluding && remaining_ms == 0; 2]);
+    }
+}
+
+/// Promise: whichever lease events were dropped, every key is restored and attached to its lease.
+#[tokio::test]
+async fn keys_keep_their_leases_without_the_events() {
+    for seed in 0..12 {
+        let ((location, mut recorder, _), mut rng) = (started(), Rng(seed));
+        for _ in 0..80 {
+            let id = rng.below(5) as i64;
+            match rng.below(6) {
+                0 => recorder.apply(Kind::LeaseRevoke(LeaseRevoke {
+                    id,
+                    ..LeaseRevoke::default()
+                })),
+                1 | 2 => recorder.apply(Kind::LeaseGrant(LeaseGrant { id, ttl: 60 })),
+                _ => recorder.put(&rng.below(8).to_string(), id),
+            }
+        }
+        for step in &mut recorder.steps {
+            if let Some(Item::Event(event)) = &mut step.item
+                && rng.below(2) == 0
+            {
+                *event = placeholder(event.sequence, event.revision, event.time_ms);
+            }
+        }
+        recorder.put_chunk(&location);
+        let (expected, (id, found)) = (recorder.store.publish(), restore(&location, Target::Newest).await);
+        let keys = |view: &View| {
+            let attached = (1..5).map(|id| Vec::from_iter(view.leases().key_copies(LeaseId(id))));
+            (view.hash_at(view.revision()), Vec::from_iter(attached))
+        };
+        assert_eq!(keys(&found), keys(&expected), "seed {seed}");
+        if seed == 0 {
+            recorder.put_snapshot(&location);
+            let (exact_id, exact) = restore(&location, Target::Newest).await;
+            assert!(exact.sections() == expected.sections() && exact_id != id);
+        }
+    }
+}
+
+/// Promise: the revisions before a new timeline's snapshot are restorable, without the keys that either side excludes.
+#[tokio::test]
+async fn a_change_of_settings_leaves_no_gap() {
+    let (mut location, mut recorder, _) = started();
+    for excluded in ["/a", "/b", "/none"] {
+        location.excluded = vec![excluded.into()];
+        for key in ["/a", "/b", "/c"] {
+            recorder.put(key, 0);
+        }
+        recorder.put_chunk(&location);
+        if excluded == "/none" {
+            recorder.put_snapshot(&location);
+        }
+        location.change_settings(&[]);
+    }
+    for (revision, keys) in [(4, 2), (6, 1), (9, 1), (10, 3)] {
+        let (_, state) = restore(&location, Target::Revision(revision)).await;
+        assert_eq!((state.revision().get(), state.sizes().keys), (revision, keys));
+    }
+}
+
+/// Promise: an undo reads around a damaged snapshot, as a restore does.
+#[tokio::test]
+async fn an_older_snapshot_gives_the_state_of_keys() {
+    let (location, mut recorder, _) = started();
+    recorder.put("a", 0);
+    recorder.put("a", 0);
+    recorder.put_chunk(&location);
+    let path = recorder.put_snapshot(&location);
+    let mut bytes = std::fs::read(&path).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    let (archive, point, mut version) = (
+        location.open().await,
+        Point::at(location.timeline, recorder.mark()),
+        0,
+    );
+    let mut visit = |pair: KeyValue| {
+        version = pair.version;
+        Ok(())
+    };
+    archive
+        .visit_versions(point, &[prefix_range(b"")], &mut visit)
+        .await
+        .unwrap();
+    assert_eq!((version, archive.damages().len()), (2, 1));
+}
+
+/// Promise: a lost snapshot of any timeline is reported, and one that was never taken fails nothing.
+#[tokio::test]
+async fn verify_finds_lost_snapshots() {
+    for awaits_snapshot in [false, true] {
+        let (mut location, mut recorder, first) = started();
+        location.awaits_snapshot = awaits_snapshot;
+        for _ in 0..2 {
+            recorder.put("a", 0);
+            recorder.put_chunk(&location);
+        }
+        let second = recorder.put_snapshot(&location);
+        location.timeline.number = 2;
+        recorder.put_snapshot(&location);
+        recorder.put_chunk(&location);
+        let warnings = async || {
+            location
+                .open()
+                .await
+                .verify()
+                .await
+                .map(|(_, warnings)| warnings.len())
+                .ok()
+        };
+        assert_eq!(warnings().await, Some(0));
+        std::fs::remove_file(first).unwrap();
+        assert_eq!(warnings().await, Some(usize::from(!awaits_snapshot)));
+        std::fs::remove_file(second).unwrap();
+        assert_eq!(warnings().await, awaits_snapshot.then_some(1));
+    }
+}

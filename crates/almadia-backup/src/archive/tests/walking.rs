@@ -1,0 +1,111 @@
+//! Walks and resolves archives with several timelines, and with damage.
+
+use super::*;
+
+/// Revisions from 1, each with one change, a second apart.
+fn revisions(count: i64, start_ms: u64) -> Vec<Step> {
+    let step = |revision| {
+        let time_ms = start_ms + revision as u64 * 1000;
+        Step {
+            item: Some(Item::Revision(change(&mut Rng(0), revision, 0, time_ms, 1))),
+            mark: Mark {
+                position: Position::new(revision, 0),
+                time_ms,
+            },
+        }
+    };
+    (1..=count).map(step).collect()
+}
+
+fn put_interval(location: &Location, steps: &[Step]) {
+    location.put_snapshot(steps[0].mark);
+    location.put_chunk(steps);
+}
+
+/// Timelines as `t1`, revisions as numbers, and notices as their kinds.
+async fn walked(location: &Location, window: Window) -> String {
+    let (archive, query, mut words) = (location.open().await, Query::everything(), Vec::new());
+    let mut walk = archive.walk(|_| true, window, &query).await.unwrap();
+    while let Some(next) = walk.next().await.transpose() {
+        words.push(match next {
+            Ok(Walked::Start(point)) => format!("t{}", point.timeline.number),
+            Ok(Walked::Item(Item::Revision(one))) => one.revision.to_string(),
+            Ok(Walked::Item(Item::Event(_))) => "event".to_owned(),
+            Ok(Walked::Branch(_)) => "branch".to_owned(),
+            Ok(Walked::Missing(_)) => "missing".to_owned(),
+            Err(_) => "error".to_owned(),
+        });
+    }
+    words.join(" ")
+}
+
+#[tokio::test]
+async fn a_rollback_hides_no_change() {
+    for settings in [0, 1] {
+        let mut location = Location::new(false);
+        put_interval(&location, &revisions(5, START_MS));
+        (location.timeline.number, location.timeline.settings) = (2, settings);
+        put_interval(&location, &revisions(3, START_MS + 60_000));
+        assert_eq!(
+            walked(&location, Window::since(0)).await,
+            "t1 2 3 4 5 branch t2 2 3"
+        );
+    }
+}
+
+/// Promise: of two jobs with different settings, the one with all keys is read, and no other choice is guessed.
+#[tokio::test]
+async fn the_most_complete_timeline_is_read() {
+    let (mut location, steps) = (Location::new(false), revisions(9, START_MS));
+    put_interval(&location, &steps);
+    location.change_settings(&[]);
+    put_interval(&location, &steps[2..6]);
+    location.change_settings(&["/other/"]);
+    put_interval(&location, &steps[3..7]);
+    assert_eq!(
+        walked(&location, Window::since(0)).await,
+        "t1 2 3 t2 4 5 6 t1 7 8 9"
+    );
+    let archive = location.open().await;
+    for (target, expected) in [
+        (Target::Revision(3), Ok(2)),
+        (Target::Time(START_MS + 5000), Ok(2)),
+        (
+            Target::Revision(7),
+            Err("excludes other keys; choose one with --timeline"),
+        ),
+        (Target::Revision(8), Ok(1)),
+        (Target::Newest, Err("is later but excludes more keys")),
+    ] {
+        match archive.resolve(target, Scope::default()).await {
+            Ok(point) => assert_eq!(Ok(point.timeline.number), expected, "{target}"),
+            Err(error) => assert!(
+                expected.is_err_and(|why| error.to_string().contains(why)),
+                "{error}"
+            ),
+        }
+    }
+}
+
+/// Promise: damage before a later snapshot is a notice, and the loss of the newest changes is an error.
+#[tokio::test]
+async fn a_walk_continues_at_the_next_snapshot() {
+    for is_deleted in [false, true] {
+        let (location, steps) = (Location::new(false), revisions(7, START_MS));
+        let chunks = Vec::from_iter(steps.windows(2).map(|pair| location.put_chunk(pair)));
+        location.put_snapshot(steps[0].mark);
+        location.put_snapshot(steps[3].mark);
+        let damage = |at: usize| match is_deleted {
+            true => std::fs::remove_file(&chunks[at]).unwrap(),
+            false => std::fs::write(&chunks[at], "damaged").unwrap(),
+        };
+        damage(1);
+        assert_eq!(walked(&location, Window::since(0)).await, "t1 2 missing t1 5 6 7");
+        assert_eq!(walked(&location, Window::since(START_MS + 6000)).await, "t1 6 7");
+        damage(4);
+        assert_eq!(
+            walked(&location, Window::since(0)).await,
+            "t1 2 missing t1 5 error"
+        );
+    }
+}
