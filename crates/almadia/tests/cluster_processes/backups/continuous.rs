@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use almadia_proto::etcdserverpb::LeaseGrantRequest;
-use almadia_proto::etcdserverpb::lease_client::LeaseClient;
+use almadia_etcd::proto::etcdserverpb::LeaseGrantRequest;
+use almadia_etcd::proto::etcdserverpb::lease_client::LeaseClient;
 use futures_util::{StreamExt, stream};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
