@@ -85,7 +85,7 @@ impl Archive {
         }
     }
 
-    /// Fails if a timeline has lost all its snapshots. What an interrupted job also leaves behind is only a warning.
+    /// Fails if a lost snapshot has made a whole timeline unrestorable. What a stopped job also leaves is only a warning.
     fn check_snapshots(&self, awaiting: &BTreeSet<Chunk>) -> Result<Vec<String>, CommandError> {
         let (catalog, mut warnings) = (self.catalog(), Vec::new());
         for timeline in catalog.timelines() {
