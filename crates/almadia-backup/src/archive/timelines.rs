@@ -1,4 +1,4 @@
-//! Derives from names how timelines relate to each other, and which objects lead to a point.
+//! Derives from names how timelines relate, and which objects lead to a point.
 
 use super::catalog::{Catalog, Interval, Point};
 use super::name::{Chunk, Snapshot, Timeline};

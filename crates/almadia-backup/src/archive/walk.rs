@@ -1,4 +1,4 @@
-//! Streams the changes of all timelines, each change once, and names the parts that are missing.
+//! Streams the changes of all timelines, each change once, and names the missing parts.
 //!
 //! Like a restore, a walk continues at the next snapshot after damage, and fails only if the newest changes are lost.
 

@@ -1,4 +1,4 @@
-//! Merges what the journal has kept with the revisions, after the journal has dropped unarchived events.
+//! Merges the kept events with the revisions, after the journal has dropped unarchived events.
 
 use std::collections::VecDeque;
 
