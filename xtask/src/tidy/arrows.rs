@@ -87,9 +87,11 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-etcd",
         ],
     ),
+    ("almadia-kube", &[]),
     (
         "almadia-backup",
         &[
+            "almadia-kube",
             "almadia-command",
             "almadia-disk",
             "almadia-store",

@@ -1,0 +1,50 @@
+//! Converts a CustomResourceDefinition from its stored version to the served one.
+//!
+//! The API server still stores `v1beta1`, which it no longer accepts from clients.
+
+use serde_json::{Value, json};
+
+use crate::encoding::take;
+
+/// The fields that `v1beta1` stores once if all versions agree, and their names in each version.
+const SHARED_FIELDS: [(&str, &str); 4] = [
+    ("/validation", "schema"),
+    ("/subresources", "subresources"),
+    ("/additionalPrinterColumns", "additionalPrinterColumns"),
+    ("/selectableFields", "selectableFields"),
+];
+
+/// Leaves any other object unchanged.
+pub(crate) fn upgrade(object: &mut Value) {
+    if object["apiVersion"] != "apiextensions.k8s.io/v1beta1" || !object["spec"].is_object() {
+        return;
+    }
+    object["apiVersion"] = "apiextensions.k8s.io/v1".into();
+    let spec = &mut object["spec"];
+    if let Some(name) = take(spec, "/version").filter(|_| spec["versions"].is_null()) {
+        spec["versions"] = json!([{"name": name, "served": true, "storage": true}]);
+    }
+    if spec["preserveUnknownFields"] == false {
+        take(spec, "/preserveUnknownFields");
+    }
+    for (pointer, name) in SHARED_FIELDS {
+        if let Some(shared) = take(spec, pointer) {
+            objects(spec, "versions").for_each(|version| version[name] = shared.clone());
+        }
+    }
+    for column in objects(spec, "versions").flat_map(|version| objects(version, "additionalPrinterColumns")) {
+        if let Some(path) = take(column, "/JSONPath") {
+            column["jsonPath"] = path;
+        }
+    }
+    let review_versions = take(spec, "/conversion/conversionReviewVersions");
+    if let Some(client) = take(spec, "/conversion/webhookClientConfig") {
+        spec["conversion"]["webhook"] =
+            json!({"clientConfig": client, "conversionReviewVersions": review_versions});
+    }
+}
+
+fn objects<'a>(parent: &'a mut Value, list: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    let items = parent.get_mut(list).and_then(Value::as_array_mut);
+    items.into_iter().flatten().filter(|item| item.is_object())
+}

@@ -1,0 +1,140 @@
+//! Converts between the names of objects and the keys under which the API server stores them.
+
+use std::fmt;
+
+use crate::Kind;
+
+/// The keys below an API server's `--etcd-prefix`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout {
+    prefix: String,
+}
+
+/// The parts of an object's key. It is displayed as kubectl accepts it, without the namespace and without escaping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct ObjectKey<'a> {
+    /// The directory of the kind: `secrets`, `services/specs` or `example.com/widgets`.
+    pub resource: &'a str,
+    /// `None` for a cluster-scoped object.
+    pub namespace: Option<&'a str>,
+    /// The object's `metadata.name`.
+    pub name: &'a str,
+}
+
+impl Layout {
+    /// Accepts the prefix with or without its slashes, as the API server does.
+    pub fn new(prefix: &str) -> Self {
+        let prefix = match prefix.trim().trim_matches('/') {
+            "" => "/".to_owned(),
+            prefix => format!("/{prefix}/"),
+        };
+        Self { prefix }
+    }
+
+    /// The prefix of all keys, with a slash at both ends.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// The prefix of all objects of a kind.
+    pub fn directory(&self, resource: &str) -> String {
+        format!("{}{resource}/", self.prefix)
+    }
+
+    /// The key of an object.
+    pub fn key(&self, object: ObjectKey<'_>) -> String {
+        let directory = self.directory(object.resource);
+        match object.namespace {
+            Some(namespace) => format!("{directory}{namespace}/{}", object.name),
+            None => directory + object.name,
+        }
+    }
+
+    /// Splits a key; `None` if it cannot be the key of an object.
+    pub fn parse<'a>(&self, key: &'a [u8]) -> Option<ObjectKey<'a>> {
+        let path = str::from_utf8(key).ok()?.strip_prefix(&self.prefix)?;
+        let (first, mut rest) = path.split_once('/')?;
+        // Only API groups contain a dot, so GROUP/PLURAL/NAME is a cluster-scoped object whatever PLURAL is.
+        if first == "services" || first.contains('.') {
+            rest = rest.split_once('/')?.1;
+        }
+        let resource = &path[..path.len() - rest.len() - 1];
+        let (namespace, name) = rest
+            .split_once('/')
+            .map_or((None, rest), |(namespace, name)| (Some(namespace), name));
+        (!name.is_empty() && !name.contains('/')).then_some(ObjectKey::new(resource, namespace, name))
+    }
+}
+
+impl<'a> ObjectKey<'a> {
+    /// Joins the parts without checking them.
+    pub fn new(resource: &'a str, namespace: Option<&'a str>, name: &'a str) -> Self {
+        Self {
+            resource,
+            namespace,
+            name,
+        }
+    }
+
+    /// The kind as kubectl accepts it: `deployment` or `widgets.example.com`.
+    pub fn kind_name(&self) -> String {
+        let built_in = Kind::built_in()
+            .iter()
+            .find(|kind| kind.resource == self.resource);
+        match (built_in, self.resource.split_once('/')) {
+            (Some(kind), _) => kind.kind.to_lowercase(),
+            (None, Some((group, plural))) => format!("{plural}.{group}"),
+            (None, None) => self.resource.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for ObjectKey<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.kind_name(), self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_split_and_joined() {
+        let layout = Layout::new(" registry/\n");
+        for (path, namespace, shown) in [
+            ("namespaces/shop", None, "namespace/shop"),
+            ("minions/a.b", None, "node/a.b"),
+            ("secrets/namespaces/a.b", Some("namespaces"), "secret/a.b"),
+            ("services/specs/specs/web", Some("specs"), "service/web"),
+            ("services/endpoints/shop/web", Some("shop"), "endpoints/web"),
+            (
+                "example.com/widgets/shop/w",
+                Some("shop"),
+                "widgets.example.com/w",
+            ),
+            ("example.com/widgets/shop", None, "widgets.example.com/shop"),
+            (
+                "apiregistration.k8s.io/apiservices/v1.apps",
+                None,
+                "apiservice/v1.apps",
+            ),
+            ("novelties/shop/n", Some("shop"), "novelties/n"),
+        ] {
+            let key = format!("/registry/{path}");
+            let object = layout.parse(key.as_bytes()).unwrap();
+            assert_eq!((object.namespace, &*object.to_string()), (namespace, shown));
+            assert_eq!(layout.key(object), key);
+        }
+        for key in [
+            "/registry/tenant/secrets/shop/a",
+            "/registry/health",
+            "/registry/pods/",
+            "/registry2/pods/a/b",
+        ] {
+            assert_eq!(layout.parse(key.as_bytes()), None, "{key}");
+        }
+        assert_eq!(Layout::new("/").directory("pods"), "/pods/");
+    }
+}

@@ -1,0 +1,29 @@
+//! Reads and edits Kubernetes objects as the API server stores them.
+//!
+//! A stored value is protobuf, JSON or CBOR, or it is encrypted. No value makes a function panic or recurse without a
+//! limit. The crate does no I/O, and never runs inside a member.
+
+mod definition;
+mod document;
+mod encoding;
+mod export;
+mod kind;
+mod layout;
+mod manager;
+mod metadata;
+mod protobuf;
+mod schema;
+#[cfg(test)]
+mod tests;
+mod view;
+mod wire;
+mod yaml;
+
+pub use encoding::{DecodeError, decode, edit, is_object};
+pub use export::Export;
+pub use kind::{DEFINITIONS, Kind, KindError, NAMESPACES};
+pub use layout::{Layout, ObjectKey};
+pub use manager::field_managers;
+pub use metadata::{Metadata, OwnerReference, Ownership};
+pub use view::{hide_bookkeeping, hide_secrets};
+pub use yaml::to_yaml;

@@ -1,0 +1,143 @@
+//! Reads the metadata of a stored object without decoding the rest.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+use std::num::NonZeroU64;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use crate::encoding::{Encoded, Result, items, text};
+use crate::schema::{self, OBJECT_META};
+use crate::wire;
+
+const OWNERSHIP_FIELDS: [&str; 3] = ["uid", "deletionTimestamp", "ownerReferences"];
+const OTHER_FIELDS: [&str; 6] = [
+    "name",
+    "namespace",
+    "generation",
+    "finalizers",
+    "labels",
+    "annotations",
+];
+
+/// The type and the metadata of an object. A missing field is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the fields are those of the Kubernetes API")]
+pub struct Metadata {
+    /// The version in which the object is stored.
+    pub api_version: String,
+    pub kind: String,
+    pub name: String,
+    pub namespace: String,
+    pub uid: String,
+    pub generation: i64,
+    pub owners: Vec<OwnerReference>,
+    /// Whether it has a `deletionTimestamp`.
+    pub is_terminating: bool,
+    pub finalizers: Vec<String>,
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+}
+
+/// An item of `ownerReferences`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the fields are those of the Kubernetes API")]
+pub struct OwnerReference {
+    pub api_version: String,
+    pub kind: String,
+    pub name: String,
+    pub uid: String,
+    pub is_controller: bool,
+}
+
+/// The metadata that explains a deletion, small and quick enough to keep for millions of versions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Ownership {
+    /// A hash of the UID, valid within this process.
+    pub uid: Option<NonZeroU64>,
+    /// The same hash of the last owner's UID. The garbage collector removes the references to deleted owners as long
+    /// as another owner exists, so any owner that remains explains a deletion.
+    pub owner: Option<NonZeroU64>,
+    /// Whether the object has a `deletionTimestamp`.
+    pub is_terminating: bool,
+}
+
+impl Metadata {
+    /// Reads a stored value.
+    pub fn parse(value: &[u8]) -> Result<Self> {
+        let head = Encoded::new(value)?.head(&[&OWNERSHIP_FIELDS[..], &OTHER_FIELDS].concat())?;
+        let owner = |owner: &Value| OwnerReference {
+            api_version: text(&owner["apiVersion"]),
+            kind: text(&owner["kind"]),
+            name: text(&owner["name"]),
+            uid: text(&owner["uid"]),
+            is_controller: owner["controller"] == true,
+        };
+        let map = |name: &str| {
+            let entries = head[name].as_object().into_iter().flatten();
+            entries.map(|(key, value)| (key.clone(), text(value))).collect()
+        };
+        Ok(Self {
+            api_version: text(&head["apiVersion"]),
+            kind: text(&head["kind"]),
+            name: text(&head["name"]),
+            namespace: text(&head["namespace"]),
+            uid: text(&head["uid"]),
+            generation: head["generation"].as_i64().unwrap_or(0),
+            owners: items(&head["ownerReferences"]).iter().map(owner).collect(),
+            is_terminating: head["deletionTimestamp"].is_string(),
+            finalizers: items(&head["finalizers"]).iter().map(text).collect(),
+            labels: map("labels"),
+            annotations: map("annotations"),
+        })
+    }
+
+    /// Whether one of the owners is its controller.
+    pub fn is_controlled(&self) -> bool {
+        self.owners.iter().any(|owner| owner.is_controller)
+    }
+}
+
+impl Ownership {
+    /// Reads a stored value. For protobuf, it allocates no memory.
+    pub fn parse(value: &[u8]) -> Result<Self> {
+        let head = match Encoded::new(value)? {
+            Encoded::Protobuf(envelope) => return Self::from_protobuf(envelope.metadata),
+            document => document.head(&OWNERSHIP_FIELDS)?,
+        };
+        let uid = |holder: &Value| hash(holder["uid"].as_str()?.as_bytes());
+        Ok(Self {
+            uid: uid(&head),
+            owner: items(&head["ownerReferences"]).last().and_then(uid),
+            is_terminating: head["deletionTimestamp"].is_string(),
+        })
+    }
+
+    fn from_protobuf(metadata: &[u8]) -> Result<Self> {
+        static FIELDS: LazyLock<[u32; 3]> =
+            LazyLock::new(|| OWNERSHIP_FIELDS.map(|name| number(OBJECT_META, name)));
+        static OWNER_UID: LazyLock<u32> = LazyLock::new(|| number("meta.v1.ownerreference", "uid"));
+        let [uid, deleted_at, owner] = wire::pick(metadata, *FIELDS)?;
+        let [owner] = wire::pick(wire::bytes(owner)?, [*OWNER_UID])?;
+        Ok(Self {
+            uid: hash(wire::bytes(uid)?),
+            owner: hash(wire::bytes(owner)?),
+            is_terminating: !wire::bytes(deleted_at)?.is_empty(),
+        })
+    }
+}
+
+fn number(message: &str, name: &str) -> u32 {
+    let field = schema::fields(message).iter().find(|field| field.name == name);
+    field.expect("the metadata of Kubernetes is stable").number
+}
+
+fn hash(uid: &[u8]) -> Option<NonZeroU64> {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(uid);
+    NonZeroU64::new(hasher.finish()).filter(|_| !uid.is_empty())
+}

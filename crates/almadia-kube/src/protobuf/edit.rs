@@ -1,0 +1,110 @@
+//! Changes one field of a protobuf message, and copies all other records.
+
+use serde_json::Value;
+
+use crate::encoding::{Result, damaged};
+use crate::schema::{self, Field, Presence, Shape};
+use crate::wire::{self, Payload, Record};
+
+pub(super) fn message(name: &str, bytes: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
+    let Some((field, rest)) = find_field(name, path) else {
+        return Ok(bytes.to_vec());
+    };
+    let mut stored = wire::records(bytes).collect::<Result<Vec<_>>>()?;
+    stored.retain(|record| record.number == field.number);
+    let mut records = Vec::from_iter(stored.iter().map(|record| record.encoded.to_vec()));
+    let edit = |payload, path| content(field.number, field.content, payload, path, new);
+    match (field.shape, rest, new) {
+        (_, [], None) => records.clear(),
+        (Shape::Single, _, _) => records = vec![edit(stored.last().map(|record| record.payload), rest)?],
+        (Shape::List, [], Some(Value::Array(items))) => {
+            let items = items.iter().map(|item| scalar(field.number, field.content, item));
+            records = items.collect::<Result<_>>()?;
+        }
+        (Shape::List, [index, rest @ ..], _) => {
+            if let Some(at) = index.parse().ok().filter(|at: &usize| *at < stored.len()) {
+                records[at] = edit(Some(stored[at].payload), rest)?;
+            }
+        }
+        (Shape::Map, [key, rest @ ..], _) => records = map(field, &stored, key.as_bytes(), rest, new)?,
+        (_, [], Some(_)) => return Err(damaged("the new value has an unsupported type")),
+    }
+    replace_field(bytes, field.number, &records.concat())
+}
+
+/// Replaces all records of a field. A new field goes where the API server would put it: in the order of numbers.
+pub(super) fn replace_field(bytes: &[u8], number: u32, new: &[u8]) -> Result<Vec<u8>> {
+    let records = wire::records(bytes).collect::<Result<Vec<_>>>()?;
+    let own = records.iter().position(|record| record.number == number);
+    let at = own.or_else(|| records.iter().position(|record| record.number > number));
+    let others = records.iter().filter(|record| record.number != number);
+    let mut parts = Vec::from_iter(others.map(|record| record.encoded));
+    parts.insert(at.unwrap_or(parts.len()), new);
+    Ok(parts.concat())
+}
+
+/// The field in which the path begins, and the path inside that field.
+fn find_field<'a>(message: &str, path: &'a [&'a str]) -> Option<(&'static Field, &'a [&'a str])> {
+    let (step, rest) = path.split_first()?;
+    schema::fields(message)
+        .iter()
+        .find_map(|field| match field.presence {
+            Presence::Inline => find_field(field.content, path).map(|_| (field, path)),
+            _ => (field.name == *step).then_some((field, rest)),
+        })
+}
+
+/// The records of a map after an edit of one entry.
+fn map(
+    field: &Field,
+    stored: &[Record<'_>],
+    key: &[u8],
+    path: &[&str],
+    new: Option<&Value>,
+) -> Result<Vec<Vec<u8>>> {
+    let (mut records, mut old, mut at) = (Vec::new(), None, 0);
+    for record in stored {
+        let [name, value] = wire::pick(wire::bytes(Some(record.payload))?, [1, 2])?;
+        let order = wire::bytes(name)?.cmp(key);
+        at += usize::from(order.is_lt());
+        match order.is_eq() {
+            true => old = value,
+            false => records.push(record.encoded.to_vec()),
+        }
+    }
+    let value = content(2, field.content, old, path, new)?;
+    if !value.is_empty() {
+        let entry = [wire::encode(1, Payload::Bytes(key)), value].concat();
+        records.insert(at, wire::encode(field.number, Payload::Bytes(&entry)));
+    }
+    Ok(records)
+}
+
+/// The record that replaces `old`; empty if there is none.
+fn content(
+    number: u32,
+    name: &str,
+    old: Option<Payload<'_>>,
+    path: &[&str],
+    new: Option<&Value>,
+) -> Result<Vec<u8>> {
+    match (path, old, new) {
+        ([], _, Some(new)) => scalar(number, name, new),
+        ([], _, None) | (_, None, _) => Ok(Vec::new()),
+        (_, Some(Payload::Bytes(bytes)), _) => Ok(wire::encode(
+            number,
+            Payload::Bytes(&message(name, bytes, path, new)?),
+        )),
+        (_, Some(integer), _) => Ok(wire::encode(number, integer)),
+    }
+}
+
+fn scalar(number: u32, name: &str, value: &Value) -> Result<Vec<u8>> {
+    let payload = match (name, value, value.as_i64()) {
+        ("string", Value::String(text), _) => Payload::Bytes(text.as_bytes()),
+        ("bool", Value::Bool(flag), _) => Payload::Integer(u64::from(*flag)),
+        ("int32" | "int64", _, Some(integer)) => Payload::Integer(integer.cast_unsigned()),
+        _ => return Err(damaged(format!("the new value is not of the type {name}"))),
+    };
+    Ok(wire::encode(number, payload))
+}

@@ -1,0 +1,76 @@
+//! Opens the envelope of a protobuf value: `runtime.Unknown` in <https://github.com/kubernetes/apimachinery>.
+
+mod decode;
+mod edit;
+
+use serde_json::{Map, Value};
+
+use crate::encoding::{DecodeError, Result};
+use crate::schema::{self, OBJECT_META};
+use crate::wire::{self, Payload};
+
+pub(crate) const MAGIC: &[u8] = b"k8s\0";
+/// Precedes the number in the name of a field that the schema lacks.
+pub(crate) const UNKNOWN_FIELD: &str = "unknown field ";
+
+const TYPE_FIELD: u32 = 1;
+const OBJECT_FIELD: u32 = 2;
+
+pub(crate) struct Envelope<'a> {
+    encoded: &'a [u8],
+    type_meta: &'a [u8],
+    object: &'a [u8],
+    /// The encoded `ObjectMeta`.
+    pub metadata: &'a [u8],
+}
+
+impl<'a> Envelope<'a> {
+    pub(crate) fn new(encoded: &'a [u8]) -> Result<Self> {
+        let [type_meta, object] = wire::pick(encoded, [TYPE_FIELD, OBJECT_FIELD])?.map(wire::bytes);
+        let (type_meta, object) = (type_meta?, object?);
+        let [Some(Payload::Bytes(metadata))] = wire::pick(object, [1])? else {
+            return Err(DecodeError::NotAnObject);
+        };
+        Ok(Self {
+            encoded,
+            type_meta,
+            object,
+            metadata,
+        })
+    }
+
+    pub(crate) fn decode(&self) -> Result<Value> {
+        let (api_version, kind) = self.type_names()?;
+        self.with_type(decode::message(
+            schema::message_of(&api_version, &kind),
+            self.object,
+            None,
+            0,
+        )?)
+    }
+
+    pub(crate) fn head(&self, names: &[&str]) -> Result<Value> {
+        self.with_type(decode::message(OBJECT_META, self.metadata, Some(names), 0)?)
+    }
+
+    /// Returns the whole value, with its magic bytes.
+    pub(crate) fn edit(&self, path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
+        let (api_version, kind) = self.type_names()?;
+        let object = edit::message(schema::message_of(&api_version, &kind), self.object, path, new)?;
+        let record = wire::encode(OBJECT_FIELD, Payload::Bytes(&object));
+        Ok([MAGIC, &edit::replace_field(self.encoded, OBJECT_FIELD, &record)?].concat())
+    }
+
+    /// The API version and the kind.
+    pub(crate) fn type_names(&self) -> Result<(String, String)> {
+        let [api_version, kind] = wire::pick(self.type_meta, [1, 2])?.map(wire::string);
+        Ok((api_version?, kind?))
+    }
+
+    fn with_type(&self, mut fields: Map<String, Value>) -> Result<Value> {
+        let (api_version, kind) = self.type_names()?;
+        fields.insert("apiVersion".into(), api_version.into());
+        fields.insert("kind".into(), kind.into());
+        Ok(fields.into())
+    }
+}

@@ -1,0 +1,142 @@
+//! Describes the protobuf messages of the built-in kinds, from the table that the build script writes.
+//!
+//! The table is text and is parsed on first use, so it costs a member neither memory nor start-up time.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+pub(crate) const OBJECT_META: &str = "meta.v1.objectmeta";
+/// The message for an unknown kind: every kind has its metadata in the same field.
+const ANY_OBJECT: &str = "meta.v1.partialobjectmetadata";
+
+static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> = LazyLock::new(|| {
+    let mut lines = include_str!(concat!(env!("OUT_DIR"), "/fields.txt"))
+        .lines()
+        .peekable();
+    let mut messages = HashMap::new();
+    while let Some(name) = lines.next() {
+        let fields = std::iter::from_fn(|| lines.next_if(|line| line.contains(' ')));
+        let fields = fields.map(|line| Field::parse(line).expect("the build script writes valid lines"));
+        messages.insert(name, fields.collect());
+    }
+    messages
+});
+
+pub(crate) struct Field {
+    pub number: u32,
+    /// The name in JSON.
+    pub name: &'static str,
+    pub shape: Shape,
+    /// A scalar type of protobuf, or a message as `group.version.name` in lower case.
+    pub content: &'static str,
+    pub presence: Presence,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shape {
+    Single,
+    List,
+    Map,
+}
+
+/// The condition under which a field appears in JSON.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// Unless it has its zero value, which the API server stores for a field that is not set.
+    NonZero,
+    /// If it is stored: `replicas: 0` differs from a missing `replicas`.
+    Stored,
+    /// As `null` if it is not stored.
+    Always,
+    /// Never: its own fields appear in its place.
+    Inline,
+}
+
+/// The fields of a message; none for a scalar.
+pub(crate) fn fields(message: &str) -> &'static [Field] {
+    MESSAGES.get(message).map_or(&[], Vec::as_slice)
+}
+
+/// The message of a kind, if the schema has it.
+pub(crate) fn find_message(api_version: &str, kind: &str) -> Option<&'static str> {
+    let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
+    let package = match group.split_once('.') {
+        None => group,
+        Some(("internal", "apiserver.k8s.io")) => "apiserverinternal",
+        Some((first, _)) if group.ends_with(".k8s.io") => first,
+        // `apps.openshift.io` is not `apps`.
+        Some(_) => return None,
+    };
+    let name = format!("{package}.{version}.{kind}").to_lowercase();
+    MESSAGES.get_key_value(&*name).map(|(name, _)| *name)
+}
+
+/// The message with which an object of this kind is read.
+pub(crate) fn message_of(api_version: &str, kind: &str) -> &'static str {
+    find_message(api_version, kind).unwrap_or(ANY_OBJECT)
+}
+
+impl Field {
+    fn parse(line: &'static str) -> Option<Self> {
+        let [number, name, shape, content, presence] = Vec::from_iter(line.split(' ')).try_into().ok()?;
+        Some(Self {
+            number: number.parse().ok()?,
+            name,
+            content,
+            shape: match shape {
+                "optional" => Shape::Single,
+                "repeated" => Shape::List,
+                "map" => Shape::Map,
+                _ => return None,
+            },
+            presence: match (presence, content.contains('.')) {
+                ("nonzero", _) | ("default", false) => Presence::NonZero,
+                ("stored", _) | ("default", true) => Presence::Stored,
+                ("always", _) => Presence::Always,
+                ("inline", _) => Presence::Inline,
+                _ => return None,
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_field_has_a_known_type() {
+        for field in MESSAGES.values().flatten() {
+            let is_scalar = ["string", "bytes", "bool", "int32", "int64"].contains(&field.content);
+            assert!(
+                is_scalar || MESSAGES.contains_key(field.content),
+                "{}",
+                field.content
+            );
+        }
+    }
+
+    #[test]
+    fn every_kind_that_is_stored_as_protobuf_has_a_message() {
+        for kind in crate::Kind::built_in()
+            .iter()
+            .filter(|kind| !kind.resource.contains('.'))
+        {
+            for version in &kind.versions {
+                let api_version = format!("{}/{version}", kind.group);
+                assert!(
+                    find_message(api_version.trim_start_matches('/'), &kind.kind).is_some(),
+                    "{kind:?}"
+                );
+            }
+        }
+        assert_eq!(find_message("apps.example.com/v1", "Deployment"), None);
+    }
+
+    /// Fails if k8s-pb is updated without the rules.
+    #[test]
+    fn the_json_rules_belong_to_the_schema() {
+        assert!(include_str!("../../../Cargo.toml").contains(r#"k8s-pb = "=0.9.0""#));
+        assert!(include_str!("../build/json-rules.txt").contains(" v0.35.0."));
+    }
+}
