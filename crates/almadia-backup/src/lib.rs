@@ -10,6 +10,7 @@ mod encryption;
 mod follow;
 mod history;
 mod inspect;
+mod kube;
 mod place;
 mod point;
 mod restore;
@@ -38,7 +39,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 
 pub use history::HistoryArguments;
-pub use source::command::{run_history, run_undo};
+pub use kube::KubeArguments;
+pub use source::command::{run_history, run_kube, run_undo};
 pub use undo::UndoArguments;
 
 /// The arguments of `almadia backup`.

@@ -105,6 +105,8 @@ Examples:
     History(Box<almadia_backup::HistoryArguments>),
     /// Return keys or a Kubernetes namespace to an earlier state.
     Undo(Box<almadia_backup::UndoArguments>),
+    /// Inspect and recover Kubernetes objects by kind and name.
+    Kube(Box<almadia_backup::KubeArguments>),
     /// Benchmark an Almadia or etcd cluster, or compare two clusters.
     Bench(Box<almadia_bench::BenchCommand>),
     /// Generate and inspect TLS certificates.
@@ -168,6 +170,7 @@ fn run(program: Program) -> ExitCode {
         }
         Command::History(arguments) => almadia_backup::run_history(&arguments, &program.global, log_in),
         Command::Undo(arguments) => almadia_backup::run_undo(&arguments, &program.global, log_in),
+        Command::Kube(arguments) => almadia_backup::run_kube(&arguments, &program.global, log_in),
         Command::Bench(command) => command.run(&program.global, &program.login),
         Command::Backup(arguments) => almadia_backup::run(&arguments, &program.global, &program.login),
         Command::RenewSecrets(arguments) => almadia_client::finish(renew_secrets::run(arguments)),

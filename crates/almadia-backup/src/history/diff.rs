@@ -26,9 +26,15 @@ pub(crate) fn diff(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<String> {
     }
     let indented = old.and_then(indent_json).zip(new.and_then(indent_json));
     match indented.filter(|(old, new)| old != new) {
-        Some((old, new)) => line_diff(&lines(Some(&old)), &lines(Some(&new))),
-        None => line_diff(&lines(old), &lines(new)),
+        Some((old, new)) => line_diff(&lines(Some(&old)), &lines(Some(&new)), printable),
+        None => line_diff(&lines(old), &lines(new), printable),
     }
+}
+
+/// The diff of two texts that are already safe in a terminal.
+pub(super) fn printable_diff(old: &str, new: &str) -> Vec<String> {
+    let [old, new] = [old, new].map(|text| Vec::from_iter(text.lines().map(str::as_bytes)));
+    line_diff(&old, &new, |line| String::from_utf8_lossy(line).into_owned())
 }
 
 fn is_binary(value: &[u8]) -> bool {
@@ -69,7 +75,7 @@ fn binary_diff(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<String> {
     [('-', old), ('+', new)].into_iter().filter_map(side).collect()
 }
 
-fn line_diff(old: &[&[u8]], new: &[&[u8]]) -> Vec<String> {
+fn line_diff(old: &[&[u8]], new: &[&[u8]], show: fn(&[u8]) -> String) -> Vec<String> {
     let (head, tail) = common_ends(old, new);
     let mut script: Vec<(char, &[u8])> = old[..head].iter().map(|line| (' ', *line)).collect();
     script.extend(edit_script(
@@ -84,7 +90,7 @@ fn line_diff(old: &[&[u8]], new: &[&[u8]]) -> Vec<String> {
     let mut shown = Vec::new();
     for (at, (sign, line)) in script.iter().enumerate() {
         if is_shown(at) {
-            shown.push(format!("{sign} {}", printable(line)));
+            shown.push(format!("{sign} {}", show(line)));
         } else if at == 0 || is_shown(at - 1) {
             shown.push("  …".to_owned());
         }

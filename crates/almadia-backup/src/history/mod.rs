@@ -3,6 +3,7 @@
 //! Changes go to standard output as they arrive, and notices about missing history go to standard error.
 
 pub(crate) mod diff;
+pub(crate) mod object;
 pub(crate) mod render;
 
 use std::num::NonZeroU64;
@@ -20,6 +21,7 @@ use crate::point::{self, Target};
 use crate::source::pager::is_rejected;
 use crate::source::selection::SelectionArguments;
 use crate::source::{Item, Query, Source, SourceArguments};
+use object::ViewArguments;
 
 /// The arguments of `almadia history`.
 #[derive(Debug, clap::Args)]
@@ -61,9 +63,11 @@ pub struct HistoryArguments {
     /// Show only changes at or before this revision.
     #[arg(long, value_name = "REVISION", value_parser = point::revision)]
     to_revision: Option<i64>,
-    /// Show values: as diffs in text, and whole in JSON.
+    /// Show values: as diffs in text, with Kubernetes objects as YAML, and whole and as stored in JSON.
     #[arg(long, visible_alias = "diff")]
     values: bool,
+    #[command(flatten)]
+    view: ViewArguments,
     /// Show changes to users, roles, membership and quotas; without a key, show only these. Requires root.
     #[arg(long)]
     events: bool,
@@ -97,21 +101,13 @@ pub(crate) async fn run(
         values: arguments.values,
         previous: arguments.values,
     };
-    let is_reversed = query
-        .since_ms
-        .zip(query.until_ms)
-        .is_some_and(|(since, until)| since > until);
-    if is_reversed || query.first_revision > query.last_revision {
-        return Err(CommandError::usage(
-            "the start of the requested interval is after its end",
-        ));
-    }
+    check_order(&query)?;
     let mut printer = Printer {
         arguments,
         query: &query,
         output,
         count: 0,
-        last_notice: String::new(),
+        notices: Notices::default(),
     };
     match source.changes(&query, &mut |item| printer.visit(item)).await {
         Err(error)
@@ -137,9 +133,43 @@ pub(crate) async fn run(
     Ok(EXIT_OK)
 }
 
-fn parse_time(flag: &str, text: Option<&str>) -> Result<Option<Target>, CommandError> {
+pub(crate) fn parse_time(flag: &str, text: Option<&str>) -> Result<Option<Target>, CommandError> {
     let parsed = text.map(|text| point::parse_time(flag, text));
     parsed.transpose().map_err(|bad| bad.into_error(None))
+}
+
+/// Rejects an interval that ends before it starts.
+pub(crate) fn check_order(query: &Query) -> Result<(), CommandError> {
+    let is_reversed = query
+        .since_ms
+        .zip(query.until_ms)
+        .is_some_and(|(since, until)| since > until);
+    if is_reversed || query.first_revision > query.last_revision {
+        return Err(CommandError::usage(
+            "the start of the requested interval is after its end",
+        ));
+    }
+    Ok(())
+}
+
+/// A change with an unknown time counts as older than every time.
+pub(crate) fn includes_time(query: &Query, time_ms: u64) -> bool {
+    (query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX)).contains(&time_ms)
+}
+
+/// Prints the notices of a source, but not the same one twice in a row.
+#[derive(Default)]
+pub(crate) struct Notices {
+    last: String,
+}
+
+impl Notices {
+    pub(crate) fn tell(&mut self, notice: &str) {
+        if notice != self.last {
+            tell_line(&format!("almadia: {notice}"));
+            notice.clone_into(&mut self.last);
+        }
+    }
 }
 
 /// Filters the changes and prints them.
@@ -149,7 +179,7 @@ struct Printer<'a> {
     output: Output,
     /// Changes printed so far.
     count: u64,
-    last_notice: String,
+    notices: Notices,
 }
 
 impl Printer<'_> {
@@ -158,11 +188,7 @@ impl Printer<'_> {
             Item::Revision(revision) => return self.revision(revision),
             Item::Event(event) => return self.event(event),
             Item::Timeline(_) => {}
-            Item::Notice(notice) if notice == self.last_notice => {}
-            Item::Notice(notice) => {
-                tell_line(&format!("almadia: {notice}"));
-                notice.clone_into(&mut self.last_notice);
-            }
+            Item::Notice(notice) => self.notices.tell(notice),
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -180,9 +206,9 @@ impl Printer<'_> {
         {
             return Ok(ControlFlow::Continue(()));
         }
-        let values = self.query.values;
+        let (values, view) = (self.query.values, self.arguments.view);
         for change in &revision.changes {
-            let text = || render::change_text(revision, change, values);
+            let text = || render::change_text(revision, change, values.then_some(view));
             if self
                 .print(text, || render::change_json(revision, change, values))?
                 .is_break()
@@ -202,11 +228,10 @@ impl Printer<'_> {
         self.print(|| render::event_text(event), || render::event_json(event))
     }
 
-    /// A change with an unknown time counts as older than every time.
     fn is_wanted(&self, revision: i64, time_ms: u64, author: Option<&Author>) -> bool {
         let query = self.query;
         (query.first_revision..=query.last_revision).contains(&revision)
-            && (query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX)).contains(&time_ms)
+            && includes_time(query, time_ms)
             && self
                 .arguments
                 .author

@@ -5,6 +5,7 @@ use almadia_proto::almadia_v1::{Author, Cause, EventKind, JournalEvent, KeyChang
 use serde_json::{Map, Value, json};
 
 use super::diff::{diff, printable};
+use super::object::{NO_PREVIOUS, ObjectDiff, ViewArguments, is_object_change, values};
 use crate::point::format_time;
 
 /// The line above the first change.
@@ -13,7 +14,7 @@ pub(super) fn heading() -> String {
 }
 
 /// The columns have fixed widths because the rows are printed as they arrive.
-fn row(revision: &str, time: &str, author: &str, change: &str) -> String {
+pub(crate) fn row(revision: &str, time: &str, author: &str, change: &str) -> String {
     format!("{revision:<9} {time:<25} {author:<28} {change}\n")
 }
 
@@ -64,8 +65,12 @@ fn kind_name(kind: EventKind) -> String {
         .to_lowercase()
 }
 
-/// The row of a change, and its diff if `with_values`.
-pub(super) fn change_text(revision: &RevisionChanges, change: &KeyChange, with_values: bool) -> String {
+/// The row of a change, and its diff if there is a `view`.
+pub(super) fn change_text(
+    revision: &RevisionChanges,
+    change: &KeyChange,
+    view: Option<ViewArguments>,
+) -> String {
     let pair = change.kv.clone().unwrap_or_default();
     let (key, value_size) = (printable(&pair.key), size(change.value_size.cast_signed()));
     let summary = match pair.version {
@@ -77,18 +82,38 @@ pub(super) fn change_text(revision: &RevisionChanges, change: &KeyChange, with_v
         format_time(revision.time_ms),
         author_text(revision.author.as_ref()),
     );
-    let mut text = row(&revision.revision.to_string(), &time, &author, &summary);
-    if with_values {
-        let old = change.previous.as_ref().map(|previous| &previous.value[..]);
-        let new = (pair.version > 0).then_some(&pair.value[..]);
-        if old.is_none() && pair.version != 1 {
-            text += "      (the previous value is not available)\n";
-        }
-        if old.is_some() || new.is_some() {
-            text.extend(diff(old, new).iter().map(|line| format!("    {line}\n")));
-        }
+    let lines = match view {
+        Some(view) if is_object_change(change) => object_lines(ObjectDiff::new(change, view)),
+        Some(_) => value_lines(change, pair.version == 1),
+        None => Vec::new(),
+    };
+    row(&revision.revision.to_string(), &time, &author, &summary) + &indented(&lines)
+}
+
+/// The lines of a diff as they appear below a row.
+pub(crate) fn indented(lines: &[String]) -> String {
+    lines.iter().flat_map(|line| ["    ", line, "\n"]).collect()
+}
+
+fn value_lines(change: &KeyChange, is_creation: bool) -> Vec<String> {
+    let [old, new] = values(change);
+    let mut lines = Vec::from_iter((old.is_none() && !is_creation).then(|| NO_PREVIOUS.to_owned()));
+    if old.is_some() || new.is_some() {
+        lines.extend(diff(old, new));
     }
-    text
+    lines
+}
+
+fn object_lines(mut diff: ObjectDiff) -> Vec<String> {
+    if diff.lines.is_empty() {
+        diff.lines
+            .push("  (no change outside the status and bookkeeping, which --full shows)".to_owned());
+    }
+    if !diff.managers.is_empty() {
+        diff.lines
+            .insert(0, format!("  (field manager: {})", diff.managers_text()));
+    }
+    diff.lines
 }
 
 /// The row of an event.
@@ -99,7 +124,7 @@ pub(super) fn event_text(event: &JournalEvent) -> String {
 }
 
 /// A change as one JSON object.
-pub(super) fn change_json(revision: &RevisionChanges, change: &KeyChange, with_values: bool) -> Value {
+pub(crate) fn change_json(revision: &RevisionChanges, change: &KeyChange, with_values: bool) -> Value {
     let pair = change.kv.clone().unwrap_or_default();
     let kind = if pair.version == 0 { "delete" } else { "put" };
     let mut object = common_json(
@@ -205,6 +230,28 @@ mod tests {
     }
 
     #[test]
+    fn a_kubernetes_object_in_protobuf_is_compared_as_yaml() {
+        let [previous, kv] = ["old", "new"].map(|image| {
+            let value = format!("k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x0b\n\0\x12\x07\x12\x05\x12\x03{image}");
+            Some(KeyValue {
+                value: value.into(),
+                version: 2,
+                ..KeyValue::default()
+            })
+        });
+        let change = message!(KeyChange { kv, previous });
+        let text = change_text(
+            &RevisionChanges::default(),
+            &change,
+            Some(ViewArguments::default()),
+        );
+        assert!(
+            text.ends_with("containers:\n    -   - image: old\n    +   - image: new\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn values_appear_only_on_request_and_old_data_is_unknown() {
         let pair = |value: &'static str, version| KeyValue {
             key: "k\n".into(),
@@ -218,13 +265,13 @@ mod tests {
             value_size: 8
         });
         let revision = message!(RevisionChanges { revision: 7 });
-        let text = change_text(&revision, &change, false);
+        let text = change_text(&revision, &change, None);
         assert_eq!(
             Vec::from_iter(text.split_whitespace()).join(" "),
             r"7 unknown unknown put k\n (version 2, 8 B)"
         );
         assert_eq!(
-            change_text(&revision, &change, true),
+            change_text(&revision, &change, Some(ViewArguments::default())),
             text + "    - secret-1\n    + secret-2\n"
         );
         let json = change_json(&revision, &change, false);

@@ -1,6 +1,6 @@
-//! Starts `almadia history` and `almadia undo`.
+//! Starts `almadia history`, `almadia undo` and `almadia kube`.
 //!
-//! Neither handles signals: their temporary files have no names, and an undo is resumed after any interruption.
+//! None of them handles signals: their temporary files have no names, and an undo is resumed after any interruption.
 
 use std::process::ExitCode;
 
@@ -12,6 +12,7 @@ use almadia_client::global::{Global, Output};
 use almadia_client::login::Login;
 
 use crate::history::{self, HistoryArguments};
+use crate::kube::{self, KubeArguments};
 use crate::undo::{self, UndoArguments};
 
 /// Runs `almadia history` as the user that `login` returns.
@@ -33,6 +34,17 @@ pub fn run_undo(
 ) -> ExitCode {
     run(global, login, async |cluster, output| {
         undo::run(arguments, cluster, output).await
+    })
+}
+
+/// Runs `almadia kube` as the user that `login` returns.
+pub fn run_kube(
+    arguments: &KubeArguments,
+    global: &Global,
+    login: impl FnOnce() -> Result<Option<Login>, CommandError>,
+) -> ExitCode {
+    run(global, login, async |cluster, output| {
+        kube::run(arguments, cluster, output).await
     })
 }
 

@@ -1,0 +1,279 @@
+//! Finds the deletions in a stream of changes, and the deletion that caused each of them.
+//!
+//! A deletion in the history has no value. So that one pass is enough, the tracker keeps a few bytes of every changed
+//! object, by a hash of its key.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+
+use almadia_kube::{DEFINITIONS, DecodeError, Layout, NAMESPACES, ObjectKey, Ownership};
+use almadia_proto::mvccpb::KeyValue;
+
+/// The deletion of one object.
+pub(super) struct Deletion {
+    pub key: Box<[u8]>,
+    /// The write that set `deletionTimestamp`, or else the removal.
+    pub revision: i64,
+    pub time_ms: u64,
+    pub is_removed: bool,
+    /// The write that created the object again, or that cleared its `deletionTimestamp`.
+    pub reverted_at: Option<i64>,
+    /// Whether it was already in progress before the first change, so that `revision` is not its start.
+    began_earlier: bool,
+    pub content: Content,
+}
+
+/// The knowledge about an object's last value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Content {
+    Readable(Ownership),
+    Encrypted,
+    Damaged,
+    /// It was written before the first change.
+    Unseen,
+}
+
+/// Follows consecutive changes.
+#[derive(Default)]
+pub(super) struct DeletionTracker {
+    /// In the order of their revisions.
+    pub deletions: Vec<Deletion>,
+    objects: HashMap<u64, Tracked>,
+    /// The indexes of the deletions that were the first change of their object.
+    unseen: HashMap<u64, usize>,
+}
+
+#[derive(Clone, Copy)]
+enum Tracked {
+    Present(Content),
+    /// The index of the deletion.
+    Deleted(usize),
+}
+
+impl DeletionTracker {
+    pub(super) fn observe(&mut self, pair: &KeyValue, time_ms: u64) {
+        let (hash, is_removal) = (self.hash(&pair.key), pair.version == 0);
+        let tracked = self
+            .objects
+            .entry(hash)
+            .or_insert(Tracked::Present(Content::Unseen));
+        let before = match *tracked {
+            Tracked::Present(content) => content,
+            Tracked::Deleted(index) => self.deletions[index].content,
+        };
+        let content = if is_removal {
+            before
+        } else {
+            Content::of(&pair.value)
+        };
+        let is_deleted = is_removal || content.ownership().is_terminating;
+        if let Tracked::Deleted(index) = *tracked {
+            let deletion = &mut self.deletions[index];
+            if is_deleted && !deletion.is_removed {
+                (deletion.is_removed, deletion.content) = (is_removal, content);
+                return;
+            }
+            deletion.reverted_at = Some(pair.mod_revision);
+        }
+        if !is_deleted {
+            *tracked = Tracked::Present(content);
+            return;
+        }
+        *tracked = Tracked::Deleted(self.deletions.len());
+        if before == Content::Unseen && pair.version != 1 {
+            self.unseen.insert(hash, self.deletions.len());
+        }
+        self.deletions.push(Deletion {
+            key: pair.key[..].into(),
+            revision: pair.mod_revision,
+            time_ms,
+            is_removed: is_removal,
+            reverted_at: None,
+            began_earlier: false,
+            content,
+        });
+    }
+
+    /// The keys whose versions from before the first change are needed.
+    pub(super) fn unseen_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.unseen.values().map(|index| &self.deletions[*index].key[..])
+    }
+
+    /// The index of the deletion that needs the earlier version of this key.
+    pub(super) fn unseen_index(&self, key: &[u8]) -> Option<usize> {
+        self.unseen.get(&self.hash(key)).copied()
+    }
+
+    /// Completes the deletions with the earlier versions, by [`Self::unseen_index`].
+    pub(super) fn finish(mut self, earlier: HashMap<usize, Content>) -> Vec<Deletion> {
+        for (index, content) in earlier {
+            let deletion = &mut self.deletions[index];
+            deletion.began_earlier = content.ownership().is_terminating;
+            if deletion.content == Content::Unseen {
+                deletion.content = content;
+            }
+        }
+        self.deletions
+    }
+
+    fn hash(&self, key: &[u8]) -> u64 {
+        self.objects.hasher().hash_one(key)
+    }
+}
+
+impl Content {
+    pub(super) fn of(value: &[u8]) -> Self {
+        match Ownership::parse(value) {
+            Ok(ownership) => Self::Readable(ownership),
+            Err(DecodeError::Encrypted { .. }) => Self::Encrypted,
+            Err(_) => Self::Damaged,
+        }
+    }
+
+    fn ownership(self) -> Ownership {
+        match self {
+            Self::Readable(ownership) => ownership,
+            _ => Ownership::default(),
+        }
+    }
+}
+
+impl Deletion {
+    fn start(&self) -> i64 {
+        if self.began_earlier { 0 } else { self.revision }
+    }
+}
+
+/// For each deletion, the index of the one that started its cascade; its own index if no other explains it.
+///
+/// A deletion explains those of its dependents that start no earlier, until it is reverted.
+pub(super) fn causes(deletions: &[Deletion], layout: &Layout) -> Vec<usize> {
+    let mut order = Vec::from_iter(0..deletions.len());
+    let mut causes = order.clone();
+    order.sort_by_key(|index| deletions[*index].start());
+    let (mut by_uid, mut by_key) = (HashMap::new(), HashMap::new());
+    for simultaneous in order.chunk_by(|one, next| deletions[*one].start() == deletions[*next].start()) {
+        for &index in simultaneous {
+            by_uid.extend(deletions[index].content.ownership().uid.map(|uid| (uid, index)));
+            by_key.insert(&deletions[index].key[..], index);
+        }
+        for &index in simultaneous {
+            let deletion = &deletions[index];
+            let owner = deletion
+                .content
+                .ownership()
+                .owner
+                .and_then(|uid| by_uid.get(&uid));
+            let implicit = layout
+                .parse(&deletion.key)
+                .into_iter()
+                .flat_map(|object| implicit_owners(object, layout));
+            let mut parents = owner
+                .into_iter()
+                .chain(implicit.filter_map(|key| by_key.get(key.as_bytes())));
+            if let Some(parent) = parents.find(|parent| {
+                deletions[**parent]
+                    .reverted_at
+                    .is_none_or(|at| deletion.start() < at)
+            }) {
+                // In a cycle of owners, the last deletion finds itself.
+                causes[index] = root(&mut causes, *parent);
+            }
+        }
+    }
+    (0..deletions.len())
+        .map(|index| root(&mut causes, index))
+        .collect()
+}
+
+/// The keys of the objects whose deletion removes this one without an owner reference.
+fn implicit_owners(object: ObjectKey<'_>, layout: &Layout) -> impl Iterator<Item = String> + use<> {
+    let key = |resource, namespace, name: &str| layout.key(ObjectKey::new(resource, namespace, name));
+    let parent = object.resource.split_once('/').map(|parts| match parts {
+        ("services", "endpoints") => key("services/specs", object.namespace, object.name),
+        (group, plural) => key(DEFINITIONS, None, &format!("{plural}.{group}")),
+    });
+    parent
+        .into_iter()
+        .chain(object.namespace.map(|name| key(NAMESPACES, None, name)))
+}
+
+/// Follows the causes to their end, and shortens the path for the next search.
+fn root(causes: &mut [usize], mut index: usize) -> usize {
+    while causes[index] != index {
+        causes[index] = causes[causes[index]];
+        index = causes[index];
+    }
+    index
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is an object, with its path and its owner.
+    const OBJECTS: [(&str, &str, &str); 10] = [
+        ("n", "namespaces/shop", ""),
+        ("d", "deployments/shop/d", ""),
+        ("r", "replicasets/shop/r", "d"),
+        ("p", "pods/shop/p", "r"),
+        (
+            "c",
+            "apiextensions.k8s.io/customresourcedefinitions/widgets.a.io",
+            "",
+        ),
+        ("w", "a.io/widgets/shop/w", ""),
+        ("s", "services/specs/other/s", ""),
+        ("e", "services/endpoints/other/s", ""),
+        ("x", "configmaps/other/x", "y"),
+        ("y", "configmaps/other/y", "x"),
+    ];
+
+    /// Each word is a revision that writes (+), marks (!) or removes (-) objects.
+    fn pairs(history: &str) -> impl Iterator<Item = KeyValue> {
+        (1..).zip(history.split_whitespace()).flat_map(|(mod_revision, word)| {
+            OBJECTS.iter().filter(move |(uid, ..)| word.contains(uid)).map(move |(uid, path, owner)| {
+                let mark = word.starts_with('!').then_some("now");
+                let metadata = serde_json::json!({"uid": uid, "deletionTimestamp": mark, "ownerReferences": [{"uid": owner}]});
+                KeyValue {
+                    key: format!("/{path}").into(),
+                    value: format!(r#"{{"metadata":{metadata}}}"#).into(),
+                    version: if word.starts_with('-') { 0 } else { 2 },
+                    mod_revision,
+                    ..KeyValue::default()
+                }
+            })
+        })
+    }
+
+    #[test]
+    fn a_deletion_belongs_to_the_one_that_caused_it() {
+        for (before, history, expected) in [
+            ("", "+drp -d -r !p -p", &[0, 0, 0][..]),
+            ("+drp", "-d -r -p", &[0, 0, 0]),
+            // In the foreground, the owner is removed last.
+            ("+drp", "!d !r -p -r -d", &[0, 0, 0]),
+            // The pod was already terminating.
+            ("+drp", "!p -d -r -p", &[0, 1, 1]),
+            ("+dr !p", "-d -r -p", &[0, 0, 2]),
+            ("+ndrps", "-d !n -p -s -n", &[0, 1, 1, 3]),
+            ("+d !n", "-d -n", &[1, 1]),
+            // The deletion was cancelled or undone.
+            ("+ndp", "!n -p +n -d", &[0, 0, 2]),
+            ("+dr", "-d +d -r +r -d -r", &[0, 1, 2, 2]),
+            ("+cwse", "!c -s -w -e -c", &[0, 1, 0, 1]),
+            ("+xy", "-xy", &[1, 1]),
+        ] {
+            let mut tracker = DeletionTracker::default();
+            pairs(history).for_each(|pair| tracker.observe(&pair, 0));
+            let earlier = pairs(before)
+                .filter_map(|pair| Some((tracker.unseen_index(&pair.key)?, Content::of(&pair.value))));
+            let earlier = earlier.collect();
+            assert_eq!(
+                causes(&tracker.finish(earlier), &Layout::new("/")),
+                expected,
+                "{history}"
+            );
+        }
+    }
+}

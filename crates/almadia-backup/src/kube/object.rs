@@ -1,0 +1,139 @@
+//! Finds the key of an object that is named as for kubectl.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use almadia_client::error::CommandError;
+use almadia_client::key_range::{KeyRange, prefix_range};
+use almadia_kube::{DEFINITIONS, Kind, KindError, Layout, ObjectKey};
+use almadia_proto::mvccpb::KeyValue;
+use bytes::Bytes;
+
+use super::window::all_values;
+use crate::source::{Item, Query, Source};
+
+/// An object on the command line.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ObjectArguments {
+    /// The object, with its kind as kubectl accepts it: deploy/web, deployments.apps/web or widget/small.
+    #[arg(value_name = "KIND/NAME")]
+    object: String,
+    /// The name of the object, if the first argument is only its kind.
+    name: Option<String>,
+    /// Namespace of the object; ignored for a cluster-scoped kind [default: default].
+    #[arg(short, long, value_parser = namespace)]
+    namespace: Option<String>,
+    #[command(flatten)]
+    prefix: PrefixArguments,
+}
+
+/// The API server's prefix on the command line.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct PrefixArguments {
+    /// The --etcd-prefix of the Kubernetes API server.
+    #[arg(long, value_name = "PREFIX", default_value = "/registry")]
+    kubernetes_prefix: String,
+}
+
+impl PrefixArguments {
+    pub(super) fn layout(&self) -> Layout {
+        Layout::new(&self.kubernetes_prefix)
+    }
+}
+
+impl ObjectArguments {
+    pub(crate) fn layout(&self) -> Layout {
+        self.prefix.layout()
+    }
+
+    /// The object's key. The object need not exist, and the definition of a custom kind may have been deleted.
+    pub(crate) async fn key(&self, source: &Source<'_>) -> Result<Bytes, CommandError> {
+        let ((kind, name), layout) = (self.kind_and_name()?, self.layout());
+        let custom = custom_kinds(kind, source, &layout).await?;
+        let given = self.namespace.as_deref();
+        let (resource, namespace) = match (Kind::find(kind, &custom), kind.split_once('.')) {
+            (Ok(kind), _) => (
+                kind.resource.clone(),
+                kind.is_namespaced.then(|| given.unwrap_or("default")),
+            ),
+            // The full name of a custom kind needs no definition, which may be encrypted or excluded from an archive.
+            (Err(KindError::Unknown(_)), Some((plural, group))) if group.contains('.') => {
+                (format!("{group}/{plural}").to_lowercase(), given)
+            }
+            (Err(error), _) => return Err(CommandError::usage(error.to_string())),
+        };
+        Ok(layout.key(ObjectKey::new(&resource, namespace, name)).into())
+    }
+
+    /// The range that consists of the object's key.
+    pub(super) async fn range(&self, source: &Source<'_>) -> Result<KeyRange, CommandError> {
+        Ok(KeyRange {
+            key: self.key(source).await?,
+            end: Bytes::new(),
+        })
+    }
+
+    fn kind_and_name(&self) -> Result<(&str, &str), CommandError> {
+        let words = std::iter::once(&self.object).chain(&self.name);
+        match Vec::from_iter(words.flat_map(|word| word.split('/')).map(str::trim))[..] {
+            [kind, name] if !kind.is_empty() && !name.is_empty() => Ok((kind, name)),
+            _ => Err(CommandError::usage(
+                "specify one object as KIND/NAME and its namespace with -n, as in: deployment/web -n shop",
+            )),
+        }
+    }
+}
+
+/// Parses the name of a namespace, which is always in lower case.
+pub(super) fn namespace(text: &str) -> Result<String, &'static str> {
+    let name = text.trim().to_ascii_lowercase();
+    let is_valid = !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_valid
+        .then_some(name)
+        .ok_or("the name of a namespace consists of letters, digits and '-'")
+}
+
+/// The custom kinds that are needed to find `wanted`: none, those of the newest state, or also the deleted ones.
+async fn custom_kinds(wanted: &str, source: &Source<'_>, layout: &Layout) -> Result<Vec<Kind>, CommandError> {
+    if Kind::find(wanted, &[]).is_ok_and(Kind::is_stable) {
+        return Ok(Vec::new());
+    }
+    let range = prefix_range(layout.directory(DEFINITIONS).as_bytes());
+    let define = |pair: &KeyValue| (pair.key.to_vec(), Kind::from_definition(&pair.value));
+    let mut kinds = BTreeMap::new();
+    let mut visit = |pair: &KeyValue| {
+        kinds.extend([define(pair)]);
+        Ok(())
+    };
+    source
+        .state(source.latest().await?, &range, None, &mut visit)
+        .await?;
+    let current = Vec::from_iter(kinds.values().flatten().cloned());
+    // A custom kind that was deleted has the same precedence over a built-in one as before.
+    if Kind::find(wanted, &current) != Kind::find(wanted, &[]) {
+        return Ok(current);
+    }
+    let mut visit = |item: Item<'_>| {
+        if let Item::Revision(revision) = item {
+            let pairs = revision
+                .changes
+                .iter()
+                .flat_map(|change| change.previous.iter().chain(&change.kv));
+            kinds.extend(pairs.map(define).filter(|(_, kind)| kind.is_some()));
+        }
+        Ok(ControlFlow::Continue(()))
+    };
+    source
+        .changes(
+            &Query {
+                previous: true,
+                ..all_values(range)
+            },
+            &mut visit,
+        )
+        .await?;
+    Ok(kinds.into_values().flatten().collect())
+}

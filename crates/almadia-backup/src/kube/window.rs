@@ -1,0 +1,57 @@
+//! Parses which part of the history a `kube` command lists.
+
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
+use almadia_client::key_range::KeyRange;
+
+use crate::history::{check_order, parse_time};
+use crate::source::{Query, Source, SourceArguments};
+
+/// A source and an interval of time, on the command line.
+#[derive(Debug, clap::Args)]
+pub(super) struct WindowArguments {
+    /// Show only changes at or after this time [default: the start of the history].
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<String>,
+    /// Show only changes at or before this time.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    until: Option<String>,
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Read only this timeline of the archive, as shown by `backup list` [default: all].
+    #[arg(long, value_name = "NUMBER")]
+    timeline: Option<u32>,
+}
+
+impl WindowArguments {
+    pub(super) async fn open<'a>(&self, cluster: &'a Cluster) -> Result<Source<'a>, CommandError> {
+        Source::open(&self.source, cluster, self.timeline).await
+    }
+
+    /// The query for the new values of these keys in the interval.
+    pub(super) async fn query(&self, source: &Source<'_>, keys: KeyRange) -> Result<Query, CommandError> {
+        let since = parse_time("--since", self.since.as_deref())?;
+        let until = parse_time("--until", self.until.as_deref())?;
+        let now_ms = source.now_ms().await?;
+        let query = Query {
+            since_ms: since.and_then(|since| since.time_ms(now_ms)),
+            until_ms: until.and_then(|until| until.time_ms(now_ms)),
+            ..all_values(keys)
+        };
+        check_order(&query).map(|()| query)
+    }
+}
+
+/// The query for the new values of these keys in the whole history.
+pub(super) fn all_values(keys: KeyRange) -> Query {
+    Query {
+        keys: Some(keys),
+        events: false,
+        first_revision: 0,
+        last_revision: i64::MAX,
+        since_ms: None,
+        until_ms: None,
+        values: true,
+        previous: false,
+    }
+}
