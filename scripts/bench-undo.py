@@ -12,6 +12,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parent / "benchmarks"))
 from costs import author_cost, follower_cost
 from harness import main
+from kube_deleted import kube_deleted
 from large_archive import large_archive
 from lost_disks import lost_disks
 from restore_points import restore_points
@@ -20,6 +21,7 @@ BENCHMARKS = {
     "lost-disks": lost_disks,
     "restore-points": restore_points,
     "large-archive": large_archive,
+    "kube-deleted": kube_deleted,
     "author-cost": author_cost,
     "follower-cost": follower_cost,
 }

@@ -1,6 +1,7 @@
 //! Shows the history of keys and undoes changes, with and without an archive.
 
 mod namespace;
+mod reading;
 
 use crate::deployment::{Deployment, PROGRAM, STABLE_LEADER, failed, succeeded};
 use serde_json::{Value, json};
