@@ -18,7 +18,7 @@ GOAL_SECONDS, GOAL_MIB = 10, 256
 NODES, PODS, POD_VERSIONS, HEARTBEATS = 5000, 3, 4, 81
 # The revisions of one Deployment's life: its objects are written and deleted, and nodes renew their Leases meanwhile.
 LIFE_REVISIONS = 2 * 2 + PODS * (POD_VERSIONS + 1) + HEARTBEATS
-LIVES_PER_CONNECTION = 10
+CONNECTIONS = 400
 OBJECT_BYTES, LEASE_BYTES = 2000, 450
 FILLER = " ".join(random.Random(1).choices([f"field-{number}" for number in range(60)], k=OBJECT_BYTES)).encode()
 
@@ -26,7 +26,7 @@ FILLER = " ".join(random.Random(1).choices([f"field-{number}" for number in rang
 def kube_deleted(options: Options) -> Iterator[Row]:
     """`kube deleted --since 1h` with an archive of 5 million revisions."""
     lives = range(options.size(5_000_000, 4000) // LIFE_REVISIONS)
-    wave, began = LIVES_PER_CONNECTION * options.size(200, 2), time.monotonic()
+    wave, began = options.size(2000, 40), time.monotonic()
     with running(1) as cluster, ObjectStore(cluster[0].root) as store:
         member = cluster[0]
         with Follower(cluster, store) as follower:
@@ -79,8 +79,7 @@ async def write(url: str, lives: range) -> None:
         if responses.count(b"HTTP/1.1 200 ") != len(requests):
             fail(f"not all writes succeeded: {responses[-500:]!r}")
 
-    firsts = range(0, len(lives), LIVES_PER_CONNECTION)
-    await asyncio.gather(*(send(lives[first : first + LIVES_PER_CONNECTION]) for first in firsts))
+    await asyncio.gather(*(send(lives[first::CONNECTIONS]) for first in range(min(CONNECTIONS, len(lives)))))
 
 
 def put(kind: str, namespace: str, name: str, size: int) -> bytes:

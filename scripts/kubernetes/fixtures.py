@@ -33,6 +33,9 @@ def main() -> None:
             # Options and responses have no object metadata, and are never stored.
             if "uid" not in expected.get("metadata", {}):
                 continue
+            # The API server adds the type of each claim when it serves a StatefulSet.
+            if fixture.stem == "apps.v1.StatefulSet":
+                expected["spec"]["volumeClaimTemplates"][0] |= {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
             written = cluster[0].call("kv/put", key=KEY, value=base64.b64encode(fixture.read_bytes()).decode())
             expected["metadata"]["resourceVersion"] = written["header"]["revision"]
             actual = json.loads(subprocess.check_output([*get, "--timeout=60s"]))

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use crate::definition;
 use crate::document::Syntax;
 use crate::protobuf::{self, Envelope};
+use crate::served;
 
 const ENCRYPTED_MAGIC: &[u8] = b"k8s:enc:";
 /// The tag "self-described CBOR" of RFC 8949.
@@ -50,7 +50,7 @@ pub fn decode(value: &[u8]) -> Result<Value> {
     if !object["metadata"].is_object() {
         return Err(DecodeError::NotAnObject);
     }
-    definition::upgrade(&mut object);
+    served::convert(&mut object);
     Ok(object)
 }
 

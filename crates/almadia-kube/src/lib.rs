@@ -3,7 +3,6 @@
 //! A stored value is protobuf, JSON or CBOR, or it is encrypted. No value makes a function panic or recurse without a
 //! limit. The crate does no I/O, and never runs inside a member.
 
-mod definition;
 mod document;
 mod encoding;
 mod export;
@@ -13,6 +12,7 @@ mod manager;
 mod metadata;
 mod protobuf;
 mod schema;
+mod served;
 #[cfg(test)]
 mod tests;
 mod view;

@@ -50,13 +50,15 @@ impl ObjectDiff {
         let note =
             |when, error: DecodeError| format!("  ({when}{})", printable(error.to_string().as_bytes()));
         let mut diff = Self::default();
+        let is_hidden = !view.show_secrets && is_secret(&pair.key, old.iter().chain(&new));
         let mut new = match new {
             Ok(new) => new,
             Err(error) => {
-                return Self {
-                    lines: vec![note("", error)],
-                    ..diff
-                };
+                diff.lines.push(note("", error.clone()));
+                if error == DecodeError::NotAnObject && !is_hidden {
+                    diff.lines.extend(super::diff::diff(None, Some(&pair.value)));
+                }
+                return diff;
             }
         };
         match &old {
@@ -69,7 +71,7 @@ impl ObjectDiff {
             hide_bookkeeping(&mut old);
             hide_bookkeeping(&mut new);
         }
-        if !view.show_secrets && (is_secret(&pair.key, &old) || is_secret(&pair.key, &new)) {
+        if is_hidden {
             hide_secrets(&mut old, &mut new);
         }
         if old != new {
@@ -92,8 +94,9 @@ impl ObjectDiff {
 }
 
 /// The key counts too, because the kind of a damaged object may be wrong.
-fn is_secret(key: &[u8], object: &Value) -> bool {
-    object["kind"] == "Secret" || key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets")
+fn is_secret<'a>(key: &[u8], mut versions: impl Iterator<Item = &'a Value>) -> bool {
+    versions.any(|object| object["kind"] == "Secret")
+        || key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets")
 }
 
 #[cfg(test)]
@@ -124,6 +127,19 @@ mod tests {
             [1, 2].map(|count| format!(r#"{{"metadata":{{"generation":{count}}},"status":{count}}}"#));
         assert_eq!(shown(&old, &new, false, false), "");
         assert!(shown(&old, &new, true, false).ends_with("|+   generation: 2|+ status: 2"));
+    }
+
+    #[test]
+    fn a_value_that_overwrites_an_object_is_shown_unless_the_object_is_a_secret() {
+        for kind in ["Pod", "Secret"] {
+            let lines = shown(
+                &format!(r#"{{"kind":"{kind}","metadata":{{}}}}"#),
+                "text",
+                false,
+                false,
+            );
+            assert_eq!(lines.ends_with("not a Kubernetes object)|+ text"), kind == "Pod");
+        }
     }
 
     #[test]

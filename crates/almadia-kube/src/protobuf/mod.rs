@@ -5,7 +5,7 @@ mod edit;
 
 use serde_json::{Map, Value};
 
-use crate::encoding::{DecodeError, Result};
+use crate::encoding::{DecodeError, Result, items};
 use crate::schema::{self, OBJECT_META};
 use crate::wire::{self, Payload};
 
@@ -40,13 +40,27 @@ impl<'a> Envelope<'a> {
     }
 
     pub(crate) fn decode(&self) -> Result<Value> {
-        let (api_version, kind) = self.type_names()?;
-        self.with_type(decode::message(
-            schema::message_of(&api_version, &kind),
-            self.object,
-            None,
-            0,
-        )?)
+        let (stored, kind) = self.type_names()?;
+        let read_as = |api_version: &str| {
+            self.with_type(decode::message(
+                schema::message_of(api_version, &kind),
+                self.object,
+                None,
+                0,
+            )?)
+        };
+        let mut object = read_as(&stored)?;
+        // In the release in which a kind becomes stable, it is stored in a beta version that is not served by default.
+        // `managedFields` shows whether the stable version is served.
+        if let Some((stable, _)) = stored.rsplit_once("beta")
+            && items(&object["metadata"]["managedFields"])
+                .iter()
+                .any(|entry| entry["apiVersion"] == stable)
+            && read_as(stable).as_ref() == Ok(&object)
+        {
+            object["apiVersion"] = stable.into();
+        }
+        Ok(object)
     }
 
     pub(crate) fn head(&self, names: &[&str]) -> Result<Value> {

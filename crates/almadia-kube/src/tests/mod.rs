@@ -204,6 +204,15 @@ fn a_definition_is_shown_in_the_served_version() {
 }
 
 #[test]
+fn a_beta_object_is_shown_as_stable_if_a_client_has_used_that_version() {
+    for used in ["storage.k8s.io/v1", "storage.k8s.io/v1beta1"] {
+        let metadata = field(1, &[&field(17, &[&field(3, &[used.as_bytes()])])]);
+        let stored = protobuf("storage.k8s.io/v1beta1", "VolumeAttributesClass", &[&metadata]);
+        assert_eq!(decode(&stored).unwrap()["apiVersion"], used);
+    }
+}
+
+#[test]
 fn cbor_has_short_floats_binary_data_and_open_containers() {
     let stored = b"\xd9\xd9\xf7\xbf\x68metadata\xa0\x41a\x9f\xf9\xbe\x00\xf9\x00\x00\xd6\x41\xff\xff\xff";
     assert_eq!(decode(stored).unwrap()["a"], json!([-1.5, 0.0, "/w=="]));

@@ -1,6 +1,4 @@
-//! Converts a CustomResourceDefinition from its stored version to the served one.
-//!
-//! The API server still stores `v1beta1`, which it no longer accepts from clients.
+//! Repeats the conversions that the API server makes between reading an object and serving it.
 
 use serde_json::{Value, json};
 
@@ -14,11 +12,33 @@ const SHARED_FIELDS: [(&str, &str); 4] = [
     ("/selectableFields", "selectableFields"),
 ];
 
-/// Leaves any other object unchanged.
-pub(crate) fn upgrade(object: &mut Value) {
-    if object["apiVersion"] != "apiextensions.k8s.io/v1beta1" || !object["spec"].is_object() {
-        return;
+/// A definition with more versions stays as it is stored, because each version gets a copy of the schema.
+const VERSIONS_MAX: usize = 64;
+
+/// Most kinds are served as they are stored.
+pub(crate) fn convert(object: &mut Value) {
+    match (object["apiVersion"].as_str(), object["kind"].as_str()) {
+        _ if !object["spec"].is_object() => {}
+        (Some("apiextensions.k8s.io/v1beta1"), _)
+            if object["spec"]["versions"].get(VERSIONS_MAX).is_none() =>
+        {
+            upgrade_definition(object)
+        }
+        (Some("apps/v1"), Some("StatefulSet")) => {
+            for claim in objects(&mut object["spec"], "volumeClaimTemplates") {
+                claim["apiVersion"] = "v1".into();
+                claim["kind"] = "PersistentVolumeClaim".into();
+            }
+        }
+        (Some("v1"), Some("PersistentVolumeClaim")) if object["status"] == json!({}) => {
+            object["status"]["phase"] = "Pending".into();
+        }
+        _ => {}
     }
+}
+
+/// The API server still stores a CustomResourceDefinition as `v1beta1`, which it no longer accepts from clients.
+fn upgrade_definition(object: &mut Value) {
     object["apiVersion"] = "apiextensions.k8s.io/v1".into();
     let spec = &mut object["spec"];
     if let Some(name) = take(spec, "/version").filter(|_| spec["versions"].is_null()) {
