@@ -64,13 +64,16 @@ async def write(url: str, lives: range) -> None:
     nodes = range(min(NODES, len(lives) * HEARTBEATS))
     heartbeats = [put("Lease", "kube-node-lease", f"node-{node}", LEASE_BYTES) for node in nodes]
 
-    async def send(own: range) -> None:
+    def batch(own: range) -> list[bytes]:
         objects = [(kind, f"team-{life % 100}", name) for life in own for kind, name in family(life)]
         requests = [put(*one, OBJECT_BYTES) for one in objects for _ in range(POD_VERSIONS if one[0] == "Pod" else 1)]
         requests += random.Random(own.start).choices(heartbeats, k=HEARTBEATS * len(own))
         # By kind, so that the order of the deletions is not that of their groups.
         objects.sort(key=lambda one: ["Deployment", "ReplicaSet", "Pod"].index(one[0]))
         requests += [request("deleterange", f'{{"key":"{key(*one)}"}}') for one in objects]
+        return requests
+
+    async def send(requests: list[bytes]) -> None:
         requests[-1] = requests[-1].replace(b"\r\n", b"\r\nConnection: close\r\n", 1)
         reader, writer = await asyncio.open_connection(address.hostname, address.port)
         writer.write(b"".join(requests))
@@ -79,7 +82,9 @@ async def write(url: str, lives: range) -> None:
         if responses.count(b"HTTP/1.1 200 ") != len(requests):
             fail(f"not all writes succeeded: {responses[-500:]!r}")
 
-    await asyncio.gather(*(send(lives[first::CONNECTIONS]) for first in range(min(CONNECTIONS, len(lives)))))
+    # Before the first connection is opened, because the member closes a connection that stays silent.
+    batches = [batch(lives[first::CONNECTIONS]) for first in range(min(CONNECTIONS, len(lives)))]
+    await asyncio.gather(*map(send, batches))
 
 
 def put(kind: str, namespace: str, name: str, size: int) -> bytes:
