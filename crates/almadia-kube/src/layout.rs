@@ -1,4 +1,4 @@
-//! Converts between the names of objects and the keys under which the API server stores them.
+//! Converts between the names of objects and their keys.
 
 use std::fmt;
 

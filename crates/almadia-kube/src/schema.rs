@@ -1,4 +1,4 @@
-//! Describes the protobuf messages of the built-in kinds, from the table that the build script writes.
+//! Describes the protobuf messages of the built-in kinds, from the build script's table.
 //!
 //! The table is text and is parsed on first use, so it costs a member neither memory nor start-up time.
 

@@ -1,4 +1,4 @@
-//! Finds the deletions in a stream of changes, and the deletion that caused each of them.
+//! Finds the deletions in a stream of changes, and the cause of each.
 //!
 //! A deletion in the history has no value. So that one pass is enough, the tracker keeps a few bytes of every changed
 //! object, by a hash of its key.

@@ -12,16 +12,10 @@ const WIDGET: &str = "/registry/a.io/widgets/shop/w";
 async fn deleted_objects_are_listed_compared_and_exported() {
     let site = Site::start(&[]).await;
     let names = json!({"plural": "widgets", "shortNames": ["wd"]});
-    site.put(
-        DEFINITION,
-        &json!({"metadata": {}, "spec": {"group": "a.io", "names": names}}).to_string(),
-    )
-    .await;
-    site.put(
-        "/registry/pods/shop/p\x1b",
-        r#"{"metadata": {"ownerReferences": [{"uid": "w"}]}}"#,
-    )
-    .await;
+    let definition = json!({"metadata": {}, "spec": {"group": "a.io", "names": names}});
+    site.put(DEFINITION, &definition.to_string()).await;
+    let pod = r#"{"metadata": {"ownerReferences": [{"uid": "w"}]}}"#;
+    site.put("/registry/pods/shop/p\x1b", pod).await;
     site.put("/registry/secrets/shop/a", "k8s:enc:aesgcm:v1:key1:x")
         .await;
     let mut revision = site.put("/registry/secrets/shop/b", "k8s\0\x12\x7f").await;
