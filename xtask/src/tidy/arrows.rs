@@ -135,7 +135,7 @@ const GRANTED_TO_TESTS: &[(&str, &[&str])] = &[
         "almadia-etcd",
         &["almadia-consensus", "almadia-disk", "almadia-wal"],
     ),
-    ("almadia", &["almadia-sim"]),
+    ("almadia", &["almadia-model", "almadia-sim"]),
 ];
 
 /// Libraries that only some crates may import, with the reason.

@@ -35,6 +35,12 @@ const RETRY_FOR: Duration = Duration::from_secs(30);
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(200);
 const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_secs(300);
 
+/// A client whose requests outlast an election.
+pub(super) fn patient(cluster: &Cluster) -> Cluster {
+    let timeout = cluster.timeout();
+    cluster.again().with_attempt_max(timeout, timeout.max(RETRY_FOR))
+}
+
 /// Fails if the cluster would deny one of the writes. Changes nothing.
 pub(super) async fn check_permission(cluster: &Cluster, plan: &mut Spool<Step>) -> Result<(), CommandError> {
     let mut batches = Batches::new(plan)?;
@@ -81,8 +87,6 @@ pub(super) async fn apply(
     expired_leases: ExpiredLeases,
     report: &mut impl FnMut(&Step, Option<i64>) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    let timeout = cluster.timeout();
-    let cluster = cluster.again().with_attempt_max(timeout, timeout.max(RETRY_FOR));
     let (mut batches, mut stage) = (Batches::new(plan)?, 0);
     while let Some(batch) = batches.read()? {
         if std::mem::replace(&mut stage, batch[0].stage) != batch[0].stage {
@@ -91,7 +95,7 @@ pub(super) async fn apply(
         let (writes, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(Step::is_write);
         others.iter().try_for_each(|step| report(step, None))?;
         let groups = writes.chunk_by(|one, next| one.group == next.group);
-        let outcomes = join_all(groups.map(|group| apply_group(&cluster, group, expired_leases))).await;
+        let outcomes = join_all(groups.map(|group| apply_group(cluster, group, expired_leases))).await;
         for (step, revision) in outcomes.iter().flat_map(|(results, _)| results) {
             report(step, *revision)?;
         }
@@ -251,6 +255,8 @@ struct Batches<'a> {
     plan: &'a mut Spool<Step>,
     /// Steps that were read and belong to the next batch.
     held: Vec<Step>,
+    /// Whether this is the first pass over the plan, which takes the steps that free space.
+    is_freeing: bool,
 }
 
 impl<'a> Batches<'a> {
@@ -259,7 +265,21 @@ impl<'a> Batches<'a> {
         Ok(Self {
             plan,
             held: Vec::new(),
+            is_freeing: true,
         })
+    }
+
+    fn next_step(&mut self) -> Result<Option<Step>, CommandError> {
+        loop {
+            match self.plan.read()? {
+                Some(step) if step.frees_space != self.is_freeing => {}
+                None if self.is_freeing => {
+                    self.is_freeing = false;
+                    self.plan.seek(0)?;
+                }
+                step => return Ok(step),
+            }
+        }
     }
 
     fn read(&mut self) -> Result<Option<Vec<Step>>, CommandError> {
@@ -267,7 +287,7 @@ impl<'a> Batches<'a> {
         let size = |step: &Step| 2 * step.key.len() + step.value.len();
         let mut batch = std::mem::take(&mut self.held);
         let mut bytes: usize = batch.iter().map(size).sum();
-        while let Some(step) = self.plan.read()? {
+        while let Some(step) = self.next_step()? {
             bytes += size(&step);
             let is_full = batch.len() >= BATCH_STEPS_MAX || bytes > BATCH_BYTES_MAX;
             if batch

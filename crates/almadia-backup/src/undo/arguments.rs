@@ -6,14 +6,16 @@ use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_end};
 
 use super::kubernetes::layout::Namespace;
-use super::report::shell_word;
+use super::report::{Reporter, shell_word};
+use super::revisions::{self, Interval};
 use super::saved::SavedPlan;
-use super::step::ExpiredLeases;
+use super::step::{ExpiredLeases, LiveLeases};
 use crate::point::{self, PointArguments};
 use crate::source::SourceArguments;
 use crate::source::selection::SelectionArguments;
 
 const KUBERNETES_PREFIX: &str = "/registry";
+const OVERWRITE_LEASES: &str = "--live-leases overwrite";
 
 /// The arguments of `almadia undo`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +36,7 @@ pub struct UndoArguments {
     #[arg(
         long,
         value_name = "NAME",
-        conflicts_with_all = ["key", "prefix", "from_key", "delete_created", "expired_leases"]
+        conflicts_with_all = ["key", "prefix", "from_key", "delete_created", "expired_leases", "written_in"]
     )]
     kubernetes_namespace: Option<String>,
     /// The --etcd-prefix of the Kubernetes API server.
@@ -50,6 +52,12 @@ pub struct UndoArguments {
     /// What to do with a key whose lease has expired or was revoked.
     #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
     pub(super) expired_leases: ExpiredLeases,
+    /// What to do with a key that a live lease holds or has held, such as a lock or a leader key.
+    #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
+    pub(super) live_leases: LiveLeases,
+    /// Undo only the keys that these revisions wrote, such as 12-15,17. A key that changed again is a conflict.
+    #[arg(long, value_name = "REVISIONS", value_delimiter = ',', value_parser = revisions::parse_interval)]
+    pub(super) written_in: Vec<Interval>,
     /// Treat every change after this revision as a conflict [default: the revision when the plan was made].
     #[arg(long, value_name = "REVISION", value_parser = point::revision)]
     pub(super) plan_revision: Option<i64>,
@@ -107,15 +115,26 @@ impl UndoArguments {
                 .to_revision
                 .map(|revision| format!("--to-revision {revision}")),
         );
+        flags.extend(revisions::flags(&self.written_in));
         format!("{cluster_id:x}: {}", self.command(subject, &flags))
     }
 
     /// The command that applies exactly this plan, on any machine and at any time.
     pub(super) fn apply_command(&self, subject: &Subject, plan: &SavedPlan) -> String {
-        let mut flags = vec![format!(
-            "--to-revision {} --plan-revision {}",
-            plan.to_revision, plan.plan_revision
-        )];
+        let mut flags = self.plan_flags(plan);
+        flags.insert(1, format!("--plan-revision {}", plan.plan_revision));
+        flags.extend(revisions::flags(&self.written_in));
+        flags.push("--yes".to_owned());
+        self.command(subject, &flags)
+    }
+
+    /// The command that shows a new plan for the same point.
+    pub(super) fn replan_command(&self, subject: &Subject, plan: &SavedPlan) -> String {
+        self.command(subject, &self.plan_flags(plan))
+    }
+
+    fn plan_flags(&self, plan: &SavedPlan) -> Vec<String> {
+        let mut flags = vec![format!("--to-revision {}", plan.to_revision)];
         flags.extend(self.source_flags(plan.timeline));
         flags.extend(
             self.source
@@ -128,19 +147,18 @@ impl UndoArguments {
         flags.extend(
             (self.expired_leases == ExpiredLeases::Detach).then(|| "--expired-leases detach".to_owned()),
         );
-        flags.push("--yes".to_owned());
-        self.command(subject, &flags)
+        flags.extend((self.live_leases == LiveLeases::Overwrite).then(|| OVERWRITE_LEASES.to_owned()));
+        flags
     }
 
-    /// The command that goes back to `revision`, the last one before an undo.
-    pub(super) fn reverse_command(&self, subject: &Subject, revision: i64, has_restored: bool) -> String {
-        if let Subject::Namespace(namespace) = subject {
-            // Only Kubernetes can remove the objects together with what its controllers have made for them.
-            return format!("kubectl delete namespace {}", namespace.name);
-        }
-        let mut flags = vec![format!("--to-revision {revision}")];
-        flags.extend(has_restored.then(|| "--delete-created".to_owned()));
-        self.command(subject, &flags)
+    /// The command that takes back the reported writes, if there are any.
+    pub(super) fn reverse_command(&self, subject: &Subject, reporter: &Reporter) -> Option<String> {
+        let mut flags = vec![format!("--to-revision {}", reporter.revisions.first()? - 1)];
+        flags.extend(revisions::flags(&revisions::intervals(&reporter.revisions)));
+        flags.push("--delete-created".to_owned());
+        let has_leases = reporter.has_leases || self.live_leases == LiveLeases::Overwrite;
+        flags.extend(has_leases.then(|| OVERWRITE_LEASES.to_owned()));
+        Some(self.command(subject, &flags))
     }
 
     fn source_flags(&self, timeline: Option<u32>) -> Vec<String> {

@@ -5,9 +5,11 @@
 
 mod apply;
 mod arguments;
+mod keys;
 mod kubernetes;
 mod plan;
 mod report;
+mod revisions;
 mod saved;
 mod spool;
 mod state;
@@ -16,6 +18,7 @@ mod step;
 use almadia_client::cluster::{Cluster, Repeat};
 use almadia_client::error::CommandError;
 use almadia_client::global::Output;
+use almadia_client::key_range::KeyRange;
 use almadia_client::output::tell_line;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{RangeRequest, ResponseHeader};
@@ -26,6 +29,7 @@ use crate::source::selection::{is_within, overlaps};
 use crate::source::{Point, Source};
 use arguments::Subject;
 pub use arguments::UndoArguments;
+use keys::KeyPlan;
 use report::Reporter;
 use saved::{PlanFile, SavedPlan};
 use spool::Spool;
@@ -39,7 +43,7 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<u8, CommandError> {
     let subject = arguments.subject()?;
-    let header = current_header(cluster, &subject).await?;
+    let header = current_header(cluster, &subject.range()).await?;
     if let Some(revision) = arguments
         .plan_revision
         .filter(|revision| *revision > header.revision)
@@ -62,19 +66,18 @@ pub(crate) async fn run(
     let (point, plan) = undo.choose_revisions(header.revision).await?;
     let mut steps = undo.steps(point, &plan).await?;
     let command = match arguments.yes {
-        true => undo.apply(&mut steps, plan).await?,
-        false => undo.show(&mut steps, &plan)?,
+        true => undo.apply(&mut steps, plan, header.revision).await?,
+        false => undo.show(steps.steps(), &plan)?,
     };
-    undo.explain();
+    undo.explain(&plan);
     undo.reporter.finish(&plan, command)
 }
 
 /// Reads the cluster's ID and revision. It fails unless the user may read all selected keys.
-async fn current_header(cluster: &Cluster, subject: &Subject) -> Result<ResponseHeader, CommandError> {
-    let range = subject.range();
+async fn current_header(cluster: &Cluster, range: &KeyRange) -> Result<ResponseHeader, CommandError> {
     let request = RangeRequest {
-        key: range.key,
-        range_end: range.end,
+        key: range.key.clone(),
+        range_end: range.end.clone(),
         count_only: true,
         ..RangeRequest::default()
     };
@@ -83,6 +86,21 @@ async fn current_header(cluster: &Cluster, subject: &Subject) -> Result<Response
         .into_inner()
         .header
         .ok_or_else(|| CommandError::failed("the cluster's response has no header"))
+}
+
+/// What a run has to write.
+enum Work {
+    Keys(Box<KeyPlan>),
+    Namespace(Spool<Step>),
+}
+
+impl Work {
+    fn steps(&mut self) -> &mut Spool<Step> {
+        match self {
+            Self::Keys(keys) => &mut keys.steps,
+            Self::Namespace(steps) => steps,
+        }
+    }
 }
 
 /// One run of the command.
@@ -142,7 +160,7 @@ impl Undo<'_> {
         Ok((point, plan))
     }
 
-    async fn steps(&mut self, point: Point, plan: &SavedPlan) -> Result<Spool<Step>, CommandError> {
+    async fn steps(&mut self, point: Point, plan: &SavedPlan) -> Result<Work, CommandError> {
         let (arguments, range) = (self.arguments, self.subject.range());
         let excluded = self.source.excluded(point).await?;
         for prefix in excluded.iter().filter(|prefix| overlaps(&range, prefix)) {
@@ -160,25 +178,34 @@ impl Undo<'_> {
             // Controllers have already changed the objects that an interrupted run restored, which is no conflict.
             let is_resumed = plan.is_started || arguments.plan_revision.is_some();
             let revisions = &[plan.plan_revision, 0][..1 + usize::from(is_resumed)];
-            return kubernetes::plan(&self.source, self.cluster, namespace, point, revisions).await;
+            return kubernetes::plan(&self.source, self.cluster, namespace, point, revisions)
+                .await
+                .map(Work::Namespace);
         }
         let mut state = StateBuilder::new();
         self.source
             .state(point, &range, None, &mut |pair| state.push(pair))
             .await?;
-        let kubernetes_prefix = kubernetes::layout::normalize_prefix(&arguments.kubernetes_prefix);
-        let comparison = plan::Comparison {
-            range: &range,
-            excluded: &excluded,
-            kubernetes_prefix: kubernetes_prefix.as_bytes(),
+        let mut comparison = plan::Comparison {
+            state: state.finish()?,
+            written: revisions::written_keys(&self.source, &range, &arguments.written_in).await?,
+            range,
+            excluded,
+            kubernetes_prefix: kubernetes::layout::normalize_prefix(&arguments.kubernetes_prefix),
             archive_end: self.source.archive_end(),
+            rules: Rules {
+                deletes_created: arguments.delete_created,
+                expired_leases: arguments.expired_leases,
+                live_leases: arguments.live_leases,
+                plan_revision: plan.plan_revision,
+            },
         };
-        let rules = Rules {
-            deletes_created: arguments.delete_created,
-            expired_leases: arguments.expired_leases,
-            plan_revision: plan.plan_revision,
-        };
-        plan::compare(self.cluster, &comparison, state.finish()?, rules).await
+        let differences = comparison.with(self.cluster, plan.plan_revision).await?;
+        if !differences.has_keys {
+            return Err(no_match(&comparison.range, point));
+        }
+        let steps = differences.steps;
+        Ok(Work::Keys(Box::new(KeyPlan { comparison, steps })))
     }
 
     /// Prints the plan. Returns the command that applies it, if it writes anything.
@@ -201,11 +228,12 @@ impl Undo<'_> {
     /// Applies the plan. Returns the command that reverses it, if anything was written.
     async fn apply(
         &mut self,
-        steps: &mut Spool<Step>,
+        work: &mut Work,
         mut plan: SavedPlan,
+        current_revision: i64,
     ) -> Result<Option<String>, CommandError> {
         let (arguments, reporter) = (self.arguments, &mut self.reporter);
-        apply::check_permission(self.cluster, steps).await?;
+        apply::check_permission(self.cluster, work.steps()).await?;
         let was_started = std::mem::replace(&mut plan.is_started, true) || arguments.plan_revision.is_some();
         plan.saved_at_ms = now_ms();
         let resume = arguments.apply_command(&self.subject, &plan);
@@ -219,56 +247,66 @@ impl Undo<'_> {
             ),
         });
         let (subject, mut is_namespace_kept) = (&self.subject, false);
-        let mut report = |step: &Step, revision| {
-            is_namespace_kept |= step.action() != Action::Restore
-                && matches!(subject, Subject::Namespace(namespace) if namespace.key() == step.key);
-            reporter.step(step, revision)
+        let cluster = apply::patient(self.cluster);
+        let started_after = if was_started {
+            plan.plan_revision
+        } else {
+            current_revision
         };
-        if let Err(error) = apply::apply(self.cluster, steps, arguments.expired_leases, &mut report).await {
-            return Err(stopped(&error, reporter.write_count()));
-        }
+        let outcome = match work {
+            Work::Keys(keys) => keys.apply(&cluster, started_after, reporter).await,
+            Work::Namespace(steps) => {
+                let mut report = |step: &Step, revision| {
+                    is_namespace_kept |= step.action() != Action::Restore
+                        && matches!(subject, Subject::Namespace(namespace) if namespace.key() == step.key);
+                    reporter.step(step, revision)
+                };
+                apply::apply(&cluster, steps, arguments.expired_leases, &mut report).await
+            }
+        };
+        outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
         self.file.remove();
-        let has_earlier_writes = was_started || reporter.count(Action::Done) > 0;
-        let before = match reporter.first_revision {
-            Some(first) if !has_earlier_writes => first - 1,
-            None if reporter.count(Action::Done) == 0 => return Ok(None),
-            _ => plan.plan_revision,
-        };
-        // Deleting such a namespace would also delete the objects that this undo has not touched.
-        if is_namespace_kept {
-            let advice = "# the namespace existed already: delete only the restored objects, with kubectl";
-            return Ok(Some(advice.to_owned()));
-        }
-        let has_restored = has_earlier_writes || reporter.count(Action::Restore) > 0;
-        Ok(Some(arguments.reverse_command(
-            &self.subject,
-            before,
-            has_restored,
-        )))
+        Ok(match subject {
+            Subject::Keys(_) => arguments.reverse_command(subject, reporter),
+            _ if reporter.write_count() + reporter.count(Action::Done) == 0 => None,
+            // Deleting such a namespace would also delete the objects that this undo has not touched.
+            _ if is_namespace_kept => Some(
+                "# the namespace existed already: delete only the restored objects, with kubectl".to_owned(),
+            ),
+            Subject::Namespace(namespace) => Some(format!("kubectl delete namespace {}", namespace.name)),
+        })
     }
 
     /// Adds the notes that say what to do about the keys that are not written.
-    fn explain(&mut self) {
-        let has = |action| self.reporter.count(action) > 0;
-        let is_namespace = matches!(self.subject, Subject::Namespace(_));
-        let notes = [
-            (is_namespace, kubernetes::LIMITS),
-            (
-                !is_namespace && has(Action::Keep),
-                "Keys that were created since are kept; --delete-created deletes them.",
-            ),
-            (
-                !is_namespace && has(Action::Skip),
-                "Keys whose lease is gone are skipped; --expired-leases detach restores them without a lease.",
-            ),
-            (
-                has(Action::Conflict),
-                "Keys in conflict are left as they are; 'almadia history KEY' shows who changed one.",
-            ),
-        ];
-        let notes = notes.into_iter().filter(|(applies, _)| *applies);
-        self.reporter.notes.extend(notes.map(|(_, note)| note.to_owned()));
+    fn explain(&mut self, plan: &SavedPlan) {
+        if matches!(self.subject, Subject::Namespace(_)) {
+            self.reporter.notes.push(kubernetes::LIMITS.to_owned());
+        }
+        if self.reporter.count(Action::Conflict) == 0 {
+            return;
+        }
+        let note = "Keys in conflict are left as they are; 'almadia history KEY' shows who changed one.";
+        self.reporter.notes.push(note.to_owned());
+        if self.arguments.written_in.is_empty() {
+            let command = self.arguments.replan_command(&self.subject, plan);
+            self.reporter
+                .notes
+                .push(format!("To undo those changes too, make a new plan: {command}"));
+        }
     }
+}
+
+fn no_match(range: &KeyRange, point: Point) -> CommandError {
+    CommandError::failed(format!(
+        "no key matches {}, neither at revision {} nor now; check the spelling{}, or find the point with 'almadia history'",
+        printable(&range.key),
+        point.revision,
+        if range.end.is_empty() {
+            ", add --prefix"
+        } else {
+            ""
+        }
+    ))
 }
 
 /// The error for a failure after the first write may have been sent.

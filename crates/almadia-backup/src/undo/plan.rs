@@ -1,6 +1,5 @@
 //! Compares the earlier state of the selected keys with the cluster, and lists the steps.
 
-use std::cmp::Ordering;
 use std::collections::HashMap;
 
 use almadia_client::cluster::{Cluster, Repeat};
@@ -11,72 +10,88 @@ use almadia_proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_proto::mvccpb::KeyValue;
 
 use super::spool::{Spool, SpoolWriter};
-use super::step::{Rules, Step, decide};
+use super::state::KeyTable;
+use super::step::{Action, Rules, Step, decide};
 use crate::source::pager::Pager;
 
 /// At this size the cache of leases is emptied.
 const CACHED_LEASES_MAX: usize = 100_000;
 
 /// The keys to compare.
-pub(super) struct Comparison<'a> {
-    pub range: &'a KeyRange,
+pub(super) struct Comparison {
+    pub range: KeyRange,
+    /// The earlier state of the range.
+    pub state: Spool<KeyValue>,
+    /// With `--written-in`, the only keys to compare, and their guards.
+    pub written: Option<KeyTable>,
     /// The earlier state says nothing about keys with these prefixes, so they are never touched.
-    pub excluded: &'a [bytes::Bytes],
+    pub excluded: Vec<bytes::Bytes>,
     /// Each key with this prefix gets a revision of its own, because Kubernetes uses revisions as resource versions.
-    pub kubernetes_prefix: &'a [u8],
+    pub kubernetes_prefix: String,
     /// The cluster's last revision in the archive. The plan marks later values, of which there is no other copy.
     pub archive_end: Option<i64>,
+    pub rules: Rules,
 }
 
-/// Returns the steps in the order of their keys.
-pub(super) async fn compare(
-    cluster: &Cluster,
-    comparison: &Comparison<'_>,
-    mut state: Spool<KeyValue>,
-    rules: Rules,
-) -> Result<Spool<Step>, CommandError> {
-    let mut pager = Pager::new(cluster, comparison.range, rules.plan_revision, false);
-    let (mut next_earlier, mut next_current) = (state.read()?, pager.next_or_newer().await?);
-    let (mut steps, mut leases, mut group) = (SpoolWriter::new(), HashMap::new(), 0);
-    loop {
-        let order = match (&next_earlier, &next_current) {
-            (None, None) => return steps.finish(),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some(earlier), Some(current)) => earlier.key.cmp(&current.key),
-        };
-        let (mut earlier, mut current) = (None, None);
-        if order.is_le() {
-            earlier = std::mem::replace(&mut next_earlier, state.read()?);
-        }
-        if order.is_ge() {
-            current = std::mem::replace(&mut next_current, pager.next_or_newer().await?);
-        }
-        let is_excluded = |pair: &KeyValue| {
-            comparison
-                .excluded
-                .iter()
-                .any(|prefix| pair.key.starts_with(prefix))
-        };
-        if earlier.iter().chain(&current).any(is_excluded) {
-            continue;
-        }
-        let lease = earlier.as_ref().map_or(0, |pair| pair.lease);
-        let is_in_use = lease == 0 || current.as_ref().is_some_and(|pair| pair.lease == lease);
-        let is_lease_gone = !is_in_use && is_gone(cluster, lease, &mut leases).await?;
-        if let Some(mut step) = decide(earlier, current, is_lease_gone, rules) {
-            if step.key.starts_with(comparison.kubernetes_prefix) {
+/// The result of a comparison.
+pub(super) struct Differences {
+    /// In the order of their keys.
+    pub steps: Spool<Step>,
+    /// Whether any selected key exists in one of the two states.
+    pub has_keys: bool,
+}
+
+impl Comparison {
+    /// Compares the earlier state with the cluster at `revision`.
+    pub async fn with(&mut self, cluster: &Cluster, revision: i64) -> Result<Differences, CommandError> {
+        self.state.seek(0)?;
+        self.written.iter_mut().try_for_each(KeyTable::rewind)?;
+        let mut pager = Pager::new(cluster, &self.range, revision, false);
+        let (mut next_earlier, mut next_current) = (self.state.read()?, pager.next_or_newer().await?);
+        let (mut steps, mut leases, mut group, mut has_keys) = (SpoolWriter::new(), HashMap::new(), 0, false);
+        while let Some(key) = next_earlier
+            .iter()
+            .chain(&next_current)
+            .map(|pair| &pair.key)
+            .min()
+            .cloned()
+        {
+            let earlier = next_earlier.take_if(|pair| pair.key == key);
+            if earlier.is_some() {
+                next_earlier = self.state.read()?;
+            }
+            let current = next_current.take_if(|pair| pair.key == key);
+            if current.is_some() {
+                next_current = pager.next_or_newer().await?;
+            }
+            has_keys = true;
+            let written = self
+                .written
+                .as_mut()
+                .map(|written| written.get(&key))
+                .transpose()?;
+            if written == Some(None) || self.excluded.iter().any(|prefix| key.starts_with(prefix)) {
+                continue;
+            }
+            let lease = earlier.as_ref().map_or(0, |pair| pair.lease);
+            let is_in_use = lease == 0 || current.as_ref().is_some_and(|pair| pair.lease == lease);
+            let is_lease_gone = !is_in_use && is_gone(cluster, lease, &mut leases).await?;
+            let Some(mut step) = decide(earlier, current, is_lease_gone, self.rules) else {
+                continue;
+            };
+            if step.is_write() && written.flatten().is_some_and(|guard| guard != step.guard) {
+                step = step.instead(Action::Conflict, "changed after the revisions of --written-in");
+            }
+            if key.starts_with(self.kubernetes_prefix.as_bytes()) {
                 group += 1;
                 step.group = group;
             }
-            if step.is_write()
-                && step.reason.is_empty()
-                && comparison.archive_end.is_some_and(|end| step.guard > end)
-            {
-                "its current value is newer than the archive".clone_into(&mut step.reason);
-            }
-            steps.push(&step)?;
+            steps.push(&step.noting_archive_end(self.archive_end))?;
         }
+        Ok(Differences {
+            steps: steps.finish()?,
+            has_keys,
+        })
     }
 }
 

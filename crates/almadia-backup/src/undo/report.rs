@@ -1,5 +1,7 @@
 //! Prints the steps of an undo and its summary, as text or as JSON Lines.
 
+use std::collections::BTreeSet;
+
 use almadia_client::error::{CommandError, EXIT_FAILED, EXIT_OK};
 use almadia_client::global::Output;
 use almadia_client::output::{insert_bytes, print_on};
@@ -27,8 +29,12 @@ pub(super) struct Reporter {
     output: Output,
     is_applied: bool,
     counts: [u64; WORDS.len()],
-    /// The first revision that this run wrote.
-    pub first_revision: Option<i64>,
+    /// The revisions that the undo wrote.
+    pub revisions: BTreeSet<i64>,
+    /// Whether a key was written with a lease.
+    pub has_leases: bool,
+    /// The revision at which the result was compared with the earlier state.
+    pub verified_revision: Option<i64>,
     /// Sentences for the summary.
     pub notes: Vec<String>,
 }
@@ -40,7 +46,9 @@ impl Reporter {
             output,
             is_applied,
             counts: Default::default(),
-            first_revision: None,
+            revisions: BTreeSet::new(),
+            has_leases: false,
+            verified_revision: None,
             notes: Vec::new(),
         }
     }
@@ -55,10 +63,19 @@ impl Reporter {
         self.counts[..=Action::Delete as usize].iter().sum()
     }
 
+    /// Takes back the count of a key that is about to be reported again.
+    pub fn retract(&mut self, action: Action) {
+        self.counts[action as usize] -= 1;
+    }
+
     /// Prints a step, with the revision that wrote it. Values are never printed.
     pub fn step(&mut self, step: &Step, revision: Option<i64>) -> Result<(), CommandError> {
         self.counts[step.action() as usize] += 1;
-        self.first_revision = self.first_revision.into_iter().chain(revision).min();
+        self.revisions.extend(revision);
+        self.has_leases |= step.lease != 0 && (step.is_write() || step.action() == Action::Done);
+        if !step.advice.is_empty() && !self.notes.contains(&step.advice) {
+            self.notes.push(step.advice.clone());
+        }
         let action = WORDS[step.action() as usize][0];
         let mut text = format!("{action:<9}{}", printable(&step.key));
         let mut object = Map::from_iter([
@@ -84,8 +101,17 @@ impl Reporter {
         let column = if self.is_applied { 3 } else { 2 };
         let shown = Vec::from_iter(shown.map(|(_, (words, count))| format!("{count} {}", words[column])));
         let point = crate::point::format_point(plan.to_revision, plan.to_time_ms);
+        let is_incomplete = self.count(Action::Conflict) + self.count(Action::Fail) > 0;
         let (title, field, introduction) = match self.is_applied {
-            true => ("Went back", "undo_command", "To undo this undo, run:"),
+            true => (
+                if is_incomplete {
+                    "Did not go back completely"
+                } else {
+                    "Went back"
+                },
+                "undo_command",
+                "To undo this undo, run:",
+            ),
             false => (
                 "Plan to go back",
                 "apply_command",
@@ -96,6 +122,7 @@ impl Reporter {
         lines.extend(self.notes.iter().cloned());
         lines.push(match &command {
             Some(command) => format!("{introduction}\n  {command}\n"),
+            None if is_incomplete => "Nothing was written.\n".to_owned(),
             None => "Nothing was written, and there is nothing to write.\n".to_owned(),
         });
         let mut summary = json!({
@@ -104,12 +131,13 @@ impl Reporter {
             "to_revision": plan.to_revision,
             "to_time": (plan.to_time_ms > 0).then(|| format_time(plan.to_time_ms)),
             "plan_revision": plan.plan_revision,
+            "verified_revision": self.verified_revision,
             "notes": self.notes,
         });
         summary[field] = json!(command);
         counted.for_each(|(words, count)| summary[words[1]] = count.into());
         print_on(self.output, &lines.join("\n"), &summary)?;
-        let has_failed = self.is_applied && self.count(Action::Conflict) + self.count(Action::Fail) > 0;
+        let has_failed = self.is_applied && is_incomplete;
         Ok(if has_failed { EXIT_FAILED } else { EXIT_OK })
     }
 }

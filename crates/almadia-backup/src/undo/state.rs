@@ -79,6 +79,62 @@ impl StateBuilder {
     }
 }
 
+/// Collects a number for each key, in any order. The last number of a key wins.
+pub(super) struct KeyTableBuilder(StateBuilder);
+
+/// A number for each key, to be looked up in the order of the keys.
+pub(super) struct KeyTable {
+    rows: Spool<KeyValue>,
+    next: Option<KeyValue>,
+}
+
+impl KeyTableBuilder {
+    /// A table without keys.
+    pub fn new() -> Self {
+        Self(StateBuilder::new())
+    }
+
+    /// Sets the number of the key.
+    pub fn insert(&mut self, key: &Bytes, number: i64) -> Result<(), CommandError> {
+        self.0.push(&KeyValue {
+            key: key.clone(),
+            version: 1,
+            mod_revision: number,
+            ..KeyValue::default()
+        })
+    }
+
+    /// Sorts the table.
+    pub fn finish(self) -> Result<KeyTable, CommandError> {
+        let mut rows = self.0.finish()?;
+        Ok(KeyTable {
+            next: rows.read()?,
+            rows,
+        })
+    }
+}
+
+impl KeyTable {
+    /// The number of a key, which must not precede the key of the last call.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<i64>, CommandError> {
+        while self.next.as_ref().is_some_and(|row| &row.key[..] < key) {
+            self.next = self.rows.read()?;
+        }
+        Ok(self
+            .next
+            .as_ref()
+            .filter(|row| row.key == key)
+            .map(|row| row.mod_revision))
+    }
+
+    /// Starts again at the first key.
+    pub fn rewind(&mut self) -> Result<(), CommandError> {
+        self.rows.seek(0)?;
+        self.next = self.rows.read()?;
+        Ok(())
+    }
+}
+
 fn merge(
     mut runs: Vec<(u32, Spool<KeyValue>)>,
     is_kept: fn(&KeyValue) -> bool,

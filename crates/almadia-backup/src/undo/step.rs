@@ -51,6 +51,12 @@ pub(super) struct Step {
     /// Whether a controller may create the key first without causing a conflict.
     #[prost(bool, tag = "9")]
     pub is_replaceable: bool,
+    /// Such steps are written first, so that no state on the way needs more of a quota than the final one.
+    #[prost(bool, tag = "10")]
+    pub frees_space: bool,
+    /// What the user can do about the step. The summary has each advice once.
+    #[prost(string, tag = "11")]
+    pub advice: String,
 }
 
 /// The values of `--expired-leases`.
@@ -62,17 +68,37 @@ pub(super) enum ExpiredLeases {
     Detach,
 }
 
+/// The values of `--live-leases`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum LiveLeases {
+    /// Do not take the key from its holder, and do not give it back to a former holder.
+    Skip,
+    /// Undo it like any other key. Two processes may then believe that they hold the same lock.
+    Overwrite,
+}
+
 /// The options that decide about a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub deletes_created: bool,
     pub expired_leases: ExpiredLeases,
+    pub live_leases: LiveLeases,
     /// The revision at which the plan was made. A later change is a conflict.
     pub plan_revision: i64,
 }
 
 /// The reason of a conflict.
 pub(super) const CHANGED: &str = "changed after the plan was made";
+/// The reason of a conflict on a key that was written.
+pub(super) const CHANGED_AGAIN: &str = "changed again after the undo wrote it";
+
+/// The advice for a key that was created since.
+pub(super) const CREATED_ADVICE: &str =
+    "Keys that were created since are kept; --delete-created deletes them.";
+/// The advice for a possible lock.
+pub(super) const LOCK_ADVICE: &str = "Keys of live leases may be locks or leader keys, and are skipped; --live-leases overwrite undoes them too.";
+const EXPIRED_ADVICE: &str =
+    "Keys whose lease is gone are skipped; --expired-leases detach restores them without a lease.";
 
 impl Step {
     /// Whether the step changes its key.
@@ -90,11 +116,29 @@ impl Step {
         }
     }
 
+    /// The step with a sentence for the summary.
+    pub fn advising(self, advice: &str) -> Self {
+        Self {
+            advice: advice.to_owned(),
+            ..self
+        }
+    }
+
+    /// Marks a write over a value from after the archive's last revision, of which there is no other copy.
+    pub fn noting_archive_end(mut self, end: Option<i64>) -> Self {
+        if self.is_write() && self.reason.is_empty() && end.is_some_and(|end| self.guard > end) {
+            "its current value is newer than the archive".clone_into(&mut self.reason);
+        }
+        self
+    }
+
     /// The step for a key whose lease no longer exists.
     pub fn without_lease(self, policy: ExpiredLeases) -> Self {
         let lease = self.lease;
         match policy {
-            ExpiredLeases::Skip => self.instead(Action::Skip, &format!("its lease {lease:x} is gone")),
+            ExpiredLeases::Skip => self
+                .instead(Action::Skip, &format!("its lease {lease:x} is gone"))
+                .advising(EXPIRED_ADVICE),
             ExpiredLeases::Detach => Self {
                 lease: 0,
                 reason: format!("without its lease {lease:x}, which is gone"),
@@ -138,6 +182,9 @@ pub(super) fn decide(
     };
     let guard = current.as_ref().map_or(0, |current| current.mod_revision);
     let key = earlier.as_ref().or(current.as_ref())?.key.clone();
+    let lock = lock_reason(earlier.as_ref(), current.as_ref(), is_lease_gone);
+    let size = |pair: &Option<KeyValue>| pair.as_ref().map(|pair| pair.value.len());
+    let frees_space = size(&earlier) < size(&current);
     let (value, lease) = earlier
         .map(|earlier| (earlier.value, earlier.lease))
         .unwrap_or_default();
@@ -147,10 +194,15 @@ pub(super) fn decide(
         value,
         lease,
         guard,
+        frees_space,
         ..Step::default()
     };
     if action == Action::Delete && !rules.deletes_created {
-        step = step.instead(Action::Keep, "created since");
+        step = step
+            .instead(Action::Keep, "created since")
+            .advising(CREATED_ADVICE);
+    } else if let Some(reason) = lock.filter(|_| rules.live_leases == LiveLeases::Skip) {
+        step = step.instead(Action::Skip, &reason).advising(LOCK_ADVICE);
     } else if is_lease_gone {
         step = step.without_lease(rules.expired_leases);
     }
@@ -160,6 +212,22 @@ pub(super) fn decide(
     })
 }
 
+/// Says why the write would change who holds the key. The store cannot tell a lock from another key with a lease.
+fn lock_reason(
+    earlier: Option<&KeyValue>,
+    current: Option<&KeyValue>,
+    is_lease_gone: bool,
+) -> Option<String> {
+    let [former, holder] = [earlier, current].map(|pair| pair.map_or(0, |pair| pair.lease));
+    let was_released = earlier.map(|pair| pair.create_revision) != current.map(|pair| pair.create_revision);
+    match holder {
+        _ if holder == former => None,
+        0 => (was_released && !is_lease_gone)
+            .then(|| format!("the holder of lease {former:x} may have released it")),
+        _ => Some(format!("it is held under lease {holder:x}")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,11 +235,13 @@ mod tests {
     const DEFAULT: Rules = Rules {
         deletes_created: false,
         expired_leases: ExpiredLeases::Skip,
+        live_leases: LiveLeases::Skip,
         plan_revision: 10,
     };
     const THOROUGH: Rules = Rules {
         deletes_created: true,
         expired_leases: ExpiredLeases::Detach,
+        live_leases: LiveLeases::Overwrite,
         ..DEFAULT
     };
 
@@ -208,7 +278,7 @@ mod tests {
             (None, pair("b", 0, 11), false, DEFAULT, Some((Keep, 11, 0))),
             (None, pair("b", 0, 9), false, THOROUGH, Some((Delete, 9, 0))),
             (None, pair("b", 0, 11), false, THOROUGH, Some((Conflict, 11, 0))),
-            (pair("a", 7, 2), None, false, DEFAULT, Some((Restore, 0, 7))),
+            (pair("a", 7, 2), None, false, THOROUGH, Some((Restore, 0, 7))),
             (
                 pair("a", 7, 2),
                 pair("a", 0, 9),
@@ -228,6 +298,30 @@ mod tests {
                 "{case}"
             );
         }
+    }
+
+    #[test]
+    fn a_lock_changes_hands_only_on_request() {
+        let careful = Rules {
+            live_leases: LiveLeases::Skip,
+            ..THOROUGH
+        };
+        for (earlier, current, is_lease_gone) in [
+            (pair("a", 7, 2), pair("b", 8, 9), false),
+            (pair("a", 7, 2), pair("b", 8, 9), true),
+            (pair("a", 0, 2), pair("b", 8, 9), false),
+            (pair("a", 7, 2), None, false),
+            (None, pair("b", 8, 9), false),
+        ] {
+            let step = |rules| decide(earlier.clone(), current.clone(), is_lease_gone, rules).unwrap();
+            assert_eq!(step(careful).action(), Action::Skip);
+            assert!(step(THOROUGH).is_write());
+        }
+        assert!(
+            decide(pair("a", 7, 2), pair("b", 7, 9), false, careful)
+                .unwrap()
+                .is_write()
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Shows the history of keys and undoes changes, with and without an archive.
 
+mod model;
 mod namespace;
 
 use crate::deployment::{Deployment, PROGRAM, STABLE_LEADER, failed, succeeded};
@@ -175,6 +176,26 @@ async fn an_undo_is_resumed_and_needs_permission_for_every_key() {
         lines.iter().any(|line| line["kind"] == "auth")
     };
     assert!(has_events("root") && !has_events("ann"));
+}
+
+/// Promise: an earlier state that fits the quota is reached, and a selection without keys is an error.
+#[tokio::test]
+async fn space_is_freed_before_it_is_needed() {
+    let site = Site::start(&["--max-txn-ops=3"]).await;
+    site.put("/app/y", "1").await;
+    site.put("/app/a", "large").await;
+    let revision = site.put("/app/b", "1").await;
+    site.run_all(&[
+        "quota set /app/ --keys 3 --bytes 25",
+        "del /app/b",
+        "put /app/a 1",
+        "put /app/y large",
+        "put /app/z 1",
+        &format!("undo --prefix /app/ --to-revision {revision} --delete-created --yes"),
+    ]);
+    assert_eq!(site.contents().await, "a=large b=1 y=1");
+    let error = failed(&site.run(&format!("undo /app/ --to-revision {revision} --yes")));
+    assert!(error.contains("no key matches /app/"), "{error}");
 }
 
 /// Ends `backup follow` with the test.

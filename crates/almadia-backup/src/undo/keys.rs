@@ -1,0 +1,78 @@
+//! Writes the plan for a range of keys, and checks the result against the earlier state.
+
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
+
+use super::plan::Comparison;
+use super::report::Reporter;
+use super::spool::Spool;
+use super::state::{KeyTable, KeyTableBuilder};
+use super::step::{Action, CHANGED, CHANGED_AGAIN, Step};
+use super::{apply, current_header, revisions};
+
+/// The plan for a range of keys.
+pub(super) struct KeyPlan {
+    pub comparison: Comparison,
+    pub steps: Spool<Step>,
+}
+
+impl KeyPlan {
+    /// Writes the steps and reports every key that is not back. No run of this undo has written up to `started_after`.
+    pub async fn apply(
+        &mut self,
+        cluster: &Cluster,
+        started_after: i64,
+        reporter: &mut Reporter,
+    ) -> Result<(), CommandError> {
+        let mut reported = KeyTableBuilder::new();
+        let mut report = |step: &Step, revision| {
+            reported.insert(&step.key, step.action.into())?;
+            reporter.step(step, revision)
+        };
+        apply::apply(
+            cluster,
+            &mut self.steps,
+            self.comparison.rules.expired_leases,
+            &mut report,
+        )
+        .await?;
+        let (range, steps) = (&self.comparison.range, &mut self.steps);
+        if reporter.count(Action::Done) > 0
+            && !revisions::recover(cluster, range, steps, started_after, &mut reporter.revisions).await?
+        {
+            let note = "The writes of an earlier run are compacted, so the reverse command leaves them out.";
+            reporter.notes.push(note.to_owned());
+        }
+        self.verify(cluster, reported.finish()?, reporter).await
+    }
+
+    /// The guards protect only the keys that the plan writes, and only until they are written.
+    async fn verify(
+        &mut self,
+        cluster: &Cluster,
+        mut reported: KeyTable,
+        reporter: &mut Reporter,
+    ) -> Result<(), CommandError> {
+        let revision = current_header(cluster, &self.comparison.range).await?.revision;
+        let mut remaining = self.comparison.with(cluster, revision).await?.steps;
+        while let Some(step) = remaining.read()? {
+            let action = reported
+                .get(&step.key)?
+                .and_then(|action| Action::try_from(action as i32).ok());
+            let reason = match action {
+                Some(Action::Keep | Action::Skip | Action::Conflict | Action::Fail) => continue,
+                Some(written) => {
+                    reporter.retract(written);
+                    CHANGED_AGAIN
+                }
+                None => CHANGED,
+            };
+            match step.action() {
+                Action::Keep | Action::Skip => reporter.step(&step, None)?,
+                _ => reporter.step(&step.instead(Action::Conflict, reason), None)?,
+            }
+        }
+        reporter.verified_revision = Some(revision);
+        Ok(())
+    }
+}
