@@ -14,6 +14,7 @@ source scripts/kubernetes/lib.sh
 source scripts/kubernetes/rows.sh
 source scripts/kubernetes/production.sh
 source scripts/kubernetes/operator.sh
+source scripts/kubernetes/undo.sh
 trap clean_up EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
@@ -33,7 +34,7 @@ add_machines 5
 make_volumes
 say "$machines machines are ready"
 
-rows=(store_leader_killed store_moved install helm_test validate scale lost_disk upgrade plain_manifests bucket backup_volume cert_manager wildcard guards survivor operator)
+rows=(store_leader_killed store_moved undo install helm_test validate scale lost_disk upgrade plain_manifests bucket backup_volume cert_manager wildcard guards survivor operator)
 if [ -n "${ROWS:-}" ]; then read -r -a rows <<<"$ROWS"; fi
 for row in "${rows[@]}"; do
     begin=$SECONDS

@@ -3,92 +3,30 @@
 
 Usage: undo.py [--encrypted] [--stay SECONDS]
 
-Checks that Deployments, Services, Secrets, ConfigMaps and custom resources are back within 60 s with their UIDs and
+Checks that Deployments, Services, Secrets, ConfigMaps and custom resources are back within 60 s with their owners and
 contents, that they stay, and that watches see them return without interruption. Needs micromamba and openssl.
 """
 
 import argparse
-import base64
 import contextlib
 import json
-import os
-import secrets
 import subprocess
 import sys
 import threading
 import time
 from pathlib import Path
-from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from lib.cluster import Cluster
 from lib.control_plane import ControlPlane
 from lib.member import ALMADIA
 from lib.outcome import fail, make_timeouts_retryable, retryable
+from lib.undo_drill import PATHS, almadia, check_objects, define, encryption_flags, has_pods, objects, populate
 
 # Also the plural of a cluster-scoped custom resource, whose keys then look like those of the namespace.
 NAMESPACE = "shops"
 RETURN_SECONDS = 60
-PATHS = {
-    "Deployment": "/apis/apps/v1/namespaces/{}/deployments",
-    "ReplicaSet": "/apis/apps/v1/namespaces/{}/replicasets",
-    "Service": "/api/v1/namespaces/{}/services",
-    "Secret": "/api/v1/namespaces/{}/secrets",
-    "ConfigMap": "/api/v1/namespaces/{}/configmaps",
-    "ServiceAccount": "/api/v1/namespaces/{}/serviceaccounts",
-    "Widget": "/apis/example.com/v1/namespaces/{}/widgets",
-}
 SHOPS = "/apis/example.com/v1/shops"
-REPLICAS = 2
-
-
-def define(kubernetes: ControlPlane, kind: str, scope: str) -> None:
-    plural = f"{kind.lower()}s"
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
-    spec = {"group": "example.com", "scope": scope, "names": {"kind": kind, "plural": plural}, "versions": versions}
-    definition = {"metadata": {"name": f"{plural}.example.com"}, "spec": spec}
-    kubernetes.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
-    kubernetes.wait_for(f"the resource {plural}", lambda: kubernetes.get(f"/apis/example.com/v1/{plural}"))
-
-
-def populate(kubernetes: ControlPlane, namespace: str) -> None:
-    def create(kind: str, name: str, owner: Any = None, **fields: Any) -> Any:
-        metadata: dict[str, Any] = {"name": name}
-        if owner:
-            reference = {field: owner[field] for field in ("apiVersion", "kind")}
-            reference |= {field: owner["metadata"][field] for field in ("name", "uid")}
-            metadata["ownerReferences"] = [{**reference, "controller": True}]
-        body = {"kind": kind, "metadata": metadata, **fields}
-        return kubernetes.request("POST", PATHS[kind].format(namespace), body)
-
-    kubernetes.request("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
-    labels = {"app": "web"}
-    pod = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "web"}]}}
-    create("Deployment", "web", spec={"replicas": REPLICAS, "selector": {"matchLabels": labels}, "template": pod})
-    create("Service", "web", spec={"type": "NodePort", "selector": labels, "ports": [{"port": 80}]})
-    create("ConfigMap", "settings", data={"color": "red"})
-    create("Secret", "token", stringData={"token": secrets.token_hex()})
-    database = create("Widget", "database", apiVersion="example.com/v1", spec={"size": 3})
-    create("Secret", "password", database, stringData={"password": secrets.token_hex()})
-    volume = create("Widget", "volume", database, apiVersion="example.com/v1", spec={"size": 1})
-    create("ConfigMap", "volume", volume, data={"path": "/data"})
-    kubernetes.wait_for("the pods", lambda: has_pods(kubernetes, namespace))
-    root_ca = PATHS["ConfigMap"].format(namespace) + "/kube-root-ca.crt"
-    kubernetes.wait_for("the root CA", lambda: kubernetes.get(root_ca))
-
-
-def has_pods(kubernetes: ControlPlane, namespace: str) -> bool:
-    return len(kubernetes.get(f"/api/v1/namespaces/{namespace}/pods")["items"]) == REPLICAS
-
-
-def objects(kubernetes: ControlPlane, namespace: str) -> dict[str, Any]:
-    """Returns the identity and the content of each object."""
-    return {
-        f"{kind}/{item['metadata']['name']}": (item["metadata"]["uid"], item.get("spec"), item.get("data"))
-        for kind, path in PATHS.items()
-        for item in kubernetes.get(path.format(namespace))["items"]
-    }
 
 
 class Watch(threading.Thread):
@@ -114,13 +52,6 @@ class Watch(threading.Thread):
         if not self.is_alive():
             fail(f"the watch of {self.name} objects has ended")
         return {name for name in names if name.startswith(f"{self.name}/")} <= self.added
-
-
-def almadia(cluster: Cluster, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-    command = [ALMADIA, *words, "--endpoints", cluster.endpoints, "--timeout", "60s"]
-    environment = {**os.environ, "XDG_STATE_HOME": str(cluster.root)}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
-    return fail(f"almadia {' '.join(words)}: {done.stdout}{done.stderr}") if check and done.returncode else done
 
 
 def drill(kubernetes: ControlPlane, archive: str, stay_seconds: float) -> None:
@@ -151,18 +82,13 @@ def drill(kubernetes: ControlPlane, archive: str, stay_seconds: float) -> None:
     started = time.monotonic()
     print(almadia(cluster, *undo, "--from", archive).stdout, end="")
 
-    def check_objects(when: str) -> None:
-        found = objects(kubernetes, NAMESPACE)
-        if wrong := sorted(name for name in expected | found if expected.get(name) != found.get(name)):
-            fail(f"these objects differ {when}: {wrong}")
-
-    check_objects("after the undo")
+    check_objects(kubernetes, NAMESPACE, expected, "after the undo")
     kubernetes.wait_for("the watches", lambda: all(watch.has_added(set(expected)) for watch in watches))
     kubernetes.wait_for("new pods", lambda: has_pods(kubernetes, NAMESPACE))
     seconds = time.monotonic() - started
     while time.monotonic() < started + seconds + stay_seconds:
         time.sleep(1)
-        check_objects("some time after the undo")
+        check_objects(kubernetes, NAMESPACE, expected, "some time after the undo")
     kubernetes.check_running()
     if not all(watch.is_alive() for watch in watches):
         fail("a watch has ended")
@@ -171,14 +97,6 @@ def drill(kubernetes: ControlPlane, archive: str, stay_seconds: float) -> None:
     if seconds > RETURN_SECONDS:
         retryable(f"the namespace took {seconds:.1f} s to return")
     print(f"{len(expected)} objects were back after {seconds:.1f} s, and unchanged {stay_seconds:g} s later")
-
-
-def encryption_flags(directory: Path) -> list[str]:
-    keys = [{"name": "test", "secret": base64.b64encode(secrets.token_bytes(32)).decode()}]
-    resources = [{"resources": ["secrets", "namespaces"], "providers": [{"aesgcm": {"keys": keys}}]}]
-    kind = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
-    (directory / "encryption.json").write_text(json.dumps({**kind, "resources": resources}))
-    return [f"--encryption-provider-config={directory}/encryption.json"]
 
 
 def main() -> None:
@@ -194,7 +112,7 @@ def main() -> None:
         follower = subprocess.Popen([*follow, "--endpoints", cluster.endpoints])
         stack.callback(follower.wait)
         stack.callback(follower.kill)
-        flags = encryption_flags(cluster.root) if arguments.encrypted else []
+        flags = encryption_flags(cluster.root, "test", "secrets", "namespaces") if arguments.encrypted else []
         kubernetes = stack.enter_context(ControlPlane(cluster, controllers=False, flags=flags))
         kubernetes.start()
         history = ("history", "/registry/namespaces/default", "--from", archive)

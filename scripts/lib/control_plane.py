@@ -65,6 +65,18 @@ class ControlPlane:
     def start(self) -> None:
         """Returns when the API server is ready and the controllers have acted."""
         self._write_settings()
+        self._start_api_server()
+        if self._controllers:
+            self.start_controllers()
+
+    def restart_api_server(self, flags: Sequence[str] = ()) -> None:
+        """Kills the API server, adds these flags, and returns when it is ready again."""
+        self._processes["kube-apiserver"].kill()
+        self._processes["kube-apiserver"].wait()
+        self._flags = [*self._flags, *flags]
+        self._start_api_server()
+
+    def _start_api_server(self) -> None:
         flags = [f"--etcd-servers={self._endpoints or self.cluster.endpoints}"]
         flags += ["--cert-dir=certs", "--token-auth-file=tokens.csv"]
         flags += [f"--secure-port={self.port}", f"--bind-address={LOOPBACK}", f"--advertise-address={LOOPBACK}"]
@@ -73,8 +85,6 @@ class ControlPlane:
         # The reconciler rejects a loopback address.
         self._spawn("kube-apiserver", [*flags, "--endpoint-reconciler-type=none", *self._flags])
         self.wait_for("kube-apiserver", self._is_ready)
-        if self._controllers:
-            self.start_controllers()
 
     def start_controllers(self) -> None:
         """Starts the controller manager, also on a control plane that was started without it."""

@@ -87,13 +87,17 @@ pub(super) async fn apply(
     expired_leases: ExpiredLeases,
     report: &mut impl FnMut(&Step, Option<i64>) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    let (mut batches, mut stage) = (Batches::new(plan)?, 0);
+    let (mut batches, mut stage, mut pause) = (Batches::new(plan)?, 0, Duration::ZERO);
     while let Some(batch) = batches.read()? {
         if std::mem::replace(&mut stage, batch[0].stage) != batch[0].stage {
-            tokio::time::sleep(STAGE_PAUSE).await;
+            tokio::time::sleep(std::mem::take(&mut pause)).await;
         }
         let (writes, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(Step::is_write);
         others.iter().try_for_each(|step| report(step, None))?;
+        pause = writes
+            .iter()
+            .map(|step| STAGE_PAUSE + Duration::from_millis(step.pause_ms))
+            .fold(pause, Duration::max);
         let groups = writes.chunk_by(|one, next| one.group == next.group);
         let outcomes = join_all(groups.map(|group| apply_group(cluster, group, expired_leases))).await;
         for (step, revision) in outcomes.iter().flat_map(|(results, _)| results) {
@@ -246,7 +250,8 @@ fn is_too_large(error: &CommandError) -> bool {
     texts.iter().any(|text| is_rejected(error, text))
 }
 
-fn is_denied(error: &CommandError) -> bool {
+/// Whether the user lacks a permission.
+pub(super) fn is_denied(error: &CommandError) -> bool {
     is_rejected(error, "permission denied")
 }
 

@@ -1,21 +1,21 @@
-//! Defines the flags of `almadia undo`, and writes the commands that it suggests.
+//! Defines the flags of `almadia undo` and `almadia kube undo`.
 
-use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use almadia_client::error::CommandError;
-use almadia_client::key_range::{KeyRange, prefix_end};
+use almadia_kube::{Layout, NAMESPACES, ObjectKey};
 
-use super::kubernetes::layout::Namespace;
-use super::report::{Reporter, shell_word};
+use super::kubernetes::NamedObject;
+use super::request::{Request, Subject};
 use super::revisions::{self, Interval};
-use super::saved::SavedPlan;
 use super::step::{ExpiredLeases, LiveLeases};
+use crate::kube::object::ObjectArguments;
 use crate::point::{self, PointArguments};
-use crate::source::SourceArguments;
 use crate::source::selection::SelectionArguments;
+use crate::source::{Source, SourceArguments};
 
-const KUBERNETES_PREFIX: &str = "/registry";
-const OVERWRITE_LEASES: &str = "--live-leases overwrite";
+/// The API server's default.
+pub(super) const KUBERNETES_PREFIX: &str = "/registry";
 
 /// The arguments of `almadia undo`.
 #[derive(Debug, clap::Args)]
@@ -41,168 +41,151 @@ pub struct UndoArguments {
     kubernetes_namespace: Option<String>,
     /// The --etcd-prefix of the Kubernetes API server.
     #[arg(long, value_name = "PREFIX", default_value = KUBERNETES_PREFIX)]
-    pub(super) kubernetes_prefix: String,
+    kubernetes_prefix: String,
     #[command(flatten)]
-    pub(super) point: PointArguments,
+    options: KeyOptions,
     #[command(flatten)]
-    pub(super) source: SourceArguments,
+    common: CommonArguments,
+}
+
+/// The arguments of `almadia kube undo`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Without --to-time or --to-revision, the command goes back to just before the object's deletion or last change. It
+restores the dependents and owners that were deleted with the object, and cancels a deletion that is in progress.
+Without --yes, it only shows its plan.
+
+Examples:
+  almadia kube undo deployment/web -n shop
+  almadia kube undo namespace/shop --from s3://backups/prod --yes
+  almadia kube undo crd/widgets.example.com --yes
+  almadia kube undo configmap/settings -n shop --to-time 2h --yes")]
+pub(crate) struct KubeUndoArguments {
+    #[command(flatten)]
+    object: ObjectArguments,
+    /// Do not restore the object's dependents, or the objects of a namespace or of a CustomResourceDefinition.
+    #[arg(long)]
+    no_dependents: bool,
+    #[command(flatten)]
+    pub(super) common: CommonArguments,
+}
+
+/// The flags for a range of keys.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct KeyOptions {
     /// Also delete the keys that were created after the point.
     #[arg(long)]
-    pub(super) delete_created: bool,
+    pub delete_created: bool,
     /// What to do with a key whose lease has expired or was revoked.
     #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
-    pub(super) expired_leases: ExpiredLeases,
-    /// What to do with a key that a live lease holds or has held, such as a lock or a leader key.
-    #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
-    pub(super) live_leases: LiveLeases,
+    pub expired_leases: ExpiredLeases,
     /// Undo only the keys that these revisions wrote, such as 12-15,17. A key that changed again is a conflict.
     #[arg(long, value_name = "REVISIONS", value_delimiter = ',', value_parser = revisions::parse_interval)]
-    pub(super) written_in: Vec<Interval>,
+    pub written_in: Vec<Interval>,
+}
+
+/// The flags of both commands.
+#[derive(Debug, clap::Args)]
+pub(super) struct CommonArguments {
+    #[command(flatten)]
+    pub point: PointArguments,
+    #[command(flatten)]
+    pub source: SourceArguments,
+    /// What to do with a key that a live lease holds or has held, such as a lock or a leader key.
+    #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
+    pub live_leases: LiveLeases,
+    /// Also write the Kubernetes objects that would be kept although they differ, such as a Secret that was created again.
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Write Kubernetes objects with this encryption key or API version, such as aescbc:v1:key1, although no stored
+    /// object uses it. If the API server cannot read them, it fails to list their resource. Can be repeated.
+    #[arg(long, value_name = "FORMAT")]
+    pub assume_readable: Vec<String>,
+    /// How long written Kubernetes objects must stay before the command ends [default: 5s, or 20s if a controller may
+    /// still be deleting].
+    #[arg(long, value_name = "TIME", value_parser = almadia_client::read::duration)]
+    pub settle: Option<Duration>,
     /// Treat every change after this revision as a conflict [default: the revision when the plan was made].
     #[arg(long, value_name = "REVISION", value_parser = point::revision)]
-    pub(super) plan_revision: Option<i64>,
+    pub plan_revision: Option<i64>,
     /// Make a new plan, instead of continuing one that was shown or interrupted.
     #[arg(long)]
-    pub(super) replan: bool,
+    pub replan: bool,
     /// Apply the plan.
     #[arg(short, long)]
-    pub(super) yes: bool,
-}
-
-/// The keys that an undo is about.
-pub(super) enum Subject {
-    Keys(KeyRange),
-    Namespace(Namespace),
-}
-
-impl Subject {
-    /// A range that includes all its keys.
-    pub fn range(&self) -> KeyRange {
-        match self {
-            Self::Keys(range) => range.clone(),
-            Self::Namespace(namespace) => namespace.registry(),
-        }
-    }
+    pub yes: bool,
 }
 
 impl UndoArguments {
-    pub(super) fn subject(&self) -> Result<Subject, CommandError> {
-        if let Some(name) = &self.kubernetes_namespace {
-            return Namespace::new(&self.kubernetes_prefix, name).map(Subject::Namespace);
+    pub(super) fn request(&self) -> Result<Request<'_>, CommandError> {
+        let layout = Layout::new(&self.kubernetes_prefix);
+        Ok(Request {
+            subject: self.subject(&layout)?,
+            prefix: self.kubernetes_prefix.clone(),
+            layout,
+            keys: self.options.clone(),
+            common: &self.common,
+        })
+    }
+
+    fn subject(&self, layout: &Layout) -> Result<Subject, CommandError> {
+        if let Some(given) = &self.kubernetes_namespace {
+            return Ok(Subject::Object(NamedObject {
+                key: layout
+                    .key(ObjectKey::new(NAMESPACES, None, namespace_name(given)?))
+                    .into(),
+                has_dependents: true,
+                is_deletion_only: true,
+            }));
         }
         let range = self.keys.range()?.ok_or_else(|| {
             CommandError::usage("specify what to undo: a key, --prefix PREFIX or --kubernetes-namespace NAME")
         })?;
-        if self.point.to_time.is_none() && self.point.to_revision.is_none() {
+        if self.common.point.to_time.is_none() && self.common.point.to_revision.is_none() {
             return Err(CommandError::usage(
                 "specify the point to go back to with --to-time or --to-revision",
             ));
         }
         Ok(Subject::Keys(range))
     }
+}
 
-    /// Identifies the runs that share a plan: those with the same cluster, keys, source and point.
-    pub(super) fn identity(&self, subject: &Subject, cluster_id: u64) -> String {
-        let mut flags = self.source_flags(self.point.timeline);
-        flags.extend(
-            self.point
-                .to_time
-                .iter()
-                .map(|time| format!("--to-time {}", shell_word(time.as_bytes()))),
-        );
-        flags.extend(
-            self.point
-                .to_revision
-                .map(|revision| format!("--to-revision {revision}")),
-        );
-        flags.extend(revisions::flags(&self.written_in));
-        format!("{cluster_id:x}: {}", self.command(subject, &flags))
+impl KubeUndoArguments {
+    pub(super) async fn request(&self, source: &Source<'_>) -> Result<Request<'_>, CommandError> {
+        let layout = self.object.layout();
+        Ok(Request {
+            subject: Subject::Object(NamedObject {
+                key: self.object.key(source).await?,
+                has_dependents: !self.no_dependents,
+                is_deletion_only: false,
+            }),
+            prefix: format!("/{}", layout.prefix().trim_matches('/')),
+            layout,
+            keys: KeyOptions::default(),
+            common: &self.common,
+        })
     }
+}
 
-    /// The command that applies exactly this plan, on any machine and at any time.
-    pub(super) fn apply_command(&self, subject: &Subject, plan: &SavedPlan) -> String {
-        let mut flags = self.plan_flags(plan);
-        flags.insert(1, format!("--plan-revision {}", plan.plan_revision));
-        flags.extend(revisions::flags(&self.written_in));
-        flags.push("--yes".to_owned());
-        self.command(subject, &flags)
+/// Also accepts the `namespace/NAME` that kubectl prints.
+fn namespace_name(given: &str) -> Result<&str, CommandError> {
+    let name = match given.trim().split_once('/') {
+        Some(("namespace" | "namespaces" | "ns", name)) => name,
+        _ => given.trim(),
+    };
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if name.is_empty() || !name.bytes().all(is_allowed) {
+        return Err(CommandError::usage(format!(
+            "'{given}' is not the name of a namespace, which consists of lower-case letters, digits and '-'"
+        )));
     }
-
-    /// The command that shows a new plan for the same point.
-    pub(super) fn replan_command(&self, subject: &Subject, plan: &SavedPlan) -> String {
-        self.command(subject, &self.plan_flags(plan))
-    }
-
-    fn plan_flags(&self, plan: &SavedPlan) -> Vec<String> {
-        let mut flags = vec![format!("--to-revision {}", plan.to_revision)];
-        flags.extend(self.source_flags(plan.timeline));
-        flags.extend(
-            self.source
-                .identity
-                .files()
-                .iter()
-                .map(|path| format!("--identity {}", shell_word(path.as_os_str().as_bytes()))),
-        );
-        flags.extend(self.delete_created.then(|| "--delete-created".to_owned()));
-        flags.extend(
-            (self.expired_leases == ExpiredLeases::Detach).then(|| "--expired-leases detach".to_owned()),
-        );
-        flags.extend((self.live_leases == LiveLeases::Overwrite).then(|| OVERWRITE_LEASES.to_owned()));
-        flags
-    }
-
-    /// The command that takes back the reported writes, if there are any.
-    pub(super) fn reverse_command(&self, subject: &Subject, reporter: &Reporter) -> Option<String> {
-        let mut flags = vec![format!("--to-revision {}", reporter.revisions.first()? - 1)];
-        flags.extend(revisions::flags(&revisions::intervals(&reporter.revisions)));
-        flags.push("--delete-created".to_owned());
-        let has_leases = reporter.has_leases || self.live_leases == LiveLeases::Overwrite;
-        flags.extend(has_leases.then(|| OVERWRITE_LEASES.to_owned()));
-        Some(self.command(subject, &flags))
-    }
-
-    fn source_flags(&self, timeline: Option<u32>) -> Vec<String> {
-        let from = self
-            .source
-            .from
-            .iter()
-            .map(|from| format!("--from {}", shell_word(from.as_os_str().as_bytes())));
-        from.chain(timeline.map(|number| format!("--timeline {number}")))
-            .collect()
-    }
-
-    fn command(&self, subject: &Subject, flags: &[String]) -> String {
-        let mut flags = flags.join(" ");
-        if self.kubernetes_prefix != KUBERNETES_PREFIX {
-            flags = format!(
-                "--kubernetes-prefix {} {flags}",
-                shell_word(self.kubernetes_prefix.as_bytes())
-            );
-        }
-        let range = match subject {
-            Subject::Namespace(namespace) => {
-                return format!("almadia undo --kubernetes-namespace {} {flags}", namespace.name);
-            }
-            Subject::Keys(range) => range,
-        };
-        let key = shell_word(&range.key);
-        let (flag, operands) = match &range.end[..] {
-            _ if range.is_everything() => ("--prefix ", "''".to_owned()),
-            [] => ("", key),
-            [0] => ("--from-key ", key),
-            end if end == prefix_end(&range.key) => ("--prefix ", key),
-            end => ("", format!("{key} {}", shell_word(end))),
-        };
-        match range.key.starts_with(b"-") || flag.is_empty() && range.end.starts_with(b"-") {
-            true => format!("almadia undo {flags} {flag}-- {operands}"),
-            false => format!("almadia undo {flag}{operands} {flags}"),
-        }
-    }
+    Ok(name)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::undo::saved::SavedPlan;
     use clap::Parser;
 
     #[derive(Parser)]
@@ -215,6 +198,16 @@ mod tests {
         Line::try_parse_from(line.split(' ')).unwrap().undo
     }
 
+    #[test]
+    fn namespace_names_are_checked() {
+        assert_eq!(namespace_name("namespace/shop\n").unwrap(), "shop");
+        assert!(
+            ["", "Shop", "a/b", "a.b"]
+                .iter()
+                .all(|name| namespace_name(name).is_err())
+        );
+    }
+
     /// Promise: a suggested command selects the same keys as the command that suggests it.
     #[test]
     fn suggested_commands_select_the_same_keys() {
@@ -223,6 +216,7 @@ mod tests {
             to_time_ms: 0,
             timeline: None,
             plan_revision: 9,
+            is_object_only: false,
             is_started: false,
             saved_at_ms: 0,
         };
@@ -236,19 +230,23 @@ mod tests {
             "--kubernetes-namespace a --kubernetes-prefix /k",
         ] {
             let first = parse(&format!("undo --to-time 10m --from archive {keys}"));
-            let command = first.apply_command(&first.subject().unwrap(), &plan);
+            let command = first.request().unwrap().apply_command(&plan);
             let second = parse(command.strip_prefix("almadia ").unwrap());
             assert_eq!(
-                second.subject().unwrap().range(),
-                first.subject().unwrap().range(),
+                second.request().unwrap().range(),
+                first.request().unwrap().range(),
                 "{command}"
             );
             assert_eq!(
-                (second.point.to_revision, second.plan_revision, second.yes),
+                (
+                    second.common.point.to_revision,
+                    second.common.plan_revision,
+                    second.common.yes
+                ),
                 (Some(5), Some(9), true)
             );
-            assert_eq!(second.source.from, first.source.from);
+            assert_eq!(second.common.source.from, first.common.source.from);
         }
-        assert!(parse("undo a").subject().is_err() && parse("undo --to-time 10m").subject().is_err());
+        assert!(parse("undo a").request().is_err() && parse("undo --to-time 10m").request().is_err());
     }
 }

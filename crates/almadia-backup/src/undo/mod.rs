@@ -9,6 +9,7 @@ mod keys;
 mod kubernetes;
 mod plan;
 mod report;
+mod request;
 mod revisions;
 mod saved;
 mod spool;
@@ -22,15 +23,21 @@ use almadia_client::key_range::KeyRange;
 use almadia_client::output::tell_line;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{RangeRequest, ResponseHeader};
+use bytes::Bytes;
 
 use crate::history::diff::printable;
 use crate::point::{Target, format_point, format_time, now_ms};
 use crate::source::selection::{is_within, overlaps};
 use crate::source::{Point, Source};
-use arguments::Subject;
+pub(crate) use arguments::KubeUndoArguments;
 pub use arguments::UndoArguments;
 use keys::KeyPlan;
+use kubernetes::moment::Search;
+use kubernetes::{Goal, ObjectPlan};
+use plan::{Comparison, Differences};
 use report::Reporter;
+pub(crate) use report::shell_word;
+use request::{Request, Subject};
 use saved::{PlanFile, SavedPlan};
 use spool::Spool;
 use state::StateBuilder;
@@ -42,8 +49,29 @@ pub(crate) async fn run(
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let subject = arguments.subject()?;
-    let header = current_header(cluster, &subject.range()).await?;
+    let request = arguments.request()?;
+    let source = Source::open(&request.common.source, cluster, request.common.point.timeline).await?;
+    execute(request, source, cluster, output).await
+}
+
+/// Runs `almadia kube undo` and returns its exit code.
+pub(crate) async fn run_kube(
+    arguments: &KubeUndoArguments,
+    cluster: &Cluster,
+    output: Output,
+) -> Result<u8, CommandError> {
+    let source = Source::open(&arguments.common.source, cluster, arguments.common.point.timeline).await?;
+    execute(arguments.request(&source).await?, source, cluster, output).await
+}
+
+async fn execute<'a>(
+    request: Request<'a>,
+    mut source: Source<'a>,
+    cluster: &'a Cluster,
+    output: Output,
+) -> Result<u8, CommandError> {
+    let arguments = request.common;
+    let header = current_header(cluster, &request.range()).await?;
     if let Some(revision) = arguments
         .plan_revision
         .filter(|revision| *revision > header.revision)
@@ -53,21 +81,22 @@ pub(crate) async fn run(
             header.revision
         )));
     }
-    let mut source = Source::open(&arguments.source, cluster, arguments.point.timeline).await?;
     source.restrict_to(cluster, header.cluster_id).await?;
     let mut undo = Undo {
-        file: PlanFile::new(arguments.identity(&subject, header.cluster_id)),
+        file: PlanFile::new(request.identity(header.cluster_id)),
         reporter: Reporter::new(output, arguments.yes),
-        arguments,
+        request,
         cluster,
         source,
-        subject,
     };
     let (point, plan) = undo.choose_revisions(header.revision).await?;
-    let mut steps = undo.steps(point, &plan).await?;
+    if let Subject::Object(named) = &mut undo.request.subject {
+        named.has_dependents &= !plan.is_object_only;
+    }
+    let mut work = undo.work(point, &plan).await?;
     let command = match arguments.yes {
-        true => undo.apply(&mut steps, plan, header.revision).await?,
-        false => undo.show(steps.steps(), &plan)?,
+        true => undo.apply(&mut work, plan, header.revision).await?,
+        false => undo.show(&mut work, &plan)?,
     };
     undo.explain(&plan);
     undo.reporter.finish(&plan, command)
@@ -88,27 +117,31 @@ async fn current_header(cluster: &Cluster, range: &KeyRange) -> Result<ResponseH
         .ok_or_else(|| CommandError::failed("the cluster's response has no header"))
 }
 
-/// What a run has to write.
-enum Work {
-    Keys(Box<KeyPlan>),
-    Namespace(Spool<Step>),
+fn single(key: &Bytes) -> KeyRange {
+    KeyRange {
+        key: key.clone(),
+        end: Bytes::new(),
+    }
+}
+
+/// What a run has to write. A range can have both plain keys and Kubernetes objects.
+struct Work {
+    keys: Option<KeyPlan>,
+    objects: Option<ObjectPlan>,
 }
 
 impl Work {
-    fn steps(&mut self) -> &mut Spool<Step> {
-        match self {
-            Self::Keys(keys) => &mut keys.steps,
-            Self::Namespace(steps) => steps,
-        }
+    fn steps(&mut self) -> impl Iterator<Item = &mut Spool<Step>> {
+        let keys = self.keys.iter_mut().map(|keys| &mut keys.steps);
+        keys.chain(self.objects.iter_mut().map(ObjectPlan::steps))
     }
 }
 
 /// One run of the command.
 struct Undo<'a> {
-    arguments: &'a UndoArguments,
+    request: Request<'a>,
     cluster: &'a Cluster,
     source: Source<'a>,
-    subject: Subject,
     file: PlanFile,
     reporter: Reporter,
 }
@@ -116,7 +149,7 @@ struct Undo<'a> {
 impl Undo<'_> {
     /// Takes the revisions of the plan from an earlier run of the same command, or else from the arguments.
     async fn choose_revisions(&mut self, current_revision: i64) -> Result<(Point, SavedPlan), CommandError> {
-        let arguments = self.arguments;
+        let arguments = self.request.common;
         let saved = self.file.load().filter(|saved| {
             let is_wanted = !arguments.replan && arguments.plan_revision.is_none();
             is_wanted
@@ -125,7 +158,6 @@ impl Undo<'_> {
         });
         if let Some(saved) = saved {
             let point = self
-                .source
                 .resolve(Target::Revision(saved.to_revision), saved.timeline)
                 .await?;
             self.reporter.notes.push(format!(
@@ -135,13 +167,21 @@ impl Undo<'_> {
             ));
             return Ok((point, saved));
         }
-        let point = match (arguments.point.target(), &self.subject) {
-            (Ok(Some(target)), _) => self.source.resolve(target, None).await?,
-            (Ok(None), Subject::Namespace(namespace)) => {
-                let (point, deletion) =
-                    kubernetes::find_deletion(&self.source, self.cluster, namespace).await?;
-                self.reporter.notes.push(deletion);
-                point
+        let mut is_object_only = false;
+        let point = match (arguments.point.target(), &self.request.subject) {
+            (Ok(Some(target)), _) => self.resolve(target, None).await?,
+            (Ok(None), Subject::Object(named)) => {
+                let search = Search {
+                    source: &self.source,
+                    cluster: self.cluster,
+                    request: &self.request,
+                    revision: current_revision,
+                };
+                let moment = search.find(named).await?;
+                is_object_only = !moment.is_deletion;
+                self.reporter.notes.extend(moment.notes);
+                self.resolve(Target::Revision(moment.revision), moment.timeline)
+                    .await?
             }
             (Ok(None), Subject::Keys(_)) => unreachable!("the arguments were checked"),
             (Err(bad), _) => {
@@ -154,18 +194,35 @@ impl Undo<'_> {
             to_time_ms: point.time_ms,
             timeline: point.timeline(),
             plan_revision: arguments.plan_revision.unwrap_or(current_revision),
+            is_object_only,
             is_started: false,
             saved_at_ms: now_ms(),
         };
         Ok((point, plan))
     }
 
-    async fn steps(&mut self, point: Point, plan: &SavedPlan) -> Result<Work, CommandError> {
-        let (arguments, range) = (self.arguments, self.subject.range());
+    async fn resolve(&mut self, target: Target, mut timeline: Option<u32>) -> Result<Point, CommandError> {
+        // The archive may not have reached a deletion of a moment ago.
+        if let (Subject::Object(_), Target::Revision(revision)) = (&self.request.subject, target)
+            && self.request.common.point.timeline.is_none()
+            && self.source.archive_end().is_some_and(|end| revision > end)
+        {
+            (self.source, timeline) = (Source::Live(self.cluster), None);
+        }
+        self.source.resolve(target, timeline).await
+    }
+
+    /// The prefixes that the archive lacks. It fails if they cover the subject.
+    async fn excluded(&mut self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+        let range = self.request.range();
+        let required = match &self.request.subject {
+            Subject::Keys(range) => range.clone(),
+            Subject::Object(named) => single(&named.key),
+        };
         let excluded = self.source.excluded(point).await?;
         for prefix in excluded.iter().filter(|prefix| overlaps(&range, prefix)) {
             let text = format!("archive excludes the keys under {}", printable(prefix));
-            if is_within(&range, prefix) {
+            if is_within(&required, prefix) {
                 return Err(CommandError::failed(format!(
                     "the {text}, so they cannot be restored from it"
                 )));
@@ -174,44 +231,70 @@ impl Undo<'_> {
                 .notes
                 .push(format!("The {text}, which are left as they are."));
         }
-        if let Subject::Namespace(namespace) = &self.subject {
-            // Controllers have already changed the objects that an interrupted run restored, which is no conflict.
-            let is_resumed = plan.is_started || arguments.plan_revision.is_some();
-            let revisions = &[plan.plan_revision, 0][..1 + usize::from(is_resumed)];
-            return kubernetes::plan(&self.source, self.cluster, namespace, point, revisions)
-                .await
-                .map(Work::Namespace);
-        }
-        let mut state = StateBuilder::new();
-        self.source
-            .state(point, &range, None, &mut |pair| state.push(pair))
-            .await?;
-        let mut comparison = plan::Comparison {
-            state: state.finish()?,
-            written: revisions::written_keys(&self.source, &range, &arguments.written_in).await?,
-            range,
-            excluded,
-            kubernetes_prefix: kubernetes::layout::normalize_prefix(&arguments.kubernetes_prefix),
-            archive_end: self.source.archive_end(),
-            rules: Rules {
-                deletes_created: arguments.delete_created,
-                expired_leases: arguments.expired_leases,
-                live_leases: arguments.live_leases,
-                plan_revision: plan.plan_revision,
-            },
+        Ok(excluded)
+    }
+
+    async fn work(&mut self, point: Point, plan: &SavedPlan) -> Result<Work, CommandError> {
+        let excluded = self.excluded(point).await?;
+        let (request, source) = (&self.request, &self.source);
+        let mut rules = Rules {
+            deletes_created: request.keys.delete_created,
+            expired_leases: request.keys.expired_leases,
+            live_leases: request.common.live_leases,
+            overwrites: request.common.overwrite,
+            archive_end: source.archive_end(),
+            plan_revision: plan.plan_revision,
         };
-        let differences = comparison.with(self.cluster, plan.plan_revision).await?;
-        if !differences.has_keys {
-            return Err(no_match(&comparison.range, point));
-        }
-        let steps = differences.steps;
-        Ok(Work::Keys(Box::new(KeyPlan { comparison, steps })))
+        let (keys, goal) = match &request.subject {
+            Subject::Object(named) => (None, Some(Goal::Named(named.clone()))),
+            Subject::Keys(range) => {
+                let mut state = StateBuilder::new();
+                source
+                    .state(point, range, None, &mut |pair| state.push(pair))
+                    .await?;
+                let mut comparison = Comparison {
+                    range: range.clone(),
+                    state: state.finish()?,
+                    written: revisions::written_keys(source, range, &request.keys.written_in).await?,
+                    excluded,
+                    layout: request.layout.clone(),
+                    rules,
+                };
+                let Differences {
+                    steps,
+                    objects,
+                    has_keys,
+                } = comparison.with(self.cluster, plan.plan_revision).await?;
+                if !has_keys {
+                    return Err(no_match(range, point));
+                }
+                (
+                    Some(KeyPlan { comparison, steps }),
+                    (!objects.is_empty()).then_some(Goal::Keys(objects)),
+                )
+            }
+        };
+        // An object is in conflict if its content has changed since those revisions, whatever its status is.
+        let last_written = request
+            .keys
+            .written_in
+            .iter()
+            .map(|interval| *interval.end())
+            .max();
+        rules.plan_revision = last_written.unwrap_or(plan.plan_revision);
+        let objects = match goal {
+            Some(goal) => Some(ObjectPlan::new(source, self.cluster, request, point, goal, rules).await?),
+            None => None,
+        };
+        Ok(Work { keys, objects })
     }
 
     /// Prints the plan. Returns the command that applies it, if it writes anything.
-    fn show(&mut self, steps: &mut Spool<Step>, plan: &SavedPlan) -> Result<Option<String>, CommandError> {
-        while let Some(step) = steps.read()? {
-            self.reporter.step(&step, None)?;
+    fn show(&mut self, work: &mut Work, plan: &SavedPlan) -> Result<Option<String>, CommandError> {
+        for steps in work.steps() {
+            while let Some(step) = steps.read()? {
+                self.reporter.step(&step, None)?;
+            }
         }
         if self.reporter.write_count() == 0 {
             self.file.remove();
@@ -222,7 +305,7 @@ impl Undo<'_> {
                 "The plan could not be saved ({error}), so only the command below applies exactly this plan."
             ));
         }
-        Ok(Some(self.arguments.apply_command(&self.subject, plan)))
+        Ok(Some(self.request.apply_command(plan)))
     }
 
     /// Applies the plan. Returns the command that reverses it, if anything was written.
@@ -232,11 +315,13 @@ impl Undo<'_> {
         mut plan: SavedPlan,
         current_revision: i64,
     ) -> Result<Option<String>, CommandError> {
-        let (arguments, reporter) = (self.arguments, &mut self.reporter);
-        apply::check_permission(self.cluster, work.steps()).await?;
+        let (arguments, reporter) = (self.request.common, &mut self.reporter);
+        for steps in work.steps() {
+            apply::check_permission(self.cluster, steps).await?;
+        }
         let was_started = std::mem::replace(&mut plan.is_started, true) || arguments.plan_revision.is_some();
         plan.saved_at_ms = now_ms();
-        let resume = arguments.apply_command(&self.subject, &plan);
+        let resume = self.request.apply_command(&plan);
         let point = format_point(plan.to_revision, plan.to_time_ms);
         tell_line(&match self.file.save(&plan) {
             Ok(()) => {
@@ -246,40 +331,44 @@ impl Undo<'_> {
                 "almadia: going back to {point}; the plan could not be saved ({error}), so if interrupted, run: {resume}"
             ),
         });
-        let (subject, mut is_namespace_kept) = (&self.subject, false);
         let cluster = apply::patient(self.cluster);
         let started_after = if was_started {
             plan.plan_revision
         } else {
             current_revision
         };
-        let outcome = match work {
-            Work::Keys(keys) => keys.apply(&cluster, started_after, reporter).await,
-            Work::Namespace(steps) => {
-                let mut report = |step: &Step, revision| {
-                    is_namespace_kept |= step.action() != Action::Restore
-                        && matches!(subject, Subject::Namespace(namespace) if namespace.key() == step.key);
-                    reporter.step(step, revision)
-                };
-                apply::apply(&cluster, steps, arguments.expired_leases, &mut report).await
-            }
-        };
-        outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
+        if let Some(keys) = &mut work.keys {
+            let outcome = keys.apply(&cluster, started_after, reporter).await;
+            outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
+        }
+        if let Some(objects) = &mut work.objects {
+            let outcome = objects.apply(&cluster, arguments.settle, reporter).await;
+            outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
+        }
         self.file.remove();
-        Ok(match subject {
-            Subject::Keys(_) => arguments.reverse_command(subject, reporter),
-            _ if reporter.write_count() + reporter.count(Action::Done) == 0 => None,
+        Ok(self.reverse_command(work))
+    }
+
+    fn reverse_command(&mut self, work: &Work) -> Option<String> {
+        let exact = self.request.reverse_command(&self.reporter)?;
+        match (&self.request.subject, &work.objects) {
+            // Only Kubernetes can remove the objects together with what its controllers have made for them.
+            (Subject::Object(named), Some(objects)) if objects.has_restored(&named.key) => {
+                let note = "The command below also deletes the dependents that are created from now on.";
+                self.reporter.notes.push(note.to_owned());
+                self.request.delete_command()
+            }
             // Deleting such a namespace would also delete the objects that this undo has not touched.
-            _ if is_namespace_kept => Some(
+            (Subject::Object(named), _) if named.has_dependents && self.request.is_namespace() => Some(
                 "# the namespace existed already: delete only the restored objects, with kubectl".to_owned(),
             ),
-            Subject::Namespace(namespace) => Some(format!("kubectl delete namespace {}", namespace.name)),
-        })
+            _ => Some(exact),
+        }
     }
 
     /// Adds the notes that say what to do about the keys that are not written.
     fn explain(&mut self, plan: &SavedPlan) {
-        if matches!(self.subject, Subject::Namespace(_)) {
+        if self.request.is_namespace() && !plan.is_object_only {
             self.reporter.notes.push(kubernetes::LIMITS.to_owned());
         }
         if self.reporter.count(Action::Conflict) == 0 {
@@ -287,8 +376,8 @@ impl Undo<'_> {
         }
         let note = "Keys in conflict are left as they are; 'almadia history KEY' shows who changed one.";
         self.reporter.notes.push(note.to_owned());
-        if self.arguments.written_in.is_empty() {
-            let command = self.arguments.replan_command(&self.subject, plan);
+        if self.request.keys.written_in.is_empty() {
+            let command = self.request.replan_command(plan);
             self.reporter
                 .notes
                 .push(format!("To undo those changes too, make a new plan: {command}"));

@@ -1,14 +1,17 @@
 //! Compares the earlier state of the selected keys with the cluster, and lists the steps.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use almadia_client::cluster::{Cluster, Repeat};
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
+use almadia_kube::Layout;
 use almadia_proto::etcdserverpb::LeaseTimeToLiveRequest;
 use almadia_proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_proto::mvccpb::KeyValue;
+use bytes::Bytes;
 
+use super::kubernetes::is_object;
 use super::spool::{Spool, SpoolWriter};
 use super::state::KeyTable;
 use super::step::{Action, Rules, Step, decide};
@@ -25,11 +28,9 @@ pub(super) struct Comparison {
     /// With `--written-in`, the only keys to compare, and their guards.
     pub written: Option<KeyTable>,
     /// The earlier state says nothing about keys with these prefixes, so they are never touched.
-    pub excluded: Vec<bytes::Bytes>,
-    /// Each key with this prefix gets a revision of its own, because Kubernetes uses revisions as resource versions.
-    pub kubernetes_prefix: String,
-    /// The cluster's last revision in the archive. The plan marks later values, of which there is no other copy.
-    pub archive_end: Option<i64>,
+    pub excluded: Vec<Bytes>,
+    /// Each key under its prefix gets a revision of its own, because Kubernetes uses revisions as resource versions.
+    pub layout: Layout,
     pub rules: Rules,
 }
 
@@ -37,6 +38,8 @@ pub(super) struct Comparison {
 pub(super) struct Differences {
     /// In the order of their keys.
     pub steps: Spool<Step>,
+    /// The Kubernetes objects among the keys, which have no steps here.
+    pub objects: BTreeSet<Bytes>,
     /// Whether any selected key exists in one of the two states.
     pub has_keys: bool,
 }
@@ -49,6 +52,7 @@ impl Comparison {
         let mut pager = Pager::new(cluster, &self.range, revision, false);
         let (mut next_earlier, mut next_current) = (self.state.read()?, pager.next_or_newer().await?);
         let (mut steps, mut leases, mut group, mut has_keys) = (SpoolWriter::new(), HashMap::new(), 0, false);
+        let mut objects = BTreeSet::new();
         while let Some(key) = next_earlier
             .iter()
             .chain(&next_current)
@@ -73,6 +77,14 @@ impl Comparison {
             if written == Some(None) || self.excluded.iter().any(|prefix| key.starts_with(prefix)) {
                 continue;
             }
+            if earlier
+                .iter()
+                .chain(&current)
+                .any(|pair| is_object(&self.layout, pair))
+            {
+                objects.insert(Bytes::copy_from_slice(&key));
+                continue;
+            }
             let lease = earlier.as_ref().map_or(0, |pair| pair.lease);
             let is_in_use = lease == 0 || current.as_ref().is_some_and(|pair| pair.lease == lease);
             let is_lease_gone = !is_in_use && is_gone(cluster, lease, &mut leases).await?;
@@ -82,14 +94,15 @@ impl Comparison {
             if step.is_write() && written.flatten().is_some_and(|guard| guard != step.guard) {
                 step = step.instead(Action::Conflict, "changed after the revisions of --written-in");
             }
-            if key.starts_with(self.kubernetes_prefix.as_bytes()) {
+            if key.starts_with(self.layout.prefix().as_bytes()) {
                 group += 1;
                 step.group = group;
             }
-            steps.push(&step.noting_archive_end(self.archive_end))?;
+            steps.push(&step.noting_archive_end(self.rules.archive_end))?;
         }
         Ok(Differences {
             steps: steps.finish()?,
+            objects,
             has_keys,
         })
     }

@@ -85,7 +85,7 @@ impl Reporter {
         insert_bytes(&mut object, "key", &step.key);
         object.extend(revision.map(|revision| ("revision".to_owned(), revision.into())));
         if !step.reason.is_empty() {
-            text += &format!(" ({})", step.reason);
+            text += &format!(" ({})", printable(step.reason.as_bytes()));
             object.insert("reason".to_owned(), step.reason.clone().into());
         }
         print_on(self.output, &(text + "\n"), &object.into()).map(drop)
@@ -143,7 +143,7 @@ impl Reporter {
 }
 
 /// Quotes bytes as one word of a shell command. Unprintable bytes need the `$'…'` of bash, zsh and POSIX.1-2024.
-pub(super) fn shell_word(bytes: &[u8]) -> String {
+pub(crate) fn shell_word(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_.:,@%+-".contains(byte);
     match str::from_utf8(bytes) {
         Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),

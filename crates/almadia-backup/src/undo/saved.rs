@@ -25,6 +25,8 @@ pub(super) struct SavedPlan {
     pub timeline: Option<u32>,
     /// The cluster's revision when the plan was made.
     pub plan_revision: i64,
+    /// Whether the plan undoes a change of a named object, which involves no dependents.
+    pub is_object_only: bool,
     /// Whether a run has begun to write.
     pub is_started: bool,
     pub saved_at_ms: u64,
@@ -76,6 +78,7 @@ impl PlanFile {
                 .as_u64()
                 .and_then(|number| number.try_into().ok()),
             plan_revision: saved["plan_revision"].as_i64()?,
+            is_object_only: saved["is_object_only"] == true,
             is_started: saved["is_started"].as_bool()?,
             saved_at_ms: saved["saved_at_ms"].as_u64()?,
         })
@@ -101,6 +104,7 @@ impl PlanFile {
             "to_time_ms": plan.to_time_ms,
             "timeline": plan.timeline,
             "plan_revision": plan.plan_revision,
+            "is_object_only": plan.is_object_only,
             "is_started": plan.is_started,
             "saved_at_ms": plan.saved_at_ms,
         });
@@ -129,6 +133,7 @@ mod tests {
         to_time_ms: 900,
         timeline: Some(2),
         plan_revision: 9,
+        is_object_only: true,
         is_started: false,
         saved_at_ms: 1000,
     };

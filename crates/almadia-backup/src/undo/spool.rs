@@ -16,7 +16,6 @@ const MEMORY_BYTES_MAX: usize = 4 << 20;
 /// A spool that is being written.
 pub(super) struct SpoolWriter<M> {
     file: BufWriter<SpooledTempFile>,
-    len: u64,
     message: PhantomData<M>,
 }
 
@@ -36,19 +35,13 @@ impl<M: Message + Default> SpoolWriter<M> {
     pub fn with_memory(bytes_max: usize) -> Self {
         Self {
             file: BufWriter::new(SpooledTempFile::new(bytes_max)),
-            len: 0,
             message: PhantomData,
         }
     }
 
-    /// Appends a message and returns its offset.
-    pub fn push(&mut self, message: &M) -> Result<u64, CommandError> {
-        let (offset, encoded) = (self.len, message.encode_to_vec());
-        let len = encoded.len() as u64;
-        self.file.write_all(&len.to_le_bytes()).map_err(failed)?;
-        self.file.write_all(&encoded).map_err(failed)?;
-        self.len += 8 + len;
-        Ok(offset)
+    /// Appends a message.
+    pub fn push(&mut self, message: &M) -> Result<(), CommandError> {
+        write(&mut self.file, message)
     }
 
     /// Returns the spool, positioned at its first message.
@@ -67,9 +60,22 @@ impl<M: Message + Default> SpoolWriter<M> {
 }
 
 impl<M: Message + Default> Spool<M> {
-    /// Continues at an offset that [`SpoolWriter::push`] returned.
+    /// Continues at the start, 0, or at the offset of a message.
     pub fn seek(&mut self, offset: u64) -> Result<(), CommandError> {
         self.file.seek(SeekFrom::Start(offset)).map(drop).map_err(failed)
+    }
+
+    /// Adds a message for [`Self::read_at`], and returns its offset.
+    pub fn append(&mut self, message: &M) -> Result<u64, CommandError> {
+        let offset = self.file.seek(SeekFrom::End(0)).map_err(failed)?;
+        write(self.file.get_mut(), message).map(|()| offset)
+    }
+
+    /// The message at this offset.
+    pub fn read_at(&mut self, offset: u64) -> Result<M, CommandError> {
+        self.seek(offset)?;
+        self.read()?
+            .ok_or_else(|| failed(io::ErrorKind::UnexpectedEof.into()))
     }
 
     /// The next message.
@@ -84,6 +90,13 @@ impl<M: Message + Default> Spool<M> {
         let message = M::decode(Bytes::from(encoded));
         message.map(Some).map_err(|error| failed(io::Error::other(error)))
     }
+}
+
+fn write(file: &mut impl Write, message: &impl Message) -> Result<(), CommandError> {
+    let encoded = message.encode_to_vec();
+    file.write_all(&(encoded.len() as u64).to_le_bytes())
+        .map_err(failed)?;
+    file.write_all(&encoded).map_err(failed)
 }
 
 fn failed(error: io::Error) -> CommandError {

@@ -48,9 +48,9 @@ pub(super) struct Step {
     /// Only adjacent steps of the same group share a transaction.
     #[prost(uint64, tag = "8")]
     pub group: u64,
-    /// Whether a controller may create the key first without causing a conflict.
-    #[prost(bool, tag = "9")]
-    pub is_replaceable: bool,
+    /// How much longer than usual the next stage waits.
+    #[prost(uint64, tag = "9")]
+    pub pause_ms: u64,
     /// Such steps are written first, so that no state on the way needs more of a quota than the final one.
     #[prost(bool, tag = "10")]
     pub frees_space: bool,
@@ -60,9 +60,10 @@ pub(super) struct Step {
 }
 
 /// The values of `--expired-leases`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum ExpiredLeases {
     /// Do not restore the key.
+    #[default]
     Skip,
     /// Restore the key without a lease, so that it never expires.
     Detach,
@@ -83,6 +84,10 @@ pub(super) struct Rules {
     pub deletes_created: bool,
     pub expired_leases: ExpiredLeases,
     pub live_leases: LiveLeases,
+    /// Whether existing Kubernetes objects get their earlier content in every case.
+    pub overwrites: bool,
+    /// The cluster's last revision in the archive.
+    pub archive_end: Option<i64>,
     /// The revision at which the plan was made. A later change is a conflict.
     pub plan_revision: i64,
 }
@@ -101,6 +106,15 @@ const EXPIRED_ADVICE: &str =
     "Keys whose lease is gone are skipped; --expired-leases detach restores them without a lease.";
 
 impl Step {
+    /// A step without a value or a guard.
+    pub fn new(key: &Bytes, action: Action, reason: &str) -> Self {
+        Self {
+            key: key.clone(),
+            ..Self::default()
+        }
+        .instead(action, reason)
+    }
+
     /// Whether the step changes its key.
     pub fn is_write(&self) -> bool {
         self.action() <= Action::Delete
@@ -153,10 +167,9 @@ impl Step {
             Action::Delete => current.is_none(),
             _ => current.is_some_and(|pair| pair.value == self.value && pair.lease == self.lease),
         };
-        match (is_done, self.is_replaceable) {
-            (true, _) => self.instead(Action::Done, ""),
-            (false, true) => self.instead(Action::Keep, "a controller has created it again"),
-            (false, false) => self.instead(Action::Conflict, CHANGED),
+        match is_done {
+            true => self.instead(Action::Done, ""),
+            false => self.instead(Action::Conflict, CHANGED),
         }
     }
 }
@@ -236,6 +249,8 @@ mod tests {
         deletes_created: false,
         expired_leases: ExpiredLeases::Skip,
         live_leases: LiveLeases::Skip,
+        overwrites: false,
+        archive_end: None,
         plan_revision: 10,
     };
     const THOROUGH: Rules = Rules {
@@ -328,10 +343,6 @@ mod tests {
     fn a_failed_guard_is_a_conflict_unless_the_write_is_done() {
         let put = decide(pair("a", 0, 2), None, false, DEFAULT).unwrap();
         let delete = decide(None, pair("b", 0, 9), false, THOROUGH).unwrap();
-        let replaceable = Step {
-            is_replaceable: true,
-            ..put.clone()
-        };
         for (step, current, expected) in [
             (&put, pair("a", 0, 12), Action::Done),
             (&put, pair("a", 3, 12), Action::Conflict),
@@ -339,7 +350,6 @@ mod tests {
             (&put, None, Action::Conflict),
             (&delete, None, Action::Done),
             (&delete, pair("", 0, 12), Action::Conflict),
-            (&replaceable, pair("b", 0, 12), Action::Keep),
         ] {
             assert_eq!(
                 step.clone().after_failed_guard(current.as_ref()).action(),

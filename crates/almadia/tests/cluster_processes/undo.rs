@@ -1,5 +1,6 @@
 //! Shows the history of keys and undoes changes, with and without an archive.
 
+mod by_name;
 mod model;
 mod namespace;
 
@@ -198,7 +199,7 @@ async fn space_is_freed_before_it_is_needed() {
     assert!(error.contains("no key matches /app/"), "{error}");
 }
 
-/// Ends `backup follow` with the test.
+/// Ends a command that runs in the background with the test.
 struct Follower(Child);
 
 impl Drop for Follower {

@@ -1,21 +1,33 @@
-//! Finds the write with which the latest deletion of a namespace began.
+//! Finds the write with which a deletion or a change began, in the history of one key.
 
-/// One change of the Namespace object.
-#[derive(Clone, Debug)]
-pub(super) struct NamespaceWrite {
+use almadia_kube::OwnerReference;
+
+/// One change of an object's key.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ObjectWrite {
     pub revision: i64,
     /// 0 for the removal of the key.
     pub create_revision: i64,
     pub phase: Phase,
+    /// Whether the object was marked for deletion before this write.
+    pub was_terminating: bool,
+    /// Whether it changes more than status and bookkeeping.
+    pub is_change: bool,
+    /// For a removal, those of the removed object.
+    pub uid: String,
+    pub owners: Vec<OwnerReference>,
     /// The archive's timeline of the write.
     pub timeline: Option<u32>,
     /// The time and the author, for people.
     pub origin: String,
+    /// What the history lacks between this write and the next.
+    pub notices: Vec<String>,
 }
 
-/// The state of the Namespace object after a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The state of an object after a write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
+    #[default]
     Active,
     /// It has a `deletionTimestamp`.
     Terminating,
@@ -24,109 +36,172 @@ pub(super) enum Phase {
     Removed,
 }
 
-/// One change of the namespace's default service account.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AccountWrite {
-    pub revision: i64,
-    pub is_removal: bool,
+/// The writes to one key, oldest first.
+pub(super) struct ObjectHistory {
+    pub writes: Vec<ObjectWrite>,
+    /// For an encrypted namespace, the writes to its default service account.
+    pub account: Option<Vec<ObjectWrite>>,
 }
 
-/// The first write of the latest deletion. Both histories are in order. `current` is the create revision of the
-/// Namespace object that exists now, if any.
-///
-/// Returns `None` if the history misses the latest deletion, because an earlier one would restore outdated objects.
-pub(super) fn latest_deletion<'a>(
-    writes: &'a [NamespaceWrite],
-    account: &[AccountWrite],
-    mut current: Option<i64>,
-) -> Option<&'a NamespaceWrite> {
-    let is_same_object = |one: &NamespaceWrite, next: &NamespaceWrite| {
-        one.phase != Phase::Removed
-            && (next.phase == Phase::Removed || one.create_revision == next.create_revision)
-    };
-    for life in writes.chunk_by(is_same_object).rev() {
-        let start = deletion_start(life, account);
-        // Only the object that exists now may lack a deletion.
-        if start.is_some() || current.take() != Some(life[0].create_revision) {
-            return start;
+impl ObjectHistory {
+    /// The first write of the latest deletion or change, and whether it is a deletion. `current` is the modification
+    /// revision of the object that exists now, if any. `None` if the history misses that write.
+    pub fn latest(&self, current: Option<i64>, includes_changes: bool) -> Option<(&ObjectWrite, bool)> {
+        let last = self.writes.last()?;
+        if current != (last.phase != Phase::Removed).then_some(last.revision) {
+            return None;
         }
+        let mut lives = self.lives();
+        let life = lives.next()?;
+        let mut undisturbed = life
+            .iter()
+            .rev()
+            .take_while(|write| !is_deleting(write) && !write.was_terminating);
+        if let Some(change) = undisturbed.find(|write| includes_changes && write.is_change) {
+            return Some((change, false));
+        }
+        // Only the object that exists now may lack a deletion.
+        let start = self
+            .deletion_start(life)
+            .or_else(|| self.deletion_start(current.and(lives.next())?))?;
+        (!start.was_terminating).then_some((start, true))
     }
-    None
+
+    /// The first write of the deletion that was in progress or complete at `revision`.
+    pub fn deletion_at(&self, revision: i64) -> Option<&ObjectWrite> {
+        let life = self.lives().find(|life| life[0].revision <= revision)?;
+        let last = life.iter().rfind(|write| write.revision <= revision)?;
+        self.deletion_start(life)
+            .filter(|start| start.revision <= revision && last.phase != Phase::Active)
+    }
+
+    /// The writes of each object that has had the key, the newest object first.
+    fn lives(&self) -> impl Iterator<Item = &[ObjectWrite]> {
+        let is_same_object = |one: &ObjectWrite, next: &ObjectWrite| {
+            one.phase != Phase::Removed
+                && (next.phase == Phase::Removed || one.create_revision == next.create_revision)
+        };
+        self.writes.chunk_by(is_same_object).rev()
+    }
+
+    /// The start of the last deletion among the writes of one object, which an undo may have cancelled.
+    fn deletion_start<'a>(&self, life: &'a [ObjectWrite]) -> Option<&'a ObjectWrite> {
+        let is_encrypted = life.iter().any(|write| write.phase == Phase::Unreadable);
+        let Some(account) = self.account.as_ref().filter(|_| is_encrypted) else {
+            return life
+                .iter()
+                .rev()
+                .skip_while(|write| !is_deleting(write))
+                .take_while(|write| is_deleting(write))
+                .last();
+        };
+        // The namespace controller deletes the default service account before it first updates the namespace, and nothing
+        // creates the account again. The write before that deletion is therefore the one that set `deletionTimestamp`.
+        let removal = life.last().filter(|write| write.phase == Phase::Removed);
+        let end = removal.map_or(i64::MAX, |write| write.revision);
+        let last = account.iter().rfind(|write| write.revision <= end);
+        let emptied_at = last.filter(|write| write.phase == Phase::Removed)?.revision;
+        life.iter().rfind(|write| write.revision <= emptied_at)
+    }
 }
 
-/// The start of the deletion among the writes of one Namespace object.
-fn deletion_start<'a>(life: &'a [NamespaceWrite], account: &[AccountWrite]) -> Option<&'a NamespaceWrite> {
-    if life.iter().all(|write| write.phase != Phase::Unreadable) {
-        return life.iter().find(|write| write.phase != Phase::Active);
-    }
-    // The namespace controller deletes the default service account before it first updates the namespace, and nothing
-    // creates the account again. The write before that deletion is therefore the one that set `deletionTimestamp`.
-    let removal = life.last().filter(|write| write.phase == Phase::Removed);
-    let end = removal.map_or(i64::MAX, |write| write.revision);
-    let last = account.iter().rfind(|write| write.revision <= end);
-    let emptied_at = last.filter(|write| write.is_removal)?.revision;
-    life.iter().rfind(|write| write.revision <= emptied_at)
+fn is_deleting(write: &ObjectWrite) -> bool {
+    matches!(write.phase, Phase::Terminating | Phase::Removed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// One letter for each revision from 1. The namespace: Created, Active, Terminating, created or updated
-    /// encrypted (E, e), Removed. The account: put (p), deleted (d).
-    fn start(history: &str, current: Option<i64>) -> Option<i64> {
+    /// One letter for each revision from 1. The object: Created, Active, Modified, Terminating, terminating already
+    /// (t), created or updated encrypted (E, e), Removed. The account: put (p), deleted (d).
+    fn history(letters: &str) -> ObjectHistory {
         let (mut writes, mut account, mut create_revision) = (Vec::new(), Vec::new(), 0);
-        for (revision, letter) in (1..).zip(history.chars()) {
+        for (revision, letter) in (1..).zip(letters.chars()) {
             let phase = match letter {
-                'C' | 'A' => Phase::Active,
-                'T' => Phase::Terminating,
+                'T' | 't' => Phase::Terminating,
                 'E' | 'e' => Phase::Unreadable,
-                'R' => Phase::Removed,
-                _ => {
-                    let is_removal = letter == 'd';
-                    account.push(AccountWrite { revision, is_removal });
-                    continue;
-                }
+                'R' | 'd' => Phase::Removed,
+                _ => Phase::Active,
             };
             create_revision = match letter {
                 'C' | 'E' => revision,
                 'R' => 0,
                 _ => create_revision,
             };
-            writes.push(NamespaceWrite {
+            let list = if "pd".contains(letter) {
+                &mut account
+            } else {
+                &mut writes
+            };
+            let (is_change, was_terminating) = (letter == 'M', letter == 't');
+            list.push(ObjectWrite {
                 revision,
                 create_revision,
                 phase,
-                timeline: None,
-                origin: String::new(),
+                is_change,
+                was_terminating,
+                ..ObjectWrite::default()
             });
         }
-        latest_deletion(&writes, &account, current).map(|write| write.revision)
+        ObjectHistory {
+            writes,
+            account: Some(account),
+        }
     }
 
     #[test]
     fn the_latest_deletion_is_found_at_its_start() {
-        for (history, current, expected) in [
-            ("CpATdTTR", None, Some(4)),
+        for (letters, current, expected) in [
+            ("CpATdttR", None, Some(4)),
             ("CTRCATR", None, Some(6)),
-            ("CTRCA", Some(4), Some(2)),
-            ("CATT", Some(1), Some(3)),
+            ("CTRCM", Some(5), Some(2)),
+            ("CATt", Some(4), Some(3)),
             ("CAR", None, Some(3)),
-            ("CA", Some(1), None),
+            ("CA", Some(2), None),
             ("", None, None),
-            // The history ends before the latest deletion, or has a gap there.
+            // An undo has cancelled a deletion.
+            ("CTtA", Some(4), Some(2)),
+            ("CTATtR", None, Some(4)),
+            // The history lacks the start of the latest deletion.
             ("CTRCA", None, None),
             ("CTRCA", Some(9), None),
             ("CTRCC", Some(5), None),
+            ("ttR", None, None),
             // Encrypted at rest.
             ("EpeedeeR", None, Some(4)),
             ("EpdpeedeREp", Some(10), Some(6)),
-            ("Epede", Some(1), Some(3)),
-            ("Epe", Some(1), None),
+            ("Epede", Some(5), Some(3)),
+            ("Epe", Some(3), None),
             ("EeeR", None, None),
             ("deR", None, None),
         ] {
-            assert_eq!(start(history, current), expected, "{history}");
+            let start = history(letters)
+                .latest(current, false)
+                .map(|(write, _)| write.revision);
+            assert_eq!(start, expected, "{letters}");
         }
+    }
+
+    #[test]
+    fn the_later_of_a_change_and_a_deletion_is_undone() {
+        for (letters, expected) in [
+            ("CMMAA", (3, false)),
+            ("CRCMA", (4, false)),
+            ("CMRCA", (3, true)),
+            ("CMTAA", (3, true)),
+        ] {
+            let found = history(letters)
+                .latest(Some(5), true)
+                .map(|(write, is_deletion)| (write.revision, is_deletion));
+            assert_eq!(found, Some(expected), "{letters}");
+        }
+    }
+
+    #[test]
+    fn a_parent_is_a_cause_only_while_it_is_deleted() {
+        let history = history("CTtRCTA");
+        let starts = (1..=7).map(|revision| history.deletion_at(revision).map_or(0, |write| write.revision));
+        assert_eq!(Vec::from_iter(starts), [0, 2, 2, 2, 0, 6, 0]);
     }
 }

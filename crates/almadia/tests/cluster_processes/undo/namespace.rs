@@ -20,7 +20,7 @@ async fn shop() -> (Site, i64) {
 }
 
 fn undo_to(revision: i64) -> String {
-    format!("undo --kubernetes-namespace shop --to-revision {revision} --yes")
+    format!("undo --kubernetes-namespace shop --to-revision {revision} --settle 1ms --yes")
 }
 
 async fn keys(site: &Site) -> Vec<String> {
@@ -47,7 +47,7 @@ async fn excluded_keys_are_not_restored() {
     assert_eq!(keys(&site).await, [CONFIG_MAP, NAMESPACE]);
 }
 
-/// Promise: `--plan-revision` restores only the objects that were missing at that revision and are still missing.
+/// Promise: an object that was written after the plan is kept, and one that was deleted after it is restored.
 #[tokio::test]
 async fn changes_after_the_plan_revision_are_kept() {
     let (site, revision) = shop().await;
@@ -56,8 +56,8 @@ async fn changes_after_the_plan_revision_are_kept() {
     site.run_all(&[&format!("del {SECRET}")]);
     site.put(CONFIG_MAP, CHANGED_OBJECT).await;
     let lines = site.json(&format!("{} --plan-revision {planned}", undo_to(revision)), 0);
-    assert_eq!(keys(&site).await, [CONFIG_MAP, NAMESPACE]);
-    assert_eq!(summary(&lines, &["restored", "kept"]), json!([1, 2]));
+    assert_eq!(keys(&site).await, [CONFIG_MAP, NAMESPACE, SECRET]);
+    assert_eq!(summary(&lines, &["restored", "kept"]), json!([2, 1]));
 }
 
 /// Promise: the advice for reversing an undo deletes the namespace only if the undo created it.

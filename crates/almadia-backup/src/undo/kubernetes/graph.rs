@@ -1,0 +1,80 @@
+//! Finds the objects that a deletion takes with it, and those that an object cannot exist without.
+
+use std::collections::{BTreeSet, HashMap};
+
+use bytes::Bytes;
+
+use super::inventory::Inventory;
+
+type Edges<'a> = HashMap<&'a Bytes, Vec<&'a Bytes>>;
+
+/// The relations between the objects of one state. A parent is an owner, a namespace or a CustomResourceDefinition.
+#[derive(Default)]
+pub(super) struct OwnerGraph<'a> {
+    owners: Edges<'a>,
+    parents: Edges<'a>,
+    children: Edges<'a>,
+}
+
+impl<'a> OwnerGraph<'a> {
+    /// Leaves out references to objects that the state does not have.
+    pub fn new(state: &'a Inventory) -> Self {
+        let by_uid: HashMap<_, _> = state
+            .iter()
+            .filter_map(|entry| Some((entry.uid()?, &entry.key)))
+            .collect();
+        let mut graph = Self::default();
+        for entry in state.iter() {
+            let owners = Vec::from_iter(
+                entry
+                    .owners()
+                    .iter()
+                    .filter_map(|owner| by_uid.get(&*owner.uid).copied()),
+            );
+            let containers = entry.containers.iter().filter(|key| state.get(key).is_some());
+            for parent in containers.chain(owners.iter().copied()) {
+                graph.parents.entry(&entry.key).or_default().push(parent);
+                graph.children.entry(parent).or_default().push(&entry.key);
+            }
+            graph.owners.insert(&entry.key, owners);
+        }
+        graph
+    }
+
+    /// The objects, and everything that their deletion can delete.
+    pub fn with_dependents(&self, keys: impl IntoIterator<Item = Bytes>) -> BTreeSet<Bytes> {
+        reach(&self.children, keys, |_| true)
+    }
+
+    /// What an undo of `root` covers: the parents that `later` has lost, and the dependents of it and its lost owners.
+    pub fn select(&self, root: &Bytes, later: &Inventory, has_dependents: bool) -> BTreeSet<Bytes> {
+        let climb = |edges| reach(edges, [root.clone()], |key| !later.is_intact(key));
+        let mut selected = climb(&self.parents);
+        if has_dependents {
+            selected.extend(self.with_dependents(climb(&self.owners)));
+        }
+        selected
+    }
+}
+
+fn reach(
+    edges: &Edges<'_>,
+    from: impl IntoIterator<Item = Bytes>,
+    may_enter: impl Fn(&Bytes) -> bool,
+) -> BTreeSet<Bytes> {
+    let (mut pending, mut reached) = (Vec::from_iter(from), BTreeSet::new());
+    while let Some(key) = pending.pop() {
+        if reached.insert(key.clone()) {
+            pending.extend(
+                edges
+                    .get(&key)
+                    .into_iter()
+                    .flatten()
+                    .copied()
+                    .filter(|key| may_enter(key))
+                    .cloned(),
+            );
+        }
+    }
+    reached
+}

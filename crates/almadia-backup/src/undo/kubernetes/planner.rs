@@ -1,0 +1,357 @@
+//! Decides what an undo does with each Kubernetes object.
+//!
+//! Controllers keep writing during an undo, so the plan is made again from the current state until it is empty.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use almadia_client::error::CommandError;
+use almadia_kube::{DEFINITIONS, DecodeError, NAMESPACES};
+use bytes::Bytes;
+
+use super::Goal;
+use super::content::{self, field, is_finalized_by_controller};
+use super::graph::OwnerGraph;
+use super::inventory::{Entry, Inventory};
+use super::readable::Definition;
+use crate::undo::step::{
+    Action, CHANGED, CHANGED_AGAIN, CREATED_ADVICE, LOCK_ADVICE, LiveLeases, Rules, Step,
+};
+
+const OVERWRITE_ADVICE: &str =
+    "Existing objects that differ are kept; --overwrite gives them their earlier content.";
+const ENCRYPTED_ADVICE: &str =
+    "The owners of encrypted objects are unknown; 'almadia kube undo KIND/NAME' restores such an object.";
+/// The fields that bind an object to something outside it. The API server never lets them change.
+const BINDINGS: [(&str, &str); 3] = [
+    ("persistentvolumeclaims", "volumeName"),
+    ("services/specs", "clusterIP"),
+    ("pods", "nodeName"),
+];
+
+/// Why an object is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Restore,
+    /// Its deletion is in progress.
+    Cancel,
+    Revert,
+    /// It has survived an owner that comes back.
+    Relink,
+}
+
+/// The decision about one object.
+pub(super) enum Verdict<'a> {
+    /// This version is written, once its references are adjusted.
+    Write(Purpose, &'a Entry),
+    Step(Step),
+}
+
+/// The decisions by key. An object that needs no line has none.
+pub(super) type Verdicts<'a> = BTreeMap<&'a Bytes, Verdict<'a>>;
+
+/// Everything that a plan follows from.
+pub(super) struct Planner {
+    pub goal: Goal,
+    pub rules: Rules,
+    /// The objects at the point, when the plan was first made, and now.
+    pub earlier: Inventory,
+    pub planned: Inventory,
+    pub current: Inventory,
+    pub selected: BTreeSet<Bytes>,
+    /// The objects whose loss belongs to a deletion from before the plan. Any other loss is a conflict.
+    pub doomed: BTreeSet<Bytes>,
+    /// The key of every UID that the undo has seen or assigned.
+    pub keys_by_uid: HashMap<String, Bytes>,
+    /// The objects that this run has brought back, with the last purpose and revision.
+    pub written: HashMap<Bytes, (Purpose, i64)>,
+    /// The objects that must not be written, each with the step that says why.
+    pub barred: HashMap<Bytes, Step>,
+}
+
+impl Planner {
+    /// Selects the objects. The current state starts as the planned one.
+    pub fn new(goal: Goal, rules: Rules, earlier: Inventory, planned: Inventory) -> Self {
+        let graph = OwnerGraph::new(&earlier);
+        let selected = match &goal {
+            Goal::Keys(keys) => keys.clone(),
+            Goal::Named(named) => graph.select(&named.key, &planned, named.has_dependents),
+        };
+        // An encrypted object does not show its deletion mark.
+        let is_lost =
+            |key: &&Bytes| !planned.is_intact(key) || planned.get(key).is_some_and(Entry::is_encrypted);
+        let lost = selected.iter().filter(is_lost).chain(goal.named_key());
+        let doomed = graph.with_dependents(lost.cloned());
+        let uids = earlier
+            .iter()
+            .filter_map(|entry| Some((entry.uid()?.to_owned(), entry.key.clone())));
+        Self {
+            keys_by_uid: uids.collect(),
+            current: planned.clone(),
+            written: HashMap::new(),
+            barred: HashMap::new(),
+            goal,
+            rules,
+            earlier,
+            planned,
+            selected,
+            doomed,
+        }
+    }
+
+    /// Decides about every selected object.
+    pub fn verdicts(&self) -> Result<Verdicts<'_>, CommandError> {
+        let mut verdicts = Verdicts::new();
+        for key in &self.selected {
+            let verdict = match (self.earlier.get(key), self.current.get(key)) {
+                (None, None) => None,
+                (None, Some(current)) => Some(Verdict::Step(self.judge_created(current)?)),
+                (Some(earlier), Some(current)) if !current.is_terminating() => {
+                    self.judge_existing(earlier, current)?
+                }
+                (Some(earlier), current) => Some(self.judge_lost(earlier, current)?),
+            };
+            verdicts.extend(verdict.map(|verdict| (key, verdict)));
+        }
+        while let steps = self.unsupported(&verdicts)?
+            && !steps.is_empty()
+        {
+            verdicts.extend(steps);
+        }
+        verdicts.extend(self.possible_dependents());
+        Ok(verdicts)
+    }
+
+    /// The version of an object that exists after the plan is applied, and is not being deleted.
+    pub fn outcome<'a>(&'a self, verdicts: &Verdicts<'a>, key: &Bytes) -> Option<&'a Entry> {
+        match verdicts.get(key) {
+            Some(Verdict::Write(_, entry)) => Some(entry),
+            Some(Verdict::Step(step)) if step.is_write() => None,
+            _ => self.current.get(key).filter(|entry| !entry.is_terminating()),
+        }
+    }
+
+    /// Whether skipping the object is a failure: the user has named it, or it is lost again.
+    pub fn is_essential(&self, key: &Bytes) -> bool {
+        let is_regenerated =
+            self.selected.len() > 1 && self.earlier.get(key).is_some_and(|entry| entry.is_regenerated);
+        self.goal.named_key() == Some(key) && !is_regenerated || self.written.contains_key(key)
+    }
+
+    fn judge_created(&self, current: &Entry) -> Result<Step, CommandError> {
+        let key = &current.key;
+        Ok(if !self.rules.deletes_created {
+            Step::new(key, Action::Keep, "created since").advising(CREATED_ADVICE)
+        } else if let Some(step) = self.protection(current) {
+            step
+        } else if self.has_changed(current)? {
+            Step::new(key, Action::Conflict, CHANGED)
+        } else {
+            Step {
+                guard: current.mod_revision,
+                frees_space: true,
+                ..Step::new(key, Action::Delete, "")
+            }
+        })
+    }
+
+    /// Decides about an object that is missing, or is marked for deletion as `current`.
+    fn judge_lost<'a>(
+        &self,
+        earlier: &'a Entry,
+        current: Option<&'a Entry>,
+    ) -> Result<Verdict<'a>, CommandError> {
+        let key = &earlier.key;
+        let leave = |action, reason| Ok(Verdict::Step(Step::new(key, action, reason)));
+        let is_mark_unwanted = match &self.goal {
+            Goal::Keys(keys) => current.is_none() || keys.len() == 1,
+            Goal::Named(named) => !self.earlier.is_intact(&named.key),
+        };
+        if let Some(step) = self.obstacle(earlier) {
+            return Ok(Verdict::Step(step));
+        }
+        match current {
+            _ if earlier.is_terminating() && !is_mark_unwanted => {
+                leave(Action::Skip, "it was already being deleted")
+            }
+            _ if !self.doomed.contains(key) => leave(Action::Conflict, "deleted after the plan was made"),
+            None => Ok(Verdict::Write(Purpose::Restore, earlier)),
+            Some(current)
+                if current.resource == "pods" && field(&current.value()?, "/spec/nodeName").is_string() =>
+            {
+                leave(
+                    Action::Fail,
+                    "its kubelet is stopping it; repeat the command when it is gone",
+                )
+            }
+            Some(current) if irreversible(earlier, current)?.is_some() => {
+                Ok(Verdict::Write(Purpose::Cancel, current))
+            }
+            Some(_) => Ok(Verdict::Write(Purpose::Cancel, earlier)),
+        }
+    }
+
+    fn judge_existing<'a>(
+        &self,
+        earlier: &'a Entry,
+        current: &Entry,
+    ) -> Result<Option<Verdict<'a>>, CommandError> {
+        let (key, old, new) = (&earlier.key, earlier.value()?, current.value()?);
+        let step = |action, reason: &str| Step::new(key, action, reason);
+        // A pass of the namespace controller that outlasts a cancellation ends by removing its finalizer.
+        if earlier.resource == NAMESPACES
+            && (is_finalized_by_controller(&old)
+                || earlier.is_terminating() && self.written.contains_key(key))
+            && !is_finalized_by_controller(&new)
+            && field(&new, "/spec").is_object()
+            && !self.barred.contains_key(key)
+        {
+            return Ok(Some(Verdict::Write(Purpose::Cancel, earlier)));
+        }
+        let is_same = content::is_same(&old, &new);
+        if let Some((purpose, revision)) = self.written.get(key) {
+            // Controllers fill in restored objects and scale their dependents, which loses nothing.
+            let is_edited =
+                *purpose == Purpose::Revert && !current.is_encrypted() && current.owners().is_empty();
+            let is_lost =
+                !is_same && !earlier.is_automatic() && (is_edited || current.create_revision > *revision);
+            return Ok(is_lost.then(|| Verdict::Step(step(Action::Conflict, CHANGED_AGAIN))));
+        }
+        let is_named = self.goal.named_key().is_some();
+        Ok(Some(Verdict::Step(if old == new && !is_named {
+            return Ok(None);
+        } else if old == new || is_same && is_named {
+            step(Action::Keep, "it exists")
+        } else if is_same && !self.rules.overwrites {
+            step(Action::Keep, "only its status or bookkeeping differs").advising(OVERWRITE_ADVICE)
+        } else if let Some(step) = self.obstacle(earlier) {
+            step
+        } else if !self.rules.overwrites && !self.goal.reverts(earlier, current) {
+            let is_newcomer = self.planned.get(key).is_none() && earlier.uid() != current.uid();
+            match is_newcomer && !earlier.is_automatic() && earlier.owners().is_empty() {
+                true => step(Action::Conflict, CHANGED),
+                false => step(Action::Keep, "it exists with other content").advising(OVERWRITE_ADVICE),
+            }
+        } else if let Some(reason) = irreversible(earlier, current)? {
+            step(Action::Fail, &reason)
+        } else if self.has_changed(current)? {
+            step(Action::Conflict, CHANGED)
+        } else {
+            return Ok(Some(Verdict::Write(Purpose::Revert, earlier)));
+        })))
+    }
+
+    /// Whether the content differs from that which the plan was made for. A new status is no conflict.
+    fn has_changed(&self, current: &Entry) -> Result<bool, CommandError> {
+        match self
+            .planned
+            .get(&current.key)
+            .filter(|planned| planned.mod_revision <= self.rules.plan_revision)
+        {
+            Some(planned) => Ok(!content::is_same(&planned.value()?, &current.value()?)),
+            None => Ok(true),
+        }
+    }
+
+    /// The step for an object that is neither written nor deleted.
+    fn protection(&self, entry: &Entry) -> Option<Step> {
+        let skip = |reason| Step::new(&entry.key, Action::Skip, reason);
+        match &*entry.resource {
+            "leases" if self.rules.live_leases == LiveLeases::Skip => {
+                Some(skip("a Lease is left to its holder").advising(LOCK_ADVICE))
+            }
+            "ranges" => Some(skip("the API server maintains it")),
+            _ => self.barred.get(&entry.key).cloned(),
+        }
+    }
+
+    /// The step for an earlier version that is never written.
+    fn obstacle(&self, earlier: &Entry) -> Option<Step> {
+        let is_named = self.goal.named_key() == Some(&earlier.key);
+        let reason = match &earlier.metadata {
+            Ok(_) if earlier.is_regenerated => "its controller creates a new one",
+            Err(DecodeError::Encrypted { .. }) if earlier.resource == "pods" && !is_named => {
+                "it is encrypted at rest, and may belong to a controller"
+            }
+            Ok(_) | Err(DecodeError::Encrypted { .. }) => return self.protection(earlier),
+            Err(_) => "the API server could not decode it",
+        };
+        Some(Step::new(&earlier.key, Action::Skip, reason))
+    }
+
+    /// Skips the writes that lack their namespace, a definition that can read them, or an owner that was skipped.
+    fn unsupported<'a>(&'a self, verdicts: &Verdicts<'a>) -> Result<Verdicts<'a>, CommandError> {
+        let (mut skipped, mut definitions) = (Verdicts::new(), HashMap::new());
+        for (key, verdict) in verdicts {
+            let Verdict::Write(purpose, entry) = verdict else {
+                continue;
+            };
+            let mut owners = entry
+                .owners()
+                .iter()
+                .map(|owner| self.keys_by_uid.get(&owner.uid));
+            let is_skipped = |key| self.selected.contains(key) && self.outcome(verdicts, key).is_none();
+            let is_orphan = owners.len() > 0 && owners.all(|owner| owner.is_some_and(is_skipped));
+            let mut reason =
+                (is_orphan && *purpose != Purpose::Revert).then(|| "its owner is not restored".to_owned());
+            for key in &entry.containers {
+                let Some(former) = self.earlier.get(key).or(self.current.get(key)) else {
+                    continue;
+                };
+                let what = if former.resource == NAMESPACES {
+                    "namespace"
+                } else {
+                    "crd"
+                };
+                let Some(container) = self.outcome(verdicts, key) else {
+                    reason = Some(format!("{what}/{} is deleted; undo that first", former.name));
+                    continue;
+                };
+                if !definitions.contains_key(key) {
+                    definitions.insert(key, Definition::new(&container.value()?, &former.value()?));
+                }
+                reason = definitions[key]
+                    .as_ref()
+                    .and_then(|definition| definition.objection(entry))
+                    .or(reason);
+            }
+            skipped.extend(reason.map(|reason| (*key, Verdict::Step(Step::new(key, Action::Skip, &reason)))));
+        }
+        Ok(skipped)
+    }
+
+    /// Lists the missing objects that may have gone with the named one, but whose owners cannot be read.
+    fn possible_dependents(&self) -> impl Iterator<Item = (&Bytes, Verdict<'_>)> {
+        let has_dependents = matches!(&self.goal, Goal::Named(named) if named.has_dependents);
+        let is_missing = |key| !self.selected.contains(key) && self.current.get(key).is_none();
+        let suspects = self
+            .earlier
+            .iter()
+            .filter(move |entry| has_dependents && entry.is_encrypted() && is_missing(&entry.key));
+        suspects.map(|entry| {
+            let step = Step::new(
+                &entry.key,
+                Action::Skip,
+                "it is encrypted at rest, and may have been a dependent",
+            );
+            (&entry.key, Verdict::Step(step.advising(ENCRYPTED_ADVICE)))
+        })
+    }
+}
+
+/// Says why the current version cannot be replaced by the earlier one.
+fn irreversible(earlier: &Entry, current: &Entry) -> Result<Option<String>, CommandError> {
+    let (old, new) = (earlier.value()?, current.value()?);
+    if earlier.resource == DEFINITIONS {
+        let version = Definition::new(&old, &new).and_then(|definition| definition.missing_version);
+        return Ok(
+            version.map(|version| format!("objects may be stored in the version {version}, which it lacked"))
+        );
+    }
+    let binding = BINDINGS
+        .iter()
+        .find(|(resource, _)| *resource == earlier.resource);
+    Ok(binding.and_then(|(_, name)| {
+        let [old, new] = [&old, &new].map(|value| field(value, &format!("/spec/{name}")));
+        (new.is_string() && old != new).then(|| format!("it now has another {name}, which cannot be changed"))
+    }))
+}

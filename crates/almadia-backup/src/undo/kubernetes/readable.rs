@@ -1,0 +1,159 @@
+//! Decides whether the API server can still read an earlier object.
+//!
+//! One unreadable object fails every list of its resource. The API server's configuration is not in the store, so a
+//! format counts as supported while another object of the same resource is stored in it.
+
+use std::collections::HashMap;
+
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
+use almadia_client::key_range::prefix_range;
+use almadia_kube::{DecodeError, Kind, Metadata};
+use bytes::Bytes;
+use serde_json::Value;
+
+use super::content::field;
+use super::inventory::Entry;
+use super::planner::Planner;
+use crate::source::pager::Pager;
+use crate::undo::apply::is_denied;
+use crate::undo::shell_word;
+use crate::undo::step::{Action, Step};
+
+/// The format of an object that is not encrypted, as an EncryptionConfiguration names it.
+const PLAIN: &str = "identity";
+
+/// The skipping steps for the selected objects whose format may be retired, unless it is among `assumed`.
+pub(super) async fn retired(
+    cluster: &Cluster,
+    planner: &Planner,
+    assumed: &[String],
+) -> Result<HashMap<Bytes, Step>, CommandError> {
+    let (mut verdicts, mut skipped) = (HashMap::new(), HashMap::new());
+    let has_restarted = has_restarted(planner)?;
+    for entry in planner.selected.iter().filter_map(|key| planner.earlier.get(key)) {
+        let format = format_of(&entry.resource, &entry.metadata);
+        let Some(format) = format.filter(|format| !assumed.iter().any(|name| name.trim() == format)) else {
+            continue;
+        };
+        let case = (&entry.resource, format);
+        let is_supported = match verdicts.get(&case) {
+            Some(is_supported) => *is_supported,
+            None => {
+                let directory = planner.earlier.scope.layout.directory(&entry.resource);
+                let is_used = is_used(cluster, &directory, &entry.resource, format).await?;
+                *verdicts
+                    .entry(case)
+                    .or_insert(is_used.unwrap_or(format == PLAIN || !has_restarted))
+            }
+        };
+        if !is_supported {
+            let what = if entry.is_encrypted() {
+                "encryption key"
+            } else {
+                "storage format"
+            };
+            let reason = format!("its {what} {format} is no longer in use");
+            let word = shell_word(format.as_bytes());
+            let advice = format!("If the API server can still read {word}, add --assume-readable {word}.");
+            skipped.insert(
+                entry.key.clone(),
+                Step::new(&entry.key, Action::Skip, &reason).advising(&advice),
+            );
+        }
+    }
+    Ok(skipped)
+}
+
+/// The encryption key, or else an API version that a release of Kubernetes may remove. `None` for a damaged value.
+fn format_of<'a>(resource: &str, metadata: &'a Result<Metadata, DecodeError>) -> Option<&'a str> {
+    // A definition lists the versions of a custom resource, and is itself always stored as v1beta1.
+    let is_removable = |version: &str| {
+        !resource.contains('.') && ["alpha", "beta"].iter().any(|level| version.contains(level))
+    };
+    match metadata {
+        Ok(metadata) if is_removable(&metadata.api_version) => Some(&metadata.api_version),
+        Ok(_) => Some(PLAIN),
+        Err(DecodeError::Encrypted { provider, .. }) => Some(provider),
+        Err(_) => None,
+    }
+}
+
+/// Whether a stored object of the resource has the format; `None` if there is no object to tell.
+async fn is_used(
+    cluster: &Cluster,
+    directory: &str,
+    resource: &str,
+    format: &str,
+) -> Result<Option<bool>, CommandError> {
+    let (mut pager, mut is_used) = (
+        Pager::new(cluster, &prefix_range(directory.as_bytes()), 0, false),
+        None,
+    );
+    while is_used != Some(true) {
+        match pager.next().await {
+            Ok(Some(pair)) => {
+                is_used = format_of(resource, &Metadata::parse(&pair.value))
+                    .map(|found| found == format)
+                    .or(is_used);
+            }
+            Err(error) if !is_denied(&error) => return Err(error),
+            _ => break,
+        }
+    }
+    Ok(is_used)
+}
+
+/// Whether an API server has started since the point. Each start puts a new holder into the server's Lease.
+fn has_restarted(planner: &Planner) -> Result<bool, CommandError> {
+    let holder = |lease: &Entry| Ok::<_, CommandError>(field(&lease.value()?, "/spec/holderIdentity"));
+    let is_identity = |entry: &&Entry| entry.resource == "leases" && entry.name.starts_with("apiserver-");
+    for lease in planner.current.iter().filter(is_identity) {
+        if lease.is_encrypted()
+            || planner.earlier.get(&lease.key).map(holder).transpose()? != Some(holder(lease)?)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// What a CustomResourceDefinition can read, compared with what another version of it has stored.
+pub(super) struct Definition {
+    kind: Kind,
+    /// A version in which objects may be stored, and which this definition lacks.
+    pub missing_version: Option<String>,
+}
+
+impl Definition {
+    /// `None` if the value is no readable definition.
+    pub fn new(value: &[u8], other: &[u8]) -> Option<Self> {
+        let (kind, stored) = (
+            Kind::from_definition(value)?,
+            field(other, "/status/storedVersions"),
+        );
+        let mut stored = stored
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .map(str::to_owned);
+        Some(Self {
+            missing_version: stored.find(|version| !kind.versions.contains(version)),
+            kind,
+        })
+    }
+
+    /// Says why the API server could not read this custom resource.
+    pub fn objection(&self, entry: &Entry) -> Option<String> {
+        if self.kind.is_namespaced != entry.namespace.is_some() {
+            return Some("its definition now has another scope".to_owned());
+        }
+        let version = match &entry.metadata {
+            Ok(metadata) => metadata.api_version.rsplit_once('/')?.1,
+            Err(_) => self.missing_version.as_ref()?,
+        };
+        let is_known = self.kind.versions.iter().any(|known| known == version);
+        (!is_known).then(|| format!("its definition no longer has the version {version}"))
+    }
+}

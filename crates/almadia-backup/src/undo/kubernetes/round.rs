@@ -1,0 +1,91 @@
+//! Turns the decisions about the current state into ordered steps.
+
+use std::collections::HashMap;
+
+use almadia_client::error::CommandError;
+use almadia_kube::DEFINITIONS;
+use bytes::Bytes;
+
+use super::inventory::is_container;
+use super::links::Links;
+use super::order;
+use super::planner::{Planner, Purpose, Verdict};
+use crate::undo::spool::{Spool, SpoolWriter};
+use crate::undo::step::{Action, Step};
+
+/// Lets the API servers serve a restored definition. Until then, the garbage collector takes its objects for deleted.
+const DEFINITION_PAUSE_MS: u64 = 2000;
+
+/// One attempt to reach the earlier state.
+pub(super) struct Round {
+    pub steps: Spool<Step>,
+    pub has_writes: bool,
+    pub purposes: HashMap<Bytes, Purpose>,
+    /// Whether a controller may delete the written objects long after the write.
+    pub is_exposed: bool,
+}
+
+impl Round {
+    /// Plans from the current state, which is that of `revision`.
+    pub fn plan(planner: &mut Planner, revision: i64) -> Result<Self, CommandError> {
+        let uids = planner
+            .current
+            .iter()
+            .filter_map(|entry| Some((entry.uid()?.to_owned(), entry.key.clone())));
+        planner.keys_by_uid.extend(uids);
+        let links = Links::new(planner, revision)?;
+        let (mut steps, mut has_writes, mut is_exposed) =
+            (SpoolWriter::new(), false, !links.retained.is_empty());
+        let mut push = |mut step: Step| {
+            if step.action() == Action::Skip && planner.is_essential(&step.key) {
+                step.set_action(Action::Fail);
+            }
+            has_writes |= step.is_write();
+            steps.push(&step.noting_archive_end(planner.rules.archive_end))
+        };
+        let (mut objects, mut purposes) = (Vec::new(), HashMap::new());
+        for (verdict, group) in links.verdicts.values().zip(1..) {
+            match verdict {
+                Verdict::Step(step) => push(Step {
+                    group,
+                    ..step.clone()
+                })?,
+                Verdict::Write(purpose, entry) => {
+                    objects.push(*entry);
+                    purposes.insert(entry.key.clone(), *purpose);
+                }
+            }
+        }
+        let mut placed = Vec::from_iter(
+            order::place(&objects, &planner.keys_by_uid)
+                .into_iter()
+                .zip(objects),
+        );
+        placed.sort_by_key(|(placement, _)| *placement);
+        for (placement, entry) in placed {
+            let purpose = purposes[&entry.key];
+            // The controller that empties a namespace or a definition finishes its pass despite a cancellation.
+            is_exposed |=
+                is_container(&entry.resource) && (purpose == Purpose::Cancel || entry.is_encrypted());
+            let step = links.step(purpose, entry)?;
+            push(Step {
+                stage: if step.frees_space { 0 } else { placement.stage },
+                group: placement.group,
+                pause_ms: if entry.resource == DEFINITIONS {
+                    DEFINITION_PAUSE_MS
+                } else {
+                    0
+                },
+                ..step
+            })?;
+        }
+        let renewed = Vec::from_iter(links.renewed.into_iter().map(|(key, uid)| (uid, key.clone())));
+        planner.keys_by_uid.extend(renewed);
+        Ok(Self {
+            steps: steps.finish()?,
+            has_writes,
+            purposes,
+            is_exposed,
+        })
+    }
+}

@@ -1,0 +1,144 @@
+//! Writes Kubernetes objects, watches them, and restores those that a controller removes again.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
+use almadia_client::output::tell_line;
+use bytes::Bytes;
+
+use super::ObjectPlan;
+use super::planner::Purpose;
+use crate::undo::apply;
+use crate::undo::report::Reporter;
+use crate::undo::step::{Action, Step};
+
+/// The result has settled when no object was removed for this long.
+const QUIET: Duration = Duration::from_secs(5);
+/// The same while a controller may still be working through the deletion.
+const EXPOSED_QUIET: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// If removals continue for this long, the next round begins anyway.
+const REMOVALS_WAIT_MAX: Duration = Duration::from_secs(120);
+/// An object that is lost after this many writes has failed.
+const OBJECT_WRITES_MAX: u32 = 5;
+/// The writes that remain after this many rounds have failed.
+const ROUNDS_MAX: usize = 30;
+
+/// For each object that this run has written: the reported action, and the number of writes.
+type Reported = HashMap<Bytes, (Action, u32)>;
+
+impl ObjectPlan {
+    /// Writes until the objects have stayed for `settle`, and reports each of them.
+    pub async fn apply(
+        &mut self,
+        cluster: &Cluster,
+        settle: Option<Duration>,
+        reporter: &mut Reporter,
+    ) -> Result<(), CommandError> {
+        let (mut reported, mut quiet) = (Reported::new(), QUIET);
+        // An interrupted run may have written everything, but not have watched it.
+        let mut is_settled = !self.round.has_writes
+            && self
+                .planner
+                .selected
+                .iter()
+                .all(|key| self.planner.planned.is_intact(key) == self.planner.current.is_intact(key));
+        for _ in 0..ROUNDS_MAX {
+            if is_settled && !self.round.has_writes {
+                break;
+            }
+            if self.round.is_exposed {
+                quiet = EXPOSED_QUIET;
+            }
+            let is_complete = self.write(cluster, &mut reported, reporter).await?;
+            is_settled = is_complete && self.watch(cluster, settle.unwrap_or(quiet)).await?;
+            self.replan(cluster).await?;
+        }
+        self.round.steps.seek(0)?;
+        while let Some(mut step) = self.round.steps.read()? {
+            if step.is_write() {
+                step = step.instead(Action::Fail, "other clients keep changing it");
+            }
+            match reported.get(&step.key) {
+                Some(_) if step.action() == Action::Keep && step.advice.is_empty() => continue,
+                Some((action, _)) => reporter.retract(*action),
+                None => {}
+            }
+            reporter.step(&step, None)?;
+        }
+        reporter.verified_revision = Some(self.revision);
+        Ok(())
+    }
+
+    /// Applies the round and reports its writes. Returns whether all guards held.
+    async fn write(
+        &mut self,
+        cluster: &Cluster,
+        reported: &mut Reported,
+        reporter: &mut Reporter,
+    ) -> Result<bool, CommandError> {
+        let (planner, purposes, mut is_complete) = (&mut self.planner, &self.round.purposes, true);
+        let expired_leases = planner.rules.expired_leases;
+        let mut report = |step: &Step, revision: Option<i64>| {
+            let (mut step, purpose) = (step.clone(), purposes.get(&step.key).copied());
+            let key = Bytes::copy_from_slice(&step.key);
+            if !step.is_write() && step.action() != Action::Done {
+                is_complete &= purpose.is_none();
+                if step.action() == Action::Fail && purpose.is_some() {
+                    planner.barred.insert(key, step);
+                }
+                return Ok(());
+            }
+            let previous = reported.get(&key).copied();
+            if let Some((action, _)) = previous {
+                reporter.retract(action);
+                match step.action() {
+                    Action::Restore => "it was deleted again".clone_into(&mut step.reason),
+                    _ => step.set_action(action),
+                }
+            }
+            let count = previous.map_or(0, |(_, count)| count) + u32::from(purpose != Some(Purpose::Relink));
+            if count == OBJECT_WRITES_MAX {
+                let reason = format!("it was deleted again after each of {count} writes");
+                planner
+                    .barred
+                    .insert(key.clone(), Step::new(&key, Action::Fail, &reason));
+            }
+            if let Some(purpose) = purpose.filter(|purpose| *purpose != Purpose::Relink) {
+                planner
+                    .written
+                    .insert(key.clone(), (purpose, revision.unwrap_or(i64::MAX)));
+            }
+            reported.insert(key, (step.action(), count));
+            reporter.step(&step, revision)
+        };
+        apply::apply(cluster, &mut self.round.steps, expired_leases, &mut report).await?;
+        Ok(is_complete)
+    }
+
+    /// Returns true after `quiet` without a loss. After a loss, returns false as soon as the removals pause, because
+    /// an immediate write would be removed too.
+    async fn watch(&mut self, cluster: &Cluster, quiet: Duration) -> Result<bool, CommandError> {
+        if !quiet.is_zero() {
+            tell_line(&format!("almadia: watching for {quiet:?} that the objects stay"));
+        }
+        let (started, mut last_loss) = (Instant::now(), None);
+        loop {
+            if self.refresh(cluster).await? {
+                last_loss = Some(Instant::now());
+            }
+            match last_loss {
+                None if started.elapsed() >= quiet => return Ok(true),
+                Some(at)
+                    if at.elapsed() >= quiet.min(EXPOSED_QUIET) / 4
+                        || started.elapsed() >= REMOVALS_WAIT_MAX =>
+                {
+                    return Ok(false);
+                }
+                _ => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}

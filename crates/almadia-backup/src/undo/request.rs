@@ -1,0 +1,218 @@
+//! Describes what an undo was asked to do, and writes the commands that it suggests.
+
+use std::os::unix::ffi::OsStrExt;
+
+use almadia_client::key_range::{KeyRange, prefix_end};
+use almadia_kube::{Layout, NAMESPACES, ObjectKey};
+
+use super::arguments::{CommonArguments, KUBERNETES_PREFIX, KeyOptions};
+use super::kubernetes::{NamedObject, registry};
+use super::report::{Reporter, shell_word};
+use super::revisions;
+use super::saved::SavedPlan;
+use super::step::{ExpiredLeases, LiveLeases};
+use crate::history::diff::printable;
+
+const OVERWRITE_LEASES: &str = "--live-leases overwrite";
+
+/// The checked arguments of `almadia undo` or `almadia kube undo`.
+pub(super) struct Request<'a> {
+    pub subject: Subject,
+    /// `--kubernetes-prefix` as it was given, and its meaning.
+    pub prefix: String,
+    pub layout: Layout,
+    pub keys: KeyOptions,
+    pub common: &'a CommonArguments,
+}
+
+/// The keys that an undo is about.
+pub(super) enum Subject {
+    Keys(KeyRange),
+    Object(NamedObject),
+}
+
+/// Names the object at a key for people.
+pub(super) fn describe(layout: &Layout, key: &[u8]) -> String {
+    let name = layout.parse(key).map(|object| match object.namespace {
+        Some(namespace) => format!("{object} in namespace {namespace}"),
+        None => object.to_string(),
+    });
+    printable(name.as_ref().map_or(key, String::as_bytes))
+}
+
+impl Request<'_> {
+    /// A range that includes all keys of the subject.
+    pub fn range(&self) -> KeyRange {
+        match &self.subject {
+            Subject::Keys(range) => range.clone(),
+            Subject::Object(_) => registry(&self.layout),
+        }
+    }
+
+    /// Names the subject for people.
+    pub fn describe(&self) -> String {
+        match &self.subject {
+            Subject::Keys(range) => printable(&range.key),
+            Subject::Object(named) => describe(&self.layout, &named.key),
+        }
+    }
+
+    /// Whether the subject is a namespace.
+    pub fn is_namespace(&self) -> bool {
+        self.object().is_some_and(|object| object.resource == NAMESPACES)
+    }
+
+    /// Identifies the runs that share a plan: those with the same cluster, keys, source and point.
+    pub fn identity(&self, cluster_id: u64) -> String {
+        let point = &self.common.point;
+        let mut flags = self.source_flags(point.timeline);
+        flags.extend(
+            point
+                .to_time
+                .iter()
+                .map(|time| format!("--to-time {}", shell_word(time.as_bytes()))),
+        );
+        flags.extend(
+            point
+                .to_revision
+                .map(|revision| format!("--to-revision {revision}")),
+        );
+        flags.extend(revisions::flags(&self.keys.written_in));
+        format!("{cluster_id:x}: {}", self.command(&flags))
+    }
+
+    /// The command that applies exactly this plan, on any machine and at any time.
+    pub fn apply_command(&self, plan: &SavedPlan) -> String {
+        let mut flags = self.plan_flags(plan);
+        flags.insert(1, format!("--plan-revision {}", plan.plan_revision));
+        flags.extend(revisions::flags(&self.keys.written_in));
+        flags.extend(
+            self.common
+                .settle
+                .map(|settle| format!("--settle {}ms", settle.as_millis())),
+        );
+        flags.push("--yes".to_owned());
+        self.command(&flags)
+    }
+
+    /// The command that shows a new plan for the same point.
+    pub fn replan_command(&self, plan: &SavedPlan) -> String {
+        self.command(&self.plan_flags(plan))
+    }
+
+    /// The command that takes back the reported writes, if there are any.
+    pub fn reverse_command(&self, reporter: &Reporter) -> Option<String> {
+        let mut flags = vec![format!("--to-revision {}", reporter.revisions.first()? - 1)];
+        flags.extend(revisions::flags(&revisions::intervals(&reporter.revisions)));
+        flags.push("--delete-created".to_owned());
+        let has_leases = reporter.has_leases || self.common.live_leases == LiveLeases::Overwrite;
+        flags.extend(has_leases.then(|| OVERWRITE_LEASES.to_owned()));
+        flags.extend(self.common.overwrite.then(|| "--overwrite".to_owned()));
+        Some(self.range_command(&flags))
+    }
+
+    /// The command that deletes the named object again.
+    pub fn delete_command(&self) -> Option<String> {
+        self.object().map(|object| match self.is_namespace() {
+            true => format!("kubectl delete namespace {}", shell_word(object.name.as_bytes())),
+            false => format!("kubectl delete {}", operands(object)),
+        })
+    }
+
+    fn object(&self) -> Option<ObjectKey<'_>> {
+        match &self.subject {
+            Subject::Keys(_) => None,
+            Subject::Object(named) => self.layout.parse(&named.key),
+        }
+    }
+
+    fn plan_flags(&self, plan: &SavedPlan) -> Vec<String> {
+        let (common, mut flags) = (self.common, vec![format!("--to-revision {}", plan.to_revision)]);
+        flags.extend(self.source_flags(plan.timeline));
+        let identities = common.source.identity.files().iter();
+        flags
+            .extend(identities.map(|path| format!("--identity {}", shell_word(path.as_os_str().as_bytes()))));
+        let formats = common.assume_readable.iter();
+        flags.extend(formats.map(|format| format!("--assume-readable {}", shell_word(format.as_bytes()))));
+        let switches = [
+            (self.keys.delete_created, "--delete-created"),
+            (
+                self.keys.expired_leases == ExpiredLeases::Detach,
+                "--expired-leases detach",
+            ),
+            (common.live_leases == LiveLeases::Overwrite, OVERWRITE_LEASES),
+            (common.overwrite, "--overwrite"),
+            (
+                matches!(&self.subject, Subject::Object(named) if !named.has_dependents),
+                "--no-dependents",
+            ),
+        ];
+        flags.extend(
+            switches
+                .into_iter()
+                .filter(|(is_set, _)| *is_set)
+                .map(|(_, flag)| flag.to_owned()),
+        );
+        flags
+    }
+
+    fn source_flags(&self, timeline: Option<u32>) -> Vec<String> {
+        let from = self
+            .common
+            .source
+            .from
+            .iter()
+            .map(|from| format!("--from {}", shell_word(from.as_os_str().as_bytes())));
+        from.chain(timeline.map(|number| format!("--timeline {number}")))
+            .collect()
+    }
+
+    fn join(&self, flags: &[String]) -> String {
+        match self.prefix == KUBERNETES_PREFIX {
+            true => flags.join(" "),
+            false => format!(
+                "--kubernetes-prefix {} {}",
+                shell_word(self.prefix.as_bytes()),
+                flags.join(" ")
+            ),
+        }
+    }
+
+    fn command(&self, flags: &[String]) -> String {
+        match (&self.subject, self.object()) {
+            (Subject::Object(named), Some(object)) if named.is_deletion_only => {
+                format!(
+                    "almadia undo --kubernetes-namespace {} {}",
+                    object.name,
+                    self.join(flags)
+                )
+            }
+            (_, Some(object)) => format!("almadia kube undo {} {}", operands(object), self.join(flags)),
+            (_, None) => self.range_command(flags),
+        }
+    }
+
+    fn range_command(&self, flags: &[String]) -> String {
+        let (range, flags) = (self.range(), self.join(flags));
+        let key = shell_word(&range.key);
+        let (flag, operands) = match &range.end[..] {
+            _ if range.is_everything() => ("--prefix ", "''".to_owned()),
+            [] => ("", key),
+            [0] => ("--from-key ", key),
+            end if end == prefix_end(&range.key) => ("--prefix ", key),
+            end => ("", format!("{key} {}", shell_word(end))),
+        };
+        match range.key.starts_with(b"-") || flag.is_empty() && range.end.starts_with(b"-") {
+            true => format!("almadia undo {flags} {flag}-- {operands}"),
+            false => format!("almadia undo {flag}{operands} {flags}"),
+        }
+    }
+}
+
+/// The words that name an object, for kubectl and for `almadia kube`.
+fn operands(object: ObjectKey<'_>) -> String {
+    let namespace = object
+        .namespace
+        .map(|name| format!(" -n {}", shell_word(name.as_bytes())));
+    shell_word(object.to_string().as_bytes()) + &namespace.unwrap_or_default()
+}

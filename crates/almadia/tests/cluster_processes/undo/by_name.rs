@@ -1,0 +1,101 @@
+//! Runs `almadia kube undo` on objects that are written without an API server.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use super::{Site, summary};
+use serde_json::{Value, json};
+
+const DEPLOYMENT: &str = "/registry/deployments/shop/web";
+const SECRET: &str = "/registry/secrets/shop/password";
+const OWNED: &str = r#"{"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","kind":"Deployment","name":"web","uid":"d"}]}}"#;
+
+fn deployment(spec: u32, status: u32) -> String {
+    json!({"metadata": {"uid": "d"}, "spec": spec, "status": status}).to_string()
+}
+
+async fn read(site: &Site, key: &str) -> Value {
+    serde_json::from_slice(&site.0.client(0).await.get(key).await.unwrap().unwrap().value).unwrap()
+}
+
+fn run_suggested(site: &Site, lines: &[Value], field: &str, flags: &str) -> Vec<Value> {
+    let command = lines.last().unwrap()[field].as_str().unwrap();
+    site.json(
+        &format!("{} --settle 1ms {flags}", &command["almadia ".len()..]),
+        0,
+    )
+}
+
+/// Promise: the last change and the deletion are found without a revision, also beyond the end of the archive.
+#[tokio::test]
+async fn the_moment_is_found_by_name() {
+    let site = Site::start(&[]).await;
+    site.put(SECRET, OWNED).await;
+    site.put(DEPLOYMENT, &deployment(1, 1)).await;
+    drop(site.follow("/registry/events/").await);
+    site.put(DEPLOYMENT, &deployment(2, 1)).await;
+    site.put(DEPLOYMENT, &deployment(2, 2)).await;
+    let plan = site.json("kube undo deploy/web -n shop --from archive", 0);
+    site.put(DEPLOYMENT, &deployment(2, 3)).await;
+    let applied = run_suggested(&site, &plan, "apply_command", "");
+    assert_eq!(read(&site, DEPLOYMENT).await["spec"], 1);
+    run_suggested(&site, &applied, "undo_command", "--yes");
+    assert_eq!(read(&site, DEPLOYMENT).await["spec"], 2);
+
+    site.run_all(&[&format!("del {DEPLOYMENT}"), &format!("del {SECRET}")]);
+    site.json(
+        "kube undo secret/password -n shop --from archive --settle 1ms --yes",
+        0,
+    );
+    let uid = &read(&site, DEPLOYMENT).await["metadata"]["uid"];
+    assert_ne!(uid, "d");
+    assert_eq!(
+        read(&site, SECRET).await["metadata"]["ownerReferences"][0]["uid"],
+        *uid
+    );
+    assert!(site.json("kube undo secret/password --yes", 1).is_empty());
+}
+
+/// Promise: an object that is deleted again while the command watches is restored again, and reported.
+#[tokio::test]
+async fn a_removed_object_is_restored_again() {
+    let site = Site::start(&[]).await;
+    site.put(SECRET, OWNED).await;
+    let delete = || site.run_all(&[&format!("del {SECRET}")]);
+    delete();
+    let mut command = site.command("kube undo secret/password -n shop --settle 2m --yes");
+    let mut undo = super::Follower(
+        command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    let mut lines = BufReader::new(undo.0.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    assert!(lines.next().unwrap().starts_with("restore"));
+    delete();
+    assert_eq!(
+        lines.next().unwrap(),
+        format!("restore  {SECRET} (it was deleted again)")
+    );
+}
+
+/// Promise: an object whose encryption key no stored object uses is written only on request.
+#[tokio::test]
+async fn a_retired_encryption_key_is_not_written() {
+    let site = Site::start(&[]).await;
+    site.put(SECRET, "k8s:enc:aesgcm:v1:old:data").await;
+    site.run_all(&[
+        &format!("del {SECRET}"),
+        "put /registry/secrets/other/a k8s:enc:aesgcm:v1:new:data",
+    ]);
+    let undo = "kube undo secret/password -n shop --settle 1ms --yes";
+    assert_eq!(
+        site.json(undo, 1)[0]["reason"],
+        "its encryption key aesgcm:v1:old is no longer in use"
+    );
+    let lines = site.json(&format!("{undo} --assume-readable aesgcm:v1:old"), 0);
+    assert_eq!(summary(&lines, &["restored"]), json!([1]));
+}
