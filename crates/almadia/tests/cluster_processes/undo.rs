@@ -3,6 +3,7 @@
 mod by_name;
 mod model;
 mod namespace;
+mod reading;
 
 use crate::deployment::{Deployment, PROGRAM, STABLE_LEADER, failed, succeeded};
 use serde_json::{Value, json};
