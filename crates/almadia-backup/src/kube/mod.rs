@@ -1,4 +1,4 @@
-//! Shows Kubernetes objects by kind and name: `almadia kube`.
+//! Shows and restores Kubernetes objects by kind and name: `almadia kube`.
 
 mod cascade;
 mod deleted;
@@ -34,6 +34,8 @@ enum Command {
     History(history::Arguments),
     /// Print a current or earlier version of an object as a manifest for `kubectl apply`, including a Secret's values.
     Get(get::Arguments),
+    /// Undo the deletion or the last change of an object, with the dependents and owners that went with it.
+    Undo(Box<crate::undo::KubeUndoArguments>),
 }
 
 /// Runs the command and returns its exit code.
@@ -45,6 +47,7 @@ pub(crate) async fn run(
     match &arguments.command {
         Command::Deleted(arguments) => deleted::run(arguments, cluster, output).await,
         Command::History(arguments) => history::run(arguments, cluster, output).await,
+        Command::Undo(arguments) => crate::undo::run_kube(arguments, cluster, output).await,
         Command::Get(arguments) => get::run(arguments, cluster, output).await,
     }
 }

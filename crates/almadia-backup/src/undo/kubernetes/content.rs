@@ -15,8 +15,7 @@ const DELETION_FINALIZERS: [&str; 3] = [
     "customresourcecleanup.apiextensions.k8s.io",
 ];
 /// The fields that controllers change without a user's request, besides status and bookkeeping.
-const CONTROLLER_FIELDS: [(&str, &str); 4] = [
-    ("/metadata/annotations", "deployment.kubernetes.io/revision"),
+const CONTROLLER_FIELDS: [(&str, &str); 3] = [
     ("/metadata", "ownerReferences"),
     ("/metadata", "finalizers"),
     ("/spec", "finalizers"),
@@ -44,9 +43,6 @@ fn content(value: &[u8]) -> Option<Value> {
         }
     }
     hide_bookkeeping(&mut object);
-    if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
-        metadata.retain(|_, field| *field != json!({}));
-    }
     Some(object)
 }
 

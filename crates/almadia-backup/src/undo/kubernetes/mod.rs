@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_range};
-use almadia_kube::{DecodeError, Layout, Metadata};
+use almadia_kube::{Layout, Metadata};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
@@ -79,7 +79,8 @@ pub(super) fn is_object(layout: &Layout, pair: &KeyValue) -> bool {
         && layout
             .parse(&pair.key)
             .is_some_and(|object| object.resource != "events")
-        && !matches!(Metadata::parse(&pair.value), Err(DecodeError::NotAnObject))
+        && (almadia_kube::is_object(&pair.value)
+            || Metadata::parse(&pair.value).is_ok_and(|metadata| !metadata.uid.is_empty()))
 }
 
 impl Goal {

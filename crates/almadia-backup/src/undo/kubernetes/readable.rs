@@ -33,7 +33,7 @@ pub(super) async fn retired(
     let has_restarted = has_restarted(planner)?;
     for entry in planner.selected.iter().filter_map(|key| planner.earlier.get(key)) {
         let format = format_of(&entry.resource, &entry.metadata);
-        let Some(format) = format.filter(|format| !assumed.iter().any(|name| name.trim() == format)) else {
+        let Some(format) = format.filter(|format| !assumed.iter().any(|name| name.trim() == *format)) else {
             continue;
         };
         let case = (&entry.resource, format);
