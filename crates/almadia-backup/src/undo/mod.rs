@@ -354,7 +354,7 @@ impl Undo<'_> {
         match (&self.request.subject, &work.objects) {
             // Only Kubernetes can remove the objects together with what its controllers have made for them.
             (Subject::Object(named), Some(objects)) if objects.has_restored(&named.key) => {
-                let note = "The command below also deletes the dependents that are created from now on.";
+                let note = "Deleting the object again also deletes dependents that are created later.";
                 self.reporter.notes.push(note.to_owned());
                 self.request.delete_command()
             }
