@@ -67,7 +67,8 @@ class Drill:
             time.sleep(0.25)
             return bool(holds(self.kubernetes.get(path)))
 
-        self.kubernetes.wait_for(path, probe, 600)
+        with self.kubernetes.one_connection():
+            self.kubernetes.wait_for(path, probe, 600)
 
     def undo(self, *words: str) -> str:
         return almadia(self.kubernetes.cluster, "kube", "undo", *words, "--yes").stdout
@@ -81,13 +82,14 @@ class Drill:
     def large_namespace(self, number: int, delay: float, count: int) -> None:
         """The delay counts from the end of the deletion in even rounds, and from the request in odd ones."""
         kubernetes, name = self.kubernetes, f"round-{number}"
-        populate(kubernetes, name)
-        for chain in range(count // 4):
-            top = create(kubernetes, name, "Widget", f"top-{chain}", spec={"size": chain})
-            middle = create(kubernetes, name, "Widget", f"middle-{chain}", top)
-            settings = create(kubernetes, name, "ConfigMap", f"settings-{chain}", middle, data={"a": str(chain)})
-            create(kubernetes, name, "Secret", f"shared-{chain}", settings, top, stringData={"a": str(chain)})
-        self.remember(name)
+        with kubernetes.one_connection():
+            populate(kubernetes, name)
+            for chain in range(count // 4):
+                top = create(kubernetes, name, "Widget", f"top-{chain}", spec={"size": chain})
+                middle = create(kubernetes, name, "Widget", f"middle-{chain}", top)
+                settings = create(kubernetes, name, "ConfigMap", f"settings-{chain}", middle, data={"a": str(chain)})
+                create(kubernetes, name, "Secret", f"shared-{chain}", settings, top, stringData={"a": str(chain)})
+            self.remember(name)
         kubernetes.request("DELETE", NAMESPACE.format(name))
         if number % 2 == 0:
             self.until_gone(NAMESPACE.format(name))

@@ -11,9 +11,10 @@ import re
 import secrets
 import ssl
 import subprocess
+import threading
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -51,6 +52,7 @@ class ControlPlane:
         self.url = f"https://{LOOPBACK}:{self.port}"
         self._controllers, self._flags, self._endpoints = controllers, flags, endpoints
         self._stack = contextlib.ExitStack()
+        self._thread = threading.local()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._certificate, self._kubeconfig = self.directory / "certs/apiserver.crt", self.directory / "kubeconfig"
         # The programs inherit no credentials, proxies or settings.
@@ -142,13 +144,30 @@ class ControlPlane:
 
         return wait_for(what, checked_probe, timeout)
 
+    @contextlib.contextmanager
+    def one_connection(self) -> Iterator[None]:
+        """Lets this thread's requests share a connection, because a TLS handshake costs more than a small request."""
+        self._thread.connection = http.client.HTTPSConnection(LOOPBACK, self.port, context=self.tls, timeout=60)
+        try:
+            yield
+        finally:
+            self._thread.connection.close()
+            del self._thread.connection
+
     def open(self, method: str, path: str, body: object = None, timeout: float = 60) -> http.client.HTTPResponse:
         """Sends a request as an administrator. Raises HTTPError unless it succeeds."""
         handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         data = None if body is None else json.dumps(body).encode()
+        response: http.client.HTTPResponse
+        if connection := getattr(self._thread, "connection", None):
+            connection.request(method, path, data, headers)
+            response = connection.getresponse()
+            if response.status >= 400:
+                raise urllib.error.HTTPError(path, response.status, response.read().decode(), response.headers, None)
+            return response
         request = urllib.request.Request(self.url + path, data, headers, method=method)
-        response: http.client.HTTPResponse = urllib.request.build_opener(*handlers).open(request, timeout=timeout)
+        response = urllib.request.build_opener(*handlers).open(request, timeout=timeout)
         return response
 
     def request(self, method: str, path: str, body: object = None, timeout: float = 60) -> Any:
