@@ -1,5 +1,6 @@
 # The row that undoes the deletion of a namespace on a cluster with kubelets. Sourced by run.sh, never run.
-# shellcheck shell=bash
+# lib.sh sets the variables, and wait_for calls the probe.
+# shellcheck shell=bash disable=SC2154,SC2329
 
 # A namespace with a StatefulSet and a retained volume is deleted. After the undo, its pod runs again and reads its file.
 row_undo() {
