@@ -178,6 +178,7 @@ class Drill:
         # Stands for the migration of all other Secrets to the new key.
         almadia(kubernetes.cluster, "del", "--prefix", "/registry/secrets/")
         kubernetes.restart_api_server(encryption_flags(root, "second", "secrets"))
+        create(kubernetes, "default", "Secret", "migrated")
         output = self.undo("namespace/old")
         print(output)
         skipped = [line for line in output.splitlines() if line.startswith("skip")]
@@ -185,7 +186,8 @@ class Drill:
             if not any(key in line and cause in line for line in skipped):
                 fail(f"{key} is not skipped because of {cause}")
         kubernetes.restart_api_server()
-        if kubernetes.get("/api/v1/secrets")["items"] or kubernetes.get("/apis/example.com/v2/relics")["items"]:
+        secrets = kubernetes.get("/api/v1/secrets")["items"]
+        if len(secrets) != 1 or kubernetes.get("/apis/example.com/v2/relics")["items"]:
             fail("an object in a retired format was written")
         readable = {name: item for name, item in self.expected["old"].items() if not name.startswith("Secret/")}
         check_objects(kubernetes, "old", readable, "after a restart of the API server")
@@ -235,6 +237,8 @@ def main() -> None:
             for kind in ("Widget", "Gadget", "Relic"):
                 define(kubernetes, kind, "Namespaced")
             define(kubernetes, "Tenant", "Cluster")
+            # Shows that the encryption key is in use while all other Secrets are deleted.
+            create(kubernetes, "default", "Secret", "bystander")
             # Only now, because the garbage collector would take 30 s to notice new resources.
             kubernetes.start_controllers()
             run(Drill(kubernetes), arguments)

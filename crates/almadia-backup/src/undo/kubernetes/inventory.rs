@@ -65,8 +65,6 @@ impl Scope {
             |object| match (object.resource, object.namespace, &self.namespaces) {
                 // Events describe what happened to objects that no longer run, and expire within an hour.
                 ("events", ..) => false,
-                // These tell whether an API server has restarted.
-                ("leases", Some("kube-system"), _) => true,
                 (_, Some(namespace), Some(namespaces)) => namespaces.contains(namespace),
                 _ => true,
             },

@@ -55,7 +55,16 @@ impl<'a> Links<'a> {
             .earlier
             .iter()
             .filter(|entry| entry.is_encrypted() && entry.resource != NAMESPACES);
-        let opaque: HashSet<_> = encrypted.map(|entry| &entry.namespace).collect();
+        let is_retired = |entry: &Entry| {
+            planner
+                .barred
+                .get(&entry.key)
+                .is_some_and(|step| step.action() == Action::Skip)
+        };
+        let opaque: HashSet<_> = encrypted
+            .filter(|entry| !is_retired(entry))
+            .map(|entry| &entry.namespace)
+            .collect();
         for (key, verdict) in &links.verdicts {
             let Verdict::Write(Purpose::Restore, entry) = verdict else {
                 continue;

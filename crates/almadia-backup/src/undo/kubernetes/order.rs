@@ -72,7 +72,10 @@ pub(super) fn place(objects: &[&Entry], keys_by_uid: &HashMap<String, Bytes>) ->
     for (at, head) in (0..objects.len()).filter_map(|at| Some((at, head(at)?))) {
         stages[head] = stages[head].max(stages[at]);
     }
-    let has_hidden_owners = objects.iter().copied().any(has_hidden_owner);
+    // An encrypted object shares the transaction of its possible owners, unless one of them has an owner itself: the
+    // garbage collector checks an owner that it sees after its dependent, and would find the remembered UID.
+    let is_owned_custom = |entry: &&Entry| entry.resource.contains('.') && !entry.owners().is_empty();
+    let is_joined = objects.iter().copied().any(has_hidden_owner) && !objects.iter().any(is_owned_custom);
     let placement = |at: usize| {
         let (stage, group) = match head(at) {
             _ if stages[at] == CONTAINER_STAGE => (CONTAINER_STAGE, 0),
@@ -83,8 +86,7 @@ pub(super) fn place(objects: &[&Entry], keys_by_uid: &HashMap<String, Bytes>) ->
             ),
         };
         let rank = (stage + u32::from(objects[at].is_automatic()), depths[at]);
-        match has_hidden_owners && stage >= CUSTOM_STAGE {
-            // An encrypted object shares the transaction of every object that could be its owner.
+        match is_joined && stage >= CUSTOM_STAGE && head(at).is_some() {
             true => Placement {
                 stage: CUSTOM_STAGE,
                 group: 0,

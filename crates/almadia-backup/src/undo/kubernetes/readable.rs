@@ -23,44 +23,42 @@ use crate::undo::step::{Action, Step};
 /// The format of an object that is not encrypted, as an EncryptionConfiguration names it.
 const PLAIN: &str = "identity";
 
-/// The skipping steps for the selected objects whose format may be retired, unless it is among `assumed`.
+/// The steps for the selected objects whose format may be retired, unless it is among `assumed`.
 pub(super) async fn retired(
     cluster: &Cluster,
     planner: &Planner,
     assumed: &[String],
 ) -> Result<HashMap<Bytes, Step>, CommandError> {
     let (mut verdicts, mut skipped) = (HashMap::new(), HashMap::new());
-    let has_restarted = has_restarted(planner)?;
     for entry in planner.selected.iter().filter_map(|key| planner.earlier.get(key)) {
         let format = format_of(&entry.resource, &entry.metadata);
         let Some(format) = format.filter(|format| !assumed.iter().any(|name| name.trim() == *format)) else {
             continue;
         };
         let case = (&entry.resource, format);
-        let is_supported = match verdicts.get(&case) {
-            Some(is_supported) => *is_supported,
-            None => {
-                let directory = planner.earlier.scope.layout.directory(&entry.resource);
-                let is_used = is_used(cluster, &directory, &entry.resource, format).await?;
-                *verdicts
-                    .entry(case)
-                    .or_insert(is_used.unwrap_or(format == PLAIN || !has_restarted))
-            }
-        };
-        if !is_supported {
-            let what = if entry.is_encrypted() {
-                "encryption key"
-            } else {
-                "storage format"
-            };
-            let reason = format!("its {what} {format} is no longer in use");
-            let word = shell_word(format.as_bytes());
-            let advice = format!("If the API server can still read {word}, add --assume-readable {word}.");
-            skipped.insert(
-                entry.key.clone(),
-                Step::new(&entry.key, Action::Skip, &reason).advising(&advice),
-            );
+        if !verdicts.contains_key(&case) {
+            let directory = planner.earlier.scope.layout.directory(&entry.resource);
+            verdicts.extend([(case, is_used(cluster, &directory, &entry.resource, format).await?)]);
         }
+        let what = if entry.is_encrypted() {
+            "encryption key"
+        } else {
+            "storage format"
+        };
+        let (action, reason) = match verdicts[&case] {
+            Some(false) => (Action::Skip, format!("its {what} {format} is no longer in use")),
+            None if format != PLAIN => (
+                Action::Fail,
+                format!("no stored object shows that its {what} {format} is still in use"),
+            ),
+            _ => continue,
+        };
+        let word = shell_word(format.as_bytes());
+        let advice = format!("If the API server can still read {word}, add --assume-readable {word}.");
+        skipped.insert(
+            entry.key.clone(),
+            Step::new(&entry.key, action, &reason).advising(&advice),
+        );
     }
     Ok(skipped)
 }
@@ -102,20 +100,6 @@ async fn is_used(
         }
     }
     Ok(is_used)
-}
-
-/// Whether an API server has started since the point. Each start puts a new holder into the server's Lease.
-fn has_restarted(planner: &Planner) -> Result<bool, CommandError> {
-    let holder = |lease: &Entry| Ok::<_, CommandError>(field(&lease.value()?, "/spec/holderIdentity"));
-    let is_identity = |entry: &&Entry| entry.resource == "leases" && entry.name.starts_with("apiserver-");
-    for lease in planner.current.iter().filter(is_identity) {
-        if lease.is_encrypted()
-            || planner.earlier.get(&lease.key).map(holder).transpose()? != Some(holder(lease)?)
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// What a CustomResourceDefinition can read, compared with what another version of it has stored.

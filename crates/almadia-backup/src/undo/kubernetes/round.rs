@@ -15,6 +15,8 @@ use crate::undo::step::{Action, Step};
 
 /// Lets the API servers serve a restored definition. Until then, the garbage collector takes its objects for deleted.
 const DEFINITION_PAUSE_MS: u64 = 2000;
+/// Lets the garbage collector see an owner with an old UID before its dependents, so that it does not check the owner.
+const RETAINED_PAUSE_MS: u64 = 1000;
 
 /// One attempt to reach the earlier state.
 pub(super) struct Round {
@@ -73,6 +75,8 @@ impl Round {
                 group: placement.group,
                 pause_ms: if entry.resource == DEFINITIONS {
                     DEFINITION_PAUSE_MS
+                } else if links.retained.contains(&entry.key) && !entry.owners().is_empty() {
+                    RETAINED_PAUSE_MS
                 } else {
                     0
                 },

@@ -189,7 +189,11 @@ fn possible_owners_of_encrypted_objects_share_their_transaction_and_keep_their_u
         "replicasets/shop/replicas web",
         "secrets/shop/password ?",
     ];
-    assert_eq!(order(&lines), "shop | config | db+web+replicas+password");
+    assert_eq!(order(&lines), "shop | config | db+web+password | replicas");
+    assert_eq!(
+        order(&["a.io/widgets/n/a", "a.io/widgets/n/b a", "secrets/n/c ?"]),
+        "a+b | c"
+    );
     let mut planner = undo(
         "deployments/shop/web",
         &lines,

@@ -87,11 +87,11 @@ async fn a_removed_object_is_restored_again() {
 async fn a_retired_encryption_key_is_not_written() {
     let site = Site::start(&[]).await;
     site.put(SECRET, "k8s:enc:aesgcm:v1:old:data").await;
-    site.run_all(&[
-        &format!("del {SECRET}"),
-        "put /registry/secrets/other/a k8s:enc:aesgcm:v1:new:data",
-    ]);
+    site.run_all(&[&format!("del {SECRET}")]);
     let undo = "kube undo secret/password -n shop --settle 1ms --yes";
+    assert_eq!(site.json(undo, 1)[0]["action"], "fail");
+    site.put("/registry/secrets/other/a", "k8s:enc:aesgcm:v1:new:data")
+        .await;
     assert_eq!(
         site.json(undo, 1)[0]["reason"],
         "its encryption key aesgcm:v1:old is no longer in use"
