@@ -11,9 +11,10 @@ import re
 import secrets
 import ssl
 import subprocess
+import threading
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -51,6 +52,7 @@ class ControlPlane:
         self.url = f"https://{LOOPBACK}:{self.port}"
         self._controllers, self._flags, self._endpoints = controllers, flags, endpoints
         self._stack = contextlib.ExitStack()
+        self._thread = threading.local()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._certificate, self._kubeconfig = self.directory / "certs/apiserver.crt", self.directory / "kubeconfig"
         # The programs inherit no credentials, proxies or settings.
@@ -65,6 +67,18 @@ class ControlPlane:
     def start(self) -> None:
         """Returns when the API server is ready and the controllers have acted."""
         self._write_settings()
+        self._start_api_server()
+        if self._controllers:
+            self.start_controllers()
+
+    def restart_api_server(self, flags: Sequence[str] = ()) -> None:
+        """Kills the API server, adds these flags, and returns when it is ready again."""
+        self._processes["kube-apiserver"].kill()
+        self._processes["kube-apiserver"].wait()
+        self._flags = [*self._flags, *flags]
+        self._start_api_server()
+
+    def _start_api_server(self) -> None:
         flags = [f"--etcd-servers={self._endpoints or self.cluster.endpoints}"]
         flags += ["--cert-dir=certs", "--token-auth-file=tokens.csv"]
         flags += [f"--secure-port={self.port}", f"--bind-address={LOOPBACK}", f"--advertise-address={LOOPBACK}"]
@@ -73,8 +87,6 @@ class ControlPlane:
         # The reconciler rejects a loopback address.
         self._spawn("kube-apiserver", [*flags, "--endpoint-reconciler-type=none", *self._flags])
         self.wait_for("kube-apiserver", self._is_ready)
-        if self._controllers:
-            self.start_controllers()
 
     def start_controllers(self) -> None:
         """Starts the controller manager, also on a control plane that was started without it."""
@@ -132,13 +144,30 @@ class ControlPlane:
 
         return wait_for(what, checked_probe, timeout)
 
+    @contextlib.contextmanager
+    def one_connection(self) -> Iterator[None]:
+        """Lets this thread's requests share a connection, because a TLS handshake costs more than a small request."""
+        self._thread.connection = http.client.HTTPSConnection(LOOPBACK, self.port, context=self.tls, timeout=60)
+        try:
+            yield
+        finally:
+            self._thread.connection.close()
+            del self._thread.connection
+
     def open(self, method: str, path: str, body: object = None, timeout: float = 60) -> http.client.HTTPResponse:
         """Sends a request as an administrator. Raises HTTPError unless it succeeds."""
         handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         data = None if body is None else json.dumps(body).encode()
+        response: http.client.HTTPResponse
+        if connection := getattr(self._thread, "connection", None):
+            connection.request(method, path, data, headers)
+            response = connection.getresponse()
+            if response.status >= 400:
+                raise urllib.error.HTTPError(path, response.status, response.read().decode(), response.headers, None)
+            return response
         request = urllib.request.Request(self.url + path, data, headers, method=method)
-        response: http.client.HTTPResponse = urllib.request.build_opener(*handlers).open(request, timeout=timeout)
+        response = urllib.request.build_opener(*handlers).open(request, timeout=timeout)
         return response
 
     def request(self, method: str, path: str, body: object = None, timeout: float = 60) -> Any:
