@@ -25,8 +25,13 @@ use crate::source::{Item, Query, Source};
 const DELETIONS_MAX: usize = 500_000;
 /// Further dependents of one deletion are counted by kind.
 const DEPENDENTS_SHOWN_MAX: usize = 20;
-/// The directories whose keys expire by themselves.
-const EXPIRING: [&str; 3] = ["events", "masterleases", "peerserverleases"];
+/// The directories of Events and heartbeats, in the order of keys.
+const SKIPPED: [&str; 4] = [
+    "events",
+    "leases/kube-node-lease",
+    "masterleases",
+    "peerserverleases",
+];
 /// The output is written in pieces of about this size.
 const OUTPUT_BYTES: usize = 64 << 10;
 
@@ -55,6 +60,7 @@ struct Segment {
 struct Listing<'a> {
     arguments: &'a Arguments,
     layout: Layout,
+    skipped: [String; SKIPPED.len()],
     output: Output,
 }
 
@@ -66,9 +72,13 @@ pub(super) async fn run(
     let listing = Listing {
         arguments,
         layout: arguments.prefix.layout(),
+        skipped: SKIPPED.map(|name| arguments.prefix.layout().directory(name)),
         output,
     };
-    let (source, prefix) = (arguments.window.open(cluster).await?, listing.layout.prefix());
+    let (mut source, prefix) = (arguments.window.open(cluster).await?, listing.layout.prefix());
+    if let Source::Archived(history) = &mut source {
+        history.skipped = listing.skipped.to_vec();
+    }
     let query = arguments
         .window
         .query(&source, prefix_range(prefix.as_bytes()))
@@ -144,9 +154,14 @@ impl Listing<'_> {
 
     /// A cluster-scoped object can cause deletions in any namespace.
     fn is_tracked(&self, key: &[u8]) -> bool {
-        self.layout.parse(key).is_some_and(|object| {
-            !EXPIRING.contains(&object.resource) && (object.namespace.is_none() || self.is_selected(object))
-        })
+        !self
+            .skipped
+            .iter()
+            .any(|prefix| key.starts_with(prefix.as_bytes()))
+            && self
+                .layout
+                .parse(key)
+                .is_some_and(|object| object.namespace.is_none() || self.is_selected(object))
     }
 
     fn is_selected(&self, object: ObjectKey<'_>) -> bool {

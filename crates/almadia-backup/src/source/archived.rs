@@ -7,7 +7,7 @@ use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 
 use super::previous::LatestVersions;
-use super::selection::overlaps;
+use super::selection::{overlaps, without};
 use super::{Item, Point, Query, Visitor};
 use crate::archive::{self, Archive, Scope, Timeline, Walked, Window, is_placeholder};
 use crate::history::diff::printable;
@@ -22,6 +22,8 @@ pub(crate) struct ArchivedHistory {
     scope: Scope,
     /// The lineage of the scope's cluster.
     lineage: u64,
+    /// Sorted prefixes inside the queried range whose changes are not read.
+    pub(crate) skipped: Vec<String>,
 }
 
 /// The state of a command while it reads changes without a gap.
@@ -44,6 +46,7 @@ impl ArchivedHistory {
             archive,
             scope,
             lineage: 0,
+            skipped: Vec::new(),
         };
         match timeline {
             Some(number) if history.ends().is_empty() => Err(CommandError::failed(format!(
@@ -132,7 +135,7 @@ impl ArchivedHistory {
             times_ms: query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX),
         };
         let wanted = archive::Query {
-            ranges: Vec::from_iter(query.keys.clone()),
+            ranges: Vec::from_iter(query.keys.iter().flat_map(|keys| without(keys, &self.skipped))),
             events: query.events,
         };
         let mut walk = self

@@ -67,6 +67,18 @@ pub(crate) fn contains(range: &KeyRange, key: &[u8]) -> bool {
     }
 }
 
+/// The parts of the range between these prefixes, which are sorted and lie inside it.
+pub(crate) fn without(range: &KeyRange, prefixes: &[String]) -> Vec<KeyRange> {
+    let (mut parts, mut rest) = (Vec::new(), range.clone());
+    for prefix in prefixes {
+        let hole = almadia_client::key_range::prefix_range(prefix.as_bytes());
+        let key = std::mem::replace(&mut rest.key, hole.end);
+        parts.push(KeyRange { key, end: hole.key });
+    }
+    parts.push(rest);
+    parts
+}
+
 /// Whether some key of the range has the prefix.
 pub(crate) fn overlaps(range: &KeyRange, prefix: &[u8]) -> bool {
     range.key.starts_with(prefix) || contains(range, prefix)
