@@ -17,6 +17,7 @@ if [ "${FULL:-0}" = 1 ]; then
     TEST_FILTER="-- --skip hostile::"
 fi
 tools=$PWD/target/ci
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/almadia-tools/target
 
 prepare() {
     cargo --version
@@ -29,7 +30,7 @@ prepare() {
 # Keeps the compiled third-party crates between clean clones on one machine, which must run one clone at a time.
 # Cargo judges the workspace's own crates by modification times, so those are always compiled again.
 reuse_dependencies() {
-    local cache=${XDG_CACHE_HOME:-$HOME/.cache}/almadia-tools/target profile
+    local profile
     mkdir target
     for profile in debug release sim; do
         mkdir -p "$cache/$profile"
@@ -81,8 +82,8 @@ with_etcd37() {
     ALMADIA_ETCD_BIN=$tools/etcd37/bin/etcd ALMADIA_ETCDCTL_BIN=$tools/etcd37/bin/etcdctl "$@"
 }
 
-# The two suites with Rust clients share a target directory.
-suite() { CARGO_TARGET_DIR=$tools/interop with_etcd "scripts/interop/$1.sh"; }
+# The two suites with Rust clients share a target directory. It has no crate of this workspace, so clones share it too.
+suite() { CARGO_TARGET_DIR=$cache-interop with_etcd "scripts/interop/$1.sh"; }
 
 # simulate COUNT OPTION...: seeds come in rounds of 20, so repeating every nineteenth covers all kinds.
 simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
