@@ -225,7 +225,7 @@ pub(super) fn decide(
     })
 }
 
-/// Says why the write would change who holds the key. The store cannot tell a lock from another key with a lease.
+/// Says why the write would change the key's holder. The store cannot tell a lock from another key with a lease.
 fn lock_reason(
     earlier: Option<&KeyValue>,
     current: Option<&KeyValue>,

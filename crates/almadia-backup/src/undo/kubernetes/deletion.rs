@@ -1,4 +1,4 @@
-//! Finds the write with which a deletion or a change began, in the history of one key.
+//! Finds the write with which a deletion or a change of one object began.
 
 use almadia_kube::OwnerReference;
 

@@ -1,4 +1,4 @@
-//! Finds the objects that a deletion takes with it, and those that an object cannot exist without.
+//! Finds the dependents of an object, and the objects that it cannot exist without.
 
 use std::collections::{BTreeSet, HashMap};
 

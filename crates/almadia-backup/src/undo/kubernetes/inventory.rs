@@ -1,4 +1,4 @@
-//! Indexes the Kubernetes objects of one state: their metadata in memory, their values in a spool.
+//! Indexes the Kubernetes objects of one state, and keeps their values in a spool.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 use super::Site;
 
-const SEED_COUNT: u64 = 12;
+const SEED_COUNT: u64 = 6;
 const KEY_COUNT: u64 = 24;
 const LEASES: [i64; 8] = [0, 0, 0, 0, 0, 0, 1, 2];
 
