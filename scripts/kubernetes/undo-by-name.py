@@ -70,6 +70,11 @@ class Drill:
         with self.kubernetes.one_connection():
             self.kubernetes.wait_for(path, probe, 600)
 
+    def until_listed(self, *more_paths: str) -> None:
+        """After a start, the API server responds with 429 until it has filled the cache of a resource."""
+        for path in (*more_paths, *(path.format("default") for path in PATHS.values())):
+            self.until(path, bool)
+
     def undo(self, *words: str) -> str:
         return almadia(self.kubernetes.cluster, "kube", "undo", *words, "--yes").stdout
 
@@ -170,6 +175,7 @@ class Drill:
 
     def retired(self) -> None:
         kubernetes, root = self.kubernetes, self.kubernetes.cluster.root
+        self.until_listed()
         self.prepare("old")
         create(kubernetes, "old", "Relic", "one")
         self.delete(NAMESPACE.format("old"))
@@ -186,6 +192,7 @@ class Drill:
             if not any(key in line and cause in line for line in skipped):
                 fail(f"{key} is not skipped because of {cause}")
         kubernetes.restart_api_server()
+        self.until_listed("/api/v1/secrets", "/apis/example.com/v2/relics")
         secrets = kubernetes.get("/api/v1/secrets")["items"]
         if len(secrets) != 1 or kubernetes.get("/apis/example.com/v2/relics")["items"]:
             fail("an object in a retired format was written")
