@@ -90,6 +90,7 @@ async fn execute<'a>(
         source,
     };
     let (point, plan) = undo.choose_revisions(header.revision).await?;
+    undo.reject_later_deletion(&plan, header.revision).await?;
     if let Subject::Object(named) = &mut undo.request.subject {
         named.has_dependents &= !plan.is_object_only;
     }
@@ -157,9 +158,16 @@ impl Undo<'_> {
                 && saved.is_continued(arguments.yes, now_ms())
         });
         if let Some(saved) = saved {
-            let point = self
+            let resolved = self
                 .resolve(Target::Revision(saved.to_revision), saved.timeline)
-                .await?;
+                .await;
+            // With another flag, such as --from, the same words would make a new plan.
+            let point = resolved.inspect_err(|_| {
+                let command = self.request.apply_command(&saved);
+                tell_line(&format!(
+                    "almadia: to continue the saved plan, add any new flag to: {command}"
+                ));
+            })?;
             self.reporter.notes.push(format!(
                 "This run continues the plan that was {} at {}; --replan makes a new one.",
                 if saved.is_started { "started" } else { "shown" },
@@ -171,13 +179,7 @@ impl Undo<'_> {
         let point = match (arguments.point.target(), &self.request.subject) {
             (Ok(Some(target)), _) => self.resolve(target, None).await?,
             (Ok(None), Subject::Object(named)) => {
-                let search = Search {
-                    source: &self.source,
-                    cluster: self.cluster,
-                    request: &self.request,
-                    revision: current_revision,
-                };
-                let moment = search.find(named).await?;
+                let moment = self.search(current_revision).find(named).await?;
                 is_object_only = !moment.is_deletion;
                 self.reporter.notes.extend(moment.notes);
                 self.resolve(Target::Revision(moment.revision), moment.timeline)
@@ -199,6 +201,39 @@ impl Undo<'_> {
             saved_at_ms: now_ms(),
         };
         Ok((point, plan))
+    }
+
+    fn search(&self, revision: i64) -> Search<'_> {
+        Search {
+            source: &self.source,
+            cluster: self.cluster,
+            request: &self.request,
+            revision,
+        }
+    }
+
+    /// Fails if another deletion of the named object has begun since the plan, which would then restore outdated objects.
+    async fn reject_later_deletion(
+        &self,
+        plan: &SavedPlan,
+        current_revision: i64,
+    ) -> Result<(), CommandError> {
+        // A plan with an explicit point needs no event in the history, so finding none is no error.
+        if let Subject::Object(named) = &self.request.subject
+            && plan.plan_revision < current_revision
+            && let Ok(moment) = self.search(current_revision).find(named).await
+            && moment.is_deletion
+            && moment.revision >= plan.plan_revision
+        {
+            return Err(CommandError::failed(format!(
+                "{} was deleted at revision {}, after the plan was made, so nothing was written. To undo that deletion, run \
+                 the command with --replan and without a point. To go back to the plan's point, run: {}",
+                self.request.describe(),
+                moment.revision + 1,
+                self.request.replan_command(plan)
+            )));
+        }
+        Ok(())
     }
 
     async fn resolve(&mut self, target: Target, mut timeline: Option<u32>) -> Result<Point, CommandError> {

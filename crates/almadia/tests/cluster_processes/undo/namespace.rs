@@ -72,3 +72,20 @@ async fn only_a_restored_namespace_is_advised_to_be_deleted() {
     let advice = "# the namespace existed already: delete only the restored objects, with kubectl";
     assert_eq!(undo(), json!([2, advice]));
 }
+
+/// Promise: a saved plan is not applied to a later deletion, whose objects may be newer.
+#[tokio::test]
+async fn a_deletion_after_the_plan_needs_a_new_plan() {
+    let (site, _) = shop().await;
+    let undo = "kube undo namespace/shop --settle 1ms";
+    site.run_all(&[DELETE_ALL, undo]);
+    site.put(NAMESPACE, OBJECT).await;
+    site.put(CONFIG_MAP, CHANGED_OBJECT).await;
+    site.run_all(&[DELETE_ALL]);
+    let refused = site.run(&format!("{undo} --yes"));
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("after the plan was made"));
+    assert!(keys(&site).await.is_empty());
+    site.run_all(&[&format!("{undo} --yes --replan")]);
+    assert_eq!(keys(&site).await, [CONFIG_MAP, NAMESPACE]);
+}
