@@ -173,7 +173,11 @@ mod tests {
             "ETCD_ROOT_PASSWORD_FILE",
             "ALMADIA_ROOT_PASSWORD_FILE",
         ] {
-            assert!(warnings(key, "").unwrap().contains(&format!("{key} is empty")));
+            let (environment, mut warnings) = ([(key.to_owned(), String::new())], Vec::new());
+            let values = Values::gather(&[].into(), &environment, |_| Ok(Vec::new())).unwrap();
+            let setting = root_password::RootSetting::load(&values, &environment, 4, &mut warnings);
+            assert!(setting.unwrap().is_none());
+            assert!(warnings.concat().contains(&format!("{key} is empty")));
         }
     }
 
