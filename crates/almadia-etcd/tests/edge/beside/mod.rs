@@ -8,6 +8,7 @@
 use crate::double::kv_client;
 use almadia_etcd::proto::etcdserverpb::{self as pb, kv_client::KvClient};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tonic::transport::Channel;
 
@@ -52,7 +53,7 @@ impl Etcd {
     /// Starts a fresh one.
     pub async fn start(program: &str) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
-        let (client, peer) = free_ports();
+        let (client, peer) = (free_port(), free_port());
         let (url, peer_url) = (
             format!("http://127.0.0.1:{client}"),
             format!("http://127.0.0.1:{peer}"),
@@ -112,17 +113,16 @@ impl Etcd {
     }
 }
 
-/// Two ports that were free a moment ago; etcd cannot choose a free port itself.
-fn free_ports() -> (u16, u16) {
-    let bind = || std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let port = |listener: &std::net::TcpListener| {
-        listener
-            .local_addr()
-            .expect("a bound socket has an address")
-            .port()
-    };
-    let (one, other) = (bind(), bind());
-    (port(&one), port(&other))
+/// etcd cannot choose a port itself. This one is below the ephemeral range, so no other test gets it before etcd binds it.
+fn free_port() -> u16 {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let next =
+        || 20_000 + ((std::process::id() * 100 + COUNT.fetch_add(1, Ordering::Relaxed)) % 10_000) as u16;
+    let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    std::iter::repeat_with(next)
+        .take(10_000)
+        .find(is_free)
+        .expect("loopback has a free port")
 }
 
 /// The etcd to compare with; without one, reports the skip where the test harness does not capture it.
