@@ -79,7 +79,7 @@ def select_all(stages: list[Stage]) -> list[Stage]:
 
 
 def select_by_tier(stages: list[Stage], commit: str, turns: dict[str, Turn]) -> list[Stage]:
-    """Returns the tier `always`, then the stages whose paths changed since their last turn, then the other rotating ones.
+    """Returns the tier `always`, then the stages whose paths changed since their last turn, then the others.
 
     In both groups the longest wait goes first, and the commit hash breaks ties. The share of the rotation that has
     waited longest is due, so that paths that change in every commit do not starve it.

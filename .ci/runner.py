@@ -218,7 +218,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--plan", action="store_true", help="print the stages in order, and run nothing")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
     parser.add_argument("--budget", type=float, default=BUDGET_SECONDS, metavar="SECONDS", help="default: %(default)s")
-    parser.add_argument("--deadline", type=float, default=DEADLINE_SECONDS, metavar="SECONDS", help="of the tier `always`")
+    parser.add_argument("--deadline", type=float, default=DEADLINE_SECONDS, metavar="SECONDS", help="for fixed stages")
     parser.add_argument("--save-history", action="store_true", help=f"update {history.COMMITTED}, and run nothing")
     parser.add_argument("--slack", type=float, default=300, metavar="SECONDS", help="added to each stage's time limit")
     # .ci/run sets these.
