@@ -15,6 +15,10 @@ const PROBLEM_MIN: Duration = Duration::from_millis(500);
 /// A voter with a higher priority must be eligible for this long, so that one that keeps failing does not keep winning.
 const STABLE_MIN: Duration = Duration::from_secs(10);
 
+/// On slower disks, other voters campaign before the successor has synced its log and its vote. If one of them wins, it
+/// would start the next transfer, so priorities wait until the disks are faster.
+const PRIORITY_SYNC_MAX: Duration = Duration::from_millis(250);
+
 /// A successor's syncs may take this much longer than twice those of a majority.
 const SYNC_SLACK: Duration = Duration::from_millis(250);
 
@@ -81,7 +85,8 @@ impl Placement {
         match own.problem {
             Some(problem) if is_ignored(problem) || !has_lasted(self.problem_since, PROBLEM_MIN) => None,
             Some(problem) => Some((best(Duration::ZERO)?.id, TransferReason::Problem(problem))),
-            None => best(STABLE_MIN)
+            None if quorum.sync_latency > PRIORITY_SYNC_MAX => None,
+None => best(STABLE_MIN)
                 .filter(|voter| voter.health.leader_priority > own.leader_priority)
                 .map(|voter| (voter.id, TransferReason::Priority)),
         }
