@@ -86,7 +86,7 @@ impl Placement {
             Some(problem) if is_ignored(problem) || !has_lasted(self.problem_since, PROBLEM_MIN) => None,
             Some(problem) => Some((best(Duration::ZERO)?.id, TransferReason::Problem(problem))),
             None if quorum.sync_latency > PRIORITY_SYNC_MAX => None,
-None => best(STABLE_MIN)
+            None => best(STABLE_MIN)
                 .filter(|voter| voter.health.leader_priority > own.leader_priority)
                 .map(|voter| (voter.id, TransferReason::Priority)),
         }
