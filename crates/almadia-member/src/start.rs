@@ -244,7 +244,7 @@ impl Member {
         let resources = (&keeper, &wal, parts.disk, parts.limits, gate, checkpoint_bytes);
         let health = start_maintenance(own, &runtime, resources, network.clone(), &leading, &updates);
         let info = PublishedInfo {
-            name: parts.name.clone(),
+            name: parts.name,
             client_urls: parts.client_urls,
         };
         let quarantine = health.quarantine.clone();
@@ -264,7 +264,7 @@ impl Member {
             reads,
             auth_state: AuthState::default(),
             leases,
-            membership: OwnMembership::new(parts.cluster, own, parts.name, limit, parts.random, &changes),
+            membership: OwnMembership::new(parts.cluster, own, info, limit, parts.random, &changes),
             storage: MemberStorage::new(watches, wal, keeper, health.gate, health.sizes),
             quarantine: health.quarantine,
             accepted: Arc::default(),
@@ -272,17 +272,17 @@ impl Member {
             overview: overview::OverviewState::new(network, parts.drawn),
         });
         let member = Self { inner };
-        member.spawn_tasks(updates.installed, changes, info);
+        member.spawn_tasks(updates.installed, changes);
         Ok(member)
     }
 
     /// Spawns the tasks that monitor health, and keep the event log and this member's entry in the membership.
-    fn spawn_tasks(&self, installed: watch::Receiver<u64>, changes: ChangeService, info: PublishedInfo) {
+    fn spawn_tasks(&self, installed: watch::Receiver<u64>, changes: ChangeService) {
         let runtime = &self.inner.consensus_runtime;
         runtime.spawn(auth_state::track(self.clone()));
         runtime.spawn(health::monitor(self.clone()));
         runtime.spawn(event_log::observe(self.clone(), installed));
-        runtime.spawn(membership_maintenance::run(self.clone(), changes, info));
+        runtime.spawn(membership_maintenance::run(self.clone(), changes));
     }
 }
 

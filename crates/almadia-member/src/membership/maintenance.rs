@@ -24,10 +24,10 @@ pub struct PublishedInfo {
 }
 
 /// Runs until consensus ends.
-pub async fn run(member: Member, change_service: ChangeService, published_info: PublishedInfo) {
+pub async fn run(member: Member, change_service: ChangeService) {
     tokio::select! {
         () = look(&member) => {}
-        () = publish(&member, &published_info) => {}
+        () = publish(&member) => {}
         () = give_votes(&member, &change_service) => {}
         () = call(&member) => {}
         () = leave(&member) => {}
@@ -55,7 +55,8 @@ async fn look(member: &Member) {
 }
 
 /// Publishes like etcd's members at each start, but writes an entry only when something is new.
-async fn publish(member: &Member, published_info: &PublishedInfo) {
+async fn publish(member: &Member) {
+    let published_info = &member.inner.membership.info;
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The newest membership with the correct information about this member: comparing is cheaper than decoding it ten times a second.
@@ -66,11 +67,7 @@ async fn publish(member: &Member, published_info: &PublishedInfo) {
         if now == known && !now.is_empty() {
             continue;
         }
-        let own = member.members().into_iter().find(|one| one.id == member.id());
-        let is_new = own.is_some_and(|own| {
-            own.info.name != published_info.name || own.info.client_urls != published_info.client_urls
-        });
-        if !is_new {
+        if !member.must_publish() {
             known = now;
             continue;
         }

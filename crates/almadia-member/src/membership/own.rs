@@ -2,6 +2,7 @@
 
 use super::change_service::ChangeService;
 use super::drain::Clients;
+use super::maintenance::PublishedInfo;
 use super::read_replica::ReadReplica;
 use super::reconcile::{ReconcileCounters, ReconcilerState, Reconciling};
 use super::request::ChangeRules;
@@ -12,15 +13,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-/// Between two checks whether a new voter has got its vote.
-const VOTE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Between two checks of a starting member's entry in the membership.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A member's identity, and its state from joining to leaving.
 pub(crate) struct OwnMembership {
     cluster: ClusterId,
     own: MemberId,
-    name: String,
+    pub(super) info: PublishedInfo,
     /// The longest wait for a membership change.
     request_limit: Duration,
     /// For the ids of new members.
@@ -41,7 +43,7 @@ impl OwnMembership {
     pub(crate) fn new(
         cluster: ClusterId,
         own: MemberId,
-        name: String,
+        info: PublishedInfo,
         request_limit: Duration,
         random: Box<dyn FnMut() -> u64 + Send>,
         changes: &ChangeService,
@@ -49,7 +51,7 @@ impl OwnMembership {
         Self {
             cluster,
             own,
-            name,
+            info,
             request_limit,
             random: Mutex::new(random),
             has_vote: AtomicBool::new(false),
@@ -64,7 +66,7 @@ impl OwnMembership {
     }
 
     pub(crate) fn name(&self) -> &str {
-        &self.name
+        &self.info.name
     }
 
     pub(crate) fn is_removed(&self) -> bool {
@@ -134,7 +136,25 @@ impl Member {
     /// Returns once [`Member::awaits_vote`] is false.
     pub async fn wait_for_vote(&self) {
         while self.awaits_vote() {
-            tokio::time::sleep(VOTE_CHECK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Whether the applied membership lists this member with another name or other client URLs than its own.
+    pub(super) fn must_publish(&self) -> bool {
+        let info = &self.inner.membership.info;
+        let listed = self.members().into_iter().find(|one| one.id == self.id());
+        listed.is_some_and(|listed| {
+            listed.info.name != info.name || listed.info.client_urls != info.client_urls
+        })
+    }
+
+    /// Returns once the member list has this member's name and client URLs. The member must have caught up. The wait ends
+    /// with the request timeout, because a cluster that cannot write may still serve reads.
+    pub async fn wait_until_published(&self) {
+        let deadline = Instant::now() + self.inner.membership.request_limit;
+        while self.must_publish() && Instant::now() < deadline {
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -185,7 +205,7 @@ impl Member {
         let Some(reconciling) = self.inner.membership.reconciler_state.reconciling() else {
             return false;
         };
-        let rank = reconciling.roll.rank(&self.inner.membership.name, &[]);
+        let rank = reconciling.roll.rank(&self.inner.membership.info.name, &[]);
         let target_size = *reconciling.wished.borrow();
         rank.zip(target_size)
             .is_some_and(|(rank, target_size)| target_size > 0 && rank >= target_size)

@@ -36,6 +36,22 @@ async fn any_member_may_fail_once_the_new_voter_no_longer_awaits_its_vote() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn every_member_lists_the_name_of_a_member_that_has_published_it() {
+    let (mut world, leader, _) = two_voters().await;
+    let id = add(&leader, 1, true).await.member;
+    let new = join(&mut world, &leader, id, 1).await;
+    let name_on = |member: &Member| Some(member.members().into_iter().find(|one| one.id == id)?.info.name);
+    while name_on(&new).is_none() {
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert_ne!(name_on(&new), Some(new.status().name));
+    new.wait_until_published().await;
+    for member in [&leader, &new] {
+        assert_eq!(name_on(member), Some(new.status().name));
+    }
+}
+
 /// kubeadm promotes a learner only after it has started.
 #[tokio::test(start_paused = true)]
 async fn a_learner_awaits_no_vote() {

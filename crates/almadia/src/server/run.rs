@@ -184,6 +184,8 @@ async fn say_when_ready(member: Member, addresses: String, others: String) {
         tokio::time::sleep(READY_PAUSE).await;
     }
     member.wait_for_vote().await;
+    // As in etcd. Commands with `--cluster` find the members by their published client URLs.
+    member.wait_until_published().await;
     let status = member.status();
     log::print(&format!(
         "almadia {} is ready: clients {addresses}, member {}, cluster {}, term {}{others}",
