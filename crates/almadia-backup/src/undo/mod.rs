@@ -221,8 +221,7 @@ impl Undo<'_> {
         // A plan with an explicit point needs no event in the history, so finding none is no error.
         if let Subject::Object(named) = &self.request.subject
             && plan.plan_revision < current_revision
-            && let Ok(moment) = self.search(current_revision).find(named).await
-            && moment.is_deletion
+            && let Some(moment) = self.search(current_revision).find_deletion(named).await?
             && moment.revision >= plan.plan_revision
         {
             return Err(CommandError::failed(format!(

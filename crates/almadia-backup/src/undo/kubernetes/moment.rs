@@ -34,6 +34,9 @@ pub(in crate::undo) struct Moment {
     pub notes: Vec<String>,
 }
 
+/// The history lacks the latest event. Contains the current object, if there is one.
+struct NotFound(Option<KeyValue>);
+
 /// A search in the history up to the cluster's `revision`.
 pub(in crate::undo) struct Search<'a> {
     pub source: &'a Source<'a>,
@@ -45,6 +48,21 @@ pub(in crate::undo) struct Search<'a> {
 impl Search<'_> {
     /// Fails if the history lacks the latest event, because an earlier one would bring outdated objects back.
     pub async fn find(&self, named: &NamedObject) -> Result<Moment, CommandError> {
+        self.try_find(named)
+            .await?
+            .map_err(|NotFound(current)| self.not_found(named, current.as_ref()))
+    }
+
+    /// The moment before the object's deletion, if that is its latest event in the history.
+    pub async fn find_deletion(&self, named: &NamedObject) -> Result<Option<Moment>, CommandError> {
+        Ok(self
+            .try_find(named)
+            .await?
+            .ok()
+            .filter(|moment| moment.is_deletion))
+    }
+
+    async fn try_find(&self, named: &NamedObject) -> Result<Result<Moment, NotFound>, CommandError> {
         let current = Pager::new(self.cluster, &single(&named.key), self.revision, false)
             .next()
             .await?;
@@ -63,7 +81,9 @@ impl Search<'_> {
             current.as_ref().map(|pair| pair.mod_revision),
             !named.is_deletion_only && !is_opaque,
         );
-        let (start, is_deletion) = event.ok_or_else(|| self.not_found(named, current.as_ref()))?;
+        let Some((start, is_deletion)) = event else {
+            return Ok(Err(NotFound(current)));
+        };
         let later = history
             .writes
             .iter()
@@ -80,12 +100,12 @@ impl Search<'_> {
             true => format!("The deletion of {object} began at {origin}."),
             false => format!("The last change of {object} was at {origin}."),
         };
-        Ok(Moment {
+        Ok(Ok(Moment {
             revision: start.revision - 1,
             timeline: start.timeline,
             is_deletion,
             notes: [note].into_iter().chain(gaps).collect(),
-        })
+        }))
     }
 
     /// The earliest deletion among the object and the parents that were deleted or terminating when it was deleted.
