@@ -53,6 +53,17 @@ pub(super) fn intervals(revisions: &BTreeSet<i64>) -> Vec<Interval> {
     runs.map(|run| run[0]..=run[run.len() - 1]).collect()
 }
 
+/// Returns a test in logarithmic time for whether a revision is in any of the intervals, which may overlap.
+fn contained_in(intervals: &[Interval]) -> impl Fn(i64) -> bool {
+    let (mut starts, mut ends): (Vec<i64>, Vec<i64>) =
+        intervals.iter().cloned().map(Interval::into_inner).unzip();
+    starts.sort_unstable();
+    ends.sort_unstable();
+    move |revision| {
+        starts.partition_point(|start| *start <= revision) > ends.partition_point(|end| *end < revision)
+    }
+}
+
 /// Asks for the changes of the keys in these revisions, with their values.
 pub(super) fn query(range: &KeyRange, revisions: Interval) -> Query {
     Query {
@@ -107,10 +118,8 @@ pub(super) async fn written_keys(
         return Ok(None);
     };
     let mut keys = KeyTableBuilder::new();
-    let collect = |pair: &KeyValue| match intervals
-        .iter()
-        .any(|interval| interval.contains(&pair.mod_revision))
-    {
+    let is_selected = contained_in(intervals);
+    let collect = |pair: &KeyValue| match is_selected(pair.mod_revision) {
         true => keys.insert(&pair.key, if pair.version == 0 { 0 } else { pair.mod_revision }),
         false => Ok(()),
     };
@@ -166,6 +175,15 @@ pub(super) async fn recover(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn intervals_may_overlap_and_be_in_any_order() {
+        let is_selected = contained_in(&[9..=9, 3..=4, 2..=6, 9..=10]);
+        assert_eq!(
+            Vec::from_iter((1..=11).filter(|revision| is_selected(*revision))),
+            [2, 3, 4, 5, 6, 9, 10]
+        );
+    }
 
     #[test]
     fn revisions_are_written_as_intervals() {
