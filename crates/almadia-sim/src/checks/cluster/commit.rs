@@ -33,12 +33,13 @@ impl Committed {
             return Err(format!("committed went from {checked} back to {until}"));
         }
         // While a snapshot is installed, the commit index is the snapshot's. The shorter log that it replaces may end in
-        // entries that were never committed.
+        // entries that were never committed. They are compared again later, and must be gone before the log catches up.
         let is_superseded = log.bounds().is_some_and(|(_, last)| last < until);
         for index in *checked + 1..=until {
             let here = log.term_at(index);
             match (here, self.term_at(index)) {
-                (Some(here), Some(known)) if here != known && !is_superseded => {
+                (Some(here), Some(known)) if here != known && is_superseded => return Ok(()),
+                (Some(here), Some(known)) if here != known => {
                     return Err(format!(
                         "entry {index} is committed with term {known} and, here, with term {here}"
                     ));
