@@ -166,6 +166,30 @@ mod tests {
     }
 
     #[test]
+    fn priorities_wait_while_the_disks_of_a_majority_are_slow() {
+        let (mut placement, start) = (Placement::default(), Instant::now());
+        let mut decide = |sync_latency, elapsed| {
+            let quorum = QuorumHealth {
+                sync_latency,
+                ..QuorumHealth::default()
+            };
+            placement.decide(
+                &Health::default(),
+                quorum,
+                &[voter(3, 7)],
+                (LAST, start + elapsed),
+            )
+        };
+        for elapsed in [Duration::ZERO, STABLE_MIN] {
+            assert_eq!(decide(2 * PRIORITY_SYNC_MAX, elapsed), None);
+        }
+        assert_eq!(
+            decide(PRIORITY_SYNC_MAX, STABLE_MIN),
+            Some((MemberId(3), TransferReason::Priority))
+        );
+    }
+
+    #[test]
     fn health_comes_before_priority() {
         let defects: [fn(&mut Voter); 5] = [
             |voter| voter.health.lacks_capacity = true,
