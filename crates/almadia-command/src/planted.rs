@@ -226,6 +226,8 @@ bugs! {
         FollowerPinsLog = "follower-pins-log",
         /// The files of a snapshot are kept after its transfer.
         SnapshotFilesKept = "snapshot-files-kept",
+        /// Applied proposals stay in the table of pending proposals.
+        AppliedProposalsKept = "applied-proposals-kept",
     }
 }
 

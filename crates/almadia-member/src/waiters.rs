@@ -6,7 +6,7 @@
 //! without entries: then the response is *unknown*. This module never sends anything.
 
 use crate::metrics::RequestMetrics;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{LogIndex, Proposal, Term, Ticket};
 use almadia_consensus::{AppliedBatch, OwnOutcome};
 use std::collections::BTreeMap;
@@ -166,6 +166,15 @@ impl ProposalWaiters {
             // The batch's oldest proposal, at the time of its last: mostly they have entered together.
             let since = entered.map_or(waiting.entered, |(_, since)| since.min(waiting.entered));
             entered = Some((outcome.index, since));
+            if Mutant::AppliedProposalsKept.is_planted() {
+                // As one that was sent twice, it does not hold the send window, so clients notice nothing.
+                let kept = PendingProposal {
+                    tx: oneshot::channel().0,
+                    sends: 2,
+                    ..waiting
+                };
+                state.waiting.insert(outcome.ticket, kept);
+            }
             completed.push((waiting.tx, outcome));
         }
         // Counted before the callers get their outcomes, because they may read the counter at once.
@@ -272,7 +281,9 @@ impl ProposalWaiters {
 
     /// Forgets cancelled callers.
     pub fn sweep(&self) {
-        self.state().waiting.retain(|_, waiting| !waiting.tx.is_closed());
+        self.state()
+            .waiting
+            .retain(|_, waiting| !waiting.tx.is_closed() || Mutant::AppliedProposalsKept.is_planted());
         self.progress.notify_one();
     }
 }
