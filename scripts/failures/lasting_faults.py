@@ -7,12 +7,15 @@ not: the runner itself restores links and sync times, and restarts members.
 import contextlib
 import itertools
 import os
+import shutil
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Literal
 
-from clients import Probe, encode, try_call
+from clients import Probe, encode, status, try_call
 from grpc_client import Connection, message
 from load_scenarios import DATA, watch_request
 from network_scenarios import set_loss
@@ -95,6 +98,103 @@ def flapping_link(bed: Testbed) -> Iterator[Member]:
     yield healthy
     switch.stop()
     time.sleep(1)
+
+
+@contextlib.contextmanager
+def repeated(action: Callable[[], object], pause: float) -> Iterator[None]:
+    """Repeats an action in the background. At the end, waits for the last one and raises any error."""
+    stopped = threading.Event()
+
+    def repeat() -> None:
+        while not stopped.wait(pause):
+            action()
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            stopped.set()
+        running.result()
+
+
+@contextlib.contextmanager
+def undisturbed(bed: Testbed, leader: Member) -> Iterator[None]:
+    """Checks that there is no election, and that a short lease survives while it is renewed."""
+    term, lease = bed.term(), leader.call("lease/grant", TTL=2)["ID"]
+
+    def renew() -> None:
+        if not int(leader.call("lease/keepalive", ID=lease)["result"].get("TTL", 0)):
+            fail("a lease expired while it was being renewed")
+
+    with repeated(renew, pause=0.3):
+        yield
+    if bed.term() != term:
+        fail("the fault caused an election")
+
+
+def expect_logged(member: Member, text: str) -> None:
+    if text not in member.log.read_text():
+        fail(f"{member.name} did not log `{text}`")
+
+
+def skewed_clock(bed: Testbed) -> Iterator[Member]:
+    victim, leader = pick(bed, "follower")
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
+    victim.env |= {"LD_PRELOAD": str(library), "FAKETIME": "+1h", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    victim.start()
+    with undisturbed(bed, leader):
+        yield victim
+    expect_logged(leader, "found high clock drift")
+
+
+def rolled_back_disk(bed: Testbed) -> Iterator[Member]:
+    def roll_back() -> None:
+        victim.kill()
+        shutil.rmtree(victim.data_dir)
+        shutil.copytree(image, victim.data_dir)
+        victim.spawn()
+
+    victim, leader = pick(bed, "follower")
+    victim.kill()
+    image = shutil.copytree(victim.data_dir, bed.directory / "image")
+    victim.start()
+    with undisturbed(bed, leader), repeated(roll_back, pause=4):
+        yield leader
+    expect_logged(leader, "lost log entries that it had acknowledged")
+
+
+def failing_transfers(bed: Testbed) -> Iterator[Member]:
+    def transfer() -> None:
+        if try_call(leader, "maintenance/transfer-leadership", targetID=target) is not None:
+            fail("a transfer to a paused member reported success")
+
+    victim, leader = pick(bed, "follower")
+    target = status(victim)["header"]["member_id"]
+    victim.pause()
+    with undisturbed(bed, leader), repeated(transfer, pause=1):
+        yield leader
+    victim.resume()
+
+
+def long_applies(bed: Testbed) -> Iterator[Member]:
+    """Sends writes that compare so many keys that each takes longer than the election timeout."""
+
+    def costly_write_seconds() -> float:
+        scan = {"key": encode(b"many/"), "range_end": encode(b"many0"), "result": "GREATER", "version": 0}
+        began = time.monotonic()
+        leader.call("kv/txn", success=[put(b"costly"), *[{"request_txn": {"compare": [scan] * 60}}] * 60])
+        return time.monotonic() - began
+
+    def put(key: bytes) -> object:
+        return {"request_put": {"key": encode(key), "value": encode(os.urandom(8))}}
+
+    leader = bed.cluster.leader()
+    while costly_write_seconds() < 1.5:
+        for _ in range(8):
+            leader.call("kv/txn", success=[put(b"many/" + os.urandom(8)) for _ in range(128)])
+    with undisturbed(bed, leader), repeated(costly_write_seconds, pause=4):
+        yield leader
 
 
 def stalled_watchers(bed: Testbed) -> Iterator[Member]:

@@ -10,6 +10,6 @@ here=$(dirname "$0")
 # shellcheck source=../lib/tools.sh
 source "$here/../lib/tools.sh"
 
-need_packages ip=iproute2 >&2
+need_packages ip=iproute2 faketime=faketime >&2
 need_python_packages failures h2==4.4.1
 exec "$python" -B "$here/main.py" --etcd-cache "$tools_cache/etcd-3.7" "$@"
