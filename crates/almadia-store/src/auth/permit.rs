@@ -3,7 +3,7 @@
 //! Only the state and the user decide. Every field of a command that reads, writes or attaches a lease needs permission, in both branches
 //! of a transaction and at any depth, taken or not.
 
-use super::ranges::{self, Ranges};
+use super::ranges::{self, Ranges, Until};
 use super::table::{AuthTable, Role, User};
 use crate::bounds::Bounds;
 use crate::outcome::{AuthRefusal, Refusal};
@@ -148,8 +148,20 @@ impl<'a> Asking<'a> {
         if self.user.is_some_and(User::is_root) {
             return Ok(());
         }
-        let mut keys = self.state.leases.key_copies(lease);
-        keys.try_for_each(|key| self.may_touch(actor, &key, &[], permitted))
+        // One key stands for all that are in the same permitted interval, so the size of the lease does not matter.
+        let mut from: &[u8] = &[];
+        while let Some(key) = self.state.leases.first_key_from(lease, from) {
+            self.may_touch(actor, &key, &[], permitted)?;
+            let sets = self
+                .user
+                .into_iter()
+                .flat_map(|user| granted(&self.state.auth, user, permitted));
+            match ranges::farthest_end(sets, &key).ok_or(AuthRefusal::PermissionDenied)? {
+                Until::Before(end) => from = end,
+                Until::Open => break,
+            }
+        }
+        Ok(())
     }
 
     /// Needs the key itself, its previous value if the answer returns it, and every key of the lease it attaches to: a user that may not

@@ -73,10 +73,15 @@ impl Ranges {
     }
 }
 
+/// The farthest end among the intervals that contain `key`, if any does.
+pub(super) fn farthest_end<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a Until> {
+    sets.filter_map(|set| set.until(key)).max()
+}
+
 /// Whether each key of `wanted` is in at least one of `sets`. An inverted `wanted` contains no key, but its first key must still be
 /// covered. As in etcd.
 pub(super) fn cover<'a>(sets: impl Iterator<Item = &'a Ranges> + Clone, wanted: Bounds<'_>) -> bool {
-    let farthest = |key: &[u8]| sets.clone().filter_map(|set| set.until(key)).max();
+    let farthest = |key: &[u8]| farthest_end(sets.clone(), key);
     let Some(mut reached) = farthest(wanted.start) else {
         return false;
     };

@@ -10,6 +10,7 @@ use almadia_command::LeaseId;
 use imbl::OrdMap;
 use std::borrow::Borrow;
 use std::fmt;
+use std::ops::Bound;
 use std::sync::OnceLock;
 use triomphe::{Arc, ThinArc};
 
@@ -64,6 +65,18 @@ impl Held {
 
     pub(super) fn copies(&self, lease: LeaseId) -> impl Iterator<Item = Vec<u8>> {
         self.keys.get(&lease).into_iter().flat_map(HeldKeys::iter)
+    }
+
+    pub(super) fn first_from(&self, lease: LeaseId, from: &[u8]) -> Option<Vec<u8>> {
+        let held = self.keys.get(&lease)?;
+        let containing = held.rest.get_prev(from).map_or(&held.first, |(_, chunk)| chunk);
+        let later = held
+            .rest
+            .range::<_, [u8]>((Bound::Excluded(from), Bound::Unbounded));
+        let chunks = std::iter::once(containing).chain(later.map(|(_, chunk)| chunk));
+        chunks
+            .flat_map(|chunk| chunk.rows.keys())
+            .find(|key| key.as_slice() >= from)
     }
 
     pub(super) fn len(&self, lease: LeaseId) -> usize {
@@ -182,9 +195,10 @@ mod tests {
         fn chunks_are_an_ordered_set(
             steps in proptest::collection::vec((any::<bool>(), proptest::collection::vec(0u8..3, 1..4)), 0..200),
         ) {
-            let (mut held, mut plain, lease) = (Held::default(), BTreeSet::new(), LeaseId(1));
+            let (mut held, mut plain, lease) = (Held::default(), BTreeSet::<Vec<u8>>::new(), LeaseId(1));
             for (attaches, key) in steps {
                 let before = (held.clone(), plain.clone());
+                prop_assert_eq!(held.first_from(lease, &key), plain.range(key.clone()..).next().cloned());
                 if attaches {
                     held.attach(&key, lease);
                     plain.insert(key);

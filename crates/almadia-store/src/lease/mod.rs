@@ -92,6 +92,11 @@ impl LeaseTable {
         self.held.copies(lease)
     }
 
+    /// The lowest key of a lease that is not below `from`.
+    pub(crate) fn first_key_from(&self, lease: LeaseId, from: &[u8]) -> Option<Vec<u8>> {
+        self.held.first_from(lease, from)
+    }
+
     /// How many keys are attached to it.
     pub fn keys_len(&self, lease: LeaseId) -> usize {
         self.held.len(lease)
