@@ -149,7 +149,7 @@ impl Admission {
         }
         if !charges.is_empty() {
             let mut rates = self.rates.lock().expect("no task panics while holding the rates");
-            if !rates.take(&charges, Instant::now()) {
+            if !rates.take(&charges, priority, Instant::now()) {
                 return Err(Rejection::RateLimit);
             }
         }
@@ -169,7 +169,7 @@ impl Admission {
             .reserved_grants
             .lock()
             .expect("no task panics while holding the rates");
-        grants.take(&[charge], Instant::now())
+        grants.take(&[charge], Priority::Normal, Instant::now())
     }
 
     /// Counts the failure of an encoded entry, and names the prefix that caused it.

@@ -1,5 +1,6 @@
 //! Limits the rate of writes to prefixes with token buckets. It reads no clock.
 
+use almadia_command::Priority;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,13 +30,22 @@ pub(super) struct RateLimiter {
 struct Bucket {
     writes_per_second: u64,
     full_at: Instant,
+    /// The same if only high-priority writes counted. Never after `full_at`.
+    high_priority_full_at: Instant,
 }
 
 impl RateLimiter {
     /// Charges all prefixes if each has a token for one write, and otherwise none. A large transaction leaves a debt.
-    pub(super) fn take(&mut self, charges: &[RateCharge<'_>], now: Instant) -> bool {
+    ///
+    /// High-priority writes compete only with each other. The others pay their debt, so the rate holds for all together.
+    pub(super) fn take(&mut self, charges: &[RateCharge<'_>], priority: Priority, now: Instant) -> bool {
         let has_token = |charge: &RateCharge<'_>| {
-            charge.writes_per_second > 0 && self.full_at(charge, now) + time_of(1, charge) <= now + BURST
+            let bucket = self.bucket(charge, now);
+            let full_at = match priority {
+                Priority::High => bucket.high_priority_full_at,
+                _ => bucket.full_at,
+            };
+            charge.writes_per_second > 0 && full_at + time_of(1, charge) <= now + BURST
         };
         if !charges.iter().all(has_token) {
             return false;
@@ -44,20 +54,25 @@ impl RateLimiter {
             self.buckets.retain(|_, bucket| bucket.full_at > now);
         }
         for charge in charges {
-            let bucket = Bucket {
-                writes_per_second: charge.writes_per_second,
-                full_at: self.full_at(charge, now) + time_of(charge.writes, charge),
-            };
+            let (mut bucket, cost) = (self.bucket(charge, now), time_of(charge.writes, charge));
+            bucket.full_at += cost;
+            if priority == Priority::High {
+                bucket.high_priority_full_at += cost;
+            }
             self.buckets.insert(charge.prefix.clone(), bucket);
         }
         true
     }
 
     /// A changed rate starts with a full bucket.
-    fn full_at(&self, charge: &RateCharge<'_>, now: Instant) -> Instant {
+    fn bucket(&self, charge: &RateCharge<'_>, now: Instant) -> Bucket {
         let bucket = self.buckets.get(charge.prefix);
         let bucket = bucket.filter(|bucket| bucket.writes_per_second == charge.writes_per_second);
-        bucket.map_or(now, |bucket| bucket.full_at.max(now))
+        Bucket {
+            writes_per_second: charge.writes_per_second,
+            full_at: bucket.map_or(now, |bucket| bucket.full_at.max(now)),
+            high_priority_full_at: bucket.map_or(now, |bucket| bucket.high_priority_full_at.max(now)),
+        }
     }
 }
 
@@ -81,7 +96,9 @@ mod tests {
     }
 
     fn admitted(limiter: &mut RateLimiter, charges: &[RateCharge<'_>], now: Instant) -> usize {
-        (0..1000).filter(|_| limiter.take(charges, now)).count()
+        (0..1000)
+            .filter(|_| limiter.take(charges, Priority::Normal, now))
+            .count()
     }
 
     #[test]
@@ -93,6 +110,22 @@ mod tests {
         };
         assert_eq!([at(0, 100), at(100, 100), at(60_000, 100)], [100, 10, 100]);
         assert_eq!([at(60_000, 3), at(60_000, 0), at(60_000, u64::MAX)], [3, 0, 1000]);
+    }
+
+    #[test]
+    fn high_priority_takes_its_part_of_the_rate_first() {
+        // The writes in a flood's transaction, the heartbeats a second, and how many of those pass.
+        for (flood_writes, heartbeats, expected) in [(1, 2, 2), (50, 2, 2), (1, 30, 10)] {
+            let (mut limiter, start, mut total) = (RateLimiter::default(), Instant::now(), 0);
+            for now in (0..100).map(|seconds| start + Duration::from_secs(seconds)) {
+                let flood = admitted(&mut limiter, &[charge(&OUTER, 10, flood_writes)], now);
+                let passed =
+                    (0..heartbeats).filter(|_| limiter.take(&[charge(&OUTER, 10, 1)], Priority::High, now));
+                assert_eq!(passed.count(), expected);
+                total += flood as u64 * flood_writes + expected as u64;
+            }
+            assert!((1000..=1010 + flood_writes).contains(&total), "{total}");
+        }
     }
 
     #[test]
