@@ -21,6 +21,9 @@ struct Item {
     limits: Option<Limits>,
 }
 
+/// The fields of an item as they are written. In a [`Value`], `100.000` has become `100.0`.
+type Spellings = BTreeMap<String, Option<String>>;
+
 /// The declared quotas by prefix. An item with a prefix replaces the quota that a preset has for it.
 pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
     let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
@@ -28,10 +31,12 @@ pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
     let list = list
         .as_sequence()
         .ok_or("expected a list of quotas; write [] for none")?;
+    // If this fails, so does `Item::parse`, with a better message.
+    let spellings: Vec<Spellings> = yaml_serde::from_slice(content).unwrap_or_default();
     let (mut quotas, mut listed) = (BTreeMap::new(), BTreeSet::new());
-    for (value, number) in list.iter().zip(1..) {
+    for (value, number) in list.iter().zip(1_usize..) {
         let in_item = |reason: String| format!("item {number}: {reason}");
-        let item = Item::parse(value).map_err(in_item)?;
+        let item = Item::parse(value, spellings.get(number - 1)).map_err(in_item)?;
         let is_preset = item.is_preset;
         for quota in item.into_quotas().map_err(in_item)? {
             if quota.prefix.len() > QuotaTable::PREFIX_BYTES_MAX {
@@ -60,7 +65,7 @@ pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
 }
 
 impl Item {
-    fn parse(value: &Value) -> Result<Self, String> {
+    fn parse(value: &Value, spellings: Option<&Spellings>) -> Result<Self, String> {
         let fields = value
             .as_mapping()
             .ok_or("expected fields such as prefix and bytes")?;
@@ -70,7 +75,13 @@ impl Item {
             let text = match value {
                 Value::Null => continue,
                 Value::String(text) => text.clone(),
-                Value::Number(number) if field != "prefix" => number.to_string(),
+                Value::Number(number) if field != "prefix" => {
+                    let spelling = spellings.and_then(|fields| fields.get(field)?.as_deref());
+                    spelling.map_or_else(
+                        || number.to_string(),
+                        |text| text.trim_start_matches('+').to_owned(),
+                    )
+                }
                 _ => return Err(format!("{field}: expected a string")),
             };
             item.set(field, text)
@@ -162,6 +173,10 @@ mod tests {
             (
                 "[{prefix: a}, {prefix: a}]",
                 "item 2: the prefix a is listed twice",
+            ),
+            (
+                "[{prefix: a, keys: 100.000}]",
+                "item 1: keys: 100.000 is ambiguous",
             ),
             ("[{prefix: 10}]", "item 1: prefix: expected a string"),
             ("[{prefix: a, byte: 1}]", "item 1: byte: unknown field"),

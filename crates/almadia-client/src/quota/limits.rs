@@ -97,10 +97,27 @@ pub(super) fn priority_name(number: i32) -> &'static str {
     }
 }
 
+/// Rejects spellings that people read in two ways, because a limit that is too low stops a tenant's writes.
+fn reject_ambiguous(text: &str) -> Result<(), String> {
+    let text = text.trim();
+    let end = text.find(|letter: char| !matches!(letter, '0'..='9' | '.' | '_'));
+    let (number, suffix) = text.split_at(end.unwrap_or(text.len()));
+    let cause = match (number.split_once('.'), number.starts_with('0')) {
+        _ if suffix.starts_with(['e', 'E']) => return Ok(()),
+        (Some((whole, fraction)), false) if (1..=3).contains(&whole.len()) && fraction.len() == 3 => {
+            "the point may separate thousands or a fraction; write a whole number without it"
+        }
+        (None, true) if number.len() > 1 => "a leading zero may mean an octal number; omit it",
+        _ => return Ok(()),
+    };
+    Err(format!("{number} is ambiguous: {cause}"))
+}
+
 fn limit<T>(text: &str, parse: impl Fn(&str) -> Result<T, &'static str>) -> Result<Limit<T>, String> {
     if text.trim().eq_ignore_ascii_case("none") {
         return Ok(Limit(None));
     }
+    reject_ambiguous(text)?;
     let value = parse(text).map_err(|expected| format!("{expected}, or \"none\" for no limit"))?;
     Ok(Limit(Some(value)))
 }
@@ -108,6 +125,22 @@ fn limit<T>(text: &str, parse: impl Fn(&str) -> Result<T, &'static str>) -> Resu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_number_with_two_readings_is_rejected() {
+        for text in ["100.000", " 1.000\r", "2.500", "0100"] {
+            for result in [keys(text), rate(text), bytes(text), bytes(&format!("{text} MiB"))] {
+                assert!(result.unwrap_err().contains("is ambiguous"), "{text}");
+            }
+        }
+        for text in ["1024", "1_024", "1024.000", "1.024e3", "0x400", "1.0KiB"] {
+            assert_eq!(bytes(text), Ok(Limit(Some(1024))), "{text}");
+        }
+        assert_eq!(
+            [bytes("0"), bytes("0.125KiB")],
+            [0, 128].map(|limit| Ok(Limit(Some(limit))))
+        );
+    }
 
     #[test]
     fn a_size_may_have_a_fraction_but_no_ambiguous_unit() {
