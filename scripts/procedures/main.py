@@ -51,6 +51,10 @@ def run_all(options: argparse.Namespace) -> None:
     with ThreadPoolExecutor(PARALLEL_SCENARIOS_MAX) as pool:
         results = list(pool.map(lambda name: launch(name, options), names))
     if failed := {name: done.returncode for name, done in zip(names, results, strict=True) if done.returncode}:
+        # A report that keeps only the end of the output must still have the causes.
+        for name, done in zip(names, results, strict=True):
+            for cause in re.findall(r"^(?:main\.py|[\w.]+Error): .*", done.stdout, re.MULTILINE):
+                print(f"{name}: {cause}", flush=True)
         (retryable if set(failed.values()) == {RETRYABLE} else fail)(", ".join(failed))
 
     executed = {name for done in results for name in re.findall(r"^# step (\S+)", done.stdout, re.MULTILINE)}
