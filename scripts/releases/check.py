@@ -374,7 +374,7 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
             key = f"load/{uuid.uuid4()}"
             # A write that fails promises nothing. Each state below must acknowledge some.
             with contextlib.suppress(OSError):
-                cli(client, members, "put", key, "value")
+                cli(client, members, "put", key, key)
                 acknowledged.add(key.encode())
 
     def require_writes() -> None:
@@ -400,8 +400,9 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
         for writer in writers:
             writer.result()
         for member in members:
-            if lost := acknowledged - read_all(program, [member], "load/").keys():
-                fail(f"{member.name} has lost {len(lost)} acknowledged writes")
+            intact = {key for key, pair in read_all(program, [member], "load/").items() if pair["value"] == key}
+            if lost := acknowledged - intact:
+                fail(f"{member.name} has lost or altered {len(lost)} acknowledged writes")
         release.verify(program, members, False)
     print(f"releases: a rolling upgrade from {release.name} kept all {len(acknowledged)} acknowledged writes")
 
