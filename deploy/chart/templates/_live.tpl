@@ -21,9 +21,13 @@
 {{- if or .Values.restore.from .Values.restore.existingClaim -}}
 {{- with .Values._live -}}
 {{- $earlier := dig "spec" "template" "spec" "initContainers" (list (dict "name" "")) . | first -}}
-{{- $place := index (first (include "almadia.restore" $ | fromYaml).initContainers).args 2 -}}
-{{- /* A wrong place may be corrected while no member is ready. */ -}}
-{{- if or (ne $earlier.name "restore") (and .status.readyReplicas (not (has $place (default list $earlier.args)))) -}}
+{{- $isOtherState := false -}}
+{{- range $index, $arg := (first (include "almadia.restore" $ | fromYaml).initContainers).args -}}
+{{- $selectsState := or (eq $index 2) (hasPrefix "--to-" $arg) -}}
+{{- if and $selectsState (not (has $arg (default list $earlier.args))) }}{{ $isOtherState = true }}{{ end -}}
+{{- end -}}
+{{- /* A wrong location or point may be corrected while no member is ready. */ -}}
+{{- if or (ne $earlier.name "restore") (and .status.readyReplicas $isOtherState) -}}
 {{- fail (printf "cannot restore: %s is running and has data; restore into a new release, or uninstall this one and delete its PersistentVolumeClaims" .metadata.name) -}}
 {{- end -}}
 {{- else -}}
