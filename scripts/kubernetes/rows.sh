@@ -4,7 +4,7 @@
 # Volumes as a cloud would give them: they follow the pod to any machine.
 make_volumes() {
     local number
-    for number in $(seq 40); do
+    for number in $(seq 70); do
         mkdir -p -m 777 "$work/volumes/$number"
         printf 'apiVersion: v1\nkind: PersistentVolume\nmetadata: { name: volume-%s }\nspec:\n  capacity: { storage: 8Gi }\n  accessModes: [ReadWriteOnce]\n  hostPath: { path: "%s" }\n---\n' \
             "$number" "$work/volumes/$number"
