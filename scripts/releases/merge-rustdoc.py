@@ -54,11 +54,24 @@ class Numbering:
         return self.crate_id(name, value) if field == "crate_id" else value
 
 
+def drop_blanket_impls(crate: Json) -> None:
+    """Removes the copies of `impl<T> Trait for T` that rustdoc lists for every type, which are most of its output."""
+    index = crate["index"]
+    dropped = {item["id"] for item in index.values() if item["inner"].get("impl", {}).get("blanket_impl")}
+    for number in dropped:
+        del index[str(number)]
+    for item in index.values():
+        for kind in item["inner"].keys() & {"struct", "enum", "union", "trait"}:
+            inner, field = item["inner"][kind], "implementations" if kind == "trait" else "impls"
+            inner[field] = [number for number in inner[field] if number not in dropped]
+
+
 def merge(crates: dict[str, Json]) -> Json:
     numbering = Numbering(crates)
     index, external_crates = {}, {}
     paths = {ROOT_ID: {"crate_id": 0, "path": [ROOT_NAME], "kind": "module"}}
     for name, crate in crates.items():
+        drop_blanket_impls(crate)
         for item in crate["index"].values():
             attributes = [attribute for attribute in item["attrs"] if attribute != HIDDEN]
             translated = numbering.translate(name, item | {"attrs": attributes, "links": {}, "docs": None})
