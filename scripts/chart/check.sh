@@ -80,6 +80,7 @@ restore_over() {
 }
 restore_over 3 s3://a && restore_over 0 s3://b || fail "$(cat "$work/over")"
 ! restore_over 3 s3://b && grep -q "is running and has data" "$work/over" || fail "another backup is accepted for a running release"
+! restore_over 3 s3://a,restore.toRevision=5 && grep -q "is running and has data" "$work/over" || fail "another point is accepted for a running release"
 
 count=0
 for values in "$chart"/golden/*.values.yaml; do
