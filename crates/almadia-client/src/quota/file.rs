@@ -73,7 +73,25 @@ impl Item {
         for (field, value) in fields {
             let field = field.as_str().unwrap_or_default();
             let text = match value {
-                Value::Null => continue,
+                // In YAML, `{keys: 100,500}` has the fields `keys` and `500`.
+                Value::Null if field.is_empty() => {
+                    return Err("unknown field; a number must not contain a comma".into());
+                }
+                Value::Null
+                    if matches!(
+                        field,
+                        "prefix"
+                            | "prefixBase64"
+                            | "preset"
+                            | "bytes"
+                            | "keys"
+                            | "priority"
+                            | "writesPerSecond"
+                    ) =>
+                {
+                    continue;
+                }
+                Value::Null => String::new(),
                 Value::String(text) => text.clone(),
                 Value::Number(number) if field != "prefix" => {
                     let spelling = spellings.and_then(|fields| fields.get(field)?.as_deref());
@@ -178,6 +196,8 @@ mod tests {
                 "[{prefix: a, keys: 100.000}]",
                 "item 1: keys: 100.000 is ambiguous",
             ),
+            ("[{prefix: a, keys: 100,500}]", "item 1: unknown field; a number"),
+            ("[{prefix: a, bytes: 1,5GiB}]", "item 1: 5GiB: unknown field"),
             ("[{prefix: 10}]", "item 1: prefix: expected a string"),
             ("[{prefix: a, byte: 1}]", "item 1: byte: unknown field"),
             (

@@ -105,7 +105,7 @@ fn reject_ambiguous(text: &str) -> Result<(), String> {
     let cause = match (number.split_once('.'), number.starts_with('0')) {
         _ if suffix.starts_with(['e', 'E']) => return Ok(()),
         (Some((whole, fraction)), false) if (1..=3).contains(&whole.len()) && fraction.len() == 3 => {
-            "the point may separate thousands or a fraction; write a whole number without it"
+            "the point may separate thousands or a fraction; write a whole number, in a smaller unit if necessary"
         }
         (None, true) if number.len() > 1 => "a leading zero may mean an octal number; omit it",
         _ => return Ok(()),
