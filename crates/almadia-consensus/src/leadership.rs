@@ -38,7 +38,7 @@ impl Consensus {
     }
 
     /// Sends a heartbeat to each peer now, because writes wait for the responses.
-    pub(crate) async fn send_heartbeats(&self) {
+    pub async fn send_heartbeats(&self) {
         // It fails only when consensus has ended, which the caller notices by itself.
         let _ = self.raft.trigger().heartbeat().await;
     }

@@ -76,7 +76,8 @@ impl ChangeService {
             {
                 return Some(ChangeResponse::refused(MembershipRefusal::NotLearner));
             }
-            match self.situation(&membership, rules, |situation| situation.decide(change)) {
+            let decide = |situation: &Situation<'_>| situation.decide_after(change, began.elapsed());
+            match self.situation(&membership, rules, decide) {
                 Decision::Write(what, member) => match self.write(author, &membership, what).await {
                     Ok(index) => return Some(ChangeResponse::done(index, member)),
                     Err(ChangeError::Again(_)) => sleep(PAUSE).await,
@@ -84,6 +85,8 @@ impl ChangeService {
                 },
                 Decision::Already(member) => return Some(ChangeResponse::done(membership.index, member)),
                 Decision::Refuse(MembershipRefusal::Unhealthy) if began.elapsed() < PATIENCE => {
+                    // The heartbeat interval may be longer than this wait.
+                    self.consensus.send_heartbeats().await;
                     sleep(PAUSE).await;
                 }
                 Decision::Refuse(refusal) => return Some(ChangeResponse::refused(refusal)),

@@ -60,6 +60,30 @@ impl Situation<'_> {
         decided.unwrap_or_else(Decision::Refuse)
     }
 
+    /// Like [`Situation::decide`], for a request that arrived `waited` ago. The removal of a working voter also needs a
+    /// remaining majority that has responded since then, because a member that has just failed still counts as active.
+    pub fn decide_after(&self, change: &Change, waited: Duration) -> Decision {
+        let decision = self.decide(change);
+        if let Decision::Write(MemberChange::Remove(id), _) = decision
+            && self.rules.is_strict
+            && self
+                .find(id)
+                .is_some_and(|leaving| leaving.member.votes && self.is_active(leaving))
+        {
+            let staying = self
+                .members
+                .iter()
+                .filter(|one| one.member.votes && one.member.id != id);
+            let has_responded = |one: &&MemberProgress| {
+                one.member.id == self.own || one.silent_for.is_some_and(|silent| silent < waited)
+            };
+            if staying.clone().filter(has_responded).count() < majority(staying.count()) {
+                return Decision::Refuse(MembershipRefusal::Unhealthy);
+            }
+        }
+        decision
+    }
+
     /// A member that was added as a voter and has caught up.
     pub fn ripe(&self) -> Option<MemberId> {
         let ripe = |one: &&MemberProgress| {

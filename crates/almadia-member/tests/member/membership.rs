@@ -161,8 +161,13 @@ async fn removing_the_leader_moves_leadership_first() {
 async fn the_majority_is_kept() {
     let (world, leader, followers) = of_three().await;
     world.crash(followers[0]).await;
-    sleep(Duration::from_secs(2)).await;
     let unhealthy = Err(MemberChangeError::Refused(MembershipRefusal::Unhealthy));
+    assert_eq!(
+        leader.remove_member(followers[1]).await,
+        unhealthy,
+        "right after the crash"
+    );
+    sleep(Duration::from_secs(2)).await;
     assert_eq!(leader.remove_member(followers[1]).await, unhealthy);
     assert_eq!(leader.add_member(url(1), false).await, unhealthy);
     leader.remove_member(followers[0]).await.unwrap();
