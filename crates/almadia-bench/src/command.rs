@@ -1,6 +1,6 @@
 //! Parses and runs the whole command line of `almadia bench`.
 //!
-//! `BenchArguments` and `Special` are exhaustive public types, so further subcommands are added here.
+//! `BenchArguments` and `Special` are exhaustive public types, so further flags and subcommands are added here.
 
 use std::process::ExitCode;
 
@@ -9,6 +9,7 @@ use almadia_client::login::LoginArguments;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
 use crate::BenchArguments;
+use crate::engine::load::Arrivals;
 use crate::kubernetes::{self, KubernetesArguments};
 
 const KUBERNETES: &str = "kubernetes";
@@ -20,15 +21,30 @@ pub struct BenchCommand(Selection);
 
 #[derive(Clone, Debug)]
 enum Selection {
-    Workloads(Box<BenchArguments>),
+    Workloads(Box<BenchArguments>, ArrivalArguments),
     Kubernetes(KubernetesArguments),
+}
+
+#[derive(Clone, Debug, Args)]
+struct ArrivalArguments {
+    /// Distribution of the requests of a fixed rate; not for compaction, lease-expiry and slow-watcher.
+    #[arg(
+        long,
+        value_enum,
+        default_value_t,
+        ignore_case = true,
+        help_heading = "Workload options"
+    )]
+    arrivals: Arrivals,
 }
 
 impl BenchCommand {
     /// Runs the benchmark as a user that needs read and write permission for the prefix `almadia-bench`.
     pub fn run(&self, global: &Global, login: &LoginArguments) -> ExitCode {
         match &self.0 {
-            Selection::Workloads(arguments) => crate::run_as(arguments, global, login),
+            Selection::Workloads(arguments, more) => {
+                crate::run_with_arrivals(arguments, more.arrivals, global, login)
+            }
             Selection::Kubernetes(arguments) => {
                 crate::finish(kubernetes::run(arguments, global, login), global)
             }
@@ -38,7 +54,7 @@ impl BenchCommand {
 
 impl Args for BenchCommand {
     fn augment_args(command: Command) -> Command {
-        BenchArguments::augment_args(command)
+        ArrivalArguments::augment_args(BenchArguments::augment_args(command))
             .subcommand(KubernetesArguments::augment_args(Command::new(KUBERNETES)))
     }
 
@@ -51,7 +67,10 @@ impl FromArgMatches for BenchCommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         Ok(Self(match matches.subcommand_matches(KUBERNETES) {
             Some(matches) => Selection::Kubernetes(KubernetesArguments::from_arg_matches(matches)?),
-            None => Selection::Workloads(Box::new(BenchArguments::from_arg_matches(matches)?)),
+            None => Selection::Workloads(
+                Box::new(BenchArguments::from_arg_matches(matches)?),
+                ArrivalArguments::from_arg_matches(matches)?,
+            ),
         }))
     }
 

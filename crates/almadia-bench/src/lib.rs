@@ -26,6 +26,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 pub use self::command::BenchCommand;
+use self::engine::load::Arrivals;
 use self::flags::{SingleFlags, Word, words};
 use self::target::Receiver;
 use almadia_client::error::CommandError;
@@ -161,9 +162,18 @@ pub fn run(arguments: &BenchArguments, global: &Global) -> ExitCode {
 
 /// Runs the benchmark as a user that needs read and write permission for the prefix `almadia-bench`.
 pub fn run_as(arguments: &BenchArguments, global: &Global, login: &LoginArguments) -> ExitCode {
+    run_with_arrivals(arguments, Arrivals::Even, global, login)
+}
+
+fn run_with_arrivals(
+    arguments: &BenchArguments,
+    arrivals: Arrivals,
+    global: &Global,
+    login: &LoginArguments,
+) -> ExitCode {
     let outcome = match &arguments.special {
         Some(Special::Failover(arguments)) => failover::run(arguments, global, login),
-        None => run::run(arguments, global, login),
+        None => run::run(arguments, arrivals, global, login),
     };
     finish(outcome, global)
 }

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::BenchArguments;
 use super::disturbance::{self, Disturbance};
+use super::engine::load::Arrivals;
 use super::engine::load::Load;
 use super::process::Usage;
 use super::report::{self, Cell, Memory};
@@ -27,11 +28,13 @@ const PRELOAD_CLIENTS: usize = 8;
 /// Runs everything.
 pub fn run(
     arguments: &BenchArguments,
+    arrivals: Arrivals,
     global: &Global,
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
     let mut bench = Bench {
         arguments,
+        arrivals,
         targets: targets(arguments, global, login)?,
         foreground: Foreground::new()?,
         // Differs in each run, so that no run writes the values of an earlier one.
@@ -115,6 +118,7 @@ fn targets(
 
 struct Bench<'a> {
     arguments: &'a BenchArguments,
+    arrivals: Arrivals,
     /// One or two clusters.
     targets: Vec<Target>,
     foreground: Foreground,
@@ -215,6 +219,7 @@ impl Bench<'_> {
             spec: self.arguments.spec(shape.kind, shape.value_bytes),
             clients: shape.clients,
             rate: self.arguments.rate_of(shape),
+            arrivals: self.arrivals,
             threads: usize::from(self.arguments.threads),
             warm_up: self.arguments.warm_up,
             duration: self.arguments.duration,

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::engine::load::{self, Load, Plan, Window, Workload};
+use super::engine::load::{self, Arrivals, Load, Plan, Window, Workload};
 use super::process::{Usage, disks_written_bytes};
 use super::revision_digest::RevisionDigest;
 use super::target::Target;
@@ -26,6 +26,8 @@ pub struct Slice {
     pub clients: usize,
     /// Operations per second; `None` is the closed loop.
     pub rate: Option<f64>,
+    /// The distribution of a fixed rate.
+    pub arrivals: Arrivals,
     /// Threads of the generator.
     pub threads: usize,
     /// Time before counting begins.
@@ -142,7 +144,13 @@ fn calls(
                     .sum();
                 scope.spawn(move || {
                     let mut calls = workload::calls(slice.spec.clone(), first_client, plan.clients, seed);
-                    let load = load::run_as(target.token(), &plan, &mut *calls);
+                    let load = load::run_with_arrivals(
+                        target.token(),
+                        &plan,
+                        &mut *calls,
+                        slice.arrivals,
+                        !seed ^ thread as u64,
+                    );
                     (load, calls.written())
                 })
             })

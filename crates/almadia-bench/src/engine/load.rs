@@ -12,6 +12,7 @@ use hdrhistogram::Histogram;
 use super::connection::Finished;
 use super::method::Method;
 use super::socket::{Socket, SocketError, wait};
+use crate::workload::values::Random;
 use almadia_client::global::Address;
 
 /// Calls may still be answered for this long after the end of the run.
@@ -128,6 +129,16 @@ impl Load {
     }
 }
 
+/// How the calls of a fixed rate are distributed over time.
+#[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]
+pub(crate) enum Arrivals {
+    /// At equal intervals.
+    #[default]
+    Even,
+    /// At random intervals, like those of many independent clients.
+    Poisson,
+}
+
 /// Runs `plan` on this thread.
 pub fn run(plan: &Plan, workload: &mut dyn Workload) -> Load {
     run_as(None, plan, workload)
@@ -136,6 +147,22 @@ pub fn run(plan: &Plan, workload: &mut dyn Workload) -> Load {
 /// Like [`run`], with an auth token in every call.
 pub(crate) fn run_as(token: Option<&str>, plan: &Plan, workload: &mut dyn Workload) -> Load {
     Runner::new(token, plan, workload).run()
+}
+
+/// Like [`run_as`], with these arrivals. `seed` determines their random intervals.
+pub(crate) fn run_with_arrivals(
+    token: Option<&str>,
+    plan: &Plan,
+    workload: &mut dyn Workload,
+    arrivals: Arrivals,
+    seed: u64,
+) -> Load {
+    let poisson = matches!(arrivals, Arrivals::Poisson).then_some(Random(seed));
+    Runner {
+        poisson,
+        ..Runner::new(token, plan, workload)
+    }
+    .run()
 }
 
 /// A connection and its clients.
@@ -157,6 +184,8 @@ struct Runner<'a> {
     /// Fixed rate: when the next call is due, and the time between two calls.
     due: Instant,
     interval: Duration,
+    /// Varies the interval.
+    poisson: Option<Random>,
     next_link: usize,
     is_exhausted: bool,
     message: Vec<u8>,
@@ -188,6 +217,7 @@ impl<'a> Runner<'a> {
             interval: plan
                 .rate
                 .map_or(Duration::ZERO, |rate| Duration::from_secs_f64(1.0 / rate)),
+            poisson: None,
             next_link: 0,
             is_exhausted: false,
             message: Vec::new(),
@@ -247,7 +277,9 @@ impl<'a> Runner<'a> {
                 let Some(link) = self.next_free_link() else { return };
                 let due = self.due;
                 self.begin(link, due);
-                self.due += self.interval;
+                self.due += self
+                    .interval
+                    .mul_f64(self.poisson.as_mut().map_or(1.0, Random::exponential));
             }
             return;
         }

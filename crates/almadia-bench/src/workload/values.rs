@@ -19,6 +19,12 @@ impl Random {
         mixed ^ mixed >> 31
     }
 
+    /// Draws an exponentially distributed number with a mean of 1.
+    pub fn exponential(&mut self) -> f64 {
+        const STEPS: u64 = 1 << 53;
+        (STEPS as f64 / (1 + self.below(STEPS)) as f64).ln()
+    }
+
     /// Draws a number below `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
@@ -109,5 +115,13 @@ mod tests {
                 assert!(bytes < 7 || one != other, "{bytes}");
             }
         }
+    }
+
+    #[test]
+    fn exponential_numbers_have_the_right_mean_and_tail() {
+        let mut random = Random(1);
+        let numbers = Vec::from_iter((0..10_000).map(|_| random.exponential()));
+        assert!((9700.0..10_300.0).contains(&numbers.iter().sum::<f64>()));
+        assert!((430..570).contains(&numbers.iter().filter(|number| **number > 3.0).count()));
     }
 }
