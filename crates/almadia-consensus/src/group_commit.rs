@@ -2,7 +2,8 @@
 //!
 //! A round of replication costs every member a sync and a dozen wake-ups, however few entries it has. The leader
 //! therefore holds a batch until the other busy members have sent theirs. They then learn their outcomes together, and
-//! send their next batches together, so the wait is usually short. Without busy members nothing waits.
+//! send their next batches together, so the wait is usually short. A member is busy if its batches keep their size, as
+//! those of clients that write in a loop do. Without busy members nothing waits.
 
 use crate::batch_delay::BatchDelay;
 use crate::error::{Ended, ended};
@@ -26,6 +27,9 @@ const PROPOSAL_BYTES_MIN: usize = 1024;
 
 /// After a pause of this length, no member counts as busy.
 const BUSY_FOR: Duration = Duration::from_millis(50);
+
+/// A member is busy once this many of its batches have had about the size of the previous one.
+const REPEATS_MIN: u32 = 3;
 
 /// Proposals of one member for the leader of `term`.
 pub(crate) struct ProposalBatch {
@@ -100,6 +104,8 @@ struct GroupRule {
     present: BTreeMap<MemberId, usize>,
     /// The same for the members of the previous group that are missing from this one.
     awaited: BTreeMap<MemberId, usize>,
+    /// The size of each member's last batch, and how often it has been repeated.
+    repeats: BTreeMap<MemberId, (usize, u32)>,
     bytes: usize,
 }
 
@@ -109,6 +115,7 @@ impl GroupRule {
             delay,
             present: BTreeMap::new(),
             awaited: BTreeMap::new(),
+            repeats: BTreeMap::new(),
             bytes: 0,
         }
     }
@@ -117,14 +124,25 @@ impl GroupRule {
     fn begin(&mut self, pause: Duration) {
         (self.awaited, self.bytes) = (std::mem::take(&mut self.present), 0);
         if pause >= BUSY_FOR {
-            self.awaited.clear();
+            self.repeats.clear();
         }
+        self.awaited.retain(|member, _| {
+            self.repeats
+                .get(member)
+                .is_some_and(|(_, count)| *count >= REPEATS_MIN)
+        });
     }
 
     /// Adds a batch, and returns how long after its beginning the group ends.
     fn add(&mut self, proposals: &[Proposal]) -> Duration {
         if let Some(origin) = proposals.first().map(Proposal::origin) {
             self.awaited.remove(&origin);
+            let (size, count) = self.repeats.entry(origin).or_default();
+            let is_repeated = size.abs_diff(proposals.len()) <= *size / 8;
+            (*size, *count) = (
+                proposals.len(),
+                if is_repeated { count.saturating_add(1) } else { 0 },
+            );
             *self.present.entry(origin).or_default() += proposals.len();
         }
         let cost = |proposal: &Proposal| proposal.bytes().len().max(PROPOSAL_BYTES_MIN);
@@ -153,7 +171,9 @@ mod tests {
     fn a_group_waits_for_the_members_that_were_busy_in_the_previous_one() {
         let rule = &mut GroupRule::new(BatchDelay::default());
         let all = [(1, 20), (2, 20), (3, 4), (4, 3)];
-        assert_eq!(waits(rule, 1, &all), [0, 0, 0, 0]);
+        for _ in 0..=REPEATS_MIN {
+            assert_eq!(waits(rule, 1, &all), [0, 0, 0, 0]);
+        }
         assert_eq!(waits(rule, 1, &all), [4, 1, 0, 0]);
         assert_eq!(waits(rule, 1, &[(1, 20)]), [4]);
         assert_eq!(waits(rule, 1, &[(1, 20)]), [0], "a silent member is awaited once");
@@ -165,8 +185,18 @@ mod tests {
             [(4, 1, 20, 4), (4, 1, 256, 0), (4, 50, 20, 0), (0, 1, 20, 0)]
         {
             let rule = &mut GroupRule::new(BatchDelay::new(Duration::from_millis(delay_ms)).unwrap());
-            waits(rule, 1, &[(1, 20)]);
+            for _ in 0..=REPEATS_MIN {
+                waits(rule, 1, &[(1, 20)]);
+            }
             assert_eq!(waits(rule, pause_ms, &[(2, count)]), [expected]);
+        }
+    }
+
+    #[test]
+    fn a_group_does_not_wait_for_batches_of_varying_size() {
+        let rule = &mut GroupRule::new(BatchDelay::default());
+        for size in [20, 14, 15, 22, 22, 17, 25] {
+            assert_eq!(waits(rule, 1, &[(1, size), (2, size)]), [0, 0]);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! may be, and [`backlog`] whose commands it has. It never reads an outcome; [`crate::waiters`] matches outcomes and callers.
 
 mod backlog;
+mod closed_loop;
 mod queue;
 mod window;
 
@@ -17,6 +18,7 @@ use crate::waiters::{ProposalResult, ProposalWaiters, Rejection};
 use almadia_command::{MemberId, Proposal, Term, Ticket};
 use almadia_consensus::{Consensus, RejectionSink, Standing};
 use backlog::{BATCH_MAX, Queued};
+use closed_loop::ClosedLoopDetector;
 use queue::{Inbox, QueuedProposal};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -71,6 +73,7 @@ pub fn start(
         inbox: inbox.clone(),
         wake: wake_rx,
         window: SendWindow::default(),
+        closed_loop: ClosedLoopDetector::default(),
         started_at: Instant::now(),
         shared_until: None,
     };
@@ -93,6 +96,7 @@ struct Proposer {
     inbox: Arc<Inbox>,
     wake: mpsc::Receiver<()>,
     window: SendWindow,
+    closed_loop: ClosedLoopDetector,
     started_at: Instant,
     shared_until: Option<Instant>,
 }
@@ -138,7 +142,7 @@ impl Proposer {
             let count = proposals.len();
             self.route(standing, proposals).await?;
             // A batch that the leader holds for other members is not slow, and the next would wait as long again.
-            let delays = 2 * self.consensus.batch_delay().for_writes(count);
+            let delays = 2 * self.batch_delay(count);
             let limit = OVERLAP_AFTER + OVERLAP_AFTER_PER_COMMAND * count as u32 + delays;
             let may_overlap = self.waiters.undecided() < UNDECIDED_MAX;
             let settled = self.settled_or_changed(tickets);
@@ -147,24 +151,35 @@ impl Proposer {
             } else if overlap.wait(limit, settled).await {
                 self.settle();
                 self.wait_for_writers(count).await;
+            } else {
+                self.closed_loop.record_batch(count, self.inbox.backlog().len());
             }
         }
     }
 
+    /// The longest wait for this many writers.
+    fn batch_delay(&self, writers: usize) -> Duration {
+        match self.closed_loop.may_wait() {
+            true => self.consensus.batch_delay().for_writes(writers),
+            false => Duration::ZERO,
+        }
+    }
+
     /// Waits until as many commands are queued as were pending when a batch of `sent_count` was applied. Clients that
-    /// write in a loop then share one round instead of alternating between two, and need no timer. Under a steady load
-    /// that number grows with each batch, until the batch delay ends the wait.
+    /// write in a loop then share one round instead of alternating between two, and need no timer.
     async fn wait_for_writers(&mut self, sent_count: usize) {
         let applied_at = self.waiters.last_applied_at();
-        let writers = sent_count
-            + self
-                .inbox
-                .backlog()
-                .count_while(|queued| queued.since < applied_at);
-        let delay = self.consensus.batch_delay().for_writes(writers);
+        let arrived_count = self
+            .inbox
+            .backlog()
+            .count_while(|queued| queued.since < applied_at);
+        self.closed_loop.record_batch(sent_count, arrived_count);
+        let writers = sent_count + arrived_count;
+        let delay = self.batch_delay(writers);
         if delay.is_zero() {
             return;
         }
+        self.closed_loop.record_wait();
         self.inbox.backlog().set_awaited(writers);
         let ready = async { while !self.inbox.backlog().is_ready() && self.wake.recv().await.is_some() {} };
         let _ = tokio::time::timeout_at(applied_at + delay, ready).await;

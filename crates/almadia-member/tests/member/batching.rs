@@ -4,6 +4,7 @@ use crate::world::{World, put};
 use almadia_consensus::Lane;
 use almadia_member::Member;
 use futures_util::future::join_all;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -35,19 +36,29 @@ fn rounds(world: &World) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_steady_load_on_all_members_shares_few_rounds() {
+async fn independent_clients_do_not_wait_for_each_other() {
     let (world, members) = cluster().await;
-    // 12 writes in each of 200 milliseconds.
-    let writes = (0..2400)
+    world.set_round_trip(Duration::from_millis(2));
+
+    let alone = join_all(members.iter().map(write))
+        .await
+        .into_iter()
+        .max()
+        .unwrap();
+    let writes = (0..6000_u64)
         .zip(members.iter().cycle())
         .map(async |(number, member)| {
-            sleep(Duration::from_millis(number / 12)).await;
+            let random = BuildHasherDefault::<DefaultHasher>::new().hash_one(number);
+            sleep(Duration::from_millis(random % 1000)).await;
             write(member).await
         });
-    let slowest = join_all(writes).await.into_iter().max().unwrap();
-    // One round in each batch delay of 4 ms, and a few shorter ones at the start.
-    assert!((1..=60).contains(&rounds(&world)), "{}", rounds(&world));
-    assert!(slowest <= Duration::from_millis(15), "{slowest:?}");
+    let mut latencies = join_all(writes).await;
+    latencies.sort();
+    assert!(
+        latencies[3000] <= alone + Duration::from_millis(2),
+        "{:?} {alone:?}",
+        latencies[3000]
+    );
 }
 
 /// The batch leaves as soon as the last client has returned, not when the delay is over.
