@@ -5,7 +5,7 @@
 //! *lap* of bytes each time the runtime has run its other tasks. A lap never waits for a client.
 //!
 //! That alone keeps every core busy, and a small request then waits for a core at each of its thread switches. So while
-//! another user makes small requests, there is a pause between two laps.
+//! another user makes small requests and there is work for every thread, there is a pause between two laps.
 
 use almadia_command::Priority;
 use almadia_member::ClientId;
@@ -48,6 +48,7 @@ pub(crate) struct Pacer {
 
 #[derive(Debug)]
 struct Laps {
+    threads: usize,
     lap_bytes: u64,
     /// While this is below `lap_bytes`, nothing waits and no task runs the laps.
     spent_bytes: u64,
@@ -61,6 +62,7 @@ impl Pacer {
     /// For a runtime with this many threads.
     pub(crate) fn new(threads: usize) -> Self {
         let laps = Laps {
+            threads,
             lap_bytes: LAP_BYTES_PER_THREAD * threads.max(1) as u64,
             spent_bytes: 0,
             waiting: FairQueue::new(0),
@@ -125,8 +127,7 @@ impl Pacer {
     /// Runs laps until one is not used up.
     async fn run(self) {
         loop {
-            let pausing_until = self.laps().pausing_until;
-            if pausing_until.is_some_and(|until| Instant::now() < until) {
+            if self.laps().needs_pause() {
                 tokio::time::sleep(LAP_PAUSE).await;
             } else {
                 tokio::task::yield_now().await;
@@ -145,6 +146,11 @@ impl Pacer {
 }
 
 impl Laps {
+    /// Fewer streams than threads leave a thread free, so they need no pause.
+    fn needs_pause(&self) -> bool {
+        self.waiting.len() >= self.threads && self.pausing_until.is_some_and(|until| Instant::now() < until)
+    }
+
     /// Releases the turns of a new lap. Returns whether they have used it up.
     fn begin(&mut self) -> bool {
         self.spent_bytes = 0;
@@ -215,14 +221,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn laps_pause_only_for_a_while_after_a_request_of_another_user() {
-        for (user, expected) in [("flood", Duration::ZERO), ("quiet", PAUSING_FOR)] {
-            let (pacer, flood, started_at) = (Pacer::new(1), ClientId::new("flood", 0), Instant::now());
-            pacer.turn(flood, LAP_BYTES_PER_THREAD).await;
+        for (user, streams, pauses) in [("flood", 8, false), ("quiet", 8, true), ("quiet", 1, false)] {
+            let (pacer, flood, started_at) = (Pacer::new(2), ClientId::new("flood", 0), Instant::now());
+            pacer.turn(flood, 2 * LAP_BYTES_PER_THREAD).await;
             pacer.note_request(|| ClientId::new(user, 1));
-            for _ in 0..100 {
-                pacer.turn(flood, LAP_BYTES_PER_THREAD).await;
-            }
-            assert_eq!(started_at.elapsed(), expected);
+            let stream = async |_| {
+                for _ in 0..100 {
+                    pacer.turn(flood, LAP_BYTES_PER_THREAD).await;
+                }
+            };
+            futures_util::future::join_all((0..streams).map(stream)).await;
+            assert_eq!(started_at.elapsed(), PAUSING_FOR * u32::from(pauses));
         }
     }
 
