@@ -6,6 +6,7 @@ use crate::auth;
 use crate::bounds::Bounds;
 use crate::hash::{Sealed, SealedTables};
 use crate::import;
+use crate::index::UsageChange;
 use crate::journal::Content;
 use crate::lease;
 use crate::outcome::{Answer, RangeAnswer, Refusal};
@@ -230,17 +231,22 @@ impl<'a> Writer<'a> {
     /// Adds a version to the index, the revision log and the sizes.
     fn add(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Record) -> Option<Record> {
         let (record, previous) = self.state.insert(key, make);
+        self.log(record);
+        previous
+    }
+
+    /// Counts a change, and adds it to the hash and the revision log.
+    fn log(&mut self, record: Record) {
         self.changes = self
             .changes
             .checked_add(1)
             .expect("one command changes fewer than 2^32 keys");
         self.state.hash.add(&record);
         self.state.log(record);
-        previous
     }
 
-    /// Adds a tombstone for a key that exists.
-    fn bury(&mut self, key: &[u8]) {
+    /// The tombstone of `key`, as the next change.
+    fn tombstone(&self, key: &[u8]) -> Record {
         let parts = RecordParts {
             main: self.main,
             sub: self.changes,
@@ -251,7 +257,27 @@ impl<'a> Writer<'a> {
             key,
             value: &[],
         };
-        let record = Record::stamped(parts, self.provenance);
+        Record::stamped(parts, self.provenance)
+    }
+
+    /// Deletes the keys within `bounds`, and passes their last versions to `see`.
+    fn delete_range(&mut self, bounds: Bounds<'_>, mut see: impl FnMut(&Record)) {
+        // Taken out, so that the rest of the state can change during the walk.
+        let mut index = std::mem::take(&mut self.state.index);
+        index.delete_span(index.span(bounds), |previous| {
+            see(previous);
+            let tombstone = self.tombstone(previous.key());
+            let change = UsageChange::new(Some(previous), &tombstone);
+            self.state.account(&tombstone, Some(previous), &change);
+            self.log(tombstone.clone());
+            (tombstone, change)
+        });
+        self.state.index = index;
+    }
+
+    /// Adds a tombstone for a key that exists.
+    fn bury(&mut self, key: &[u8]) {
+        let record = self.tombstone(key);
         let previous = self.add(key, |_| record);
         assert!(previous.is_some(), "only a key that exists is deleted");
     }
@@ -298,16 +324,16 @@ impl Executor for Writer<'_> {
     }
 
     fn delete(&mut self, delete: &DeleteRange) -> Result<Answer, Refusal> {
-        let bounds = Bounds::new(&delete.key, &delete.range_end);
-        let mut prev: Vec<Record> = self.state.index.seen(bounds, None).map(Cow::into_owned).collect();
-
-        let deleted = i64::try_from(prev.len()).expect("keys in memory are fewer than an i64 counts");
-        // Each stub is freed as its tombstone is made.
-        prev.retain(|record| {
-            self.bury(record.key());
-            delete.prev_kv
-        });
+        let (mut prev, changes_before) = (Vec::new(), self.changes);
+        let mut keep = |record: &Record| prev.extend(delete.prev_kv.then(|| record.clone()));
+        if !delete.range_end.is_empty() {
+            self.delete_range(Bounds::new(&delete.key, &delete.range_end), keep);
+        } else if let Some(record) = self.state.newest(&delete.key) {
+            keep(&record);
+            self.bury(&delete.key);
+        }
         prev.shrink_to_fit();
+        let deleted = i64::from(self.changes - changes_before);
         Ok(Answer::DeleteRange { deleted, prev })
     }
 }

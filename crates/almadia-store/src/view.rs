@@ -8,7 +8,7 @@ use crate::compaction::{self, Swept};
 use crate::downgrade::Downgrade;
 use crate::hash::{HistoryHash, Sealed};
 use crate::import::ImportTable;
-use crate::index::Index;
+use crate::index::{Index, UsageChange};
 use crate::journal::Journal;
 use crate::lease::LeaseTable;
 use crate::outcome::{RangeAnswer, Refusal, TxnAnswer};
@@ -278,20 +278,24 @@ impl View {
         make: impl FnOnce(Option<&Record>) -> Record,
     ) -> (Record, Option<Record>) {
         let done = self.index.upsert(key, make);
-        self.quotas.account(key, &done.change);
-        let (record, previous) = (
-            done.record,
-            done.previous.filter(|previous| !previous.is_tombstone()),
-        );
+        let previous = done.previous.filter(|previous| !previous.is_tombstone());
+        self.account(&done.record, previous.as_ref(), &done.change);
+        (done.record, previous)
+    }
+
+    /// Updates quotas, sizes and leases for a version that enters the index. `previous` is the live one before it.
+    pub(crate) fn account(&mut self, record: &Record, previous: Option<&Record>, change: &UsageChange) {
+        self.quotas.account(record.key(), change);
         self.sizes.revisions += 1;
         self.sizes.bytes += record.encoded_len();
-        self.sizes.live_bytes -= previous.as_ref().map_or(0, Record::encoded_len);
+        self.sizes.live_bytes -= previous.map_or(0, Record::encoded_len);
+        let mut lease = LeaseId(0);
         if !record.is_tombstone() {
             self.sizes.live_bytes += record.encoded_len();
+            lease = record.lease();
         }
-        let before = previous.as_ref().map_or(LeaseId(0), Record::lease);
-        self.leases.move_key(key, before, record.lease());
-        (record, previous)
+        self.leases
+            .move_key(record.key(), previous.map_or(LeaseId(0), Record::lease), lease);
     }
 
     /// Appends a record to the revision log.

@@ -5,6 +5,7 @@
 //! makes a new base at once.
 
 use super::base::Base;
+use super::delete::MakeTombstone;
 use super::node::Touch;
 use super::rows::Rows;
 use super::slots::Slots;
@@ -200,6 +201,22 @@ impl Leaf {
         let place = 8 * self.fresh.len();
         self.slots = self.slots & !(0xff << place) | (slot as u64) << place;
         self.fresh.push(record);
+    }
+
+    /// Puts a tombstone over each live key of `slots`.
+    pub(super) fn delete(&mut self, slots: std::ops::Range<usize>, make: &mut MakeTombstone<'_>) {
+        self.touch();
+        self.renew();
+        for slot in slots {
+            let Some((tombstone, change)) = self.entry(slot).at(None).map(|previous| make(&previous)) else {
+                continue;
+            };
+            self.account(&change);
+            self.set_live(slot, false);
+            self.holds = Holds::ALL;
+            Arc::make_mut(&mut self.base).supersede(slot, tombstone);
+        }
+        self.measure();
     }
 
     /// Makes a new base that includes the fresh versions.

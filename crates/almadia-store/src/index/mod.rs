@@ -9,6 +9,7 @@
 
 mod base;
 mod cursor;
+mod delete;
 mod entry;
 mod history;
 mod leaf;

@@ -62,7 +62,7 @@ pub(crate) struct UsageChange {
 }
 
 impl UsageChange {
-    pub(super) fn new(previous: Option<&Record>, record: &Record) -> Self {
+    pub(crate) fn new(previous: Option<&Record>, record: &Record) -> Self {
         let key_len = record.key().len();
         let previous = previous.filter(|previous| !previous.is_tombstone());
         let superseded_bytes = previous.map_or(0, Record::encoded_len);
