@@ -66,6 +66,8 @@ pub(crate) struct WriteClass {
     pub(crate) priority: Priority,
     /// The command is rejected if only the reserve is left when its turn comes.
     pub(crate) yields_to_reserve: bool,
+    /// An upper estimate of the keys that the command visits.
+    pub(crate) visited_keys: u64,
 }
 
 /// The gate and the rate limits of one member.
@@ -95,6 +97,10 @@ impl Admission {
     /// Checks the command of one of this member's clients.
     pub(crate) fn admit(&self, command: &Command, view: &View) -> Result<WriteClass, ProposalFailure> {
         self.check(command, view, self.gate.local_access())
+            .map(|class| WriteClass {
+                visited_keys: view.cost(command),
+                ..class
+            })
             .map_err(|rejection| match rejection {
                 Rejection::RateLimit => ProposalFailure::RateLimit,
                 Rejection::NoSpace | Rejection::NotLeader => ProposeError::NoSpace.into(),
@@ -155,6 +161,7 @@ impl Admission {
         }
         Ok(WriteClass {
             priority,
+            visited_keys: 0,
             yields_to_reserve: stores && priority != Priority::High && !is_reserved_grant,
         })
     }

@@ -167,8 +167,20 @@ impl<T> FairQueue<T> {
 
     /// Adds an item that costs `cost` bytes.
     pub fn push(&mut self, priority: Priority, client: ClientId, cost: u64, value: T) {
+        self.push_weighted(priority, client, cost, cost, value);
+    }
+
+    /// Adds an item whose work, `cost`, differs from the `bytes` that it holds while it waits.
+    pub(crate) fn push_weighted(
+        &mut self,
+        priority: Priority,
+        client: ClientId,
+        cost: u64,
+        bytes: u64,
+        value: T,
+    ) {
         let cost = cost.clamp(1, COST_MAX);
-        let weight = cost.max(self.weight_min);
+        let weight = bytes.clamp(1, COST_MAX).max(self.weight_min);
         self.root.push(
             &path_of(priority, client, cost),
             true,

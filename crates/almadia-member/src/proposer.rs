@@ -187,18 +187,23 @@ impl Proposer {
     }
 
     fn settle(&mut self) {
-        if self.window.has_flights() {
+        if self.window.has_flights() || self.window.costly_pause_end().is_some() {
             let is_pending = |tickets: &RangeInclusive<Ticket>| self.waiters.holds_window(tickets);
             self.window.settle(Instant::now(), is_pending);
         }
     }
 
-    /// Waits until a command is queued or settled. `None` when no caller is left.
+    /// Waits until a command is queued or settled, or a pause ends. `None` when no caller is left.
     async fn wait_for_change(&mut self) -> Option<()> {
+        let pause = async {
+            tokio::time::sleep_until(self.window.costly_pause_end()?).await;
+            Some(())
+        };
         tokio::select! {
             biased;
             woken = self.wake.recv() => woken,
             () = self.waiters.progressed(), if self.window.has_flights() => Some(()),
+            Some(()) = pause => Some(()),
         }
     }
 

@@ -26,13 +26,15 @@ pub(crate) fn of(state: &View, command: &Command, is_awaited: bool) -> u64 {
     }
 }
 
+impl View {
+    /// An upper estimate of the keys that `command` visits, if it is applied to this view for a waiting client.
+    pub fn cost(&self, command: &Command) -> u64 {
+        of(self, command, true)
+    }
+}
+
 fn of_put(state: &View, put: &Put) -> u64 {
-    // The user needs permission for every key of the lease.
-    let checked_keys = match put.lease != 0 && state.auth.is_enabled() {
-        true => state.leases.keys_len(LeaseId(put.lease)) as u64,
-        false => 0,
-    };
-    checked_keys + per_key(put.ignore_value && state.may_load(0))
+    per_key(put.ignore_value && state.may_load(0))
 }
 
 /// Counts both branches. The decoder bounds the nesting.

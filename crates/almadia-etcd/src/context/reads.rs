@@ -32,6 +32,8 @@ const GROWTH_FACTOR_MAX: u64 = 2;
 pub(crate) struct Reads {
     /// An upper bound of the keys that they visit or return.
     keys: u64,
+    /// The keys in the ranges that it compares. They take time, but no memory.
+    compared: u64,
     /// The keys in the ranges that it deletes, if values are evicted.
     deleted: u64,
     /// Those that may load evicted records.
@@ -78,13 +80,13 @@ impl<B: Backend> Shared<B> {
             self.pacer.note_request(|| self.principal(caller).client);
             return Ok(AdmittedRead {
                 view,
-                keys: reads.keys,
+                keys: reads.visited(),
                 client: ClientId::default(),
                 memory: None,
             });
         }
         loop {
-            let (keys, revision) = (reads.keys, view.revision());
+            let (keys, revision) = (reads.visited(), view.revision());
             // Boxed, so that the future of every get does not contain this one.
             let waiting =
                 Box::pin(self.wait_with_view(caller, view, request.into(), reads.permit(self, caller)));
@@ -93,7 +95,7 @@ impl<B: Backend> Shared<B> {
             view = current;
             if view.revision() != revision {
                 reads = Reads::of_request(self, &view, request)?;
-                if reads.keys > keys.saturating_mul(GROWTH_FACTOR_MAX) {
+                if reads.visited() > keys.saturating_mul(GROWTH_FACTOR_MAX) {
                     continue;
                 }
             }
@@ -133,13 +135,17 @@ impl Reads {
         }
     }
 
+    fn visited(&self) -> u64 {
+        self.keys.saturating_add(self.compared)
+    }
+
     /// Whether the reads need neither a turn nor reserved memory.
     fn is_tiny(&self, view: &View) -> bool {
         let loaded = self
             .loading
             .iter()
             .map(|range| view.evicted_bytes(range, TINY_LOAD_BYTES_MAX));
-        self.keys <= UNPACED_KEYS_MAX && loaded.sum::<u64>() <= TINY_LOAD_BYTES_MAX
+        self.visited() <= UNPACED_KEYS_MAX && loaded.sum::<u64>() <= TINY_LOAD_BYTES_MAX
     }
 
     /// A transaction that reads the same keys over and over is rejected: once in the log, every member would have to carry it out, and
@@ -164,9 +170,11 @@ impl Reads {
         caller: &Caller,
     ) -> Result<(ClientId, Option<ResponsePermit>), Status> {
         let keys = self.keys;
-        let paced_client = (keys > UNPACED_KEYS_MAX).then(|| shared.principal(caller).client);
+        let paced_client = (self.visited() > UNPACED_KEYS_MAX).then(|| shared.principal(caller).client);
         if let Some(client) = paced_client {
-            let turn = shared.pacer.turn(client, keys.saturating_mul(PACED_KEY_BYTES));
+            let turn = shared
+                .pacer
+                .turn(client, self.visited().saturating_mul(PACED_KEY_BYTES));
             request_trace::queued(pin!(turn)).await;
         } else {
             shared.pacer.note_request(|| shared.principal(caller).client);
@@ -258,6 +266,8 @@ impl Reads {
         {
             if view.may_load(0) && matches!(compare.target, Some(CompareTarget::Value(_))) {
                 self.add(view, &range_of(&compare.key, &compare.range_end));
+            } else {
+                self.compared += view.keys_ever(&compare.key, &compare.range_end);
             }
         }
         for operation in txn.success.iter().chain(&txn.failure) {

@@ -29,13 +29,26 @@ const READY_COUNT: usize = 128;
 /// Added to a command's size in the fair queue, for the work that any command causes.
 const COMMAND_OVERHEAD_BYTES: u64 = 256;
 
+/// Visiting a key takes about as long as replicating this many bytes.
+const VISITED_KEY_BYTES: u64 = 16;
+
+/// A command that visits more keys than this is costly: applying it can take milliseconds.
+const CHEAP_KEYS_MAX: u64 = 2048;
+
 /// A command that waits.
 #[derive(Debug)]
 pub(super) struct Queued<T> {
     pub(super) priority: Priority,
     pub(super) client: ClientId,
     pub(super) bytes: u64,
+    pub(super) visited_keys: u64,
     pub(super) command: T,
+}
+
+impl<T> Queued<T> {
+    fn is_costly(&self) -> bool {
+        self.visited_keys > CHEAP_KEYS_MAX
+    }
 }
 
 /// The commands that wait. At least one of `list` and `fair` is empty.
@@ -122,7 +135,9 @@ impl<T> Backlog<T> {
     ) {
         assert!(batch.is_empty(), "the last batch has been sent");
         let mut after_list = *capacity;
-        if self.fair.is_empty() && (self.list.iter()).all(|queued| after_list.admit(queued.bytes, false)) {
+        if self.fair.is_empty()
+            && (self.list.iter()).all(|queued| !queued.is_costly() && after_list.admit(queued.bytes, false))
+        {
             (*capacity, self.list_bytes) = (after_list, 0);
             return std::mem::swap(&mut self.list, batch);
         }
@@ -130,7 +145,16 @@ impl<T> Backlog<T> {
         while batch.len() < BATCH_MAX {
             let mut is_admitted = false;
             let head = self.fair.find(|head, queued| {
-                is_admitted = is_void(queued) || capacity.admit(queued.bytes, head.is_sparse);
+                if is_void(queued) {
+                    is_admitted = true;
+                } else if !queued.is_costly() {
+                    is_admitted = capacity.admit(queued.bytes, head.is_sparse);
+                } else if capacity.has_costly_turn() {
+                    is_admitted = capacity.admit_costly(queued.bytes, head.is_sparse);
+                } else {
+                    // The other flows pass it.
+                    return false;
+                }
                 true
             });
             match head {
@@ -143,8 +167,10 @@ impl<T> Backlog<T> {
     fn spill(&mut self) {
         self.list_bytes = 0;
         for queued in self.list.drain(..) {
-            let cost = queued.bytes + COMMAND_OVERHEAD_BYTES;
-            self.fair.push(queued.priority, queued.client, cost, queued);
+            let bytes = queued.bytes + COMMAND_OVERHEAD_BYTES;
+            let cost = bytes.max(queued.visited_keys.saturating_mul(VISITED_KEY_BYTES));
+            self.fair
+                .push_weighted(queued.priority, queued.client, cost, bytes, queued);
         }
     }
 }
@@ -159,6 +185,7 @@ mod tests {
             priority: Priority::Normal,
             client: ClientId::new("", connection),
             bytes,
+            visited_keys: 1,
             command: (),
         }
     }
@@ -195,6 +222,27 @@ mod tests {
             assert_eq!(connections(&backlog.push(queued(2, 100))), [1]);
             assert_eq!(backlog.len(), count_max);
             assert_eq!(take(&mut backlog)[..2], [2, 1]);
+        }
+    }
+
+    #[test]
+    fn costly_commands_leave_one_at_a_time_while_several_users_write() {
+        for (is_shared, expected) in [(true, &[2, 1][..]), (false, &[2, 1, 1, 1])] {
+            let mut backlog = Backlog::default();
+            for _ in 0..3 {
+                assert!(
+                    backlog
+                        .push(Queued {
+                            visited_keys: u64::MAX,
+                            ..queued(1, 100)
+                        })
+                        .is_empty()
+                );
+            }
+            backlog.push(queued(2, 100));
+            let (mut capacity, mut batch) = (SendWindow::default().capacity(0, 0, is_shared), Vec::new());
+            backlog.take(&mut capacity, &mut batch, |_| false);
+            assert_eq!(connections(&batch), expected);
         }
     }
 }

@@ -182,6 +182,7 @@ impl ProposalQueue {
             priority: class.priority,
             client,
             bytes: bytes.len() as u64,
+            visited_keys: class.visited_keys,
             command: QueuedProposal {
                 bytes: bytes.clone(),
                 tx,

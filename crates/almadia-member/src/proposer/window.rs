@@ -3,6 +3,9 @@
 //! The forward lane, the log and the disk are first-in, first-out, so a write waits for all bytes in flight. The excess
 //! must therefore wait in the fair queue. The window follows the latency, as in TCP Vegas: it grows until a batch takes
 //! twice as long as on an idle cluster, so slow disks and long round trips get a large one. It reads no clock.
+//!
+//! Applying is first-in, first-out too. While several users write, costly commands are therefore in flight one at a time,
+//! and each is followed by a pause as long as it took.
 
 use almadia_command::Ticket;
 use std::collections::VecDeque;
@@ -45,6 +48,9 @@ const IDLE_PERIODS: u64 = 5;
 const PROBE_ROUNDS_MIN: u32 = 16;
 const PROBE_LATENCY_MAX: Duration = Duration::from_millis(500);
 
+/// The longest pause after a costly command, whose time may include an election.
+const COSTLY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// The batches in flight, and the limit on their bytes.
 #[derive(Debug, Default)]
 pub(super) struct SendWindow {
@@ -60,6 +66,8 @@ pub(super) struct SendWindow {
     rounds: u32,
     /// The window is closed until one command has been in flight alone.
     is_probing: bool,
+    /// The end of the pause after a costly command.
+    costly_pause_end: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -68,6 +76,8 @@ struct Flight {
     bytes: u64,
     /// Only one batch is timed in each round.
     timing: Option<Timing>,
+    /// When the batch was sent, if it has a costly command.
+    costly_since: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,9 +93,24 @@ pub(super) struct Capacity {
     window: u64,
     used: u64,
     is_shared: bool,
+    /// A costly command is in flight, or the pause after one lasts.
+    is_costly_blocked: bool,
+    /// The batch has a costly command.
+    has_costly: bool,
 }
 
 impl Capacity {
+    pub(super) fn has_costly_turn(&self) -> bool {
+        !self.is_shared || !(self.is_costly_blocked || self.has_costly)
+    }
+
+    /// Like [`Capacity::admit`], for a costly command whose turn it is.
+    pub(super) fn admit_costly(&mut self, bytes: u64, is_sparse: bool) -> bool {
+        let is_admitted = self.admit(bytes, is_sparse);
+        self.has_costly |= is_admitted;
+        is_admitted
+    }
+
     /// Whether a command may join the batch; if so, it is counted.
     pub(super) fn admit(&mut self, bytes: u64, is_sparse: bool) -> bool {
         if bytes <= SMALL_BYTES_MAX && !self.is_shared || bytes <= SPARSE_BYTES_MAX && is_sparse {
@@ -105,6 +130,10 @@ impl Capacity {
 }
 
 impl SendWindow {
+    pub(super) fn costly_pause_end(&self) -> Option<Instant> {
+        self.costly_pause_end
+    }
+
     pub(super) fn has_flights(&self) -> bool {
         !self.flights.is_empty()
     }
@@ -125,6 +154,9 @@ impl SendWindow {
             window: if self.is_probing { 1 } else { window },
             used: self.in_flight_bytes(),
             is_shared,
+            is_costly_blocked: self.costly_pause_end.is_some()
+                || self.flights.iter().any(|flight| flight.costly_since.is_some()),
+            has_costly: false,
         }
     }
 
@@ -134,10 +166,11 @@ impl SendWindow {
         let is_probe = self.is_probing && before == 0;
         let is_timed = is_probe || self.flights.iter().all(|flight| flight.timing.is_none());
         self.load_bytes = capacity.used;
-        if is_timed || capacity.used > before {
+        if is_timed || capacity.used > before || capacity.has_costly {
             self.flights.push(Flight {
                 tickets,
                 bytes: capacity.used - before,
+                costly_since: capacity.has_costly.then_some(now),
                 timing: is_timed.then_some(Timing {
                     sent_at: now,
                     capacity,
@@ -151,11 +184,17 @@ impl SendWindow {
     pub(super) fn settle(&mut self, now: Instant, is_pending: impl Fn(&RangeInclusive<Ticket>) -> bool) {
         let mut flights = std::mem::take(&mut self.flights);
         for flight in flights.extract_if(.., |flight| !is_pending(&flight.tickets)) {
+            if let Some(since) = flight.costly_since {
+                // The time of replication delays no other command.
+                let apply_time = (now - since).saturating_sub(self.idle_latency().unwrap_or_default());
+                self.costly_pause_end = Some(now + apply_time.min(COSTLY_PAUSE_MAX));
+            }
             if let Some(timing) = flight.timing {
                 self.end_round(timing, now - timing.sent_at);
             }
         }
         self.flights = flights;
+        self.costly_pause_end.take_if(|end| *end <= now);
     }
 
     fn in_flight_bytes(&self) -> u64 {
@@ -294,6 +333,25 @@ mod tests {
             assert_eq!(large, [true, true, false]);
             assert!(capacity.admit(SPARSE_BYTES_MAX, true));
             assert_eq!(capacity.admit(100, false), !is_shared);
+        }
+    }
+
+    #[test]
+    fn a_costly_command_is_followed_by_a_pause_as_long_as_its_apply() {
+        let mut cluster = Cluster::new();
+        cluster.round(1, 10);
+        let Cluster { mut window, now, .. } = cluster;
+        let mut capacity = window.capacity(0, 0, true);
+        assert!(capacity.admit_costly(100, false));
+        window.sent(Ticket(1)..=Ticket(1), capacity, now);
+        for (ms, has_turn) in [(50, false), (110, false), (205, false), (210, true)] {
+            window.settle(now + Duration::from_millis(ms), |_| ms < 110);
+            assert_eq!(
+                window.capacity(ms, 0, true).has_costly_turn(),
+                has_turn,
+                "{ms} ms"
+            );
+            assert!(window.capacity(ms, 0, false).has_costly_turn());
         }
     }
 }
