@@ -4,6 +4,7 @@
 //! `health_monitor.rs` (health).
 
 use crate::applier::{Applier, ApplyPace, ApplySink};
+use crate::background::BackgroundScheduler;
 use crate::batch_delay::BatchDelay;
 use crate::clock::WallClock;
 use crate::cluster_version::VersionState;
@@ -211,6 +212,11 @@ impl Consensus {
             lease,
             vote_delay,
         })
+    }
+
+    /// Paces the member's background work.
+    pub fn scheduler(&self) -> &BackgroundScheduler {
+        self.keeper.scheduler()
     }
 
     /// Bootstraps the cluster with these members as voters. Every initial member calls it with the same members. It does nothing

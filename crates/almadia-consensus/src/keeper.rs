@@ -3,6 +3,7 @@
 //! Jobs are closures over the store's `Keeper`. They may block on the disk, and no request waits for them. In a simulation the
 //! same jobs run in a task.
 
+use crate::background::BackgroundScheduler;
 use almadia_store::View;
 use almadia_store::disk::{Keeper, KeeperError};
 use bytes::Bytes;
@@ -51,6 +52,7 @@ enum Job {
 #[derive(Clone, Debug)]
 pub struct KeeperHandle {
     jobs: mpsc::Sender<Job>,
+    scheduler: BackgroundScheduler,
 }
 
 /// The keeper has ended: the member is stopping.
@@ -76,7 +78,10 @@ impl KeeperHandle {
                     }
                 }
             })?;
-        Ok(Self { jobs })
+        Ok(Self {
+            jobs,
+            scheduler: BackgroundScheduler::default(),
+        })
     }
 
     /// Runs the jobs in a task of the current runtime: for simulation, where a thread would break the order.
@@ -103,7 +108,15 @@ impl KeeperHandle {
                 }
             }
         });
-        Self { jobs }
+        Self {
+            jobs,
+            scheduler: BackgroundScheduler::default(),
+        }
+    }
+
+    /// Paces the long jobs of this keeper, and the member's other background work.
+    pub fn scheduler(&self) -> &BackgroundScheduler {
+        &self.scheduler
     }
 
     /// Runs a job and waits for its result.

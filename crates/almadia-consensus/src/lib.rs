@@ -54,6 +54,7 @@
 //! log).
 
 mod applier;
+mod background;
 mod batch_delay;
 mod change;
 mod clock;
@@ -95,6 +96,7 @@ mod transfer;
 mod wire;
 
 pub use applier::{AppliedBatch, ApplyPace, ApplySink, ApplyThread, OwnOutcome};
+pub use background::{BackgroundJob, BackgroundScheduler, Foreground, Urgency, WorkSlice};
 pub use batch_delay::BatchDelay;
 pub use change::{AppliedMembership, ChangeError, MemberChange, MemberProgress, MembershipView};
 pub use clock::{ClusterClock, WallClock};

@@ -4,6 +4,7 @@
 //! sends heartbeats meanwhile. Only one batch is applied at a time. File work is the storage thread's.
 
 use crate::applier::{AppliedBatch, Applier, ApplyThread, PendingBatch};
+use crate::background::{BackgroundJob, Foreground};
 use crate::keeper::KeeperHandle;
 use crate::liveness::Liveness;
 use crate::membership::decode_stored;
@@ -105,6 +106,7 @@ impl StateMachine {
     async fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let mut applier = self.applier.clone().lock_owned().await;
+        let (first, _) = to_position(entries.first().map(|entry| &entry.log_id));
         let mut batch = PendingBatch::new(entries);
         if responders.len() < OFFLOADED_ENTRIES_MIN {
             applier.apply(&mut batch, ApplyThread::Raft).await?;
@@ -112,6 +114,11 @@ impl StateMachine {
         if !batch.is_applied() {
             let rest = async move { applier.apply(&mut batch, ApplyThread::Apply).await };
             self.apply_runtime.spawn(rest).await.map_err(io::Error::other)??;
+        }
+        if let Some(received_at) = self.metrics.received.find(first) {
+            self.keeper
+                .scheduler()
+                .record_latency(Foreground::Write, received_at.elapsed());
         }
         responders
             .into_iter()
@@ -298,6 +305,7 @@ impl Checkpoints {
     /// A message, when the write failed (the disk is full). The previous checkpoint remains valid, and the call may be retried.
     pub async fn make(&self) -> Result<(), String> {
         let started_at = Instant::now();
+        let _slice = self.keeper.scheduler().begin(BackgroundJob::Checkpoint);
         let made = self.make_one().await;
         match &made {
             Ok(()) => self.metrics.checkpoints.note(started_at.elapsed()),

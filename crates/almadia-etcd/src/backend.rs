@@ -161,6 +161,11 @@ pub trait Backend:
         None
     }
 
+    /// Paces background work. The default knows of no requests, and so never throttles.
+    fn scheduler(&self) -> almadia_member::BackgroundScheduler {
+        almadia_member::BackgroundScheduler::default()
+    }
+
     /// When the command at this log index was committed, applied and so on; known for this member's latest ones.
     fn stages(&self, _: LogIndex) -> Stages {
         Stages::default()
@@ -278,6 +283,10 @@ impl Backend for Member {
 
     fn vitals(&self) -> Option<Vitals> {
         Some(Self::vitals(self))
+    }
+
+    fn scheduler(&self) -> almadia_member::BackgroundScheduler {
+        Self::scheduler(self).clone()
     }
 
     fn stages(&self, index: LogIndex) -> Stages {

@@ -3,7 +3,7 @@
 use crate::member::Member;
 use almadia_command::LogIndex;
 use almadia_command::planted::Mutant;
-use almadia_consensus::{KeeperHandle, NewestView};
+use almadia_consensus::{BackgroundJob, KeeperHandle, NewestView, Urgency};
 use almadia_store::disk::ArchiveSource;
 use bytes::Bytes;
 use std::fmt;
@@ -97,6 +97,10 @@ impl Backup {
     pub async fn read(&self, offset: u64, bytes_max: usize) -> Result<Bytes, String> {
         let archive = Arc::clone(&self.archive);
         let read = move || archive.read(offset, bytes_max);
-        self.keeper.read_out(self.newest.clone(), read).await
+        let read = self.keeper.read_out(self.newest.clone(), read);
+        self.keeper
+            .scheduler()
+            .run(BackgroundJob::Snapshot, Urgency::Low, read)
+            .await
     }
 }

@@ -4,13 +4,13 @@
 
 use crate::maintenance::Sizes;
 use crate::member::Member;
-use almadia_consensus::Ended;
+use almadia_consensus::{BackgroundJob, Ended, Urgency};
 use almadia_metrics::Gauge;
 use almadia_store::disk::KeeperError;
 use std::time::Duration;
 
-/// Between two pieces of a defragmentation: checkpoints and the log's spare files get their turn on the keeper's thread.
-const PIECE_PAUSE: Duration = Duration::from_millis(1);
+/// Between two checks whether a compaction has finished in memory.
+const COMPACTION_POLL: Duration = Duration::from_millis(5);
 
 /// etcd's API has no larger number. It is the quota of a volume that reports no size.
 const QUOTA_BYTES_MAX: u64 = i64::MAX as u64;
@@ -87,13 +87,22 @@ impl Member {
                 let has_more = keeper.defragment(&view, compacted);
                 sizes.measure_files(keeper, &view);
                 // The size in use is right only when the compaction has dropped everything from memory.
-                has_more
-                    .map(|has_more| has_more || view.compacted() == compacted && view.compaction_pending())
+                has_more.map(|has_more| {
+                    (
+                        has_more,
+                        view.compacted() == compacted && view.compaction_pending(),
+                    )
+                })
             });
-            if !piece.await.map_err(|gone| Ended(gone.to_string()))?? {
-                return Ok(());
+            let piece = self
+                .scheduler()
+                .run(BackgroundJob::GarbageCollection, Urgency::High, piece);
+            let (has_more, is_compacting) = piece.await.map_err(|gone| Ended(gone.to_string()))??;
+            match (has_more, is_compacting) {
+                (true, _) => {}
+                (false, true) => tokio::time::sleep(COMPACTION_POLL).await,
+                (false, false) => return Ok(()),
             }
-            tokio::time::sleep(PIECE_PAUSE).await;
         }
     }
 }

@@ -42,6 +42,7 @@ mod vitals;
 mod waiters;
 
 pub use admission::SubmitError;
+pub use almadia_consensus::{BackgroundJob, BackgroundScheduler, Urgency};
 pub use almadia_consensus::{ClusterClock, ClusterVersionStatus, WallClock};
 pub use almadia_consensus::{ClusterMember, Health, HealthProblem, MemberInfo, Role, Settings, Standing};
 pub use database_size::{DatabaseSize, DefragmentError};

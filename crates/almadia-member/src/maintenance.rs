@@ -13,7 +13,7 @@ use crate::gate::{Access, DiskSpace, SpaceGate};
 use crate::limits::Limits;
 use crate::waiters::ProposalWaiters;
 use almadia_command::{LogIndex, MemberId};
-use almadia_consensus::{Consensus, Ended, KeeperHandle, PeerNetwork};
+use almadia_consensus::{BackgroundJob, Consensus, Ended, KeeperHandle, PeerNetwork};
 use almadia_disk::{Disk, Space};
 use almadia_metrics::{Gauge, metrics};
 use almadia_store::disk::{Keeper, Scrubbed};
@@ -211,6 +211,7 @@ impl Maintenance {
 
     /// Verifies one segment again: a damaged one is repaired while memory or peers still have its records.
     async fn scrub(&self) {
+        let _slice = self.keeper.scheduler().begin(BackgroundJob::Scrub);
         match self.on_keeper(Keeper::scrub).await {
             Ok(Ok(Scrubbed::Repaired(damage))) => {
                 tracing::error!(

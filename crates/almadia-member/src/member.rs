@@ -17,7 +17,7 @@ use crate::proposer::ProposalQueue;
 use crate::reads::ReadQueue;
 use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, Command, Entry, Kind, LogIndex, MemberId, OperationKind, Term, Txn};
-use almadia_consensus::{ClusterMember, Consensus, FRAME_BYTES_MAX, Lane, Pipe};
+use almadia_consensus::{BackgroundScheduler, ClusterMember, Consensus, FRAME_BYTES_MAX, Lane, Pipe};
 use almadia_store::{Outcome, Refusal, View, WatchHub};
 use std::fmt;
 use std::sync::Arc;
@@ -272,6 +272,11 @@ impl Member {
     /// Returns once that is so: earlier answers may already be wrong.
     pub fn fenced(&self) -> impl Future<Output = ()> + Send + 'static {
         self.inner.quarantine.raised()
+    }
+
+    /// Paces its background work.
+    pub fn scheduler(&self) -> &BackgroundScheduler {
+        self.inner.consensus.scheduler()
     }
 
     /// The newest published view.

@@ -81,6 +81,7 @@ impl Member {
         self.inner.proposals.metrics().write(writer, &[]);
         self.inner.storage.sizes().write(writer, &[]);
         self.phase().write(writer);
+        self.scheduler().write_metrics(writer);
         self.inner.proposals.admission().write_metrics(writer);
         self.write_log(writer);
         self.write_store(writer);

@@ -11,7 +11,7 @@ use crate::overlap::BatchOverlap;
 use crate::waiters::ProposalWaiters;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
-use almadia_consensus::{Consensus, ReadIndexError, Standing};
+use almadia_consensus::{Consensus, Foreground, ReadIndexError, Standing};
 use almadia_wal::LogId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -220,7 +220,11 @@ impl ReadIndexTask {
                 ApplyWaitResult::Stopped => return None,
             }
         }
-        self.waiters.metrics.confirmations.note(started_at.elapsed());
+        let latency = started_at.elapsed();
+        self.waiters.metrics.confirmations.note(latency);
+        self.consensus
+            .scheduler()
+            .record_latency(Foreground::Read, latency);
         for read in waiting {
             let _ = read.send(());
         }

@@ -1,4 +1,4 @@
-//! Counts and times what consensus does. No decision reads it.
+//! Counts and times what consensus does. No decision of Raft reads it.
 
 mod timeline;
 

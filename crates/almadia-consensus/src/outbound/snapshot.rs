@@ -3,6 +3,7 @@
 //! The receiver keeps the files of an interrupted transfer and reports them, so that only the missing bytes are sent. A receiver without
 //! the disk space reports how much it has; the leader then removes the garbage from its files, and may compact its history.
 
+use crate::background::{BackgroundJob, Urgency};
 use crate::keeper::{KeeperHandle, NewestView};
 use crate::network::Pipe;
 use crate::purge_guard::PurgeGuards;
@@ -26,9 +27,6 @@ const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A report of too little space counts for this long, unless a snapshot arrives before.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(5);
-
-/// Between two pieces of a defragmentation.
-const PIECE_PAUSE: Duration = Duration::from_millis(1);
 
 /// A transfer without progress for this long is abandoned. A receiver that resumes first verifies the files that it has.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -130,10 +128,13 @@ async fn remove_garbage(state: &StateSource) {
         let piece = state
             .keeper
             .run(move |keeper| keeper.defragment(&newest.load(), compacted));
+        let piece = state
+            .keeper
+            .scheduler()
+            .run(BackgroundJob::GarbageCollection, Urgency::High, piece);
         if !matches!(piece.await, Ok(Ok(true))) {
             return;
         }
-        tokio::time::sleep(PIECE_PAUSE).await;
     }
 }
 
@@ -221,7 +222,12 @@ async fn send_file(
     while offset < source.files()[file].bytes {
         let reader = source.clone();
         let read = move || reader.read(file, offset, CHUNK_BYTES);
-        let data = state.keeper.read_out(state.newest.clone(), read).await;
+        let read = state.keeper.read_out(state.newest.clone(), read);
+        let data = state
+            .keeper
+            .scheduler()
+            .run(BackgroundJob::CatchUp, Urgency::High, read)
+            .await;
         let data = data.map_err(failure)?;
         if data.is_empty() {
             return Err(failure(

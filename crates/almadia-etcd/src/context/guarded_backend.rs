@@ -128,6 +128,10 @@ impl<B: Backend> GuardedBackend<B> {
         self.unchecked.view().downgrade().target().to_owned()
     }
 
+    pub(crate) fn scheduler(&self) -> almadia_member::BackgroundScheduler {
+        self.unchecked.scheduler()
+    }
+
     pub(crate) fn lease_count(&self) -> usize {
         self.unchecked.view().leases().len()
     }

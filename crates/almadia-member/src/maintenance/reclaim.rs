@@ -1,7 +1,7 @@
 //! Frees memory and disk space at the pace at which writes and compactions use them.
 
 use super::{Maintenance, TICK};
-use almadia_consensus::Ended;
+use almadia_consensus::{BackgroundJob, Ended, Urgency};
 use almadia_store::View;
 use almadia_store::disk::{Keeper, KeeperError};
 use std::time::Duration;
@@ -10,14 +10,8 @@ use tokio::time::{Instant, sleep};
 /// The size of a slice: less than a millisecond of the worker's time, for which the next batch waits.
 const SLICE_REVISIONS: usize = 64;
 
-/// Between two slices, so that concurrent writes are hardly delayed.
-const SLICE_PAUSE: Duration = Duration::from_millis(1);
-
 /// Between two checks of the memory. At 50 MB of writes a second, a check is up to 5 MB late.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
-
-/// From this size on, the garbage collection after a compaction takes seconds of CPU time, on all members at once.
-const LARGE_STORE_BYTES: u64 = 1024 * 1024 * 1024;
 
 impl Maintenance {
     /// Drops and evicts slice by slice; the worker applies entries between two slices. Makes the checkpoints that eviction needs.
@@ -28,6 +22,7 @@ impl Maintenance {
             // While space is short, puts are rejected and the log's spare files come first.
             let may_write = !self.gate.is_disk_low() && Instant::now() >= retry_at;
             if may_write && self.consensus.view().needs_checkpoint() {
+                let _slice = self.keeper.scheduler().begin(BackgroundJob::Checkpoint);
                 // A failure that lasts is logged by the regular checkpoints.
                 if !self
                     .on_keeper(Keeper::checkpoint)
@@ -37,8 +32,11 @@ impl Maintenance {
                     retry_at = Instant::now() + TICK;
                 }
             } else if self.consensus.view().has_leftovers() {
-                self.consensus.compact_slice(SLICE_REVISIONS).await?;
-                sleep(SLICE_PAUSE).await;
+                let slice = self.consensus.compact_slice(SLICE_REVISIONS);
+                self.keeper
+                    .scheduler()
+                    .run(BackgroundJob::Sweep, Urgency::Normal, slice)
+                    .await?;
             } else {
                 sleep(MEMORY_PAUSE).await;
             }
@@ -49,13 +47,16 @@ impl Maintenance {
     pub(super) async fn free_disk(&self) -> Result<(), Ended> {
         let (mut pause, mut has_failed) = (TICK, false);
         loop {
-            sleep(pause).await;
-            let free_bytes = self.sizes.free_bytes.get();
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            let (free_bytes, scheduler) = (self.sizes.free_bytes.get(), self.keeper.scheduler().clone());
             let piece = self.on_keeper(move |keeper, view| -> Result<_, KeeperError> {
-                let started_at = Instant::now();
+                // Most calls find nothing to do, so a run of slices counts from its second one.
+                let slice = (pause < TICK).then(|| scheduler.begin(BackgroundJob::GarbageCollection));
                 if keeper.collect_garbage(view)? {
-                    let factor = pause_factor(keeper.disk_bytes(), keeper.disk_live_bytes(), free_bytes);
-                    return Ok(SLICE_PAUSE.max(started_at.elapsed() * factor));
+                    let urgency = urgency(keeper.disk_bytes(), keeper.disk_live_bytes(), free_bytes);
+                    return Ok(slice.map_or(Duration::ZERO, |slice| slice.end(urgency)));
                 }
                 keeper.remove_replaced().map(|()| TICK)
             });
@@ -80,16 +81,15 @@ impl Maintenance {
     }
 }
 
-/// Garbage collection pauses this many times as long as it has worked. It takes half of a core and of the disk while most
-/// of the files are garbage, a tenth in a large store that does not need the space soon, and otherwise a quarter.
-fn pause_factor(file_bytes: u64, live_bytes: u64, free_bytes: u64) -> u32 {
+/// Garbage collection gets more time as it falls behind, and as the volume fills.
+fn urgency(file_bytes: u64, live_bytes: u64, free_bytes: u64) -> Urgency {
     let garbage_bytes = file_bytes.saturating_sub(live_bytes);
-    if garbage_bytes > live_bytes {
-        1
-    } else if file_bytes >= LARGE_STORE_BYTES && garbage_bytes <= live_bytes / 2 && free_bytes >= file_bytes {
-        9
+    if garbage_bytes > live_bytes.min(free_bytes) {
+        Urgency::High
+    } else if garbage_bytes > live_bytes / 2 || free_bytes < file_bytes {
+        Urgency::Normal
     } else {
-        3
+        Urgency::Low
     }
 }
 
@@ -99,9 +99,8 @@ mod tests {
 
     #[test]
     fn garbage_collection_speeds_up_when_it_falls_behind_or_space_is_short() {
-        let factor = |files: u64, live: u64, free: u64| pause_factor(files << 30, live << 30, free << 30);
-        assert!(factor(12, 10, 100) > factor(17, 10, 100));
-        assert!(factor(17, 10, 100) > factor(21, 10, 100));
-        assert!(factor(12, 10, 100) > factor(12, 10, 5));
+        let rising = [Urgency::Low, Urgency::Normal, Urgency::High];
+        assert_eq!([12, 17, 21].map(|files| urgency(files, 10, 100)), rising);
+        assert_eq!([100, 5, 1].map(|free| urgency(12, 10, free)), rising);
     }
 }

@@ -9,9 +9,11 @@ use crate::transport::stream;
 use crate::transport::wire::Plain;
 use almadia_member::access::Freshness;
 use almadia_member::backup::UnconfirmedSnapshot;
+use almadia_member::{BackgroundJob, BackgroundScheduler, Urgency};
 use almadia_store::{ImportRefusal, Need, View};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
+use std::cell::Cell;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -118,11 +120,12 @@ async fn open_source<B: Backend>(
         return Err(ApiError::Import(ImportRefusal::InProgress).into());
     }
     let (chunks, receive) = mpsc::channel(PIECES_WAITING_MAX);
+    let scheduler = shared.backend.scheduler();
     // Not the runtime's blocking threads: reads of evicted values need those.
     let thread = std::thread::Builder::new()
         .name("export".to_owned())
         .spawn(move || {
-            if let Err(error) = export(&view, &chunks) {
+            if let Err(error) = export(&view, &chunks, &scheduler) {
                 let _ = chunks.blocking_send(Err(error.to_string()));
             }
             drop(permit);
@@ -131,24 +134,40 @@ async fn open_source<B: Backend>(
     Ok(Source::Export(receive))
 }
 
-fn export(view: &View, chunks: &mpsc::Sender<Chunk>) -> io::Result<()> {
-    let send = |bytes: &[u8], remaining| {
-        chunks
-            .blocking_send(Ok((Bytes::copy_from_slice(bytes), remaining)))
-            .map_err(io::Error::other)
-    };
-    let mut sent_at = Instant::now();
-    let mut discard = WriteWith(|_: &[u8]| {
-        if sent_at.elapsed() < HEARTBEAT {
-            return Ok(());
+fn export(view: &View, chunks: &mpsc::Sender<Chunk>, scheduler: &BackgroundScheduler) -> io::Result<()> {
+    let slice = Cell::new(Some(scheduler.begin(BackgroundJob::Snapshot)));
+    // The wait for a slow client is no work, and counts towards the pause.
+    let end_slice = |chunk: Option<(&[u8], u64)>| {
+        let resume_at = Instant::now()
+            + slice
+                .take()
+                .map_or(Duration::ZERO, |slice| slice.end(Urgency::Low));
+        if let Some((bytes, remaining)) = chunk {
+            chunks
+                .blocking_send(Ok((Bytes::copy_from_slice(bytes), remaining)))
+                .map_err(io::Error::other)?;
         }
-        sent_at = Instant::now();
-        send(&[], view.sizes().bytes.max(1))
+        std::thread::sleep(resume_at.saturating_duration_since(Instant::now()));
+        slice.set(Some(scheduler.begin(BackgroundJob::Snapshot)));
+        Ok(())
+    };
+    let (mut sent_at, mut slice_bytes) = (Instant::now(), 0);
+    let mut discard = WriteWith(|bytes: &[u8]| {
+        slice_bytes += bytes.len();
+        if sent_at.elapsed() >= HEARTBEAT {
+            sent_at = Instant::now();
+            end_slice(Some((&[], view.sizes().bytes.max(1))))
+        } else if slice_bytes >= READ_BYTES {
+            slice_bytes = 0;
+            end_slice(None)
+        } else {
+            Ok(())
+        }
     });
     let export = Export::measure(view, &mut discard)?;
     let mut remaining = export.bytes();
     let out = WriteWith(|bytes: &[u8]| {
-        send(bytes, remaining - bytes.len() as u64)?;
+        end_slice(Some((bytes, remaining - bytes.len() as u64)))?;
         remaining -= bytes.len() as u64;
         Ok(())
     });

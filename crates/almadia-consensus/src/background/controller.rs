@@ -1,0 +1,116 @@
+//! Sets the share of time for background work from the latency of requests.
+//!
+//! The share grows by a step in each period, and is halved when requests are clearly slower than without background work.
+//! It reads no clock.
+
+use super::Foreground;
+use std::time::Duration;
+
+/// The lowest share, and the step by which it grows.
+pub(super) const SHARE_MIN: f64 = 1.0 / 32.0;
+
+/// Requests count as delayed above this multiple of their usual latency.
+const TOLERANCE: f64 = 1.25;
+
+/// The weight of one period in the usual latency.
+const BASELINE_WEIGHT: f64 = 1.0 / 16.0;
+
+#[derive(Debug, Default)]
+pub(super) struct ShareController {
+    /// The share while there are requests, in steps above the lowest.
+    steps: u32,
+    has_requests: bool,
+    latencies: [Latency; 2],
+}
+
+#[derive(Debug, Default)]
+struct Latency {
+    sum: Duration,
+    count: u32,
+    baseline_seconds: Option<f64>,
+}
+
+impl ShareController {
+    pub(super) fn share(&self) -> f64 {
+        match self.has_requests {
+            true => SHARE_MIN * f64::from(1 + self.steps),
+            false => 1.0,
+        }
+    }
+
+    pub(super) fn record(&mut self, kind: Foreground, latency: Duration) {
+        let recorded = &mut self.latencies[kind as usize];
+        recorded.sum += latency;
+        recorded.count += 1;
+    }
+
+    pub(super) fn end_period(&mut self, had_work: bool) {
+        // A delay that outlasts the lowest share has another cause, such as more load.
+        let is_baseline = !had_work || self.steps == 0;
+        let verdicts = self
+            .latencies
+            .each_mut()
+            .map(|latency| latency.end_period(is_baseline));
+        self.has_requests = verdicts.iter().any(Option::is_some);
+        if !had_work || verdicts.contains(&Some(true)) {
+            self.steps /= 2;
+        } else if SHARE_MIN * f64::from(1 + self.steps) < 1.0 {
+            self.steps += 1;
+        }
+    }
+}
+
+impl Latency {
+    /// Whether requests were delayed; `None` if there were none.
+    fn end_period(&mut self, is_baseline: bool) -> Option<bool> {
+        let mean = std::mem::take(&mut self.sum)
+            .checked_div(std::mem::take(&mut self.count))?
+            .as_secs_f64();
+        let baseline = self.baseline_seconds.get_or_insert(mean);
+        let is_delayed = mean > *baseline * TOLERANCE;
+        if is_baseline || mean < *baseline / 2.0 {
+            // Latencies span orders of magnitude, so an arithmetic mean would remember one stall for long.
+            *baseline = baseline.max(1e-6).powf(1.0 - BASELINE_WEIGHT) * mean.max(1e-6).powf(BASELINE_WEIGHT);
+        }
+        Some(is_delayed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs 100 periods, in which the latency in milliseconds depends on the share. Returns the last shares.
+    fn run(controller: &mut ShareController, had_work: bool, latency_ms: impl Fn(f64) -> u64) -> Vec<f64> {
+        let period = |_| {
+            controller.record(
+                Foreground::Write,
+                Duration::from_millis(latency_ms(controller.share())),
+            );
+            controller.end_period(had_work);
+            controller.share()
+        };
+        Vec::from_iter((0..100).map(period)).split_off(80)
+    }
+
+    #[test]
+    fn the_share_stays_below_the_point_at_which_requests_are_delayed() {
+        let controller = &mut ShareController::default();
+        run(controller, false, |_| 2);
+        assert_eq!(run(controller, true, |_| 2), [1.0; 20]);
+        let shares = run(controller, true, |share| if share > 0.25 { 20 } else { 2 });
+        assert!(
+            shares.iter().all(|share| (0.125..0.3).contains(share)),
+            "{shares:?}"
+        );
+        controller.end_period(true);
+        assert_eq!(controller.share(), 1.0, "an idle member");
+    }
+
+    #[test]
+    fn a_delay_with_another_cause_does_not_throttle_forever() {
+        let controller = &mut ShareController::default();
+        run(controller, false, |_| 2);
+        assert_eq!(run(controller, true, |_| 20).last(), Some(&1.0));
+    }
+}

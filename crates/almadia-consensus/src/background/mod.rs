@@ -1,0 +1,267 @@
+//! Paces the background work of a member, so that requests keep their latency.
+//!
+//! A job works in slices and pauses after each. All jobs together get the share of time that [`controller`] sets, and
+//! each gets at least its own minimum. On an idle member nothing pauses.
+
+mod controller;
+
+use almadia_metrics::MetricsWriter;
+use controller::{SHARE_MIN, ShareController};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The share is adjusted at this interval. No pause is longer, so that a job notices a new share, and one that has
+/// waited for a stalled disk does not wait again.
+const PERIOD: Duration = Duration::from_millis(100);
+
+/// The resolution of timers. Shorter pauses add up until they reach it.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// A kind of background work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum BackgroundJob {
+    /// A snapshot or backup for a client.
+    Snapshot,
+    /// A snapshot for a member that lags.
+    CatchUp,
+    /// Writing a checkpoint.
+    Checkpoint,
+    /// Dropping compacted versions from memory, and evicting values.
+    Sweep,
+    /// Rewriting segments without their dead records.
+    GarbageCollection,
+    /// Verifying the checksums of a segment.
+    Scrub,
+}
+
+impl BackgroundJob {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Snapshot => "snapshot",
+            Self::CatchUp => "catch_up",
+            Self::Checkpoint => "checkpoint",
+            Self::Sweep => "sweep",
+            Self::GarbageCollection => "garbage_collection",
+            Self::Scrub => "scrub",
+        }
+    }
+}
+
+/// The minimum share of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Urgency {
+    /// The lowest share: no resource runs out meanwhile.
+    Low,
+    /// A quarter of the time.
+    Normal,
+    /// Half of the time.
+    High,
+}
+
+/// A kind of latency that the scheduler protects.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Foreground {
+    /// From the arrival of a log entry on this member until it is applied.
+    Write,
+    /// The confirmation of linearizable reads.
+    Read,
+}
+
+/// The scheduler of one member. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct BackgroundScheduler(Arc<Mutex<Schedule>>);
+
+#[derive(Debug, Default)]
+struct Schedule {
+    controller: ShareController,
+    period_start: Option<Instant>,
+    /// The end of the pauses that all slices so far have caused.
+    resume_at: Option<Instant>,
+    jobs: BTreeMap<BackgroundJob, JobActivity>,
+}
+
+#[derive(Debug, Default)]
+struct JobActivity {
+    running_slices: u32,
+    last_end: Option<Instant>,
+    total: Duration,
+}
+
+/// A slice of work. It ends when it is dropped, and then still delays the other jobs.
+#[derive(Debug)]
+#[must_use]
+pub struct WorkSlice {
+    scheduler: BackgroundScheduler,
+    job: BackgroundJob,
+    started_at: Instant,
+}
+
+impl BackgroundScheduler {
+    /// Records the latency of a batch of requests.
+    pub fn record_latency(&self, kind: Foreground, latency: Duration) {
+        self.schedule(Instant::now()).controller.record(kind, latency);
+    }
+
+    /// Begins a slice of a job.
+    pub fn begin(&self, job: BackgroundJob) -> WorkSlice {
+        let started_at = Instant::now();
+        self.schedule(started_at)
+            .jobs
+            .entry(job)
+            .or_default()
+            .running_slices += 1;
+        WorkSlice {
+            scheduler: self.clone(),
+            job,
+            started_at,
+        }
+    }
+
+    /// Runs `work` as one slice, and pauses.
+    pub async fn run<T>(&self, job: BackgroundJob, urgency: Urgency, work: impl Future<Output = T>) -> T {
+        let slice = self.begin(job);
+        let result = work.await;
+        match slice.end(urgency) {
+            Duration::ZERO => {}
+            pause => tokio::time::sleep(pause).await,
+        }
+        result
+    }
+
+    /// The names of the jobs that have worked since `since`.
+    pub fn active_since(&self, since: Instant) -> Vec<&'static str> {
+        self.schedule(Instant::now())
+            .active_since(since)
+            .map(BackgroundJob::name)
+            .collect()
+    }
+
+    /// Writes the share, and the time of each job.
+    #[rustfmt::skip] // One metric a line.
+    pub fn write_metrics(&self, writer: &mut MetricsWriter) {
+        let mut schedule = self.schedule(Instant::now());
+        writer.gauge("almadia_background_share", "Fraction of the time that background work may use without delaying requests; 1 on an idle member.", schedule.controller.share());
+        // The metric exists from the start.
+        schedule.jobs.entry(BackgroundJob::Checkpoint).or_default();
+        for (job, activity) in &schedule.jobs {
+            writer.counter_of("almadia_background_seconds_total", "Total time in seconds spent on background work, excluding its pauses.", &[("work", job.name())], activity.total.as_secs_f64());
+        }
+    }
+
+    /// Periods end here, so that an idle member needs no timer.
+    fn schedule(&self, now: Instant) -> MutexGuard<'_, Schedule> {
+        let mut schedule = self.0.lock().expect("no panic while the schedule is locked");
+        let start = *schedule.period_start.get_or_insert(now);
+        if now >= start + PERIOD {
+            let had_work = schedule.active_since(start).next().is_some();
+            schedule.controller.end_period(had_work);
+            if now >= start + 2 * PERIOD {
+                schedule.controller.end_period(had_work);
+            }
+            schedule.period_start = Some(now);
+        }
+        schedule
+    }
+}
+
+impl Schedule {
+    fn active_since(&self, since: Instant) -> impl Iterator<Item = BackgroundJob> {
+        let jobs = self.jobs.iter();
+        jobs.filter(move |(_, activity)| activity.running_slices > 0 || activity.last_end >= Some(since))
+            .map(|(job, _)| *job)
+    }
+}
+
+impl WorkSlice {
+    /// Ends the slice, and returns the pause before the job's next one.
+    pub fn end(self, urgency: Urgency) -> Duration {
+        let (scheduler, started_at) = (self.scheduler.clone(), self.started_at);
+        drop(self);
+        let now = Instant::now();
+        let share_min = match urgency {
+            Urgency::Low => SHARE_MIN,
+            Urgency::Normal => 0.25,
+            Urgency::High => 0.5,
+        };
+        let resume_at = scheduler.schedule(now).resume_at.unwrap_or(now);
+        match (now - started_at, resume_at.saturating_duration_since(now)) {
+            // A simulated clock would never advance beside a job that neither takes time nor sleeps.
+            (Duration::ZERO, _) => PAUSE_MIN,
+            (_, pause) if pause < PAUSE_MIN => Duration::ZERO,
+            (worked, pause) => pause.min(pause_for(worked, share_min)),
+        }
+    }
+}
+
+impl Drop for WorkSlice {
+    fn drop(&mut self) {
+        let now = Instant::now();
+        let (worked, mut schedule) = (now - self.started_at, self.scheduler.schedule(now));
+        let activity = schedule.jobs.entry(self.job).or_default();
+        activity.running_slices -= 1;
+        activity.last_end = Some(now);
+        activity.total += worked;
+        let owed = schedule
+            .resume_at
+            .map_or(Duration::ZERO, |at| at.saturating_duration_since(self.started_at));
+        let pause = pause_for(worked, schedule.controller.share());
+        schedule.resume_at = (!pause.is_zero()).then(|| now + (owed + pause).min(PERIOD));
+    }
+}
+
+fn pause_for(worked: Duration, share: f64) -> Duration {
+    worked.mul_f64(1.0 / share - 1.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::join_all;
+    use tokio::time::sleep;
+
+    /// The milliseconds that each of these jobs works in one second, beside requests that get ever slower.
+    async fn worked_ms(has_requests: bool, jobs: &[Urgency]) -> Vec<u32> {
+        let scheduler = BackgroundScheduler::default();
+        let (requests, started_at) = (scheduler.clone(), Instant::now());
+        tokio::spawn(async move {
+            for _ in 0..200 * u32::from(has_requests) {
+                requests.record_latency(Foreground::Read, started_at.elapsed());
+                sleep(PERIOD / 10).await;
+            }
+        });
+        sleep(2 * PERIOD).await;
+        let job = async |urgency: &Urgency| {
+            let mut slices = 0;
+            while started_at.elapsed() < 12 * PERIOD {
+                scheduler
+                    .run(BackgroundJob::Snapshot, *urgency, sleep(PAUSE_MIN))
+                    .await;
+                slices += 1;
+            }
+            slices
+        };
+        join_all(jobs.iter().map(job)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn jobs_get_all_time_on_an_idle_member_and_their_minimum_on_a_busy_one() {
+        let jobs = [Urgency::Low, Urgency::Normal, Urgency::High];
+        assert_eq!(worked_ms(false, &jobs).await, [1000; 3]);
+        assert_eq!(worked_ms(true, &jobs).await, [32, 250, 500]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_is_named_for_the_requests_that_it_overlaps() {
+        let (scheduler, before) = (BackgroundScheduler::default(), Instant::now());
+        drop(scheduler.begin(BackgroundJob::Scrub));
+        let _running = scheduler.begin(BackgroundJob::Checkpoint);
+        sleep(PERIOD).await;
+        assert_eq!(scheduler.active_since(before), ["checkpoint", "scrub"]);
+        assert_eq!(scheduler.active_since(Instant::now()), ["checkpoint"]);
+    }
+}
