@@ -1,7 +1,7 @@
-//! Counts slow requests, by the part that took longest and under etcd's names.
+//! Counts slow requests, and times the stages of writes.
 
-use crate::slow::{PARTS, Part, Parts};
-use almadia_metrics::{Counter, Family, metrics};
+use crate::slow::{PARTS, Part, Parts, WRITE_STAGES};
+use almadia_metrics::{Counter, Family, Histogram, metrics};
 use std::time::Duration;
 
 metrics! {
@@ -10,6 +10,8 @@ metrics! {
     pub(crate) struct SlowCounters {
         by_part: Family<Counter> = Family::new(&["part"], Counter::default).showing(&PARTS)
             => "almadia_slow_requests_total", "Total number of requests slower than --slow-request-threshold, by the phase that took longest.";
+        stages: Family<Histogram> = Family::new(&["stage"], Histogram::of_requests).showing(&WRITE_STAGES)
+            => "almadia_write_stage_seconds", "Time in seconds that writes spent in each stage. One in 16 writes is measured.";
         applies: Counter
             => "etcd_server_slow_apply_total", "The total number of slow apply requests (likely overloaded from slow disk).";
         confirmations: Counter
@@ -28,6 +30,13 @@ impl SlowCounters {
         }
         if is_confirmed && parts.quorum >= threshold {
             self.confirmations.inc();
+        }
+    }
+
+    /// Records the time of each stage of one write.
+    pub(crate) fn note_stages(&self, times: [Duration; WRITE_STAGES.len()]) {
+        for (stage, time) in WRITE_STAGES.into_iter().zip(times) {
+            self.stages.with(&[stage]).note(time);
         }
     }
 

@@ -7,8 +7,10 @@
 mod parts;
 pub(crate) mod request_trace;
 mod summary;
+mod write_stages;
 
 pub use parts::{PARTS, Part, Parts, in_words};
+pub(crate) use write_stages::WRITE_STAGES;
 
 use crate::backend::Backend;
 use crate::metrics::SlowCounters;
@@ -16,17 +18,22 @@ use bytes::Bytes;
 use request_trace::RequestTrace;
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
-use summary::Summarizer;
+use summary::{LogDetails, Summarizer};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
+use write_stages::stage_times;
 
 /// Slow requests kept for later queries.
 const RECENT_MAX: usize = 128;
+
+/// The stages of one in this many writes are measured: looking them up takes five locks.
+const STAGE_SAMPLING: u64 = 16;
 
 /// Bytes of a key that are logged.
 const KEY_BYTES_MAX: usize = 100;
@@ -53,6 +60,7 @@ pub struct SlowRequest {
 pub(crate) struct SlowLog {
     threshold: Option<Duration>,
     counters: SlowCounters,
+    writes: AtomicU64,
     summarizer: Summarizer,
     recent: Mutex<VecDeque<SlowRequest>>,
 }
@@ -63,6 +71,7 @@ impl SlowLog {
         Self {
             threshold,
             counters,
+            writes: AtomicU64::new(0),
             summarizer: Summarizer::default(),
             recent: Mutex::default(),
         }
@@ -97,7 +106,7 @@ impl SlowLog {
             self.threshold.unwrap_or(Duration::MAX),
             is_confirmed,
         );
-        self.summarizer.log(&request);
+
         let mut recent = self.lock_recent();
         if recent.len() == RECENT_MAX {
             recent.pop_front();
@@ -126,6 +135,18 @@ pub(crate) fn follow<B: Backend>(
     if answered.trace.waits {
         return response;
     }
+    if let Some(index) = answered.trace.index
+        && log
+            .writes
+            .fetch_add(1, Ordering::Relaxed)
+            .is_multiple_of(STAGE_SAMPLING)
+    {
+        log.counters.note_stages(stage_times(
+            answered.begun,
+            &backend.stages(index),
+            answered.answered,
+        ));
+    }
     let took = answered.answered.duration_since(answered.begun);
     if !answered.trace.is_large && !log.is_slow(took) {
         return response;
@@ -150,9 +171,14 @@ impl Answered {
             return;
         }
         let trace = &self.trace;
+        let mut details = LogDetails {
+            forward: Duration::ZERO,
+            background: backend.scheduler().active_since(self.begun),
+        };
         let parts = match (trace.index, trace.confirmed) {
             (Some(index), _) => {
                 let stages = backend.stages(index);
+                [_, details.forward, ..] = stage_times(self.begun, &stages, ended);
                 Parts::of_write(self.begun, &stages, ended)
             }
             (None, Some(confirmed)) => Parts::of_read(self.begun, confirmed, self.answered, ended),
@@ -168,6 +194,7 @@ impl Answered {
             parts,
         };
         let is_confirmed = trace.index.is_none() && trace.confirmed.is_some();
+        log.summarizer.log(&request, &details);
         log.note(request, is_confirmed);
     }
 }

@@ -3,6 +3,7 @@
 //! Reads no clock.
 
 use super::request_trace::Spent;
+use super::write_stages::stage_times;
 use almadia_member::Stages;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -39,26 +40,13 @@ pub const PARTS: [Part; 8] = [
 impl Parts {
     /// The parts of a write that is in the log.
     pub(super) fn of_write(begun: Instant, stages: &Stages, ended: Instant) -> Self {
-        let mut last = begun;
-        // Each ends not before the one before it: this member's own disk may be later than the majority.
-        let mut until = |moment: Option<Instant>, latest: Instant| {
-            let moment = moment.unwrap_or(last).clamp(last, latest.max(last));
-            let part = moment.duration_since(last);
-            last = moment;
-            part
-        };
-        let applied = stages.applied.unwrap_or(ended).min(ended);
-        let committed = stages.committed.unwrap_or(applied).min(applied);
-        let queue = until(stages.entered, committed);
-        // To the leader and back: not this member's disk's fault.
-        let way = until(stages.received, committed);
-        let disk = until(stages.persisted, committed);
+        let [queue, forward, disk, replication, apply, send] = stage_times(begun, stages, ended);
         Self {
             queue,
             disk,
-            quorum: way + until(Some(committed), committed),
-            apply: until(Some(applied), applied),
-            send: until(Some(ended), ended),
+            quorum: forward + replication,
+            apply,
+            send,
             ..Self::default()
         }
     }

@@ -29,8 +29,17 @@ struct Summary {
     slowest_method: String,
 }
 
+/// What the log adds to a [`SlowRequest`].
+#[derive(Debug)]
+pub(super) struct LogDetails {
+    /// The part of the quorum's time until the entry was in this member's log.
+    pub(super) forward: Duration,
+    /// The background jobs that ran on this member meanwhile.
+    pub(super) background: Vec<&'static str>,
+}
+
 impl Summarizer {
-    pub(super) fn log(&self, request: &SlowRequest) {
+    pub(super) fn log(&self, request: &SlowRequest, details: &LogDetails) {
         let cause = request.parts.longest();
         // A response that is dropped outside a runtime belongs to a process that is ending.
         let Ok(runtime) = Handle::try_current() else {
@@ -44,7 +53,7 @@ impl Summarizer {
         }
         logged.methods.insert(request.method.clone());
         drop(causes);
-        log_in_full(request);
+        log_in_full(request, details);
         if is_new_cause {
             runtime.spawn(self.clone().summarize(cause));
         }
@@ -93,7 +102,7 @@ impl Summary {
     }
 }
 
-fn log_in_full(request: &SlowRequest) {
+fn log_in_full(request: &SlowRequest, details: &LogDetails) {
     let [queue, disk, quorum, apply, read, password, change, send] =
         request.parts.each().map(|(_, time)| millis(time));
     tracing::warn!(
@@ -109,6 +118,8 @@ fn log_in_full(request: &SlowRequest) {
         password_ms = password,
         change_ms = change,
         send_ms = send,
+        forward_ms = millis(details.forward),
+        background = details.background.join(","),
         "slow request: {}",
         in_words(request.parts.longest())
     );
@@ -169,32 +180,41 @@ mod tests {
         let lines = Lines::default();
         let _guard = tracing::subscriber::set_default(lines.clone());
         let summarizer = Summarizer::default();
+        let details = LogDetails {
+            forward: Duration::from_millis(7),
+            background: vec!["snapshot", "scrub"],
+        };
         let disk = |ms| request(Duration::from_millis(ms));
 
         for ms in [150, 200, 900, 300] {
-            summarizer.log(&disk(ms));
+            summarizer.log(&disk(ms), &details);
         }
         lines.expect_one(&["slow request: this member's disk", "disk_ms=\"150.0\""]);
 
         let mut txn = disk(120);
         txn.method = "etcdserverpb.KV/Txn".to_owned();
-        summarizer.log(&txn);
-        lines.expect_one(&["slow request: this member's disk", "KV/Txn"]);
+        summarizer.log(&txn, &details);
+        lines.expect_one(&[
+            "slow request: this member's disk",
+            "KV/Txn",
+            "forward_ms=\"7.0\"",
+            "snapshot,scrub",
+        ]);
 
         let mut quorum = disk(1);
         quorum.parts.quorum = Duration::from_secs(1);
-        summarizer.log(&quorum);
+        summarizer.log(&quorum, &details);
         lines.expect_one(&["slow request: the leader or a majority"]);
 
         tokio::time::sleep(PERIOD + Duration::from_secs(1)).await;
         lines.expect_one(&["more slow requests: this member's disk", "count=3 ", "\"900.0\""]);
 
-        summarizer.log(&disk(400));
+        summarizer.log(&disk(400), &details);
         tokio::time::sleep(PERIOD).await;
         lines.expect_one(&["more slow requests", "count=1 ", "\"400.0\""]);
 
         tokio::time::sleep(PERIOD).await;
-        summarizer.log(&disk(500));
+        summarizer.log(&disk(500), &details);
         lines.expect_one(&["slow request: this member's disk", "disk_ms=\"500.0\""]);
     }
 }

@@ -1,0 +1,23 @@
+//! Splits the time of a write into the stages that its log entry passed.
+
+use almadia_member::Stages;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The stages, in their order.
+pub(crate) const WRITE_STAGES: [&str; 6] = ["queue", "forward", "sync", "replication", "apply", "response"];
+
+/// The time of each of [`WRITE_STAGES`]. A stage whose end is unknown counts towards a neighbour.
+pub(super) fn stage_times(begun: Instant, stages: &Stages, ended: Instant) -> [Duration; WRITE_STAGES.len()] {
+    let applied = stages.applied.unwrap_or(ended).min(ended);
+    let committed = stages.committed.unwrap_or(applied).min(applied);
+    // This member's own disk may be later than the majority.
+    let [entered, received, persisted] =
+        [stages.entered, stages.received, stages.persisted].map(|end| end.unwrap_or(begun).min(committed));
+    let mut start = begun;
+    [entered, received, persisted, committed, applied, ended].map(|end| {
+        let time = end.saturating_duration_since(start);
+        start += time;
+        time
+    })
+}
