@@ -3,9 +3,13 @@
 //! What happens at a bound is written where it is applied. `docs/operating/security.md` and
 //! `docs/internals/limits.md` list them.
 
+mod leases;
+
+pub(crate) use leases::{LeaseLimit, PendingGrant};
+
 use almadia_metrics::{Counter, Gauge};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Bounds of the edge. The defaults are meant for a member of a cluster of some hundred clients.
@@ -74,6 +78,25 @@ impl Default for Limits {
     }
 }
 
+/// This fraction of a limit is a reserve, in which a tenant may hold only the same fraction of what is free.
+const RESERVE_FRACTION: usize = 8;
+
+fn is_in_reserve(used: usize, max: usize) -> bool {
+    used >= max - max / RESERVE_FRACTION
+}
+
+/// Whether a tenant that has `held` items may take one more.
+fn may_take(held: usize, used: usize, max: usize) -> bool {
+    !is_in_reserve(used, max) || held * RESERVE_FRACTION < max.saturating_sub(used)
+}
+
+/// Decrements the count of a tenant, and forgets it at zero.
+fn release(counts: &mut BTreeMap<u64, usize>, tenant: u64) {
+    if let Some(count @ 2..) = counts.remove(&tenant) {
+        counts.insert(tenant, count - 1);
+    }
+}
+
 /// Slots of one kind. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots(Arc<Inner>);
@@ -81,36 +104,56 @@ pub(crate) struct Slots(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     max: usize,
-    used: AtomicUsize,
+    used: Mutex<UsedSlots>,
     gauge: Gauge,
     refused: Counter,
 }
 
+#[derive(Debug, Default)]
+struct UsedSlots {
+    total: usize,
+    by_tenant: BTreeMap<u64, usize>,
+}
+
 /// One slot, taken until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Slot(Slots);
+pub(crate) struct Slot {
+    slots: Slots,
+    tenant: Option<u64>,
+}
 
 impl Slots {
     /// At most `max`; how many are taken and how often there was none is shown in the metrics.
     pub(crate) fn new(max: usize, gauge: Gauge, refused: Counter) -> Self {
         Self(Arc::new(Inner {
             max,
-            used: AtomicUsize::new(0),
+            used: Mutex::default(),
             gauge,
             refused,
         }))
     }
 
-    /// One more, if there is one.
-    pub(crate) fn take(&self) -> Option<Slot> {
-        let inner = &self.0;
-        if inner.used.fetch_add(1, Ordering::Relaxed) >= inner.max {
-            inner.used.fetch_sub(1, Ordering::Relaxed);
+    /// One more, if there is one. A `tenant` cannot take all of them.
+    pub(crate) fn take(&self, tenant: Option<u64>) -> Option<Slot> {
+        let mut used = self.used();
+        let held = tenant.and_then(|tenant| used.by_tenant.get(&tenant).copied());
+        if !may_take(held.unwrap_or(0), used.total, self.0.max) {
             self.refuse();
             return None;
         }
-        inner.gauge.inc();
-        Some(Slot(self.clone()))
+        used.total += 1;
+        if let Some(tenant) = tenant {
+            *used.by_tenant.entry(tenant).or_default() += 1;
+        }
+        self.0.gauge.inc();
+        Some(Slot {
+            slots: self.clone(),
+            tenant,
+        })
+    }
+
+    fn used(&self) -> MutexGuard<'_, UsedSlots> {
+        self.0.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes that one was refused for another reason.
@@ -140,18 +183,21 @@ impl HistorySlots {
 
     pub(crate) fn take(&self, is_root: bool) -> Option<Slot> {
         if is_root {
-            self.root.take()
+            self.root.take(None)
         } else {
-            self.others.take()
+            self.others.take(None)
         }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let inner = &self.0.0;
-        inner.used.fetch_sub(1, Ordering::Relaxed);
-        inner.gauge.dec();
+        let mut used = self.slots.used();
+        used.total -= 1;
+        if let Some(tenant) = self.tenant {
+            release(&mut used.by_tenant, tenant);
+        }
+        self.slots.0.gauge.dec();
     }
 }
 
@@ -164,11 +210,21 @@ mod tests {
     fn a_slot_is_free_again_when_it_is_dropped() {
         let bounds = Metrics::default().bounds;
         let slots = Slots::new(2, bounds.watches.clone(), bounds.watches_refused.clone());
-        let taken = [slots.take(), slots.take(), slots.take()];
+        let taken = [slots.take(None), slots.take(None), slots.take(None)];
         assert_eq!(taken.each_ref().map(Option::is_some), [true, true, false]);
         assert_eq!((bounds.watches.get(), bounds.watches_refused.get()), (2, 1));
         drop(taken);
-        assert!(slots.take().is_some());
+        assert!(slots.take(None).is_some());
         assert_eq!(bounds.watches.get(), 0);
+    }
+
+    #[test]
+    fn no_tenant_takes_all_slots() {
+        let slots = Slots::new(1000, Gauge::default(), Counter::default());
+        let take_all = |tenant| Vec::from_iter(std::iter::from_fn(|| slots.take(tenant)));
+        let taken = [Some(1), Some(2), None].map(take_all);
+        assert_eq!(taken.each_ref().map(Vec::len), [875, 14, 111]);
+        drop(taken);
+        assert!(slots.used().by_tenant.is_empty());
     }
 }

@@ -10,7 +10,8 @@ use crate::transport::activity::connection_of;
 use crate::transport::client_connection::{ClientConnection, Principal};
 use crate::transport::connection_info::{CertificateName, From};
 use almadia_command::Actor;
-use almadia_store::{AuthRefusal, View};
+use almadia_member::ClientId;
+use almadia_store::{AuthRefusal, Need, View};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -120,6 +121,13 @@ impl<B: Backend> Shared<B> {
     pub(crate) fn principal(&self, caller: &Caller) -> Arc<Principal> {
         let actor = self.actor(caller, &self.backend.unchecked.view()).ok().flatten();
         caller.principal(actor.as_ref())
+    }
+
+    /// Identifies a user that shares limits with others; `None` for root, and while authentication is disabled.
+    pub(crate) fn tenant(&self, actor: Option<&Actor>) -> Option<u64> {
+        let user = &actor?.user;
+        let is_root = self.backend.unchecked.view().permits(actor, Need::Root).is_ok();
+        (!is_root).then(|| ClientId::new(user, 0).user)
     }
 
     /// Makes a large or streaming response take fair turns with those of other clients.

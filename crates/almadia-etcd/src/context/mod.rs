@@ -26,7 +26,7 @@ use crate::backend::{Backend, FaultSwitch};
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
-use crate::limits::{HistorySlots, Slots};
+use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slots};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::{self, Answered, SlowLog};
@@ -36,7 +36,7 @@ use crate::transport::message_reader::MessageBounds;
 use crate::transport::pacer::Pacer;
 use crate::transport::response_budget::ResponseBudget;
 use crate::usage::RecentRequests;
-use almadia_command::{Revision, Term};
+use almadia_command::{LeaseId, Revision, Term};
 use almadia_store::View;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -63,6 +63,7 @@ pub(crate) struct Shared<B> {
     pub(crate) budget: Arc<ResponseBudget>,
     pub(crate) pacer: Pacer,
     pub(crate) watch_slots: Slots,
+    lease_limit: LeaseLimit,
     pub(crate) history_slots: HistorySlots,
     pub(crate) watch_backlog: Arc<TotalBacklog>,
     pub(crate) exports: Arc<Semaphore>,
@@ -106,6 +107,7 @@ impl<B: Backend> Shared<B> {
         Self {
             backend: GuardedBackend { unchecked: backend },
             faults: config.faults.take(),
+            lease_limit: LeaseLimit::new(config.limits.leases_max),
             config,
             access,
             metrics,
@@ -173,6 +175,27 @@ impl<B: Backend> Shared<B> {
     /// See [`slow::follow`].
     pub(crate) fn trace_response(&self, answered: Answered, response: Response<Body>) -> Response<Body> {
         slow::follow(&self.slow, &self.backend.unchecked, answered, response)
+    }
+
+    /// Counts a grant towards the limit on leases.
+    pub(crate) async fn admit_grant(
+        &self,
+        caller: &Caller,
+        id: LeaseId,
+    ) -> Result<PendingGrant<'_>, ApiError> {
+        let actor = match caller.has_name() {
+            true => self.known_actor(caller).await?,
+            false => None,
+        };
+        let pending = self.lease_limit.admit(
+            self.backend.unchecked.view().leases(),
+            self.tenant(actor.as_ref()),
+            id,
+        );
+        pending.ok_or_else(|| {
+            self.metrics.bounds.leases_refused.inc();
+            ApiError::TooManyLeases
+        })
     }
 
     /// Why a stream cannot even begin.

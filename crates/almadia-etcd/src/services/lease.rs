@@ -93,17 +93,14 @@ pub(crate) async fn write_grant<B: Backend>(
     request: pb::LeaseGrantRequest,
 ) -> Result<Written, ApiError> {
     let ttl = request.ttl.max(shared.config.lease_ttl_min);
-    // By this member's view: concurrent grants on several members can exceed the limit by as many as are in flight.
-    if shared.backend.lease_count() >= shared.config.limits.leases_max {
-        shared.metrics.bounds.leases_refused.inc();
-        return Err(ApiError::TooManyLeases);
-    }
+
     let mut draws = 0;
     loop {
         let id = match request.id {
             0 => shared.backend.draw_lease_id().get(),
             id => id,
         };
+        let _pending = shared.admit_grant(caller, LeaseId(id)).await?;
         let written = shared
             .write(
                 caller,

@@ -256,7 +256,7 @@ impl<B: Backend> Session<B> {
             Ok(watch) => watch,
             Err(reason) => return self.refuse(reason),
         };
-        let place = match self.place() {
+        let place = match self.place(&permit) {
             Ok(place) => place,
             Err(error) => return self.refuse(refusal_text(error)),
         };
@@ -295,13 +295,15 @@ impl<B: Backend> Session<B> {
     }
 
     /// Reserves one more watch.
-    fn place(&self) -> Result<Slot, ApiError> {
+    fn place(&self, permit: &Permit) -> Result<Slot, ApiError> {
         let slots = &self.shared.watch_slots;
         if self.by_id.len() >= self.shared.config.limits.stream_watches_max {
             slots.refuse();
             return Err(ApiError::TooManyStreamWatches);
         }
-        slots.take().ok_or(ApiError::TooManyWatches)
+        slots
+            .take(self.shared.tenant(permit.actor()))
+            .ok_or(ApiError::TooManyWatches)
     }
 
     /// Counts up, past the ids in use; a cancelled id is not reused.

@@ -1,0 +1,151 @@
+//! Enforces `--max-leases`, and keeps its reserve from being taken by one user.
+//!
+//! A lease has no owner in the store. A member therefore remembers the leases that it has granted from the reserve.
+
+use super::{is_in_reserve, may_take};
+use almadia_command::LeaseId;
+use almadia_store::LeaseTable;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Each grant checks this many of its user's remembered leases for their end.
+const CHECKS_PER_GRANT: usize = 64;
+
+/// The limit as one member enforces it. Concurrent grants on several members can exceed it.
+#[derive(Debug)]
+pub(crate) struct LeaseLimit {
+    max: usize,
+    ledger: Mutex<Ledger>,
+}
+
+#[derive(Debug, Default)]
+struct Ledger {
+    pending_count: usize,
+    /// Empty while the reserve is unused.
+    users: BTreeMap<u64, VecDeque<LeaseId>>,
+    /// The pending grants of each user that are taken from the reserve.
+    pending: BTreeMap<u64, usize>,
+}
+
+/// A grant that counts as a lease until it is dropped.
+#[derive(Debug)]
+pub(crate) struct PendingGrant<'a> {
+    limit: &'a LeaseLimit,
+    id: LeaseId,
+    /// The user, if the lease is taken from the reserve.
+    charged: Option<u64>,
+}
+
+impl LeaseLimit {
+    pub(crate) fn new(max: usize) -> Self {
+        Self {
+            max,
+            ledger: Mutex::default(),
+        }
+    }
+
+    /// `None` if the grant must be rejected. Without a `tenant`, only the limit itself applies.
+    pub(crate) fn admit(
+        &self,
+        leases: &LeaseTable,
+        tenant: Option<u64>,
+        id: LeaseId,
+    ) -> Option<PendingGrant<'_>> {
+        if leases.len() >= self.max {
+            return None;
+        }
+        let mut ledger = self.ledger();
+        let used = leases.len() + ledger.pending_count;
+        let is_short = is_in_reserve(used, self.max);
+        if !is_short {
+            ledger.users.clear();
+        }
+        let charged = tenant.filter(|_| is_short);
+        if let Some(user) = charged {
+            if !may_take(ledger.held_by(user, leases), used, self.max) {
+                return None;
+            }
+            *ledger.pending.entry(user).or_default() += 1;
+        }
+        ledger.pending_count += 1;
+        Some(PendingGrant {
+            limit: self,
+            id,
+            charged,
+        })
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Ledger {
+    fn held_by(&mut self, user: u64, leases: &LeaseTable) -> usize {
+        let ids = self.users.entry(user).or_default();
+        for _ in 0..ids.len().min(CHECKS_PER_GRANT) {
+            let live = ids.pop_front().filter(|id| leases.contains(*id));
+            ids.extend(live);
+        }
+        ids.len() + self.pending.get(&user).unwrap_or(&0)
+    }
+}
+
+/// A grant that was cancelled or has timed out may be applied all the same, so its lease is remembered too.
+impl Drop for PendingGrant<'_> {
+    fn drop(&mut self) {
+        let mut ledger = self.limit.ledger();
+        ledger.pending_count -= 1;
+        if let Some(user) = self.charged {
+            super::release(&mut ledger.pending, user);
+            ledger.users.entry(user).or_default().push_back(self.id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use almadia_command::{Kind, LeaseGrant, LeaseRevoke, LogIndex, Term};
+    use almadia_store::Store;
+
+    fn apply(store: &mut Store, kind: Kind) {
+        let index = LogIndex(store.publish().applied().0.0 + 1);
+        assert!(store.apply_unheard(index, Term(1), &kind.into()));
+    }
+
+    /// Grants leases from this ID on until one is rejected, and returns their number.
+    fn leak(store: &mut Store, limit: &LeaseLimit, tenant: Option<u64>, first: i64) -> usize {
+        let grant = |id| {
+            let _pending = limit.admit(store.publish().leases(), tenant, LeaseId(id))?;
+            apply(store, Kind::LeaseGrant(LeaseGrant { id, ttl: 60 }));
+            Some(())
+        };
+        (first..).map_while(grant).count()
+    }
+
+    #[test]
+    fn a_user_that_leaks_leases_leaves_some_for_the_others() {
+        let (store, limit) = (&mut Store::empty(), &LeaseLimit::new(1000));
+        assert_eq!(leak(store, limit, Some(1), 1), 889);
+        assert_eq!(leak(store, limit, Some(2), 1000), 13);
+        apply(
+            store,
+            Kind::LeaseRevoke(LeaseRevoke {
+                id: 1000,
+                ..LeaseRevoke::default()
+            }),
+        );
+        assert_eq!(leak(store, limit, Some(1), 2000), 0);
+        assert_eq!(leak(store, limit, Some(2), 2000), 1);
+        assert_eq!(leak(store, limit, None, 3000), 98);
+    }
+
+    #[test]
+    fn concurrent_grants_count() {
+        let (view, limit) = (Store::empty().publish(), LeaseLimit::new(1000));
+        let pending =
+            Vec::from_iter((1..2000).map_while(|id| limit.admit(view.leases(), Some(1), LeaseId(id))));
+        assert_eq!(pending.len(), 889);
+    }
+}
