@@ -3,7 +3,7 @@
 
 With --old, checks instead that members of an earlier release and of PROGRAM form one cluster, through an upgrade of
 one member after the other and a rollback of one. The cluster version rises only when nothing holds it back, and the
-earlier release is refused from then on. A release with the same cluster version is upgraded while clients write.
+earlier release is refused from then on. A release with cluster version 3 is upgraded while clients write.
 
 Each directory beside this file holds what a release stored: the data directories of three members that were killed
 while clients wrote, a backup, the expected contents, and the release's commands, flags and metrics. The stored members
@@ -246,7 +246,7 @@ def version_is(program: str, members: Sequence[Member], version: int, reason: st
 
 def require_provenance(program: str, members: Sequence[Member], old_key: str) -> None:
     """A revision from before version 3 has no time and no author, and a later one has both."""
-    version_is(program, members, 3)
+    version_is(program, members, 4)
     patiently(program, members, "put", "new", "value")
     old, new = (patiently(program, members, "history", key) for key in (old_key, "new"))
     if "unknown" not in old or "root" in old:
@@ -283,7 +283,7 @@ def require_refusal(member: Member) -> None:
     try:
         code = member.process.wait(60) if member.process else 0
     except subprocess.TimeoutExpired:
-        fail(f"the earlier release runs on data of cluster version 3:\n{member.log_tail()}")
+        fail(f"the earlier release runs on data of a later cluster version:\n{member.log_tail()}")
     if code != 1 or "newer" not in member.log_tail()[-1000:]:
         fail(f"the earlier release exited with code {code} and does not name the cause:\n{member.log_tail()}")
 
@@ -352,7 +352,7 @@ def check_mixed_cluster(program: str, old: str, release: Release) -> None:
             version_is(program, members, 2, reason)
         restart(members[2], program)
         require_provenance(program, members, "together/0")
-        write_and_read("version 3")
+        write_and_read("the latest version")
 
         restart(members[1], old)
         require_refusal(members[1])
@@ -388,8 +388,10 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
         writers = [pool.submit(write, client) for client in (old, program)]
         try:
             require_writes()
-            for number, binary in [(0, program), (1, program), (2, program), (1, old), (1, program)]:
+            # The third member holds the version back until its second restart.
+            for number, binary, version in [(0, program, 4), (1, program, 4), (2, program, 3), (1, old, 3), (1, program, 4), (2, program, 4)]:
                 members[number].stop()
+                members[number].env = {"ALMADIA_MAX_CLUSTER_VERSION": str(version)}
                 Cluster.set_binary(members[number], binary)
                 members[number].start(ROOT_PASSWORD)
                 for leader in members:
@@ -404,6 +406,8 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
             if lost := acknowledged - intact:
                 fail(f"{member.name} has lost or altered {len(lost)} acknowledged writes")
         release.verify(program, members, False)
+        version_is(program, members, 4)
+        require_newcomer_is_refused(program, old, members)
     print(f"releases: a rolling upgrade from {release.name} kept all {len(acknowledged)} acknowledged writes")
 
 

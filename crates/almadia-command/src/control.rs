@@ -13,8 +13,10 @@ impl ClusterVersion {
     pub const INITIAL: Self = Self(2);
     /// Adds the time and author of revisions, the journal, and quotas.
     pub const HISTORY: Self = Self(3);
+    /// Lets small overwrites exceed a quota of bytes by a bounded allowance.
+    pub const QUOTA_ALLOWANCE: Self = Self(4);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::HISTORY;
+    pub const LATEST: Self = Self::QUOTA_ALLOWANCE;
 }
 
 impl Default for ClusterVersion {

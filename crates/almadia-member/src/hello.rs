@@ -12,9 +12,9 @@ use almadia_command::{ClusterId, ClusterVersion, GroupId, MemberId};
 use almadia_consensus::Lane;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The version of the peer protocol that this release speaks. Version 2 has the messages of version 1, and its log entries
-/// and snapshots may be those of [`ClusterVersion::HISTORY`].
-pub const PROTOCOL_VERSION: u16 = 2;
+/// The version of the peer protocol that this release speaks. All versions have the same messages. Log entries
+/// and snapshots may be those of [`ClusterVersion::HISTORY`] from 2 on, and of [`ClusterVersion::QUOTA_ALLOWANCE`] from 3 on.
+pub const PROTOCOL_VERSION: u16 = 3;
 
 /// The oldest version of the peer protocol that this release still speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
@@ -253,10 +253,12 @@ impl Hello {
 /// cluster's log nor read its snapshots, so it must not receive them or vote. It may still ask for the cluster: a majority of
 /// empty members that got no response would bootstrap a second one.
 pub(crate) fn protocol_version_min(cluster_version: ClusterVersion, lane: u8) -> u16 {
-    if cluster_version >= ClusterVersion::HISTORY && lane != Lane::Founding as u8 {
+    if cluster_version < ClusterVersion::HISTORY || lane == Lane::Founding as u8 {
+        PROTOCOL_VERSION_MIN
+    } else if cluster_version < ClusterVersion::QUOTA_ALLOWANCE {
         2
     } else {
-        PROTOCOL_VERSION_MIN
+        3
     }
 }
 

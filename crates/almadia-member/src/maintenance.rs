@@ -290,7 +290,7 @@ impl Maintenance {
             let view_age = views.sample(&self.consensus.view(), started_at.elapsed());
             self.sizes.oldest_view_age_s.set(view_age.as_secs());
             self.gate
-                .set_has_reserve(reserve::is_needed(&self.consensus.view()));
+                .set_has_reserve(self.consensus.view().quotas().has_high_priority());
             let has_margin = self.check_limits();
             let pause = match self.disk.space() {
                 Ok(space) => {

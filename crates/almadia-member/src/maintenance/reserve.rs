@@ -1,7 +1,7 @@
 //! Keeps disk space for high-priority writes, and reports which prefixes fill the store.
 
 use crate::gate::{DiskSpace, Margin};
-use almadia_command::Priority;
+
 use almadia_store::View;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -43,12 +43,6 @@ impl DiskReserve {
             _ => Margin::Wide,
         }
     }
-}
-
-/// Whether any prefix has high priority.
-pub(super) fn is_needed(view: &View) -> bool {
-    let mut quotas = view.quotas().iter();
-    quotas.any(|status| status.quota.priority == Some(Priority::High as i32))
 }
 
 /// Logs which prefixes take the space while a limit is near or reached.

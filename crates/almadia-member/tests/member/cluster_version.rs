@@ -42,7 +42,7 @@ async fn a_new_cluster_has_the_latest_version_before_its_first_write() {
         let member = world.member(world.ids()[writer]);
         let applied = member.propose(put("k", "v")).await.unwrap();
         let rows = member.log(almadia_command::LogIndex(1), 0).await.unwrap().rows;
-        let is_raise = |description: &str| description.starts_with("raise the cluster version to 3");
+        let is_raise = |description: &str| description.starts_with("raise the cluster version to 4");
         let raise = rows.iter().find(|row| is_raise(&row.description)).unwrap();
         assert!(raise.index < applied.index, "{rows:?}");
     }
@@ -60,7 +60,7 @@ async fn a_member_that_is_down_holds_the_version_back_but_not_the_writes() {
         (2, format!("member m{} is not reachable", ids[2]))
     );
     world.start(ids[2]).await;
-    assert_eq!(settled(&world).await, (3, String::new()));
+    assert_eq!(settled(&world).await, (4, String::new()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +80,7 @@ async fn a_learner_counts_before_and_after_its_start() {
     let reason = format!("member m{learner} has --max-cluster-version 2");
     assert_eq!(settled(&world).await, (2, reason));
     restart(&world, learner).await;
-    assert_eq!(settled(&world).await.0, 3);
+    assert_eq!(settled(&world).await.0, 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,19 +95,19 @@ async fn an_enabled_downgrade_holds_the_version_back() {
     let (version, reason) = settled(&world).await;
     assert!(version == 2 && reason.contains("downgrade"), "{version} {reason}");
     member.propose(downgrade("")).await.unwrap();
-    assert_eq!(settled(&world).await.0, 3);
+    assert_eq!(settled(&world).await.0, 4);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_that_comes_too_late_changes_nothing() {
     let world = World::new(3);
     world.start_all().await;
-    assert_eq!(settled(&world).await.0, 3);
+    assert_eq!(settled(&world).await.0, 4);
     let late = world.ids()[0];
     world.hold_version(late);
     let member = restart(&world, late).await;
     member.propose(put("k", "v")).await.unwrap();
-    assert_eq!(member.view().cluster_version(), ClusterVersion::HISTORY);
+    assert_eq!(member.view().cluster_version(), ClusterVersion::LATEST);
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,14 +115,14 @@ async fn the_handshake_rejects_an_earlier_release_once_the_version_is_raised() {
     let (world, holder) = held_back().await;
     let (own, lane) = (world.ids()[0], Lane::Append as u8);
     let earlier = Hello {
-        version: 1,
+        version: 2,
         version_min: 1,
         ..world.peer_identity(holder).hello(own, "", lane)
     };
     let ours = || world.peer_identity(own).hello(MemberId(0), "", lane);
     assert_eq!(check(&ours(), &earlier), Ok(()));
     restart(&world, holder).await;
-    assert_eq!(settled(&world).await.0, 3);
+    assert_eq!(settled(&world).await.0, 4);
     for result in [check(&ours(), &earlier), check(&earlier, &ours())] {
         assert!(matches!(result, Err(HelloRefusal::Version { .. })), "{result:?}");
     }
@@ -155,5 +155,5 @@ async fn a_member_that_is_added_meanwhile_never_precedes_the_new_version_in_the_
             "{rows:?}"
         );
     }
-    assert!(versions.contains(&3), "{versions:?}");
+    assert!(versions.contains(&4), "{versions:?}");
 }

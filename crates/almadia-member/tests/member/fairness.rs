@@ -33,7 +33,7 @@ async fn members(world: &World) -> Vec<Member> {
     let mut members: Vec<_> = world.ids().into_iter().map(|id| world.member(id)).collect();
     members.sort_by_key(|member| member.id() != leader);
     write(&members[0], put("first", "")).await.unwrap();
-    assert_eq!(members[0].view().cluster_version(), ClusterVersion::HISTORY);
+    assert_eq!(members[0].view().cluster_version(), ClusterVersion::LATEST);
     members
 }
 

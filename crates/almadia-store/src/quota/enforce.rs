@@ -3,7 +3,7 @@
 //! Most commands fit even if every put creates a key, and cost one lookup. Any other command is applied and then undone if
 //! it exceeded a quota, so that deletions, overwrites and branches count exactly as they were executed.
 
-use super::{QuotaTable, Used, covering};
+use super::{QuotaTable, Used, allowance, covering};
 use crate::apply::Heard;
 use crate::outcome::{Answer, Refusal};
 use crate::view::View;
@@ -58,7 +58,13 @@ pub(crate) fn enforce(
     }
     let before = state.clone();
     let answer = execute(state)?;
-    let exceeded = |at: &usize| before.quotas.exceeded(*at, state.quotas.used[*at]);
+    let exceeded = |at: &usize| {
+        let after = state.quotas.used[*at];
+        before
+            .quotas
+            .exceeded(*at, after)
+            .filter(|_| !allowance::covers(&before, *at, after, kind))
+    };
     let Some(exceeded) = at_risk.iter().find_map(exceeded) else {
         return Ok(answer);
     };
@@ -147,7 +153,7 @@ fn growth_max(kind: &Kind) -> Used {
 }
 
 /// Calls `see` with the puts of all branches. The decoder bounds the nesting.
-fn for_each_put(kind: &Kind, see: &mut impl FnMut(&Put)) {
+pub(super) fn for_each_put(kind: &Kind, see: &mut impl FnMut(&Put)) {
     fn in_txn(txn: &Txn, see: &mut impl FnMut(&Put)) {
         for operation in txn.success.iter().chain(&txn.failure) {
             match &operation.kind {

@@ -3,6 +3,7 @@
 //! Only the quotas are stored. Their usage follows from the keys: it is read from the index when a quota is set, and
 //! updated by every version that enters the index, also while a store is loaded.
 
+mod allowance;
 mod enforce;
 mod preview;
 #[cfg(test)]
@@ -13,10 +14,11 @@ use crate::outcome::Refusal;
 use crate::table::{Table, TableError};
 use crate::view::View;
 use almadia_command::planted::Mutant;
-use almadia_command::{LogIndex, Priority, Quota};
+use almadia_command::{ClusterVersion, LogIndex, Priority, Quota};
 use bytes::Bytes;
 use imbl::Vector;
 use prost::Message;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use enforce::QuotaExceeded;
@@ -51,6 +53,8 @@ struct Rule {
     quota: Quota,
     /// The position of the innermost rule that encloses this one.
     parent: Option<usize>,
+    /// The usage when the quota was set, if that exceeded its limit of bytes; otherwise 0. The allowance begins there.
+    initial_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -102,6 +106,13 @@ impl QuotaTable {
         number
             .and_then(|number| number.try_into().ok())
             .unwrap_or_default()
+    }
+
+    /// Whether any prefix has high priority.
+    pub fn has_high_priority(&self) -> bool {
+        self.rules
+            .iter()
+            .any(|rule| rule.quota.priority == Some(Priority::High as i32))
     }
 
     /// Counts a new version of `key`.
@@ -158,12 +169,22 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
     let mut quota = quota.clone();
     // A slice would keep the whole buffer of its log entry in memory.
     quota.prefix = Bytes::copy_from_slice(&quota.prefix);
+    let usage = state.index.usage(&quota.prefix);
+    let is_exceeded = quota.bytes.is_some_and(|limit| usage.live_bytes > limit);
+    let has_allowance = state.cluster_version() >= ClusterVersion::QUOTA_ALLOWANCE;
+    let initial_bytes = if is_exceeded && has_allowance {
+        usage.live_bytes
+    } else {
+        0
+    };
     let table = &mut state.quotas;
     match table.find(&quota.prefix) {
-        Ok(at) => Arc::make_mut(&mut table.rules)[at].quota = quota,
+        Ok(at) => {
+            let rule = &mut Arc::make_mut(&mut table.rules)[at];
+            (rule.quota, rule.initial_bytes) = (quota, initial_bytes);
+        }
         Err(_) if table.len() >= QuotaTable::QUOTAS_MAX => return Err(Refusal::NoSpace),
         Err(at) => {
-            let usage = state.index.usage(&quota.prefix);
             let used = Used {
                 bytes: usage.live_bytes,
                 keys: usage.keys,
@@ -171,7 +192,16 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
             // Rebuilt, because insertions in the middle would leave the vector unbalanced and slower to index.
             let (before, after) = (table.used.iter().take(at), table.used.iter().skip(at));
             table.used = before.chain([&used]).chain(after).copied().collect();
-            table.edit(|rules| rules.insert(at, Rule { quota, parent: None }));
+            table.edit(|rules| {
+                rules.insert(
+                    at,
+                    Rule {
+                        quota,
+                        parent: None,
+                        initial_bytes,
+                    },
+                )
+            });
         }
     }
     Ok(())
@@ -207,6 +237,9 @@ struct WireQuotas {
     quotas: Vec<Quota>,
     #[prost(bool, tag = "2")]
     is_configured: bool,
+    /// By the position of the quota; without zeros, and so empty below cluster version 4.
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    initial_bytes: BTreeMap<u32, u64>,
 }
 
 impl Table for QuotaTable {
@@ -216,6 +249,10 @@ impl Table for QuotaTable {
         let wire = WireQuotas {
             quotas: self.rules.iter().map(|rule| rule.quota.clone()).collect(),
             is_configured: self.is_configured,
+            initial_bytes: (0..)
+                .zip(self.rules.iter().map(|rule| rule.initial_bytes))
+                .filter(|(_, bytes)| *bytes > 0)
+                .collect(),
         };
         wire.encode_to_vec().into()
     }
@@ -230,7 +267,11 @@ impl Table for QuotaTable {
             used: wire.quotas.iter().map(|_| Used::default()).collect(),
             ..Self::default()
         };
-        let unlinked = wire.quotas.into_iter().map(|quota| Rule { quota, parent: None });
+        let unlinked = (0..).zip(wire.quotas).map(|(at, quota)| Rule {
+            quota,
+            parent: None,
+            initial_bytes: wire.initial_bytes.get(&at).copied().unwrap_or(0),
+        });
         table.edit(|rules| rules.extend(unlinked));
         table.is_configured = wire.is_configured;
         Ok(table)

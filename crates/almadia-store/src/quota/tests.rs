@@ -271,3 +271,53 @@ proptest! {
         }
     }
 }
+
+/// A store with two keys of 100,000 bytes each under `/a/`, a quota of `limit` bytes, and a priority for the key `/a/h`.
+fn full_state(version: u32, limit: u64, priority: Priority) -> View {
+    let mut state = View::empty();
+    crate::cluster::execute(
+        &mut state,
+        &almadia_command::ControlKind::RaiseVersion(version).into(),
+        &[],
+    )
+    .unwrap();
+    for key in ["/a/h", "/a/n"] {
+        write(&mut state, key, 99_996).unwrap();
+    }
+    let mut heartbeats = quota("/a/h", None, None);
+    heartbeats.set_priority(priority);
+    for quota in [heartbeats, quota("/a/", Some(limit), None)] {
+        set(&mut state, &quota).unwrap();
+    }
+    restored(&state)
+}
+
+/// The KiB by which a key of [`full_state`] can grow.
+fn growth_kib(state: &mut View, key: &str) -> usize {
+    (1..)
+        .take_while(|kib| write(state, key, 99_996 + kib * 1024).is_ok())
+        .count()
+}
+
+#[test]
+fn small_overwrites_exceed_a_full_quota_by_a_bounded_allowance() {
+    for limit in [200_000, 10] {
+        let state = &mut full_state(4, limit, Priority::High);
+        write(state, "/a/new", 0).unwrap_err();
+        write(state, "/a/n", 105_000).unwrap_err();
+        assert_eq!(growth_kib(state, "/a/n"), 64);
+        assert_eq!(growth_kib(state, "/a/h"), 64);
+    }
+}
+
+#[test]
+fn the_allowance_needs_its_cluster_version_and_a_high_priority_prefix() {
+    for (version, priority) in [(3, Priority::High), (4, Priority::Normal)] {
+        assert_eq!(growth_kib(&mut full_state(version, 200_000, priority), "/a/h"), 0);
+    }
+    let wire = WireQuotas::decode(full_state(3, 10, Priority::High).quotas.encode()).unwrap();
+    assert!(
+        wire.initial_bytes.is_empty(),
+        "earlier releases compare this section"
+    );
+}

@@ -577,7 +577,7 @@ fn every_bad_value_is_one_line_that_names_its_flag() {
         ("--max-batch-delay 1s", "--max-batch-delay"),
         ("--max-batch-delay soon", "--max-batch-delay"),
         ("--max-cluster-version 1", "--max-cluster-version"),
-        ("--max-cluster-version 4", "--max-cluster-version"),
+        ("--max-cluster-version 5", "--max-cluster-version"),
         ("--max-cluster-version 3.5", "--max-cluster-version"),
     ] {
         complaint(line, flag);

@@ -1,6 +1,6 @@
 //! Checks that quotas count what a recount finds, and reject exactly what exceeds them.
 
-use almadia_command::{AlarmKind, Put, Quota, Range};
+use almadia_command::{AlarmKind, ClusterVersion, Put, Quota, Range};
 use almadia_store::View;
 use bytes::Bytes;
 
@@ -56,7 +56,16 @@ pub(super) fn check_entry(before: &View, after: &View) -> Result<(), String> {
             ));
         }
         let is_over = usage.outgrows(Usage::default(), quota);
-        if is_over && usage.outgrows(Usage::of(before, quota)?, quota) {
+        if !is_over {
+            continue;
+        }
+        let earlier = Usage::of(before, quota)?;
+        // Ten small keys cannot use up the allowance, so the store's tests check its end.
+        let has_allowance = before.cluster_version() >= ClusterVersion::QUOTA_ALLOWANCE
+            && before.quotas().has_high_priority()
+            && usage.keys <= earlier.keys
+            && usage.bytes <= earlier.bytes + 4096;
+        if !has_allowance && usage.outgrows(earlier, quota) {
             return Err(format!("{quota:?} was allowed to grow to {usage:?}"));
         }
     }

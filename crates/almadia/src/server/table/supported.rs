@@ -247,7 +247,7 @@ const RAFT_AND_MEMBERSHIP: &[Setting] = &[
     Almadia.flag(
         "max-cluster-version",
         "NUMBER",
-        "Highest cluster version that this member agrees to. Set it to 2 during an upgrade to keep a rollback \
+        "Highest cluster version that this member agrees to. Set it to the current one during an upgrade to keep a rollback \
          possible. History with times and authors, and quotas, need version 3",
     )
     .defaults_to("3"),

@@ -1,0 +1,37 @@
+//! Lets small overwrites exceed a quota of bytes, by a bounded amount.
+//!
+//! Kubernetes marks an object before it deletes it, and heartbeats change their length. Without an allowance, a control
+//! plane with a full quota could neither free space nor keep its leaders. These rules are part of the cluster version.
+
+use super::Used;
+use super::enforce::for_each_put;
+use crate::view::View;
+use almadia_command::{ClusterVersion, Kind, Priority};
+
+/// The most that one command may add.
+const GROWTH_BYTES_MAX: u64 = 4 * 1024;
+
+/// The allowance is this fraction of the quota, and at least this.
+const QUOTA_FRACTION: u64 = 16;
+const BYTES_MIN: u64 = 64 * 1024;
+
+/// Whether a command that changes the usage of rule `at` to `after` is within the allowance.
+pub(super) fn covers(before: &View, at: usize, after: Used, kind: &Kind) -> bool {
+    let table = &before.quotas;
+    let (rule, used) = (&table.rules[at], table.used[at]);
+    if before.cluster_version() < ClusterVersion::QUOTA_ALLOWANCE
+        || after.keys > used.keys
+        || after.bytes > used.bytes + GROWTH_BYTES_MAX
+        || !table.has_high_priority()
+    {
+        return false;
+    }
+    let mut is_high_priority = true;
+    for_each_put(kind, &mut |put| {
+        is_high_priority &= table.priority(&put.key) == Priority::High
+    });
+    let full_bytes = rule.quota.bytes.unwrap_or(u64::MAX).max(rule.initial_bytes);
+    // Twice as much, so that other overwrites cannot use up the allowance of heartbeats.
+    let allowance = (full_bytes / QUOTA_FRACTION).max(BYTES_MIN) << u32::from(is_high_priority);
+    after.bytes <= full_bytes.saturating_add(allowance)
+}
