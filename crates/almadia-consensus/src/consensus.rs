@@ -100,6 +100,7 @@ pub struct Consensus {
     pub(crate) rounds: Arc<ReadRounds>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) versions: Arc<VersionState>,
+    pub(crate) started_at: Instant,
     view: Arc<ArcSwap<View>>,
     wal: Wal,
     group_commit: GroupCommit,
@@ -141,6 +142,7 @@ impl Consensus {
             let consensus = Self::assemble(parts, liveness, options).await?;
             tokio::spawn(consensus.clone().keep_time());
             tokio::spawn(consensus.clone().keep_version());
+            tokio::spawn(consensus.clone().pause_ticks_while_alone());
             Ok(consensus)
         })
     }
@@ -172,9 +174,8 @@ impl Consensus {
         );
         let read_links = outbound.read_links();
         let config = Arc::new(settings.to_openraft().validate().map_err(ended)?);
-        let raft = Raft::new(own.0, config, outbound, log, machine)
-            .await
-            .map_err(ended)?;
+        let starting = Raft::new(own.0, config, outbound, log, machine);
+        let raft = starting.await.map_err(ended)?;
         running.get_or_init(|| raft.metrics());
         elections::campaign_after(&raft, own, voted, vote_delay);
         let lease = LeaderLease::new(
@@ -199,6 +200,7 @@ impl Consensus {
             saved_term,
             read_links,
             rounds: Arc::default(),
+            started_at: Instant::now(),
             liveness,
             versions: Arc::new(VersionState::new(options.cluster_version_max)),
             view,

@@ -65,6 +65,7 @@ mod entry;
 mod error;
 mod group_commit;
 mod health_monitor;
+mod idle;
 mod inbound;
 mod keeper;
 mod leader_lease;

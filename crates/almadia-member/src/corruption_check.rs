@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Between two checks for a new compaction.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -287,8 +287,7 @@ pub(crate) struct HashReporter {
 impl HashReporter {
     /// Runs until the member stops.
     pub(crate) async fn run(mut self) {
-        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = self.consensus.ticks(CHECK_INTERVAL);
         // The last result, with its term; a new leader may know better.
         let mut settled = (LogIndex(0), Term(0));
         let mut since = Instant::now();

@@ -17,7 +17,6 @@ use election_log::ElectionLog;
 use peer_log::PeerLog;
 use problem_log::ProblemLog;
 use std::time::Duration;
-use tokio::time::MissedTickBehavior;
 use version_log::VersionLog;
 
 impl Member {
@@ -88,8 +87,7 @@ pub(crate) async fn monitor(member: Member) {
     let consensus = member.consensus();
     let (mut monitor, mut status) = (HealthMonitor::new(consensus.clone()), consensus.raft_status());
     let (mut elections, mut peers) = (ElectionLog::new(member.id()), PeerLog::default());
-    let mut ticks = tokio::time::interval(HealthMonitor::INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = consensus.ticks(HealthMonitor::INTERVAL);
     let mut problems = ProblemLog::default();
     let (mut clocks, mut versions) = (ClockLog::default(), VersionLog::default());
     loop {

@@ -25,7 +25,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Between two checks for work.
 const TICK: Duration = Duration::from_millis(500);
@@ -132,8 +132,7 @@ impl Maintenance {
     }
 
     async fn work(&self, files: &DiskState) {
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = self.consensus.ticks(TICK);
         let mut checkpoint = CheckpointRequest {
             at: Instant::now(),
             bytes: self.wal.counters().bytes,
@@ -310,7 +309,9 @@ impl Maintenance {
             if self.gate.access() != Access::Everything {
                 consumers.report(&self.consensus.view(), self.gate.rejects_puts());
             }
-            tokio::time::sleep(if has_margin { pause } else { FAST_CHECK_INTERVAL }).await;
+            self.consensus
+                .next_tick(if has_margin { pause } else { FAST_CHECK_INTERVAL })
+                .await;
         }
     }
 

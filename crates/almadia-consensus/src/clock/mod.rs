@@ -167,12 +167,10 @@ impl Consensus {
                     self.send_heartbeats().await;
                 }
                 let is_urgent = !has_time && !is_overdue && self.clock().wall_ms().is_some();
-                sleep(if is_urgent {
-                    FIRST_ROUND_INTERVAL
-                } else {
-                    ROUND_INTERVAL
-                })
-                .await;
+                match is_urgent {
+                    true => sleep(FIRST_ROUND_INTERVAL).await,
+                    false => self.next_tick(ROUND_INTERVAL).await,
+                }
             }
         }
     }

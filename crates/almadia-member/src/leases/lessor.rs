@@ -212,7 +212,9 @@ impl Lessor {
                 }
                 timers.advance(clock.now(real));
             }
-            self.inner.work_due.notify_one();
+            if has_leases {
+                self.inner.work_due.notify_one();
+            }
         }
     }
 

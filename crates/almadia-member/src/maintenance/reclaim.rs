@@ -38,7 +38,7 @@ impl Maintenance {
                     .run(BackgroundJob::Sweep, Urgency::Normal, slice)
                     .await?;
             } else {
-                sleep(MEMORY_PAUSE).await;
+                self.consensus.next_tick(MEMORY_PAUSE).await;
             }
         }
     }
@@ -47,8 +47,10 @@ impl Maintenance {
     pub(super) async fn free_disk(&self) -> Result<(), Ended> {
         let (mut pause, mut has_failed) = (TICK, false);
         loop {
-            if !pause.is_zero() {
-                sleep(pause).await;
+            match pause {
+                Duration::ZERO => {}
+                TICK => self.consensus.next_tick(TICK).await,
+                pause => sleep(pause).await,
             }
             let (free_bytes, scheduler) = (self.sizes.free_bytes.get(), self.keeper.scheduler().clone());
             let piece = self.on_keeper(move |keeper, view| -> Result<_, KeeperError> {

@@ -15,7 +15,7 @@ use prost::Message;
 use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// Positions in one request at most.
 const POSITIONS_MAX: usize = 1024;
@@ -90,7 +90,7 @@ impl Maintenance {
         // The records that no peer has, and since when.
         let mut lost: Option<(Vec<Position>, Instant)> = None;
         loop {
-            sleep(pause).await;
+            self.consensus.next_tick(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
             match self.repair_once().await? {
                 RepairAttempt::Repaired => (pause, lost) = (TICK, None),

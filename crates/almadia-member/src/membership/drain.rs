@@ -9,7 +9,7 @@ use super::request::{Change, Leave};
 use crate::member::Member;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 /// Between two checks whether this member is beyond the target size.
 const TICK: Duration = Duration::from_millis(100);
@@ -99,8 +99,7 @@ impl Member {
 /// not know the new size. Reports again at once when the clients are drained.
 pub(super) async fn leave(member: &Member) {
     let clients = member.inner.membership.clients();
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = member.consensus().ticks(TICK);
     loop {
         ticks.tick().await;
         if !member.is_surplus() {

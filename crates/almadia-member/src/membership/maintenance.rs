@@ -6,7 +6,6 @@ use super::request::{Change, Publish};
 use crate::member::Member;
 use bytes::Bytes;
 use std::time::Duration;
-use tokio::time::{MissedTickBehavior, interval};
 
 /// Between two checks.
 const TICK: Duration = Duration::from_millis(100);
@@ -37,8 +36,7 @@ pub async fn run(member: Member, change_service: ChangeService) {
 
 /// Detects in the newest applied membership that this member was removed.
 async fn look(member: &Member) {
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = member.consensus().ticks(TICK);
     let mut seen = Bytes::new();
     loop {
         ticks.tick().await;
@@ -57,8 +55,7 @@ async fn look(member: &Member) {
 /// Publishes like etcd's members at each start, but writes an entry only when something is new.
 async fn publish(member: &Member) {
     let published_info = &member.inner.membership.info;
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = member.consensus().ticks(TICK);
     // The newest membership with the correct information about this member: comparing is cheaper than decoding it ten times a second.
     let mut known = Bytes::new();
     loop {
@@ -91,8 +88,7 @@ async fn publish(member: &Member) {
 /// Calls the leader now and then. A member that was removed while it was cut off, or that never asks for votes, learns of it by this: its
 /// connection is closed, and the next one is refused with the reason. And the next leader gets the history of this one.
 async fn call(member: &Member) {
-    let mut ticks = interval(CALL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = member.consensus().ticks(CALL);
     loop {
         ticks.tick().await;
         // Without an answer there is nothing to learn: a removed member gets the reason when it connects.
@@ -103,8 +99,7 @@ async fn call(member: &Member) {
 }
 
 async fn give_votes(member: &Member, change_service: &ChangeService) {
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = member.consensus().ticks(TICK);
     loop {
         ticks.tick().await;
         change_service.give_votes().await;
