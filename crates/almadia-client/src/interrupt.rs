@@ -60,7 +60,10 @@ async fn next(signal: Option<&mut Signal>) {
 
 /// Whether the parent process has switched this signal off. Listening would switch it on again.
 fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let Ok(status) = std::fs::read_to_string("/proc/self/status") else {
+        // Other systems do not tell, but `nohup` also redirects the output.
+        return !std::io::IsTerminal::is_terminal(&std::io::stderr());
+    };
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     // The signal has number 1, and therefore the first bit.

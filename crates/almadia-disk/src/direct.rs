@@ -5,9 +5,9 @@
 //! our alignment, writes use the cache as usual.
 //! Reads always do: the kernel keeps both consistent. Syncing is up to the caller.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,14 +28,18 @@ pub(crate) struct DirectWriter {
 }
 
 impl DirectWriter {
+    /// Other systems have no `O_DIRECT`.
+    #[cfg(not(all(target_os = "linux", not(feature = "portable"))))]
+    pub(crate) fn open(_: &Path) -> Option<Self> {
+        None
+    }
+
     /// None where the file system does not support direct writes.
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     pub(crate) fn open(path: &Path) -> Option<Self> {
+        use std::os::unix::fs::OpenOptionsExt;
         let flags = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).ok()?;
-        let file = OpenOptions::new()
-            .write(true)
-            .custom_flags(flags)
-            .open(path)
-            .ok()?;
+        let file = File::options().write(true).custom_flags(flags).open(path).ok()?;
         Some(Self {
             file,
             buffer: Mutex::default(),

@@ -5,12 +5,14 @@
 
 mod direct;
 mod memory;
+mod open_files;
 mod real;
 
 use std::fmt::Debug;
 use std::io;
 
 pub use memory::{Failure, Fault, Loss, MemDisk, Operation, Recording, Replay};
+pub use open_files::raise_open_files_limit;
 pub use real::RealDisk;
 
 /// An error of the disk: the action, the file and the cause.

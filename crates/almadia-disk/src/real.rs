@@ -213,13 +213,13 @@ impl DiskFile for RealFile {
             .map_err(failed("read", &self.name))
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
         rustix::io::preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, flags) == Ok(len)
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn prefetch(&self, offset: u64, len: u64) -> bool {
         let len = std::num::NonZeroU64::new(len);
         len.is_some() && rustix::fs::fadvise(&self.file, offset, len, rustix::fs::Advice::WillNeed).is_ok()
@@ -239,7 +239,7 @@ impl DiskFile for RealFile {
     }
 
     /// Linux starts the writeback of dirty pages on this advice. `sync_file_range` would need `unsafe`.
-    #[cfg(target_os = "linux")]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn start_writeback(&self, appended: std::ops::Range<u64>) {
         const PIECE_BYTES: u64 = 1024 * 1024;
         let [start, end] = [appended.start, appended.end].map(|offset| offset - offset % PIECE_BYTES);
@@ -249,6 +249,7 @@ impl DiskFile for RealFile {
         }
     }
 
+    /// On macOS, the standard library uses `F_FULLFSYNC` for both kinds of sync, which also flushes the drive's cache.
     fn sync_data(&self) -> Result<(), DiskError> {
         self.file.sync_data().map_err(failed("sync", &self.name))
     }

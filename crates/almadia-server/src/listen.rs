@@ -270,7 +270,7 @@ impl Listening {
     /// Makes the kernel refuse new TCP connections now, although a task may still hold the socket.
     pub(crate) fn stop(&self) {
         if let Place::Tcp(listener, _) = &self.place {
-            // If this fails, the socket stops listening when it is closed.
+            // If this fails, as on macOS, the socket stops listening when it is closed.
             let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Read);
         }
     }

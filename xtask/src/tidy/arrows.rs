@@ -115,6 +115,7 @@ const GRANTED: &[(&str, &[&str])] = &[
         "almadia",
         &[
             "almadia-command",
+            "almadia-disk",
             "almadia-member",
             "almadia-metrics",
             "almadia-server",

@@ -12,7 +12,6 @@ use almadia_etcd::snapshot::{EtcdSnapshot, FileStatus, ReadError, is_bbolt};
 use almadia_store::disk::{Archive, Beginning, ForeignState, KeeperError, Options, Summary};
 use almadia_store::{Paging, Store};
 use aws_lc_rs::digest::{Context, SHA256, digest};
-use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::packing::unpacked;
 use crate::error::CommandError;
@@ -176,9 +175,7 @@ impl SnapshotFile {
 
 /// Each segment is an open file. If the limit stays too low, opening one reports that.
 pub(super) fn raise_open_files_limit() {
-    let mut files = getrlimit(Resource::Nofile);
-    files.current = files.maximum;
-    let _ = setrlimit(Resource::Nofile, files);
+    let _ = almadia_disk::raise_open_files_limit();
 }
 
 /// The SHA-256 of a file's first `bytes`, if the file ends with it.

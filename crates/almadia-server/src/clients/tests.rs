@@ -230,6 +230,7 @@ async fn the_kernel_keeps_a_silent_client_for_five_minutes() {
     let Transport::Plain(Socket::Tcp(socket)) = listener.accept().await.stream else {
         panic!("the connection is plain TCP");
     };
+    #[cfg(target_os = "linux")]
     assert_eq!(sockopt::tcp_user_timeout(&socket), Ok(0));
     assert_eq!(sockopt::socket_keepalive(&socket), Ok(true));
     let probing = sockopt::tcp_keepintvl(&socket).unwrap() * sockopt::tcp_keepcnt(&socket).unwrap();

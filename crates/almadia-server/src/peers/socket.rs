@@ -21,6 +21,8 @@ const KEEPALIVE_PROBES: u32 = 3;
 
 /// Sent bytes without a confirmation for this long end the connection (`TCP_USER_TIMEOUT`): a machine that lost its power sends nothing,
 /// and the kernel alone would try for a quarter of an hour.
+/// Other systems lack the option, so there only the timeouts of requests end such a connection early.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
 /// Sends small frames at once, and detects a dead other side.
@@ -30,8 +32,8 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
     sockopt::set_tcp_keepintvl(stream, KEEPALIVE)?;
     sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
-    let unconfirmed_ms = u32::try_from(UNCONFIRMED_MAX.as_millis()).expect("a few seconds");
-    sockopt::set_tcp_user_timeout(stream, unconfirmed_ms)?;
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    sockopt::set_tcp_user_timeout(stream, UNCONFIRMED_MAX.as_millis() as u32)?;
     Ok(())
 }
 

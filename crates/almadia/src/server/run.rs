@@ -220,15 +220,11 @@ impl Stream for Incoming {
 /// Each connection needs a file: raises the number of open files to the system's limit (Go's runtime does the same for etcd), and
 /// limits connections to that number.
 fn fit_to_files(limits: &mut Limits) {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut files = getrlimit(Resource::Nofile);
-    let before = files.current;
-    files.current = files.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, files) {
+    use rustix::process::{Resource, getrlimit};
+    if let Err(error) = almadia_disk::raise_open_files_limit() {
         tracing::warn!(%error, "failed to raise the open file limit");
-        files.current = before;
     }
-    let room = files.current.map_or(u64::MAX, |files| {
+    let room = getrlimit(Resource::Nofile).current.map_or(u64::MAX, |files| {
         files.saturating_sub(FILES_SPARED.max(files / 8))
     });
     let room = usize::try_from(room).unwrap_or(usize::MAX).max(1);
