@@ -1,0 +1,182 @@
+"""Measures the latency of puts with Poisson arrivals, on several systems in alternating rounds."""
+
+import contextlib
+import dataclasses
+import math
+import os
+import statistics
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from gateway import encode
+from harness import ETCD_FLAGS, Options, Row, note, running
+from load import Load, expect_no_failures
+from processes import MemberUsage, almadia, environment
+
+from lib.cluster import Cluster
+from lib.member import ALMADIA
+from lib.outcome import fail
+
+OURS, UNDELAYED, BASELINE = "Almadia", "without the batch delay", "baseline"
+RATES = [100, 1000, 3000, 6000]
+# The puts overwrite this many keys.
+HOT_KEYS = 1000
+# The binary and the flags of each system.
+Systems = dict[str, tuple[str, Sequence[str]]]
+
+
+@dataclasses.dataclass(frozen=True)
+class Sample:
+    ops_per_second: float
+    p50_ms: float
+    p99_ms: float
+    max_ms: float
+    server_cpu_us_per_op: float
+
+
+def three_members(options: Options) -> Iterator[Row]:
+    """Median and p99 of puts at several rates, with clients on all of three members."""
+    return at_rates(3, options)
+
+
+def one_member(options: Options) -> Iterator[Row]:
+    """The same on one member."""
+    return at_rates(1, options)
+
+
+def at_rates(size: int, options: Options) -> Iterator[Row]:
+    with clusters_of(systems(options) | {UNDELAYED: (ALMADIA, ["--max-batch-delay=0"])}, size) as clusters:
+        for rate in RATES[: options.size(len(RATES), 1)]:
+            samples = alternate(clusters, options, "put", rate=rate, clients=1024)
+            ours, etcd = samples[OURS], samples.get("etcd")
+            yield Row(
+                f"{rate:,} puts/s on {size}: median / p99",
+                f"below etcd's; median at most 1.2x that {UNDELAYED}",
+                listing(samples, lambda sample: f"{sample.p50_ms:.2f} / {sample.p99_ms:.1f} ms"),
+                cpu(samples),
+                memory(clusters),
+                ours.p50_ms <= 1.2 * samples[UNDELAYED].p50_ms
+                and (not etcd or (ours.p50_ms < etcd.p50_ms and ours.p99_ms < etcd.p99_ms)),
+            )
+
+
+def closed_loop(options: Options) -> Iterator[Row]:
+    """The rate of clients that put or get in a loop, on three members."""
+    with clusters_of(systems(options), 3) as clusters:
+        for workload, clients in [("put", 64), ("put", 1024), ("get", 64)]:
+            samples = alternate(clusters, options, workload, clients=options.size(clients, 4))
+            yield Row(
+                f"{workload}s of {clients:,} clients in a loop",
+                "",
+                listing(samples, lambda sample: f"{sample.ops_per_second:,.0f}/s, p99 {sample.p99_ms:.1f} ms"),
+                cpu(samples),
+                memory(clusters),
+            )
+
+
+def background(options: Options) -> Iterator[Row]:
+    """2,000 puts/s on three members during a snapshot, a backup and the deletion of 600,000 keys."""
+    keys, seconds = options.size(600_000, 2000), options.size(12, 1)
+    for name, (binary, flags) in systems(options).items():
+        with running(3, binary, flags) as cluster, ThreadPoolExecutor() as pool:
+            preload(cluster, HOT_KEYS + keys, 400)
+            for title, job in jobs(cluster, keys, is_etcd=name == "etcd").items():
+                os.sync()
+                usage, took = MemberUsage(cluster), pool.submit(timed, job)
+                load = {"rate": options.size(2000, 100), "clients": 1024, "duration": seconds}
+                samples = [measure(name, cluster, "put", **load)]
+                while not took.done():
+                    samples.append(measure(name, cluster, "put", **load))
+                sample = max(samples, key=lambda sample: sample.p99_ms)
+                yield Row(
+                    f"{name}: puts beside {title}",
+                    "",
+                    f"p99 {sample.p99_ms:,.1f} ms, longest {sample.max_ms:,.0f} ms; the job took {took.result():.1f} s",
+                    usage.cpu(),
+                    usage.memory(),
+                )
+
+
+def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], object]]:
+    leader = cluster.leader()
+    save = [f"--endpoints={leader.url}", "snapshot", "save"]
+
+    def delete() -> None:
+        first, end = (encode(f"almadia-bench/{number:010}") for number in (HOT_KEYS, HOT_KEYS + keys))
+        if (deleted := int(leader.call("kv/deleterange", key=first, range_end=end, timeout=60)["deleted"])) != keys:
+            fail(f"{deleted} of {keys} keys were deleted")
+
+    found: dict[str, Callable[[], object]] = {"no other work": lambda: None}
+    if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):
+        command = [etcdctl, *save, str(cluster.root / "snapshot")]
+        found["etcdctl snapshot save"] = lambda: subprocess.run(command, env=environment(), capture_output=True, check=True)
+    else:
+        note("SKIPPED: etcdctl snapshot save, because ALMADIA_ETCDCTL_BIN is not set")
+    # etcd's deletion outlasts its request timeout.
+    if not is_etcd:
+        found["almadia snapshot save"] = lambda: almadia(*save, cluster.root / "backup")
+        found[f"the deletion of {keys:,} keys"] = delete
+    return found
+
+
+def timed(job: Callable[[], object]) -> float:
+    """Runs the job after the warm-up of the load."""
+    time.sleep(1)
+    began = time.monotonic()
+    job()
+    return time.monotonic() - began
+
+
+def systems(options: Options) -> Systems:
+    found: Systems = {name: (binary, ETCD_FLAGS * (name == "etcd")) for name, binary in options.systems().items()}
+    return found | ({BASELINE: (options.baseline, [])} if options.baseline else {})
+
+
+@contextlib.contextmanager
+def clusters_of(wanted: Systems, size: int) -> Iterator[dict[str, Cluster]]:
+    with contextlib.ExitStack() as stack:
+        clusters = {name: stack.enter_context(running(size, *system)) for name, system in wanted.items()}
+        for cluster in clusters.values():
+            preload(cluster, HOT_KEYS, 256)
+        yield clusters
+
+
+def preload(cluster: Cluster, keys: int, value_bytes: int) -> None:
+    with Load(["get"], cluster.endpoints, keys=keys, value_bytes=value_bytes, clients=1, duration="1ms") as load:
+        load.report()
+
+
+def alternate(clusters: Mapping[str, Cluster], options: Options, workload: str, **load: object) -> dict[str, Sample]:
+    """Returns the median of each figure over the rounds."""
+    rounds: dict[str, list[tuple[float, ...]]] = {name: [] for name in clusters}
+    for _ in range(options.rounds):
+        for name, cluster in clusters.items():
+            sample = measure(name, cluster, workload, duration=options.size(2, 1), **load)
+            rounds[name].append(dataclasses.astuple(sample))
+    return {name: Sample(*map(statistics.median, zip(*samples, strict=True))) for name, samples in rounds.items()}
+
+
+def measure(name: str, cluster: Cluster, workload: str, **settings: object) -> Sample:
+    flags = ["--no-preload", "--target=any", "--arrivals=poisson", f"--keys={HOT_KEYS}"]
+    pids = ",".join(str(member.pid) for member in cluster)
+    with Load([workload], cluster.endpoints, *flags, pids=pids, **settings) as load:
+        side = load.report()["loads"][0]["sides"][0]
+    if name == OURS:
+        expect_no_failures(f"{workload}s", side["failures"])
+    elif side["failures"]:
+        note(f"{name}: these failed requests are not in the latencies: {side['failures']}")
+    return Sample(*(side["figures"][field.name] or math.nan for field in dataclasses.fields(Sample)))
+
+
+def listing(samples: Mapping[str, Sample], show: Callable[[Sample], str]) -> str:
+    return "; ".join(f"{name} {show(sample)}" for name, sample in samples.items())
+
+
+def cpu(samples: Mapping[str, Sample]) -> str:
+    return listing(samples, lambda sample: f"{sample.server_cpu_us_per_op:,.0f} µs")
+
+
+def memory(clusters: Mapping[str, Cluster]) -> str:
+    return "; ".join(f"{name}: {MemberUsage(cluster).memory()}" for name, cluster in clusters.items())
