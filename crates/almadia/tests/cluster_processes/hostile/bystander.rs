@@ -73,11 +73,15 @@ impl Bystander {
         let (tell, told) = mpsc::channel();
         let is_over = over.clone();
         let thread = std::thread::spawn(move || {
-            tell.send(rustix::thread::gettid()).expect("the caller waits");
+            #[cfg(target_os = "linux")]
+            let id = Some(rustix::thread::gettid());
+            #[cfg(not(target_os = "linux"))]
+            let id = None;
+            tell.send(id).expect("the caller waits");
             put_while(&who, |_| !is_over.load(Ordering::Relaxed), resident_bytes)
         });
         let own = told.recv().expect("it sends its id");
-        if sized(false, true) {
+        if let Some(own) = own.filter(|_| sized(false, true)) {
             others_give_way(own);
         }
         Self { over, thread }
