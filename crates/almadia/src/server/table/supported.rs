@@ -240,17 +240,17 @@ const RAFT_AND_MEMBERSHIP: &[Setting] = &[
     Almadia.flag(
         "max-batch-delay",
         "DURATION",
-        "Longest time that concurrent writes wait for further writes to share a disk sync, on their member and \
-         again on the leader. At most 50ms. 0 disables the wait, which costs more CPU time under load",
+        "Longest time that clients that write in a loop wait for each other to share a disk sync, on their member \
+         and again on the leader. At most 50ms. 0 disables the wait, which lowers their throughput",
     )
     .defaults_to("4ms"),
     Almadia.flag(
         "max-cluster-version",
         "NUMBER",
-        "Highest cluster version that this member agrees to. Set it to the current one during an upgrade to keep a rollback \
-         possible. History with times and authors, and quotas, need version 3",
+        "Highest cluster version that this member agrees to. Set it to the current one during an upgrade to keep \
+         a rollback possible. History with times and authors, and quotas, need version 3",
     )
-    .defaults_to("3"),
+    .defaults_to("4"),
     Etcd.switch(
         "strict-reconfig-check",
         "Reject membership changes that could cause a loss of quorum",
