@@ -5,13 +5,14 @@ use std::num::NonZeroUsize;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, tell_line};
+use almadia_client::snapshot::WriteBehind;
 use almadia_client::snapshot::save;
 use serde_json::json;
 
 use crate::archive::{self, Catalog};
 use crate::bucket::Deletion;
 use crate::cannot_use;
-use crate::download::{DownloadArguments, WriteBehind};
+use crate::download::DownloadArguments;
 use crate::encryption::{Recipients, SUFFIX};
 use crate::place::{self, Place};
 

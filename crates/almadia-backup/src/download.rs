@@ -1,50 +1,10 @@
-//! Keeps the download of a snapshot from delaying the members.
-
-use std::fs::File;
-use std::io::{self, Write};
+//! Declares the flags for the download of a snapshot.
 
 use almadia_client::snapshot::MaxRate;
-
-/// Writeback is started each time this much has been written.
-const WRITEBACK_BYTES: usize = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct DownloadArguments {
     /// Maximum bytes per second at which a snapshot is read from a member, such as 20MiB [default: no limit].
     #[arg(long, value_name = "SIZE")]
     pub(crate) max_rate: Option<MaxRate>,
-}
-
-/// Writes a large file back while it grows, and keeps it out of the page cache. Otherwise its final sync would occupy a
-/// disk that a member may share, for seconds.
-pub(crate) struct WriteBehind<'a> {
-    file: &'a File,
-    pending_bytes: usize,
-}
-
-impl<'a> WriteBehind<'a> {
-    pub(crate) fn new(file: &'a File) -> Self {
-        Self {
-            file,
-            pending_bytes: 0,
-        }
-    }
-}
-
-impl Write for WriteBehind<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.pending_bytes += written;
-        if self.pending_bytes >= WRITEBACK_BYTES {
-            self.pending_bytes = 0;
-            // Linux starts to write the dirty pages and drops the clean ones. It is only a hint, so errors do not matter.
-            #[cfg(target_os = "linux")]
-            let _ = rustix::fs::fadvise(self.file, 0, None, rustix::fs::Advice::DontNeed);
-        }
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
 }

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use almadia_client::error::CommandError;
+use almadia_client::snapshot::WriteBehind;
 use almadia_client::snapshot::save;
 use almadia_store::disk;
 use tokio::time::timeout;
@@ -11,7 +12,6 @@ use tokio::time::timeout;
 use super::{Job, Progress, source};
 use crate::archive::{Mark, Position, Snapshot};
 use crate::cannot_use;
-use crate::download::WriteBehind;
 
 /// A member writes a checkpoint before it sends the first byte.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);

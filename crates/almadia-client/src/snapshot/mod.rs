@@ -8,8 +8,10 @@ mod rate_limit;
 pub mod restore;
 pub mod save;
 pub mod status;
+mod write_behind;
 
 pub use rate_limit::MaxRate;
+pub use write_behind::WriteBehind;
 
 use super::cluster::Cluster;
 use super::error::CommandError;

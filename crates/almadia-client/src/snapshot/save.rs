@@ -137,13 +137,19 @@ fn cannot_write(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
 }
 
 async fn receive(part: &Path, format: Option<Format>, cluster: &Cluster) -> Result<Saved, CommandError> {
-    let mut file = create(part).map_err(cannot_write(part))?;
+    let file = create(part).map_err(cannot_write(part))?;
     let usual = if is_called_etcdctl() {
         Format::Etcd
     } else {
         Format::Almadia
     };
-    let saved = download(&mut file, part, format.unwrap_or(usual), cluster).await?;
+    let saved = download(
+        &mut super::WriteBehind::new(&file),
+        part,
+        format.unwrap_or(usual),
+        cluster,
+    )
+    .await?;
     if format.is_some_and(|format| saved.is_etcd != (format == Format::Etcd)) {
         return Err(CommandError::failed(
             "the member does not support the requested --format: it is etcd or an older Almadia release; no \
@@ -156,7 +162,7 @@ async fn receive(part: &Path, format: Option<Format>, cluster: &Cluster) -> Resu
 
 /// Writes a member's snapshot to `file`, and checks its SHA-256. `path` is for errors.
 pub(crate) async fn download(
-    file: &mut File,
+    file: &mut (dyn Write + Send),
     path: &Path,
     format: Format,
     cluster: &Cluster,
@@ -171,7 +177,7 @@ pub(crate) async fn download(
 
 /// Writes a checked snapshot to `file` and returns its bytes. The member counts it as a backup only after `ReportBackup`.
 pub async fn download_for_backup(
-    file: &mut File,
+    file: &mut (dyn Write + Send),
     path: &Path,
     cluster: &Cluster,
 ) -> Result<u64, CommandError> {
