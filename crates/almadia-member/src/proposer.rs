@@ -138,7 +138,8 @@ impl Proposer {
                 continue;
             };
             let tickets = first.ticket()..=last.ticket();
-            self.window.sent(tickets.clone(), capacity, Instant::now());
+            let sent_at = Instant::now();
+            self.window.sent(tickets.clone(), capacity, sent_at);
             let count = proposals.len();
             self.route(standing, proposals).await?;
             // A batch that the leader holds for other members is not slow, and the next would wait as long again.
@@ -150,9 +151,10 @@ impl Proposer {
                 settled.await;
             } else if overlap.wait(limit, settled).await {
                 self.settle();
-                self.wait_for_writers(count).await;
+                self.wait_for_writers(count, sent_at).await;
             } else {
-                self.closed_loop.record_batch(count, self.inbox.backlog().len());
+                self.closed_loop
+                    .record_batch(count, self.inbox.backlog().len(), sent_at..Instant::now());
             }
         }
     }
@@ -167,19 +169,20 @@ impl Proposer {
 
     /// Waits until as many commands are queued as were pending when a batch of `sent_count` was applied. Clients that
     /// write in a loop then share one round instead of alternating between two, and need no timer.
-    async fn wait_for_writers(&mut self, sent_count: usize) {
+    async fn wait_for_writers(&mut self, sent_count: usize, sent_at: Instant) {
         let applied_at = self.waiters.last_applied_at();
         let arrived_count = self
             .inbox
             .backlog()
             .count_while(|queued| queued.since < applied_at);
-        self.closed_loop.record_batch(sent_count, arrived_count);
+        self.closed_loop
+            .record_batch(sent_count, arrived_count, sent_at..applied_at);
         let writers = sent_count + arrived_count;
         let delay = self.batch_delay(writers);
         if delay.is_zero() {
             return;
         }
-        self.closed_loop.record_wait();
+        self.closed_loop.record_wait(applied_at);
         self.inbox.backlog().set_awaited(writers);
         let ready = async { while !self.inbox.backlog().is_ready() && self.wake.recv().await.is_some() {} };
         let _ = tokio::time::timeout_at(applied_at + delay, ready).await;
