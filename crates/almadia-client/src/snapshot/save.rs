@@ -177,7 +177,7 @@ pub(crate) async fn download(
 
 /// Writes a checked snapshot to `file` and returns its bytes. The member counts it as a backup only after `ReportBackup`.
 pub async fn download_for_backup(
-    file: &mut (dyn Write + Send),
+    file: &mut File,
     path: &Path,
     cluster: &Cluster,
 ) -> Result<u64, CommandError> {

@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn waits_follow_the_kind_of_clients() {
         let mut detector = ClosedLoopDetector::default();
-        let mut waits_in_1000_batches = |arrived_count, flight_ms| {
+        let mut waits_in_1000_batches = |arrived_count, flight_ms: u64| {
             let now = Instant::now();
             let at = |ms| now + std::time::Duration::from_millis(ms);
             let mut waits = 0;
