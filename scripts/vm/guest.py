@@ -107,7 +107,7 @@ class Guest:
         token = uuid.uuid4().hex
         # The output goes through a file, so that a background process cannot write into a later response.
         line = f"(set -e; eval {shlex.quote(command)}) </dev/null >/run/{token} 2>&1; code=$?; "
-        line += f"[ ! -s /run/{token} ] || cat /run/{token}; echo :$code{token}\n"
+        line += f"[ ! -s /run/{token} ] || cat /run/{token}; echo :${{code}}{token}\n"
         self.control.sendall(line.encode())
         output, _, code = self.read_until(token, f"`{command}`", timeout).rpartition(":")
         return int(code), output
