@@ -13,13 +13,15 @@ want kind "go install sigs.k8s.io/kind@latest, or your system's package"
 want kubectl "install your system's package"
 docker version >/dev/null 2>&1 || fail "no Docker engine answers; is it running, and may you use it?"
 
-case $(docker inspect --format '{{.State.Running}}' "$registry_name" 2>/dev/null || echo none) in
+case $(docker inspect --format '{{.State.Running}}' "$registry_name" 2>/dev/null || true) in
     true) echo "registry $registry_name: there" ;;
-    none)
+    "")
         docker run --detach --restart=always --publish "127.0.0.1:$registry_port:5000" --name "$registry_name" "$registry_image" >/dev/null ||
             fail "the registry cannot be started; is port $registry_port taken?"
         echo "registry $registry_name: started" ;;
-    *) docker start "$registry_name" >/dev/null && echo "registry $registry_name: started again" ;;
+    *)
+        docker start "$registry_name" >/dev/null || fail "failed to start the registry $registry_name"
+        echo "registry $registry_name: started again" ;;
 esac
 
 if kind get clusters 2>/dev/null | grep -qx "$lab"; then

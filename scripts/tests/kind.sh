@@ -26,7 +26,7 @@ echo "docker $*" >>"$STUB/calls"
 case "$1 $2" in
     "version ") ;;
     "inspect --format") case $3 in
-        *Running*) cat "$STUB/registry" 2>/dev/null || exit 1 ;;
+        *Running*) cat "$STUB/registry" 2>/dev/null || { echo; exit 1; } ;; # Docker prints an empty line.
         *) cat "$STUB/connected" 2>/dev/null || true ;;
         esac ;;
     "inspect almadia-"*) test -e "$STUB/registry" ;;
