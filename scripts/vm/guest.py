@@ -46,6 +46,9 @@ def make_root_disk(disk: Path, debian: Path, files: Files, size_gib: int = 4) ->
     """Writes an ext4 image with a directory from `image("debian")`, the kernel's modules and `files`."""
     with tempfile.TemporaryDirectory(dir=disk.parent) as tree:
         copy_files({"/": debian, "/usr/lib/modules": image("minimal") / "lib/modules", **files}, Path(tree))
+        # kmod needs binary indexes, which BusyBox's depmod does not write.
+        for kernel in Path(tree, "usr/lib/modules").iterdir():
+            subprocess.run(["chroot", tree, "/sbin/depmod", kernel.name], check=True)
         subprocess.run(["mkfs.ext4", "-qF", "-d", tree, disk, f"{size_gib}G"], check=True, stdout=subprocess.DEVNULL)
     return disk
 

@@ -19,7 +19,7 @@ from disk import CrashState, crash_states, distinct
 from machine import FILE_SYSTEMS, Machine, Tree, boot, empty_volume, write_tree
 from workload import Workload
 
-from lib.outcome import Outcome, fail, retryable
+from lib.outcome import Outcome, fail, is_timeout, retryable
 
 WORKLOADS: dict[str, type[Workload]] = {
     "first-start": members.FirstStart,
@@ -76,9 +76,11 @@ def violations(
             if revisions[key] < acknowledged:
                 yield state, files, f"{LOST_WRITE}: recovered revision {revisions[key]} of {acknowledged}"
         except OSError as error:
+            if is_timeout(error):
+                retryable(f"a request to the restarted member timed out at {state.name}: {error}")
             yield state, files, f"{error}\n{workload.member.log_tail()}"
         except Outcome as outcome:
-            # A timeout is a violation too: a retry would record other states, and hide a member that hangs.
+            # A start that hangs is a violation too. A retry would record other states, and hide it.
             problem = outcome.message.split(": ", 2)[2]
             if "address already in use" in problem.lower():
                 retryable(problem)

@@ -14,20 +14,20 @@ LARGE_PUTS_MAX = 150
 
 
 class FirstStart(Workload):
-    server = "almadia server"
-
     def run(self) -> None:
-        self.start(self.member, self.server)
+        self.start(self.member)
         for _ in range(2):
             self.write(self.member)
 
 
-class EtcdControl(FirstStart):
-    server = "etcd"
-
+class EtcdControl(Workload):
     def run(self) -> None:
-        super().run()
         self.member.command[:2] = [self.machine.etcd]
+        self.start(self.member, "etcd")
+        # If etcd loses power while its new WAL has no entries, it restarts without members and elects no leader.
+        self.start_position = self.machine.disk.position()
+        for _ in range(2):
+            self.write(self.member)
 
 
 class Checkpoints(Workload):
@@ -46,16 +46,17 @@ class Checkpoints(Workload):
 class GarbageCollection(Workload):
     def run(self) -> None:
         self.start(self.member)
-        self.write(self.member)
-        self.checkpoint(self.member)
+        for _ in range(3):
+            self.write(self.member)
+        # This checkpoint keeps the history, which the next compaction turns into garbage.
+        self.checkpoint(self.member, compacted=2)
         old = self.segments()
         self.begin()
-        self.delete(self.member, "overwritten")
         self.compact(self.member)
         # A rewritten segment starts at the same revision.
         self.wait("a rewritten segment", lambda: any(name[:19] <= max(old)[20:39] for name in self.segments() - old))
-        self.write(self.member)
-        self.checkpoint(self.member)
+        self.put(self.member, "collected", 100)
+        self.call(self.member, "maintenance/defragment")
         if old <= self.segments():
             fail("the member removed no segment")
 
@@ -108,15 +109,16 @@ class SnapshotInstallation(Workload):
         self.write(self.source)
 
     def recover(self, is_acknowledged: bool) -> int:
-        def read() -> int:
+        def applied() -> int:
             self.member.report_exit()
-            return self.history.compare(self.member.call("kv/range", serializable=True, **ALL_KEYS))
+            return int(self.member.call("maintenance/status")["header"]["revision"])
 
         # The learner starts alone, because the leader would replace anything that it has lost.
         self.member.spawn()
-        revision = wait_for("the learner to start", read, TIMEOUT_SECONDS)
+        revision = wait_for("the learner to start", applied, TIMEOUT_SECONDS)
         self.source.start()
-        wait_for("the learner to catch up", lambda: read() == self.history.revision, TIMEOUT_SECONDS)
+        wait_for("the learner to catch up", lambda: applied() == self.history.revision, TIMEOUT_SECONDS)
+        self.history.compare(self.member.call("kv/range", serializable=True, **ALL_KEYS))
         return revision
 
 

@@ -156,12 +156,12 @@ class Workload(abc.ABC):
             self.put(member, key, size)
         self.delete(member, "deleted")
 
-    def compact(self, member: Member) -> None:
-        self.call(member, "kv/compaction", revision=self.history.revision)
+    def compact(self, member: Member, revision: int | None = None) -> None:
+        self.call(member, "kv/compaction", revision=revision or self.history.revision)
 
-    def checkpoint(self, member: Member) -> None:
+    def checkpoint(self, member: Member, compacted: int | None = None) -> None:
         """A defragmentation writes a checkpoint if the last one is before the compacted revision."""
-        self.compact(member)
+        self.compact(member, compacted)
         self.call(member, "maintenance/defragment")
 
 
