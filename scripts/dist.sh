@@ -59,12 +59,7 @@ make_packages() {
     install -D "${programs[$1]}" "$root/usr/bin/almadia"
     cp -r "$work/share" "$root/usr/"
     tar -C "$root" --transform "s/^usr/$name/" --sort name --owner 0 --group 0 --mtime "@$epoch" -czf "$out/$name.tar.gz" usr
-    install -D -m 644 -t "$root/usr/lib/systemd/system" deploy/debian/almadia.service
-    install -D -m 644 deploy/debian/default "$root/etc/default/almadia"
-    install -D -t "$root/DEBIAN" deploy/debian/{postinst,prerm}
-    echo /etc/default/almadia >"$root/DEBIAN/conffiles"
-    printf 'Version: %s\nArchitecture: %s\nInstalled-Size: %s\n' "${version/-/\~}" "$1" "$(du -sk "$root" | cut -f1)" | cat deploy/debian/control - >"$root/DEBIAN/control"
-    SOURCE_DATE_EPOCH=$epoch dpkg-deb --root-owner-group -Zxz -z3 --build "$root" "$out" >/dev/null
+    SOURCE_DATE_EPOCH=$epoch scripts/dist/make-deb.sh "$root" "$version" "$1" "$out" -Zxz -z3
 }
 
 # add_images ARCHITECTURE
