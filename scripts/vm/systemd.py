@@ -1,0 +1,219 @@
+#!/usr/bin/env python3
+"""Tests the Debian package under systemd and cgroup v2 in a virtual machine. Needs root, to build the guest's image.
+
+ALMADIA names the binary. The upgrade starts from BASELINE, which defaults to the same binary in an older package.
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+SCRIPTS = Path(__file__).resolve().parents[1]
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(SCRIPTS))
+from guest import Guest, copy_files, image, make_root_disk
+
+from lib.member import ALMADIA
+from lib.outcome import fail, retryable, wait_for
+
+CLIENT = "/opt/almadia --timeout=5m"
+CGROUP = "/sys/fs/cgroup/system.slice/almadia.service"
+MEMORY_MAX_MIB = 256
+
+
+def main() -> None:
+    checks = [hardening, kill, reboot, removal, wrong_setting, readiness, key_flood, request_flood]
+    names = [check.__name__ for check in checks]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="CHECK", default=names, help=f"default: {' '.join(names)}")
+    selected = parser.parse_args().names
+    if unknown := set(selected) - set(names):
+        parser.error(f"there is no check {min(unknown)!r}; --help lists them")
+    debian = image("debian")
+    with tempfile.TemporaryDirectory(dir=os.environ.get("DATA_DIR", "/var/tmp")) as scratch:
+        work = Path(scratch)
+        files = {
+            "/opt/almadia": Path(ALMADIA),
+            "/opt/previous.deb": make_package(work, os.environ.get("BASELINE", ALMADIA), "1"),
+            "/opt/current.deb": make_package(work, ALMADIA, "2"),
+        }
+        disk = make_root_disk(work / "disk", debian, files)
+        # Without udev, the login prompt would wait for its device until a timeout.
+        with Guest(root=disk, kernel_arguments=["systemd.mask=getty.target"]) as guest:
+            for check in [install, upgrade, *(check for check in checks if check.__name__ in selected)]:
+                began = time.monotonic()
+                check(guest)
+                print(f"ok ({time.monotonic() - began:.0f} s): {check.__doc__}", flush=True)
+
+
+def install(guest: Guest) -> None:
+    """The package starts nothing, and the enabled service accepts a write."""
+    guest.check("dpkg --install /opt/previous.deb")
+    expect_unit(guest, ActiveState="inactive", UnitFileState="disabled")
+    guest.check(f"echo ETCD_NAME=edited >>/etc/default/almadia; systemctl enable --now almadia; {CLIENT} put key first")
+
+
+def upgrade(guest: Guest) -> None:
+    """An upgrade keeps the process and the settings; a restart runs the new binary on the old data."""
+    pid = unit(guest, "MainPID")
+    guest.check("dpkg --install /opt/current.deb; grep -x ETCD_NAME=edited /etc/default/almadia")
+    expect_unit(guest, MainPID=pid, UnitFileState="enabled", NeedDaemonReload="no")
+    guest.check("systemctl restart almadia")
+    guest.check(f"cmp /opt/almadia /proc/{unit(guest, 'MainPID')}/exe")
+    expect_value(guest, "first")
+
+
+def hardening(guest: Guest) -> None:
+    """The member has no privileges, and sees a read-only system without home directories or disks."""
+    process = f"/proc/{unit(guest, 'MainPID')}"
+    status = dict(line.split(":\t", 1) for line in guest.check(f"cat {process}/status").splitlines())
+    for field, wanted in {"CapBnd": "0" * 16, "NoNewPrivs": "1", "Seccomp": "2", "Umask": "0077"}.items():
+        expect(field, status[field], wanted)
+    expect("the user", status["Uid"].split()[0], guest.check("id -u almadia").strip())
+    expect("the state directory", guest.check("stat -c %U:%a /var/lib/almadia").strip(), "almadia:700")
+    for directory in ("/etc", "/usr", "/var/lib", "/sys/fs/cgroup"):
+        guest.check(f"test -w {directory}; test ! -w {process}/root{directory}")
+    guest.check("touch /home/file /tmp/file")
+    for path in ("/home/file", "/tmp/file", "/dev/vda"):
+        guest.check(f"test -e {path}; test ! -e {process}/root{path}")
+    guest.check("systemd-analyze security --threshold=20 almadia")
+    # A system call that the filter rejects fails with EPERM.
+    expect("denied operations", guest.run("journalctl -u almadia | grep -iE 'not permitted|denied|read-only'")[1], "")
+
+
+def kill(guest: Guest) -> None:
+    """systemd restarts a killed member, but not a stopped one."""
+    guest.check(f"{CLIENT} put key killed; kill -KILL {unit(guest, 'MainPID')}")
+    wait_for("systemd to notice the kill", lambda: unit(guest, "NRestarts") == "1" or has_ended(guest), 300)
+    expect_unit(guest, NRestarts="1")
+    expect_value(guest, "killed")
+    guest.check("systemctl stop almadia")
+    expect_unit(guest, ActiveState="inactive", Result="success", ExecMainStatus="0")
+    guest.check("systemctl start almadia")
+
+
+def reboot(guest: Guest) -> None:
+    """The member starts with its data after a reboot, and after a reset without a shutdown."""
+    for value, command in {"rebooted": "reboot", "reset": "echo b >/proc/sysrq-trigger"}.items():
+        guest.check(f"{CLIENT} put key {value}")
+        guest.reboot(command)
+        expect_value(guest, value)
+
+
+def removal(guest: Guest) -> None:
+    """A removal and a purge stop the member and keep its data."""
+    for action in ("remove", "purge"):
+        guest.check(f"{CLIENT} put key {action}; dpkg --{action} almadia; test ! -e {CGROUP}")
+        expect_unit(guest, ActiveState="inactive", LoadState="not-found")
+        expect("links to the unit", guest.check("find /etc/systemd -name almadia.service"), "")
+        guest.check("dpkg --install /opt/current.deb; systemctl enable --now almadia")
+        expect_value(guest, action)
+
+
+def wrong_setting(guest: Guest) -> None:
+    """A wrong setting fails the start without a restart, and the journal names it."""
+    configure(guest, "wrong", "ETCD_HEARTBEAT_INTERVAL=often")
+    expect("the exit code of systemctl start", guest.run("systemctl start almadia")[0], 1)
+    expect_unit(guest, ActiveState="failed", ExecMainStatus="2", NRestarts="0")
+    guest.check("journalctl --sync; journalctl -t almadia | grep -i heartbeat.interval.*often")
+
+
+def readiness(guest: Guest) -> None:
+    """The service becomes active only with a quorum, and can be stopped while it waits for one."""
+    peer = "http://127.0.0.1:2480"
+    cluster = f"a=http://localhost:2380,b={peer}"
+    # The long timeout prevents elections on a loaded host.
+    configure(guest, "pair", "ETCD_NAME=a", f"ETCD_INITIAL_CLUSTER={cluster}", "ETCD_ELECTION_TIMEOUT=5000")
+    guest.check("systemctl start --no-block almadia; sleep 10")
+    expect_unit(guest, ActiveState="activating", NRestarts="0")
+    guest.check("systemctl stop almadia")
+    expect_unit(guest, ActiveState="inactive", Result="success")
+    flags = f"--name=b --data-dir=/var/lib/b --initial-cluster={cluster} --election-timeout=5000"
+    urls = f"--listen-peer-urls={peer} --initial-advertise-peer-urls={peer} --listen-client-urls=http://127.0.0.1:2479"
+    guest.check(f"systemd-run --unit=peer /opt/almadia server {flags} {urls}; systemctl start almadia")
+    guest.check(f"{CLIENT} put key ready; systemctl stop peer")
+
+
+def key_flood(guest: Guest) -> None:
+    """Under MemoryMax, keys that no longer fit are rejected, and the member is not killed."""
+    # Unlike values, keys cannot be evicted to the disk. Each transaction adds 1 MB of them.
+    puts = "head -c 750000 /dev/urandom | base64 -w 8000 | sed 's/.*/put & v/'"
+    with memory_limit(guest, "keys"):
+        flood = f"for _ in $(seq {MEMORY_MAX_MIB}); do (echo; {puts}) | {CLIENT} txn >/dev/null; done"
+        _, output = guest.run(flood, timeout=3600)
+    if "database space exceeded" not in output:
+        (retryable if "timed out" in output else fail)(f"the flood was not rejected: {output}")
+    guest.check("journalctl --sync; journalctl -u almadia | grep 'low on memory'")
+
+
+def request_flood(guest: Guest) -> None:
+    """Under MemoryMax, 240 MB of concurrent puts are partly rejected, and the member is not killed."""
+    flags = "--no-preload --clients=4000 --value-bytes=60000 --duration=20s --rounds=1 --output=json"
+    with memory_limit(guest, "requests"):
+        _, output = guest.run(f"{CLIENT} bench put {flags} 2>/dev/null")
+    failures = json.loads(output)["loads"][0]["sides"][0]["failures"]
+    print(f"failed puts: {failures}")
+    if not any(re.search("too many requests|space exceeded|max-unfinished-bytes", error) for error in failures):
+        retryable("the flood was too slow to reach a limit")
+
+
+@contextlib.contextmanager
+def memory_limit(guest: Guest, directory: str) -> Iterator[None]:
+    """Starts an empty member under the limit. After the block, the same process must still serve reads."""
+    configure(guest, directory)
+    guest.check(f"systemctl set-property almadia MemoryMax={MEMORY_MAX_MIB}M; systemctl start almadia")
+    expect("memory.max", int(guest.check(f"cat {CGROUP}/memory.max")), MEMORY_MAX_MIB << 20)
+    guest.check(f"{CLIENT} put key {directory}")
+    pid = unit(guest, "MainPID")
+    yield
+    expect_unit(guest, MainPID=pid, NRestarts="0")
+    expect_value(guest, directory)
+    print(guest.check(f"grep VmHWM /proc/{pid}/status"), end="")
+
+
+def make_package(work: Path, binary: str, version: str) -> Path:
+    root, package = work / version, work / f"{version}.deb"
+    copy_files({"/usr/bin/almadia": Path(binary)}, root)
+    subprocess.run([SCRIPTS / "dist/make-deb.sh", root, version, "amd64", package, "-Znone"], check=True)
+    return package
+
+
+def configure(guest: Guest, directory: str, *settings: str) -> None:
+    """Stops the member, and gives it a new data directory and these settings."""
+    lines = " ".join([f"ETCD_DATA_DIR=/var/lib/almadia/{directory}", *settings])
+    # reset-failed also resets the limit on the rate of starts.
+    guest.check(f"systemctl stop almadia; systemctl reset-failed; printf '%s\\n' {lines} >/etc/default/almadia")
+
+
+def unit(guest: Guest, name: str) -> str:
+    return guest.check(f"systemctl show almadia --value --property={name}").strip()
+
+
+def has_ended(guest: Guest) -> bool:
+    return unit(guest, "ActiveState") in ("failed", "inactive")
+
+
+def expect_unit(guest: Guest, **properties: str) -> None:
+    if (found := {name: unit(guest, name) for name in properties}) != properties:
+        fail(f"the unit has {found}, expected {properties}:\n{guest.check('journalctl -u almadia -n 20')}")
+
+
+def expect_value(guest: Guest, wanted: str) -> None:
+    expect("the stored value", guest.check(f"{CLIENT} get key").strip(), wanted)
+
+
+def expect(what: str, found: object, wanted: object) -> None:
+    if found != wanted:
+        fail(f"{what}: found {found!r}, expected {wanted!r}")
+
+
+if __name__ == "__main__":
+    main()
