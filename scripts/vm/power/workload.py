@@ -18,7 +18,7 @@ from lib.member import ALMADIA, Member, server_command
 from lib.outcome import fail, retryable, wait_for
 
 TIMEOUT_SECONDS = 600
-ALL_KEYS = {"key": "AA==", "range_end": "AA=="}
+ALL_KEYS: dict[str, Any] = {"key": "AA==", "range_end": "AA=="}
 # A request may take 5 s plus two election timeouts, which must outlast the stalls of a loaded host.
 GUEST_FLAGS = ["--heartbeat-interval=500", "--election-timeout=5000"]
 
