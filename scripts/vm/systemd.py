@@ -26,7 +26,6 @@ from lib.outcome import fail, retryable, wait_for
 
 CLIENT = "/opt/almadia --timeout=5m"
 CGROUP = "/sys/fs/cgroup/system.slice/almadia.service"
-MEMORY_MAX_MIB = 256
 
 
 def main() -> None:
@@ -145,10 +144,15 @@ def readiness(guest: Guest) -> None:
 def key_flood(guest: Guest) -> None:
     """Under MemoryMax, keys that no longer fit are rejected, and the member is not killed."""
     # Unlike values, keys cannot be evicted to the disk. Each transaction adds 1 MB of them.
-    puts = "head -c 750000 /dev/urandom | base64 -w 8000 | sed 's/.*/put & v/'"
-    with memory_limit(guest, "keys"):
-        flood = f"for _ in $(seq {MEMORY_MAX_MIB}); do (echo; {puts}) | {CLIENT} txn >/dev/null; done"
-        _, output = guest.run(flood, timeout=3600)
+    guest.check("head -c 750000 /dev/urandom | base64 -w 8000 >/run/keys")
+    limit_mib = 128
+    with memory_limit(guest, "keys", limit_mib):
+        for number in range(limit_mib):
+            puts = f"""awk 'BEGIN {{ print "" }} {{ print "put {number}/" $0 " v" }}' /run/keys"""
+            code, output = guest.run(f"{puts} | {CLIENT} txn >/dev/null")
+            if code:
+                break
+    print(f"accepted {number} MB of keys")
     if "database space exceeded" not in output:
         (retryable if "timed out" in output else fail)(f"the flood was not rejected: {output}")
     guest.check("journalctl --sync; journalctl -u almadia | grep 'low on memory'")
@@ -157,7 +161,7 @@ def key_flood(guest: Guest) -> None:
 def request_flood(guest: Guest) -> None:
     """Under MemoryMax, 240 MB of concurrent puts are partly rejected, and the member is not killed."""
     flags = "--no-preload --clients=4000 --value-bytes=60000 --duration=20s --rounds=1 --output=json"
-    with memory_limit(guest, "requests"):
+    with memory_limit(guest, "requests", limit_mib=256):
         _, output = guest.run(f"{CLIENT} bench put {flags} 2>/dev/null")
     failures = json.loads(output)["loads"][0]["sides"][0]["failures"]
     print(f"failed puts: {failures}")
@@ -166,11 +170,11 @@ def request_flood(guest: Guest) -> None:
 
 
 @contextlib.contextmanager
-def memory_limit(guest: Guest, directory: str) -> Iterator[None]:
+def memory_limit(guest: Guest, directory: str, limit_mib: int) -> Iterator[None]:
     """Starts an empty member under the limit. After the block, the same process must still serve reads."""
     configure(guest, directory)
-    guest.check(f"systemctl set-property almadia MemoryMax={MEMORY_MAX_MIB}M; systemctl start almadia")
-    expect("memory.max", int(guest.check(f"cat {CGROUP}/memory.max")), MEMORY_MAX_MIB << 20)
+    guest.check(f"systemctl set-property almadia MemoryMax={limit_mib}M; systemctl start almadia")
+    expect("memory.max", int(guest.check(f"cat {CGROUP}/memory.max")), limit_mib << 20)
     guest.check(f"{CLIENT} put key {directory}")
     pid = unit(guest, "MainPID")
     yield
