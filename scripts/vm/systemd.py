@@ -160,7 +160,7 @@ def key_flood(guest: Guest) -> None:
 
 def request_flood(guest: Guest) -> None:
     """Under MemoryMax, 240 MB of concurrent puts are partly rejected, and the member is not killed."""
-    flags = "--no-preload --clients=4000 --value-bytes=60000 --duration=20s --rounds=1 --output=json"
+    flags = "--no-preload --clients=4000 --value-bytes=60000 --duration=60s --rounds=1 --output=json"
     with memory_limit(guest, "requests", limit_mib=256):
         _, output = guest.run(f"{CLIENT} bench put {flags} 2>/dev/null")
     failures = json.loads(output)["loads"][0]["sides"][0]["failures"]
