@@ -338,8 +338,16 @@ impl Observed {
         }
     }
 
+    /// A running voter leaves ahead of a higher rank only if a majority remains without that one: it may have just failed,
+    /// and a member beyond the target size is not restarted.
     fn may_go(&self, one: &Seen) -> bool {
-        !one.votes || self.is_healthy_with(None, Some(one.id))
+        let staying = self
+            .members
+            .iter()
+            .filter(|other| other.votes && other.id != one.id);
+        let is_reliable = |other: &&Seen| other.id == self.own || other.is_heard && other.rank <= one.rank;
+        let keeps_majority = staying.clone().filter(is_reliable).count() > staying.count() / 2;
+        !one.votes || self.is_healthy_with(None, Some(one.id)) && (!one.is_heard || keeps_majority)
     }
 
     /// True when the leader reaches a majority of the voters, both now and with these changes.

@@ -304,6 +304,17 @@ fn no_member_is_removed_while_it_serves_clients() {
     assert_eq!(awaited(&unsafe_now), None, "it is needed, and serves on");
 }
 
+#[test]
+fn the_quorum_never_depends_on_a_member_that_was_passed_over() {
+    for (last, expected) in [
+        ("va", Step::Wait(Reason::Unaware("m-2".into()))),
+        ("vs", Step::Wait(Reason::Serves("m-2".into(), MemberId(3)))),
+        ("vd", Step::Remove(MemberId(3), Why::Surplus(1))),
+    ] {
+        check(&[(0, "v"), (1, "v"), (2, last)], Some(1), &[], &expected);
+    }
+}
+
 /// Members that a person has added, with other names, are never surplus.
 #[test]
 fn members_of_other_names_are_left_alone() {
