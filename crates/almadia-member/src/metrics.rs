@@ -132,6 +132,10 @@ impl Member {
         writer.gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.", view.revision().get());
         writer.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.", view.compacted().get());
         writer.gauge("etcd_debugging_auth_revision", "The current revision of auth store.", view.auth().revision());
+        let plan = view.memory_plan();
+        for (share, bytes) in plan.shares() {
+            writer.gauge_of("almadia_memory_share_bytes", "Share in bytes of the memory budget for each use; 0 if the budget is unlimited.", &[("share", share)], if plan.budget_bytes() == u64::MAX { 0 } else { bytes });
+        }
         let memory = view.memory();
         writer.gauge("almadia_store_index_bytes", "Memory in bytes used by the key index, which cannot be evicted. Puts are rejected at 85% of almadia_memory_budget_bytes.", memory.index_bytes);
         writer.gauge("almadia_store_resident_bytes", "Memory in bytes used by resident values and the read cache.", memory.record_bytes + memory.cache_bytes);

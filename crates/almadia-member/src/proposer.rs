@@ -63,6 +63,7 @@ pub fn start(
 ) -> ProposalQueue {
     let (wake, wake_rx) = mpsc::channel(1);
     let inbox = Arc::<Inbox>::default();
+    inbox.backlog().set_paging(consensus.view().paging().cloned());
     let proposer = Proposer {
         own,
         standing: consensus.standing(),

@@ -48,7 +48,7 @@ pub use hash::{HistoryHash, Sealed};
 pub use journal::{EventKind, Journal, JournalEvent};
 pub use lease::{HeldKey, Lease, LeaseChange, LeaseTable};
 pub use outcome::{Answer, AuthRefusal, ImportRefusal, OpAnswer, Outcome, RangeAnswer, Refusal, TxnAnswer};
-pub use paging::{Blocking, Memory, Paging};
+pub use paging::{Blocking, Memory, MemoryPlan, MemoryShare, Paging};
 pub use provenance::Provenance;
 pub use quota::{QuotaExceeded, QuotaStatus, QuotaTable};
 pub use record::{KEY_BYTES_MAX, Position, Record, RecordError, RecordParts};

@@ -139,13 +139,6 @@ impl<B: Backend> GuardedBackend<B> {
     pub(crate) fn live_watch_count(&self) -> usize {
         self.unchecked.watches().live()
     }
-
-    pub(crate) fn memory_budget_bytes(&self) -> u64 {
-        self.unchecked
-            .view()
-            .paging()
-            .map_or(u64::MAX, |paging| paging.budget_bytes())
-    }
 }
 
 /// Needs an authorized request.

@@ -101,6 +101,7 @@ impl<B: Backend> Shared<B> {
             message_bytes_max: config.message_bytes_max(),
             body_timeout: config.limits.body_timeout,
             unfinished_bytes_max: config.limits.unfinished_bytes_max,
+            paging: backend.view().paging().cloned(),
             unfinished_bytes: AtomicUsize::new(0),
             metrics: metrics.bounds.clone(),
         });

@@ -226,7 +226,7 @@ impl Reads {
             return Ok(None);
         }
         let deleted_max =
-            (shared.backend.memory_budget_bytes() / BUDGET_BYTES_PER_DELETED_KEY).max(SMALL_KEYS_MAX);
+            (shared.budget.plan().budget_bytes() / BUDGET_BYTES_PER_DELETED_KEY).max(SMALL_KEYS_MAX);
         if self.deleted > deleted_max {
             return Err(Status::resource_exhausted(format!(
                 "almadia: the request deletes more than {deleted_max} keys; delete smaller ranges, or raise --memory-budget-bytes"

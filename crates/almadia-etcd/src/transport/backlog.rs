@@ -3,15 +3,12 @@
 //! HTTP/2 buffers up to about 100 KiB for each stream, which thousands of clients that do not read would multiply. While all streams
 //! together are above their share of the memory budget, each one gets its next frame only when nearly all earlier ones are written.
 
+use almadia_store::{MemoryPlan, MemoryShare};
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::task::{Context, Poll};
-
-/// The backlogs take an eighth of the memory budget, within these bounds.
-const BUDGET_SHARE: u64 = 8;
-const SHARE_BYTES: (u64, u64) = (4 << 20, 256 << 20);
 
 /// Bytes of a frame with a part of a large response, normally and while memory is short.
 const FRAME_BYTES: usize = 32 * 1024;
@@ -50,8 +47,8 @@ struct Counted {
 }
 
 impl Backlog {
-    /// For a stream of a member with this memory budget.
-    pub(crate) fn new(total: Arc<TotalBacklog>, budget_bytes: u64) -> Self {
+    /// For a stream of a member with this memory plan.
+    pub(crate) fn new(total: Arc<TotalBacklog>, plan: MemoryPlan) -> Self {
         Self {
             counts: Arc::new(Counts {
                 total,
@@ -59,7 +56,7 @@ impl Backlog {
                 is_waiting: AtomicBool::new(false),
                 stream: AtomicWaker::new(),
             }),
-            total_bytes_max: (budget_bytes / BUDGET_SHARE).clamp(SHARE_BYTES.0, SHARE_BYTES.1),
+            total_bytes_max: plan.bytes(MemoryShare::WatchFrames),
         }
     }
 
@@ -124,11 +121,11 @@ mod tests {
     #[test]
     fn above_the_share_a_stream_waits_for_its_own_client_only() {
         let (total, context) = (Arc::<TotalBacklog>::default(), Context::from_waker(Waker::noop()));
-        let [stalled, healthy] = [(); 2].map(|()| Backlog::new(total.clone(), 0));
+        let [stalled, healthy] = [(); 2].map(|()| Backlog::new(total.clone(), MemoryPlan::new(0)));
         let mut unread = Vec::new();
         while let Poll::Ready(bytes) = stalled.poll_frame_bytes(&context) {
             unread.push(stalled.count(vec![0; bytes]));
-            assert!((unread.len() * FRAME_BYTES) as u64 <= SHARE_BYTES.0);
+            assert!((unread.len() * FRAME_BYTES) as u64 <= stalled.total_bytes_max);
         }
         assert_eq!(healthy.poll_frame_bytes(&context), Poll::Ready(SHORT_FRAME_BYTES));
         let frame = healthy.count(vec![0; SHORT_FRAME_BYTES]);

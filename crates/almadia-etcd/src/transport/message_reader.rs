@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use crate::metrics::Bounds;
 use crate::transport::activity::UnderWay;
 use crate::transport::wire::PREFIX_BYTES;
+use almadia_store::{MemoryPlan, MemoryShare, Paging};
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use prost::Message;
@@ -31,8 +32,9 @@ pub(crate) struct MessageBounds {
     pub(crate) message_bytes_max: usize,
     /// Time for the rest of a message.
     pub(crate) body_timeout: Duration,
-    /// Bytes of all unfinished messages together.
+    /// Bytes of all unfinished messages together, unless their share of the memory budget is less.
     pub(crate) unfinished_bytes_max: usize,
+    pub(crate) paging: Option<Arc<Paging>>,
     pub(crate) unfinished_bytes: AtomicUsize,
     pub(crate) metrics: Bounds,
 }
@@ -305,6 +307,7 @@ impl Held {
             .map_or(0, |connection| connection.hold(bytes));
         self.bytes += bytes;
         if held > self.bounds.unfinished_bytes_max
+            || held as u64 > MemoryPlan::of(self.bounds.paging.as_deref()).bytes(MemoryShare::PartialRequests)
             || connection > self.bounds.message_bytes_max + PREFIX_BYTES
         {
             self.bounds.metrics.messages_refused.inc();

@@ -10,7 +10,7 @@ use crate::metrics::Bounds;
 use crate::slow::request_trace;
 use crate::transport::fair_pool::{FairPool, Share};
 use almadia_member::ClientId;
-use almadia_store::Paging;
+use almadia_store::{MemoryPlan, MemoryShare, Paging};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ const SINGLE_KEYS_MAX: u64 = 2;
 /// The same for a response that is buffered as text, which takes four times the bytes of its message.
 const SMALL_TEXT_BYTES_MAX: u64 = 384 * 1024;
 
-/// Small responses have a quarter as much again as large ones, and at least this.
+/// Beside their share of the memory plan, small responses are limited to a quarter of `--max-answer-bytes`, or to this.
 const SMALL_POOL_SHARE: u64 = 4;
 const SMALL_POOL_BYTES_MIN: u64 = 8 << 20;
 
@@ -37,7 +37,7 @@ const SMALL_POOL_BYTES_MIN: u64 = 8 << 20;
 const LARGE_RESERVE_FACTOR: u64 = 1;
 const SMALL_RESERVE_FACTOR: u64 = 7;
 
-/// One response may load a third of the memory budget from disk: the store leaves that free. Always enough for the largest value, and
+/// One response may load a third of the memory budget from disk. Always enough for the largest value, and
 /// never more than a gRPC message holds.
 const LOAD_BUDGET_SHARE: u64 = 3;
 const LOAD_BYTES: (u64, u64) = (16 << 20, u32::MAX as u64);
@@ -104,6 +104,11 @@ impl ResponseBudget {
         }
     }
 
+    /// The shares of the current memory budget.
+    pub(crate) fn plan(&self) -> MemoryPlan {
+        MemoryPlan::of(self.paging.as_deref())
+    }
+
     /// Whether any response is waiting for a permit.
     pub(crate) fn has_waiters(&self) -> bool {
         self.metrics.answers_waiting.get() > 0
@@ -116,11 +121,7 @@ impl ResponseBudget {
 
     /// Bytes of evicted records that one response may load.
     pub(crate) fn load_bytes_max(&self) -> u64 {
-        let budget = self
-            .paging
-            .as_ref()
-            .map_or(u64::MAX, |paging| paging.budget_bytes());
-        (budget / LOAD_BUDGET_SHARE).clamp(LOAD_BYTES.0, LOAD_BYTES.1)
+        (self.plan().budget_bytes() / LOAD_BUDGET_SHARE).clamp(LOAD_BYTES.0, LOAD_BYTES.1)
     }
 
     /// A permit for a response of this many keys that also holds `loaded_bytes`, unless it is tiny; waits for its turn. One that exceeds
@@ -139,7 +140,12 @@ impl ResponseBudget {
         }
         let bytes = keys.saturating_mul(KEY_BYTES).saturating_add(loaded_bytes);
         let is_small = keys <= SINGLE_KEYS_MAX || keys <= SMALL_KEYS_MAX && bytes <= SMALL_BYTES_MAX;
-        let pool = self.pool(&self.messages, is_small);
+        let share = if is_small {
+            MemoryShare::SmallResponses
+        } else {
+            MemoryShare::LargeResponses
+        };
+        let (pool, bytes) = self.pool(&self.messages, is_small, self.plan().bytes(share), bytes);
         if pool.is_crowded_by(client, WAITING_MAX) {
             self.metrics.answers_refused.inc();
             return Err(ApiError::TooManyRequests);
@@ -150,22 +156,37 @@ impl ResponseBudget {
     /// A permit for a response that is buffered whole, as JSON is, with this many bytes; waits for its turn. One that
     /// exceeds its whole pool gets all of it.
     pub(crate) async fn acquire_for_text(&self, client: ClientId, bytes: u64) -> ResponsePermit {
-        let pool = self.pool(&self.texts, bytes <= SMALL_TEXT_BYTES_MAX);
+        let share_bytes = self.plan().bytes(MemoryShare::JsonResponses) / 2;
+        let (pool, bytes) = self.pool(&self.texts, bytes <= SMALL_TEXT_BYTES_MAX, share_bytes, bytes);
         self.take(pool, client, bytes).await
     }
 
-    /// One of the two pools, sized by the current budget. Two of the largest responses fit into the one for large ones.
-    fn pool<'a>(&self, pools: &'a Pools, is_small: bool) -> &'a FairPool {
-        let large_bytes = self.bytes_max.min(2 * self.load_bytes_max());
-        let (pool, bytes) = match is_small {
+    /// One of the two pools, sized by its current share, and what a response of `bytes` takes from it.
+    fn pool<'a>(
+        &self,
+        pools: &'a Pools,
+        is_small: bool,
+        share_bytes: u64,
+        bytes: u64,
+    ) -> (&'a FairPool, u64) {
+        let (pool, bytes_max) = match is_small {
             true => (
                 &pools.small,
-                SMALL_POOL_BYTES_MIN.max(large_bytes / SMALL_POOL_SHARE),
+                SMALL_POOL_BYTES_MIN.max(self.bytes_max / SMALL_POOL_SHARE),
             ),
-            false => (&pools.large, large_bytes),
+            false => (&pools.large, self.bytes_max),
         };
-        pool.resize(bytes);
-        pool
+        pool.resize(bytes_max.min(share_bytes));
+        // Two responses may exceed the share, or one client that does not read would block the lists of all others.
+        let two_may_run = !is_small && bytes <= self.load_bytes_max().min(bytes_max / 2);
+        (
+            pool,
+            if two_may_run {
+                bytes.min(share_bytes / 2)
+            } else {
+                bytes
+            },
+        )
     }
 
     async fn take(&self, pool: &FairPool, client: ClientId, bytes: u64) -> ResponsePermit {

@@ -6,15 +6,16 @@
 use super::window::Capacity;
 use crate::fair_queue::{ClientId, FairQueue};
 use almadia_command::Priority;
+use almadia_store::{MemoryPlan, MemoryShare, Paging};
+use std::sync::Arc;
 
 /// Maximum number of queued commands (etcd's bound). Beyond it, the heaviest client's newest command is rejected.
 pub const QUEUE_MAX: usize = 5000;
 
-/// The same in bytes.
-const QUEUE_BYTES_MAX: u64 = 256 * 1024 * 1024;
-
-/// Each command weighs at least this, so that one limit enforces both bounds.
-const WEIGHT_MIN: u64 = QUEUE_BYTES_MAX / QUEUE_MAX as u64;
+/// The weight of a full queue. A command weighs its fraction of the bytes that may be queued, and at least `WEIGHT_MIN`,
+/// so that one limit enforces both bounds.
+const WEIGHT_MAX: u64 = 1 << 28;
+const WEIGHT_MIN: u64 = WEIGHT_MAX / QUEUE_MAX as u64;
 
 /// Maximum number of commands in a batch.
 pub(super) const BATCH_MAX: usize = 1024;
@@ -60,6 +61,7 @@ pub(super) struct Backlog<T> {
     awaited_count: usize,
     last_user: Option<u64>,
     has_changed_user: bool,
+    paging: Option<Arc<Paging>>,
 }
 
 impl<T> Default for Backlog<T> {
@@ -71,11 +73,17 @@ impl<T> Default for Backlog<T> {
             awaited_count: 0,
             last_user: None,
             has_changed_user: false,
+            paging: None,
         }
     }
 }
 
 impl<T> Backlog<T> {
+    /// Limits the bytes by this memory budget.
+    pub(super) fn set_paging(&mut self, paging: Option<Arc<Paging>>) {
+        self.paging = paging;
+    }
+
     pub(super) fn len(&self) -> usize {
         self.list.len() + self.fair.len()
     }
@@ -121,7 +129,7 @@ impl<T> Backlog<T> {
             return Vec::new();
         }
         self.spill();
-        let shed = || (self.fair.weight() > QUEUE_BYTES_MAX).then(|| self.fair.shed())?;
+        let shed = || (self.fair.weight() > WEIGHT_MAX).then(|| self.fair.shed())?;
         std::iter::from_fn(shed).collect()
     }
 
@@ -165,12 +173,19 @@ impl<T> Backlog<T> {
     }
 
     fn spill(&mut self) {
+        // The caller keeps its request beside the encoded command.
+        let bytes_max = MemoryPlan::of(self.paging.as_deref()).bytes(MemoryShare::QueuedWrites) / 2;
         self.list_bytes = 0;
         for queued in self.list.drain(..) {
             let bytes = queued.bytes + COMMAND_OVERHEAD_BYTES;
             let cost = bytes.max(queued.visited_keys.saturating_mul(VISITED_KEY_BYTES));
-            self.fair
-                .push_weighted(queued.priority, queued.client, cost, bytes, queued);
+            self.fair.push_weighted(
+                queued.priority,
+                queued.client,
+                cost,
+                bytes * WEIGHT_MAX / bytes_max,
+                queued,
+            );
         }
     }
 }
@@ -213,8 +228,15 @@ mod tests {
 
     #[test]
     fn a_full_queue_rejects_the_flood_and_serves_the_newcomer_first() {
-        for (bytes, count_max) in [(100, QUEUE_MAX), (1024 * 1024 - COMMAND_OVERHEAD_BYTES, 256)] {
+        let large = 1024 * 1024 - COMMAND_OVERHEAD_BYTES;
+        for (budget_bytes, bytes, count_max) in [
+            (u64::MAX, 100, QUEUE_MAX),
+            (u64::MAX, large, 256),
+            (400 << 20, 100, QUEUE_MAX),
+            (400 << 20, large, 24),
+        ] {
             let mut backlog = Backlog::default();
+            backlog.set_paging(Some(Paging::new(budget_bytes, |work| work())));
             for _ in 0..count_max {
                 assert!(backlog.push(queued(1, bytes)).is_empty());
             }

@@ -6,18 +6,17 @@
 mod borrowed;
 mod load;
 mod pager;
+mod plan;
 
 pub(crate) use borrowed::Pinned;
 pub(crate) use pager::Pager;
+pub use plan::{MemoryPlan, MemoryShare};
 
 use crate::disk::Segments;
 use crate::view::View;
 use almadia_command::Revision;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Index, records and cache take this many fifths of the budget. The rest is for the log, requests and the allocator.
-const STORE_FIFTHS: u64 = 3;
 
 /// The revision log keeps this much in memory before its older records are evicted, or a sixteenth of the budget if that is less.
 const RECENT_BYTES_MAX: u64 = 16 << 20;
@@ -144,7 +143,8 @@ impl Paging {
     /// The memory for records and cache beside an index of this size.
     fn value_bytes(&self, index_bytes: u64) -> u64 {
         let budget = self.eager_bytes.map_or(self.budget_bytes(), |_| 0);
-        (budget / 5 * STORE_FIFTHS)
+        MemoryPlan::new(budget)
+            .bytes(MemoryShare::Store)
             .saturating_sub(index_bytes + self.withheld_bytes.load(Ordering::Relaxed))
             .max(budget / 8)
     }

@@ -28,6 +28,7 @@ pub use key_range::KeyRange;
 pub use retention::Retention;
 pub use watches::{Delivery, Told, Watch, WatchSlot, Watches};
 
+use crate::paging::MemoryShare;
 use crate::store::Views;
 use crate::view::View;
 use almadia_command::Revision;
@@ -40,20 +41,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Parked events take a quarter of the memory budget at most, within these bounds.
-const PARKED_BUDGET_SHARE: u64 = 4;
-const PARKED_BYTES: (u64, u64) = (
-    if cfg!(test) { 0 } else { 4 << 20 },
-    if cfg!(test) { 300 } else { 256 << 20 },
-);
-
-/// A stream loses its inbox when it takes nothing while events of a sixteenth of the budget are distributed, within these bounds. So all
-/// inboxes of clients that do not read hold about twice that.
-const STALLED_BUDGET_SHARE: u64 = 16;
-const STALLED_BYTES: (u64, u64) = (
-    if cfg!(test) { 0 } else { 4 << 20 },
-    if cfg!(test) { 300 } else { 64 << 20 },
-);
+/// Unit tests reach the limits with a few events.
+const SHARE_BYTES_MAX: u64 = if cfg!(test) { 300 } else { u64::MAX };
 
 /// Creates streams of watchers. There is one for a store, as long as the store lives, also after a snapshot has replaced its state. Cheap
 /// to clone.
@@ -211,7 +200,11 @@ impl WatchHub {
     }
 
     fn park(&self, parcel: Arc<Parcel>) -> Ticket {
-        let bytes_max = share_of_budget(&self.view(), PARKED_BUDGET_SHARE, PARKED_BYTES);
+        let bytes_max = self
+            .view()
+            .memory_plan()
+            .bytes(MemoryShare::WatchSlices)
+            .min(SHARE_BYTES_MAX);
         self.shared.parking.park(parcel, bytes_max)
     }
 
@@ -223,7 +216,9 @@ impl WatchHub {
             let view = self.view();
             let more = registry.turn(&view, &mut wake);
             self.note(&registry);
-            let stalled_bytes = share_of_budget(&view, STALLED_BUDGET_SHARE, STALLED_BYTES);
+            // A stream loses its inbox if it takes nothing while this much is distributed, so all inboxes hold about twice that.
+            let stalled_bytes =
+                (view.memory_plan().bytes(MemoryShare::WatchInboxes) / 2).min(SHARE_BYTES_MAX);
             (more, registry.has_distributed(stalled_bytes))
         };
         wake.into_iter().for_each(std::task::Waker::wake);
@@ -284,9 +279,4 @@ impl WatchHub {
         };
         self.shared.held.store(held, Ordering::SeqCst);
     }
-}
-
-fn share_of_budget(view: &View, share: u64, (min, max): (u64, u64)) -> u64 {
-    let budget = view.paging().map_or(u64::MAX, |paging| paging.budget_bytes());
-    (budget / share).clamp(min, max)
 }

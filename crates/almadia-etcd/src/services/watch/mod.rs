@@ -43,8 +43,8 @@ pub(crate) async fn serve<B: Backend>(
     let working = call.begin_stream();
     let requests = call.messages::<B, pb::WatchRequest>(shared);
     let session = Session::new(shared.clone(), caller.clone(), requests, wants_leader, working);
-    let budget_bytes = shared.backend.memory_budget_bytes();
-    let backlog = Backlog::new(shared.watch_backlog.clone(), budget_bytes);
+
+    let backlog = Backlog::new(shared.watch_backlog.clone(), shared.budget.plan());
     let response = wire::grpc_response(Body::new(WatchBody::new(session, backlog)));
     Some(shared.paced(&caller, response))
 }

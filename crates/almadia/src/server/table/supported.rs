@@ -318,7 +318,7 @@ const REQUEST_LIMITS: &[Setting] = &[
         .flag(
             "max-unfinished-bytes",
             "BYTES",
-            "Maximum total size of all partially received requests, in bytes",
+            "Maximum total size of all partially received requests, in bytes. A small memory budget lowers it",
         )
         .defaults_to("268435456"),
     Almadia

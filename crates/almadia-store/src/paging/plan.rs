@@ -1,0 +1,123 @@
+//! Divides the memory budget among everything that grows with the data or the load.
+
+use super::Paging;
+use crate::view::View;
+
+const MIB: u64 = 1 << 20;
+
+/// With a smaller budget only the store shrinks: the other shares must hold a few of the largest messages.
+const BUFFERS_BUDGET_BYTES_MIN: u64 = 256 * MIB;
+
+/// A use of the memory budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemoryShare {
+    /// The index, resident values and the read cache.
+    Store,
+    /// Requests that have not arrived completely.
+    PartialRequests,
+    /// Writes that wait to be proposed.
+    QueuedWrites,
+    /// Large responses that clients have not read.
+    LargeResponses,
+    /// Small responses that clients have not read.
+    SmallResponses,
+    /// The text of JSON responses.
+    JsonResponses,
+    /// Events that wait for their watch streams.
+    WatchInboxes,
+    /// Slices of history between two frames of a large watch response.
+    WatchSlices,
+    /// Frames of watch responses that connections have not written.
+    WatchFrames,
+}
+
+/// Each share with its name, its percentage of the budget, and the size beyond which more memory does not help.
+const SHARES: [(MemoryShare, &str, u64, u64); 9] = [
+    (MemoryShare::Store, "store", 60, u64::MAX),
+    (MemoryShare::PartialRequests, "partial_requests", 7, u64::MAX),
+    (MemoryShare::QueuedWrites, "queued_writes", 12, 512 * MIB),
+    (MemoryShare::LargeResponses, "large_responses", 7, u64::MAX),
+    (MemoryShare::SmallResponses, "small_responses", 3, u64::MAX),
+    (MemoryShare::JsonResponses, "json_responses", 4, u64::MAX),
+    (MemoryShare::WatchInboxes, "watch_inboxes", 2, 128 * MIB),
+    (MemoryShare::WatchSlices, "watch_slices", 3, 256 * MIB),
+    (MemoryShare::WatchFrames, "watch_frames", 2, 256 * MIB),
+];
+
+const _: () = {
+    let (mut index, mut percent) = (0, 0);
+    while index < SHARES.len() {
+        assert!(SHARES[index].0 as usize == index);
+        percent += SHARES[index].2;
+        index += 1;
+    }
+    assert!(percent == 100);
+};
+
+/// The shares of one memory budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryPlan {
+    budget_bytes: u64,
+}
+
+impl MemoryPlan {
+    /// The plan for this budget.
+    pub const fn new(budget_bytes: u64) -> Self {
+        Self { budget_bytes }
+    }
+
+    /// The plan for the current budget. Without paging, the budget is unlimited.
+    pub fn of(paging: Option<&Paging>) -> Self {
+        Self::new(paging.map_or(u64::MAX, Paging::budget_bytes))
+    }
+
+    /// The whole budget; `u64::MAX` if it is unlimited.
+    pub fn budget_bytes(self) -> u64 {
+        self.budget_bytes
+    }
+
+    /// The limit of one share.
+    pub fn bytes(self, share: MemoryShare) -> u64 {
+        let (_, _, percent, bytes_max) = SHARES[share as usize];
+        let budget_bytes = match share {
+            MemoryShare::Store => self.budget_bytes,
+            _ => self.budget_bytes.max(BUFFERS_BUDGET_BYTES_MIN),
+        };
+        (budget_bytes / 100 * percent).min(bytes_max)
+    }
+
+    /// The name and the limit of each share.
+    pub fn shares(self) -> impl Iterator<Item = (&'static str, u64)> {
+        SHARES
+            .into_iter()
+            .map(move |(share, name, ..)| (name, self.bytes(share)))
+    }
+}
+
+impl View {
+    /// The shares of the current memory budget.
+    pub fn memory_plan(&self) -> MemoryPlan {
+        MemoryPlan::of(self.paging().map(AsRef::as_ref))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_fit_into_the_budget() {
+        for budget_bytes in [256 * MIB, 1_000_000_007, 64 << 30, u64::MAX] {
+            let sum: u64 = MemoryPlan::new(budget_bytes)
+                .shares()
+                .map(|(_, bytes)| bytes)
+                .sum();
+            assert!(
+                (budget_bytes / 5 * 4..=budget_bytes).contains(&sum),
+                "{sum} of {budget_bytes}"
+            );
+        }
+    }
+}
