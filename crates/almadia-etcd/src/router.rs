@@ -255,7 +255,7 @@ fn route<'a, B: Backend>(
     }
     // Each in a box of its own: one future for all would be as large as the largest, and moved as a whole for each request.
     Ok(match service {
-        "etcdserverpb.KV" => Box::pin(kv::serve(shared, method, call)),
+        "etcdserverpb.KV" => kv::serve(shared, method, call),
         "etcdserverpb.Watch" => Box::pin(watch::serve(shared, method, call)),
         "etcdserverpb.Lease" => Box::pin(lease::serve(shared, method, call)),
         "etcdserverpb.Cluster" => Box::pin(cluster::serve(shared, method, call)),

@@ -3,6 +3,8 @@
 //! The leader confirms with a majority, a follower asks the leader; then the read waits until this member has applied
 //! everything that was committed at that moment. No disk write, and no work per read except a wake-up.
 
+mod pending;
+
 use crate::apply_events::AppliedUpdates;
 use crate::corruption_check::Quarantine;
 use crate::forward::client::ForwardMessage;
@@ -13,14 +15,12 @@ use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_consensus::{Consensus, Foreground, ReadIndexError, Standing};
 use almadia_wal::LogId;
+use pending::{PendingReads, Watermark};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-
-/// Maximum number of queued reads; further reads fail with "too many requests".
-pub const QUEUE_MAX: usize = 64 * 1024;
 
 /// The pause after a failed confirmation: a leader without a majority fails at once, and must not be asked in a tight loop.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -30,9 +30,6 @@ const OVERLAP_AFTER: Duration = Duration::from_micros(500);
 
 /// Maximum number of rounds in flight.
 const ROUNDS_MAX: usize = 16;
-
-/// Wakes a read once it is confirmed.
-type QueuedRead = oneshot::Sender<()>;
 
 /// The result of one request for a read index.
 enum ReadIndexResult {
@@ -55,11 +52,12 @@ enum ApplyWaitResult {
 
 /// Delays reads until this member's view is new enough for them.
 pub(crate) struct ReadQueue {
-    queue: mpsc::Sender<QueuedRead>,
+    pending: Arc<PendingReads>,
+    /// Starts a round. The task ends when this is dropped.
+    wake: mpsc::Sender<()>,
     applied: watch::Receiver<LogIndex>,
     recovered: watch::Receiver<bool>,
-    /// The longest wait of one read.
-    timeout: Duration,
+
     consensus: Consensus,
     quarantine: Quarantine,
     /// For its counters.
@@ -67,7 +65,7 @@ pub(crate) struct ReadQueue {
 }
 
 impl ReadQueue {
-    /// Starts the task that confirms reads, then the one that awaits recovery. `last_log_id` is the last entry in this member's log.
+    /// Starts the task that confirms reads. `last_log_id` is the last entry in this member's log.
     pub(crate) fn start(
         consensus: Consensus,
         updates: &AppliedUpdates,
@@ -76,20 +74,22 @@ impl ReadQueue {
         last_log_id: Option<LogId>,
         timeout: Duration,
     ) -> Self {
-        let (queue, queue_rx) = mpsc::channel(QUEUE_MAX);
+        let pending = Arc::new(PendingReads::new(timeout));
+        let (wake, wake_rx) = mpsc::channel(1);
+        let (recovered_tx, recovered) = watch::channel(false);
         let task = ReadIndexTask {
-            standing: consensus.standing(),
+            pending: pending.clone(),
             consensus: consensus.clone(),
             applied: updates.applied.clone(),
             forward,
             waiters: updates.waiters.clone(),
         };
-        tokio::spawn(task.run(queue_rx));
+        tokio::spawn(Arc::new(task).run(wake_rx, last_log_id, recovered_tx));
         Self {
-            recovered: watch_recovery(queue.clone(), last_log_id, updates.applied.clone()),
-            queue,
+            pending,
+            wake,
+            recovered,
             applied: updates.applied.clone(),
-            timeout,
             consensus,
             quarantine,
             waiters: updates.waiters.clone(),
@@ -106,17 +106,17 @@ impl ReadQueue {
     }
 
     async fn confirmed(&self) -> Result<(), ReadError> {
-        let (tx, rx) = oneshot::channel();
-        self.queue.try_send(tx).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => ReadError::Busy,
-            mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
-        })?;
-        match tokio::time::timeout(self.timeout, rx).await {
-            Ok(Ok(())) if self.quarantine.is_active() => Err(ReadError::Corrupt),
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(ReadError::Stopped),
-            Err(_) if self.consensus.standing().borrow().leader.is_none() => Err(ReadError::NoLeader),
-            Err(_) => Err(ReadError::TimedOut),
+        let (result, is_first) = self.pending.push()?;
+        if is_first {
+            // If the channel is full, a round is due anyway.
+            let _ = self.wake.try_send(());
+        }
+        match result.await.unwrap_or(Err(ReadError::Stopped)) {
+            Ok(()) if self.quarantine.is_active() => Err(ReadError::Corrupt),
+            Err(ReadError::TimedOut) if self.consensus.standing().borrow().leader.is_none() => {
+                Err(ReadError::NoLeader)
+            }
+            result => result,
         }
     }
 
@@ -129,7 +129,7 @@ impl ReadQueue {
         if *recovered.borrow() {
             return Ok(());
         }
-        let waited = tokio::time::timeout(self.timeout, recovered.wait_for(|done| *done)).await;
+        let waited = tokio::time::timeout(self.pending.timeout, recovered.wait_for(|done| *done)).await;
         match waited {
             Ok(Ok(_)) => Ok(()),
             // It stops before it has caught up.
@@ -151,53 +151,73 @@ impl ReadQueue {
 
     /// The number of reads that wait for a confirmation.
     pub(crate) fn queued(&self) -> usize {
-        self.queue.max_capacity() - self.queue.capacity()
+        self.pending.len()
     }
 }
 
-/// Becomes true when this member has applied everything that was committed at a moment after its start, as a majority has
-/// confirmed: before that, it might show an older state than it showed before it stopped. Its own log is not enough, since it may
-/// have applied and shown entries that its disk had not synced; nor is the commit index in a leader's heartbeat, which may
-/// have been sent before the stop.
-fn watch_recovery(
-    reads: mpsc::Sender<QueuedRead>,
-    last_log_id: Option<LogId>,
-    mut applied: watch::Receiver<LogIndex>,
-) -> watch::Receiver<bool> {
-    let (recovered_tx, recovered) = watch::channel(false);
-    tokio::spawn(async move {
-        if let Some(last) = last_log_id.filter(|_| planted(Bug::RecoveredByOwnLog)) {
-            let _ = applied.wait_for(|applied| *applied >= last.index).await;
-        } else {
-            let (tx, rx) = oneshot::channel();
-            let is_queued = reads.send(tx).await.is_ok();
-            // The queue ends with the member, not with this.
-            drop(reads);
-            if !is_queued || rx.await.is_err() {
-                return;
-            }
-        }
-        recovered_tx.send_replace(true);
-    });
-    recovered
-}
-
-#[derive(Clone)]
 struct ReadIndexTask {
+    pending: Arc<PendingReads>,
     consensus: Consensus,
     applied: watch::Receiver<LogIndex>,
     forward: mpsc::Sender<ForwardMessage>,
-    standing: watch::Receiver<Standing>,
     /// For its counters.
     waiters: Arc<ProposalWaiters>,
 }
 
+impl Drop for ReadIndexTask {
+    fn drop(&mut self) {
+        self.pending.close();
+    }
+}
+
 impl ReadIndexTask {
-    async fn run(self, mut queue: mpsc::Receiver<QueuedRead>) {
+    async fn run(
+        self: Arc<Self>,
+        wake: mpsc::Receiver<()>,
+        last_log_id: Option<LogId>,
+        recovered: watch::Sender<bool>,
+    ) {
+        let confirm = async {
+            if self.recover(last_log_id).await.is_ok() {
+                recovered.send_replace(true);
+                self.run_rounds(wake).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = confirm => {}
+            () = self.pending.expire() => {}
+        }
+    }
+
+    /// Waits until this member has applied everything that was committed at a moment after its start, as a majority has
+    /// confirmed: before that, it might show an older state than it showed before it stopped. Its own log is not enough, since it may
+    /// have applied and shown entries that its disk had not synced; nor is the commit index in a leader's heartbeat, which may
+    /// have been sent before the stop.
+    async fn recover(&self, last_log_id: Option<LogId>) -> Result<(), ReadError> {
+        if let Some(last) = last_log_id.filter(|_| planted(Bug::RecoveredByOwnLog)) {
+            let _ = self
+                .applied
+                .clone()
+                .wait_for(|applied| *applied >= last.index)
+                .await;
+            return Ok(());
+        }
+        self.confirm(None).await
+    }
+
+    async fn run_rounds(self: &Arc<Self>, mut wake: mpsc::Receiver<()>) {
         let (mut overlap, mut slow_rounds) = (BatchOverlap::default(), JoinSet::new());
-        let mut waiting: Vec<QueuedRead> = Vec::new();
-        while queue.recv_many(&mut waiting, QUEUE_MAX).await > 0 {
-            let mut round = Box::pin(self.clone().round(std::mem::take(&mut waiting)));
+        let mut is_busy = false;
+        while wake.recv().await.is_some() {
+            if is_busy {
+                // The first read wakes this task ahead of the requests that have arrived with it.
+                tokio::task::yield_now().await;
+            }
+            let (task, (reads, count)) = (self.clone(), self.pending.begin_round());
+            is_busy = count > 1;
+            let mut round =
+                Box::pin(async move { task.pending.complete(reads, task.confirm(Some(reads)).await) });
             let limit = OVERLAP_AFTER * (1 + slow_rounds.len() as u32);
             if !overlap.wait(limit, &mut round).await {
                 slow_rounds.spawn(round);
@@ -209,15 +229,21 @@ impl ReadIndexTask {
         }
     }
 
-    /// Confirms these reads and wakes them. On a stop their senders are dropped, which notifies their callers.
-    async fn round(mut self, mut waiting: Vec<QueuedRead>) -> Option<()> {
-        let started_at = Instant::now();
+    /// Obtains a read index and waits until it is applied. With `reads`, it stops retrying when none of them waits.
+    async fn confirm(&self, reads: Option<Watermark>) -> Result<(), ReadError> {
+        let (started_at, mut standing) = (Instant::now(), self.consensus.standing());
         loop {
-            let index = self.read_index_for(&mut waiting).await?;
-            match self.wait_applied(index).await {
-                ApplyWaitResult::Applied => break,
-                ApplyWaitResult::LeaderChanged => {}
-                ApplyWaitResult::Stopped => return None,
+            match self.request_read_index(&mut standing).await {
+                ReadIndexResult::Confirmed(index) => match self.wait_applied(index, &mut standing).await {
+                    ApplyWaitResult::Applied => break,
+                    ApplyWaitResult::LeaderChanged => {}
+                    ApplyWaitResult::Stopped => return Err(ReadError::Stopped),
+                },
+                ReadIndexResult::Retry => tokio::time::sleep(RETRY_DELAY).await,
+                ReadIndexResult::Stopped => return Err(ReadError::Stopped),
+            }
+            if reads.is_some_and(|reads| !self.pending.is_awaited(reads)) {
+                return Err(ReadError::TimedOut);
             }
         }
         let latency = started_at.elapsed();
@@ -225,44 +251,30 @@ impl ReadIndexTask {
         self.consensus
             .scheduler()
             .record_latency(Foreground::Read, latency);
-        for read in waiting {
-            let _ = read.send(());
-        }
-        Some(())
+        Ok(())
     }
 
-    async fn wait_applied(&mut self, index: LogIndex) -> ApplyWaitResult {
+    async fn wait_applied(
+        &self,
+        index: LogIndex,
+        standing: &mut watch::Receiver<Standing>,
+    ) -> ApplyWaitResult {
         if *self.applied.borrow() >= index || planted(Bug::ReadNotWaited) {
             return ApplyWaitResult::Applied;
         }
+        let mut applied = self.applied.clone();
         tokio::select! {
-            applied = self.applied.wait_for(|applied| *applied >= index) => {
+            applied = applied.wait_for(|applied| *applied >= index) => {
                 applied.map_or(ApplyWaitResult::Stopped, |_| ApplyWaitResult::Applied)
             }
-            changed = self.standing.changed() => {
-                self.standing.mark_changed();
+            changed = standing.changed() => {
                 changed.map_or(ApplyWaitResult::Stopped, |()| ApplyWaitResult::LeaderChanged)
             }
         }
     }
 
-    /// Requests a read index until that succeeds or all reads are cancelled; `None` when the member stops.
-    async fn read_index_for(&mut self, waiting: &mut Vec<QueuedRead>) -> Option<LogIndex> {
-        loop {
-            match self.request_read_index().await {
-                ReadIndexResult::Confirmed(index) => return Some(index),
-                ReadIndexResult::Retry => tokio::time::sleep(RETRY_DELAY).await,
-                ReadIndexResult::Stopped => return None,
-            }
-            waiting.retain(|read| !read.is_closed());
-            if waiting.is_empty() {
-                return Some(LogIndex(0));
-            }
-        }
-    }
-
-    async fn request_read_index(&mut self) -> ReadIndexResult {
-        let has_leader = self.standing.wait_for(|standing| standing.leader.is_some());
+    async fn request_read_index(&self, standing: &mut watch::Receiver<Standing>) -> ReadIndexResult {
+        let has_leader = standing.wait_for(|standing| standing.leader.is_some());
         let Ok(standing) = has_leader.await.map(|standing| *standing) else {
             return ReadIndexResult::Stopped;
         };

@@ -14,31 +14,29 @@ use crate::transport::wire::{Answer as _, Plain};
 use crate::usage::key_of;
 use almadia_command::Kind;
 use almadia_store::Answer;
+use futures_util::future::{BoxFuture, FutureExt as _};
 use prost::Message;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service.
-pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+/// Serves a method, if it is one of this service. Each has its own box, so that a get does not move the future of a transaction.
+pub(crate) fn serve<'a, B: Backend>(
+    shared: &'a Arc<Shared<B>>,
     method: &str,
     call: Call,
-) -> Option<Response<Body>> {
-    if method == "RangeStream" {
-        return Some(range_stream::serve(shared, call).await);
+) -> BoxFuture<'a, Option<Response<Body>>> {
+    let context = shared.as_ref();
+    match method {
+        "Range" => call.unary(context, range).map(Some).boxed(),
+        "RangeStream" => range_stream::serve(shared, call).map(Some).boxed(),
+        "Put" => call.unary(context, put).map(Some).boxed(),
+        "DeleteRange" => call.unary(context, delete_range).map(Some).boxed(),
+        "Txn" => call.unary(context, txn).map(Some).boxed(),
+        "Compact" => call.unary(context, compact).map(Some).boxed(),
+        _ => std::future::ready(None).boxed(),
     }
-    let shared = shared.as_ref();
-    let response = match method {
-        "Range" => call.unary(shared, range).await,
-        "Put" => call.unary(shared, put).await,
-        "DeleteRange" => call.unary(shared, delete_range).await,
-        "Txn" => call.unary(shared, txn).await,
-        "Compact" => call.unary(shared, compact).await,
-        _ => return None,
-    };
-    Some(response)
 }
 
 /// Reads the keys of a range.
