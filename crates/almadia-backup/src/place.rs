@@ -95,7 +95,7 @@ impl Place {
             Self::Bucket(_) => std::env::temp_dir(),
         };
         let cannot = cannot_use(&directory);
-        fs::create_dir_all(&directory).map_err(&cannot)?;
+        almadia_disk::create_directories(&directory, 0o777).map_err(&cannot)?;
         for (name, file) in files_in(&directory).map_err(&cannot)? {
             let age = file.modified().map_err(&cannot)?.elapsed().unwrap_or_default();
             if name.starts_with(UNFINISHED) && age > ABANDONED_AFTER {
@@ -120,7 +120,7 @@ impl Place {
             Self::Directory(path) if path.join(name).exists() => Ok(()),
             Self::Directory(path) => {
                 let cannot = cannot_use(path);
-                fs::create_dir_all(path).map_err(&cannot)?;
+                almadia_disk::create_directories(path, 0o777).map_err(&cannot)?;
                 let mut file = NamedTempFile::with_prefix_in(UNFINISHED, path).map_err(&cannot)?;
                 parts
                     .into_iter()

@@ -243,7 +243,7 @@ fn authority(directory: &Path) -> Result<Issued, CommandError> {
 
 fn save_pair(place: &Place, name: &str, made: &Issued) -> Result<Report, CommandError> {
     let directory = &place.dir;
-    std::fs::create_dir_all(directory).map_err(|error| {
+    almadia_disk::create_directories(directory, 0o777).map_err(|error| {
         CommandError::failed(format!(
             "cannot create directory {}: {error}",
             directory.display()

@@ -4,6 +4,7 @@
 //! threads (and start-up) make them. The disk in memory can lose unsynced data and fail, for tests. Contents are never interpreted here.
 
 mod direct;
+mod directories;
 mod memory;
 mod open_files;
 mod real;
@@ -11,6 +12,7 @@ mod real;
 use std::fmt::Debug;
 use std::io;
 
+pub use directories::{create_directories, sync_parent};
 pub use memory::{Failure, Fault, Loss, MemDisk, Operation, Recording, Replay};
 pub use open_files::raise_open_files_limit;
 pub use real::RealDisk;

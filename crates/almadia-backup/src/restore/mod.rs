@@ -6,7 +6,7 @@
 mod report;
 
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -162,11 +162,7 @@ async fn restore_whole<T>(
     if scratch.exists() {
         fs::remove_dir_all(&scratch).map_err(&cannot)?;
     }
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&scratch)
-        .map_err(&cannot)?;
+    almadia_disk::create_directories(&scratch, 0o700).map_err(&cannot)?;
     let outcome = async {
         let data_dir = scratch.join(".data");
         let staged = RestoreArguments {

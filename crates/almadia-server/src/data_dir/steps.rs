@@ -6,6 +6,7 @@
 use super::listing::{LOCK, Listing, MemberEntry, id_file, marker_text, names_in};
 use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, SET_ASIDE, failed};
 use almadia_disk::DiskError;
+use almadia_disk::sync_parent;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -151,11 +152,6 @@ fn remove(path: &Path) -> io::Result<()> {
         _ => fs::remove_file(path)?,
     }
     sync_parent(path)
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 fn rename(from: impl Into<String>, to: impl Into<String>) -> Step {

@@ -190,7 +190,8 @@ pub fn save(path: &Path, text: &str, is_secret: bool, replace: bool) -> Result<(
         .map_err(error)?;
     file.write_all(text.as_bytes()).map_err(error)?;
     file.sync_all().map_err(error)?;
-    std::fs::rename(&new, path).map_err(error)
+    std::fs::rename(&new, path).map_err(error)?;
+    almadia_disk::sync_parent(path).map_err(error)
 }
 
 fn self_signed(name: &str, params: &CertificateParams) -> Result<Issued, IssueError> {
