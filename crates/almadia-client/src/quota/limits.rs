@@ -37,6 +37,11 @@ impl Limits {
         }
     }
 
+    /// Sets the given limits where `quota` has none.
+    pub(super) fn fill_in(&self, quota: Quota) -> Quota {
+        Self::of(&quota).merge_into(self.merge_into(quota))
+    }
+
     /// Changes the given limits and keeps the others.
     pub(super) fn merge_into(&self, mut quota: Quota) -> Quota {
         quota.bytes = self.bytes.map_or(quota.bytes, |limit| limit.0);
@@ -151,5 +156,16 @@ mod tests {
         for text in ["1.5", "1.5GB", "-1.5GiB", "GiB", "1.2.3KiB", "99999999999TiB"] {
             assert!(bytes(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_preset_keeps_a_raised_limit() {
+        let preset = almadia_etcd::quota_preset::kubernetes("/registry").remove(0);
+        let raised = almadia_proto::message!(Quota { bytes: Some(4 << 30) });
+        let quota = Limits::of(&preset).fill_in(raised);
+        assert_eq!(
+            (quota.bytes, quota.priority),
+            (Some(4 << 30), Some(Priority::Low.into()))
+        );
     }
 }

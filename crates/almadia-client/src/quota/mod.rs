@@ -61,7 +61,7 @@ Examples:
     /// Set the recommended priorities and limits for an application.
     #[command(after_help = "\
 The kubernetes preset gives high priority to leases, nodes and the API server's compaction, and gives events low priority
-and a limit of 512 MiB. Running it again changes nothing.
+and a limit of 512 MiB. It keeps the limits and priorities that are already set.
 
 Examples:
   almadia quota preset kubernetes
@@ -113,7 +113,7 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
     let bytes = |prefix: &OsString| Bytes::copy_from_slice(prefix.as_bytes());
     match command {
         QuotaCommand::Set(QuotaSetArguments { prefix, limits }) => {
-            merge(cluster, vec![(bytes(prefix), limits.clone())]).await
+            merge(cluster, vec![(bytes(prefix), limits.clone())], Limits::merge_into).await
         }
         QuotaCommand::List => Ok(render::quotas(&Vec::from_iter(
             list(cluster).await?.into_values(),
@@ -127,20 +127,24 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
             let changes = preset
                 .iter()
                 .map(|quota| (quota.prefix.clone(), Limits::of(quota)));
-            merge(cluster, changes.collect()).await
+            merge(cluster, changes.collect(), Limits::fill_in).await
         }
         QuotaCommand::Apply { file, prune } => apply(cluster, read_file(file)?, *prune).await,
     }
 }
 
 /// Changes some limits of each prefix, and keeps its other limits.
-async fn merge(cluster: &Cluster, changes: Vec<(Bytes, Limits)>) -> Result<Report, CommandError> {
+async fn merge(
+    cluster: &Cluster,
+    changes: Vec<(Bytes, Limits)>,
+    combine: fn(&Limits, Quota) -> Quota,
+) -> Result<Report, CommandError> {
     let mut existing = list(cluster).await?;
     let mut statuses = Vec::new();
     for (prefix, limits) in changes {
         let current = existing.remove(&prefix);
         let before = current.as_ref().and_then(|status| status.quota.clone());
-        let quota = limits.merge_into(before.unwrap_or_else(|| message!(Quota { prefix })));
+        let quota = combine(&limits, before.unwrap_or_else(|| message!(Quota { prefix })));
         statuses.push(set(cluster, quota, current.as_ref()).await?);
     }
     Ok(render::quotas(&statuses))
