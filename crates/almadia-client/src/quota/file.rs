@@ -22,7 +22,7 @@ struct Item {
 }
 
 /// The fields of an item as they are written. In a [`Value`], `100.000` has become `100.0`.
-type Spellings = BTreeMap<String, Option<String>>;
+type Spellings = BTreeMap<String, String>;
 
 /// The declared quotas by prefix. An item with a prefix replaces the quota that a preset has for it.
 pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
@@ -72,10 +72,17 @@ impl Item {
         let mut item = Self::default();
         for (field, value) in fields {
             let field = field.as_str().unwrap_or_default();
+            let spelling = spellings.and_then(|fields| fields.get(field)).map(String::as_str);
             let text = match value {
                 // In YAML, `{keys: 100,500}` has the fields `keys` and `500`.
                 Value::Null if field.is_empty() => {
                     return Err("unknown field; a number must not contain a comma".into());
+                }
+                // A template with an unset variable leaves the value empty.
+                Value::Null
+                    if spelling == Some("") && matches!(field, "bytes" | "keys" | "writesPerSecond") =>
+                {
+                    return Err(format!("{field}: the value is missing; write none for no limit"));
                 }
                 Value::Null
                     if matches!(
@@ -93,13 +100,10 @@ impl Item {
                 }
                 Value::Null => String::new(),
                 Value::String(text) => text.clone(),
-                Value::Number(number) if field != "prefix" => {
-                    let spelling = spellings.and_then(|fields| fields.get(field)?.as_deref());
-                    spelling.map_or_else(
-                        || number.to_string(),
-                        |text| text.trim_start_matches('+').to_owned(),
-                    )
-                }
+                Value::Number(number) if field != "prefix" => spelling.map_or_else(
+                    || number.to_string(),
+                    |text| text.trim_start_matches('+').to_owned(),
+                ),
                 _ => return Err(format!("{field}: expected a string")),
             };
             item.set(field, text)
@@ -187,6 +191,7 @@ mod tests {
     fn errors_name_the_item_and_the_field() {
         for (content, expected) in [
             ("", "expected a list"),
+            ("- prefix: a\n  bytes:\n", "item 1: bytes: the value is missing"),
             ("[{prefix: a}, {bytes: 1}]", "item 2: the prefix is missing"),
             (
                 "[{prefix: a}, {prefix: a}]",
