@@ -104,6 +104,15 @@ pub async fn run(
         source.allow_writes(alarm).await?;
         tell("almadia: an earlier cut-over did not finish; etcd accepts writes again");
     }
+    // Only an Almadia cluster serves this request.
+    if crate::quota::list(source.cluster())
+        .await
+        .is_ok_and(|quotas| !quotas.is_empty())
+    {
+        tell(
+            "almadia: the source has quotas, which are not copied; set them on the new cluster after the cut-over",
+        );
+    }
     let mut interrupt = Interrupt::new()?;
     loop {
         match attempt(&source, &mut target, arguments.cut_over, &mut interrupt).await {

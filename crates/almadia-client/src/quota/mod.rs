@@ -205,7 +205,7 @@ fn read_file(path: &Path) -> Result<BTreeMap<Bytes, Quota>, CommandError> {
     file::parse(&content).map_err(invalid)
 }
 
-async fn list(cluster: &Cluster) -> Result<BTreeMap<Bytes, QuotaStatus>, CommandError> {
+pub(crate) async fn list(cluster: &Cluster) -> Result<BTreeMap<Bytes, QuotaStatus>, CommandError> {
     let response = cluster.ask(Repeat::Freely, QuotaListRequest::default(), QuotasClient::list);
     let statuses = response.await?.into_inner().quotas.into_iter();
     Ok(statuses
