@@ -87,7 +87,7 @@ impl PendingReads {
             queue.reads.drain(..count).collect()
         };
         for (_, tx) in completed {
-            let _ = tx.send(result);
+            let _ = tx.send(result.clone());
         }
     }
 

@@ -41,9 +41,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Unit tests reach the limits with a few events.
-const SHARE_BYTES_MAX: u64 = if cfg!(test) { 300 } else { u64::MAX };
-
 /// Creates streams of watchers. There is one for a store, as long as the store lives, also after a snapshot has replaced its state. Cheap
 /// to clone.
 #[derive(Clone, Debug)]
@@ -200,11 +197,7 @@ impl WatchHub {
     }
 
     fn park(&self, parcel: Arc<Parcel>) -> Ticket {
-        let bytes_max = self
-            .view()
-            .memory_plan()
-            .bytes(MemoryShare::WatchSlices)
-            .min(SHARE_BYTES_MAX);
+        let bytes_max = share_bytes(&self.view(), MemoryShare::WatchSlices);
         self.shared.parking.park(parcel, bytes_max)
     }
 
@@ -217,8 +210,7 @@ impl WatchHub {
             let more = registry.turn(&view, &mut wake);
             self.note(&registry);
             // A stream loses its inbox if it takes nothing while this much is distributed, so all inboxes hold about twice that.
-            let stalled_bytes =
-                (view.memory_plan().bytes(MemoryShare::WatchInboxes) / 2).min(SHARE_BYTES_MAX);
+            let stalled_bytes = share_bytes(&view, MemoryShare::WatchInboxes) / 2;
             (more, registry.has_distributed(stalled_bytes))
         };
         wake.into_iter().for_each(std::task::Waker::wake);
@@ -278,5 +270,14 @@ impl WatchHub {
             registry.dispatched().0
         };
         self.shared.held.store(held, Ordering::SeqCst);
+    }
+}
+
+/// Unit tests reach the limits with a few events.
+fn share_bytes(view: &View, share: MemoryShare) -> u64 {
+    if cfg!(test) {
+        300
+    } else {
+        view.memory_plan().bytes(share)
     }
 }
