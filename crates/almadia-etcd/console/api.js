@@ -70,13 +70,16 @@ export const decodeFromAddress = (text) => decode(text.replaceAll("-", "+").repl
 export const toBytes = (text) => new TextEncoder().encode(text);
 
 // Bytes as people read them: text where they are text, else hexadecimal.
-export function readable(bytes) {
+export function readable(bytes, unprintable = /[\u0000-\u0008\u000e-\u001f]/) {
   try {
     const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes);
-    if (!/[\u0000-\u0008\u000e-\u001f]/.test(text)) return text;
+    if (!unprintable.test(text)) return text;
   } catch { /* no text */ }
   return `0x${Array.from(bytes.subarray(0, 4096), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }
+
+// A line break or a change of the writing direction would let one name pass for another.
+export const readableName = (bytes) => readable(bytes, /[\p{Cc}\p{Bidi_Control}]/u);
 
 // The first key behind all that begin with these bytes; one zero byte means that there is none.
 export function prefixEnd(bytes) {

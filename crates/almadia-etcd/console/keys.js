@@ -1,6 +1,6 @@
 // Lists the keys a page at a time, and shows one key with its lease and history, using the permissions of the signed-in user.
 
-import { decode, encode, post, readable, toBytes } from "./api.js";
+import { decode, encode, post, readable, readableName, toBytes } from "./api.js";
 import { byId, facts, h, show, table } from "./dom.js";
 import { list } from "./folders.js";
 import * as keyHistory from "./history.js";
@@ -12,7 +12,7 @@ let found = { entries: [], next: null, gone: null };
 let asked = { prefix: "", revision: 0 };
 let chosen = null;
 
-const named = (key) => readable(decode(btoa(key)));
+const named = (key) => readableName(decode(btoa(key)));
 const link = (key, words, onclick) => h("button", { class: "row", type: "button", "data-key": key, onclick }, words);
 
 function enter(folder) {
@@ -24,7 +24,7 @@ function row(entry) {
   if (entry.folder) return h("tr", { class: "folder" }, h("td", {}, link(`folder-${entry.folder}`, named(entry.folder), () => enter(entry.folder))), h("td", { class: "faint", colspan: 4 }, "folder"));
   entry.preview ??= readable(decode(entry.value)).slice(0, PREVIEW_SHOWN);
   return h("tr", { "aria-current": String(entry.key === chosen) },
-    h("td", {}, link(`key-${entry.key}`, readable(decode(entry.key)), () => choose(entry.key))), h("td", { class: "preview mono" }, entry.preview),
+    h("td", {}, link(`key-${entry.key}`, readableName(decode(entry.key)), () => choose(entry.key))), h("td", { class: "preview mono" }, entry.preview),
     h("td", { class: "number" }, count(entry.version)), h("td", { class: "number" }, count(entry.mod_revision)), h("td", { class: "number" }, entry.lease ? "yes" : ""));
 }
 
@@ -32,7 +32,7 @@ function drawList(error) {
   const host = byId("keys-list");
   if (error) return show(host, h("p", { class: "error", role: "alert" }, error));
   const up = asked.prefix ? h("button", { type: "button", "data-key": "up", onclick: () => enter(asked.prefix.replace(/(^\/)?[^/]*\/?$/, "")) }, "Up") : null;
-  const gone = found.gone ? h("p", { class: "gone-key" }, link("gone", readable(decode(found.gone)), () => choose(found.gone)), " does not exist, but has history.") : null;
+  const gone = found.gone ? h("p", { class: "gone-key" }, link("gone", readableName(decode(found.gone)), () => choose(found.gone)), " does not exist, but has history.") : null;
   if (found.entries.length === 0) return show(host, up, gone ?? h("p", { class: "faint" }, "No matching keys, or you do not have permission to read them."));
   show(host, up, gone, table([["key"], ["value"], ["version", "number"], ["revision", "number"], ["lease", "number"]], found.entries.map(row)),
     h("p", { class: "faint" }, `${count(found.entries.length)} shown${found.next ? "; more available" : ""}.`),
@@ -89,7 +89,7 @@ async function choose(key) {
     const history = h("ol", { class: "history" });
     const now = kv ? [facts([["create revision", count(kv.create_revision)], ["mod revision", count(kv.mod_revision)], ["version", count(kv.version)], ["value", bytes(decode(kv.value).length)]]), await leaseOf(kv)]
       : [h("p", { class: "faint" }, asked.revision ? "The key did not exist at that revision." : "The key does not exist.")];
-    show(host, h("p", { class: "mono" }, readable(decode(key))), now, h("h3", {}, "History, newest first"), history);
+    show(host, h("p", { class: "mono" }, readableName(decode(key))), now, h("h3", {}, "History, newest first"), history);
     await keyHistory.append(key, asked.revision ? Number(asked.revision) + 1 : null, history);
   } catch (error) { show(host, h("p", { class: "error", role: "alert" }, error.message)); }
 }

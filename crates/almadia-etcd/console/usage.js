@@ -1,6 +1,6 @@
 // Shows who uses the store: size by prefix, the busiest prefixes, keys and clients, and quotas. Polls only while it is visible.
 
-import { decodeFromAddress, encodeForAddress, get, readable, toBytes } from "./api.js";
+import { decodeFromAddress, encodeForAddress, get, readableName, toBytes } from "./api.js";
 import { byId, h, show, table } from "./dom.js";
 import { bytes, count, plural } from "./words.js";
 
@@ -20,7 +20,7 @@ let top = null;
 // The latest request for each element; an earlier response is discarded.
 const requests = new Map();
 
-const nameOf = (encoded) => encoded === "" ? "(all keys)" : readable(decodeFromAddress(encoded));
+const nameOf = (encoded) => encoded === "" ? "(all keys)" : readableName(decodeFromAddress(encoded));
 const number = (...content) => h("td", { class: "number" }, content);
 const meter = (value, max, more) => h("meter", { min: 0, max: Math.max(max, 1), value, "aria-hidden": "true", ...more });
 
