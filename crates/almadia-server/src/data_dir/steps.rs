@@ -7,7 +7,7 @@ use super::listing::{LOCK, Listing, MemberEntry, id_file, marker_text, names_in}
 use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, SET_ASIDE, failed};
 use almadia_disk::DiskError;
 use almadia_disk::sync_parent;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
