@@ -9,10 +9,12 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from gateway import encode
 from harness import ETCD_FLAGS, Options, Row, note, running
 from load import Load, expect_no_failures
+from plot import Point, plot_latency
 from processes import MemberUsage, almadia, environment
 
 from lib.cluster import Cluster
@@ -20,7 +22,7 @@ from lib.member import ALMADIA
 from lib.outcome import fail
 
 OURS, UNDELAYED, BASELINE = "Almadia", "without the batch delay", "baseline"
-RATES = [100, 1000, 3000, 6000]
+RATES = [100, 1000, 3000, 6000, 10_000]
 # The puts overwrite this many keys.
 HOT_KEYS = 1000
 # The binary and the flags of each system.
@@ -47,9 +49,12 @@ def one_member(options: Options) -> Iterator[Row]:
 
 
 def at_rates(size: int, options: Options) -> Iterator[Row]:
+    curves: dict[str, list[Point]] = {name: [] for name in options.systems()}
     with clusters_of(systems(options) | {UNDELAYED: (ALMADIA, ["--max-batch-delay=0"])}, size) as clusters:
         for rate in RATES[: options.size(len(RATES), 1)]:
             samples = alternate(clusters, options, "put", rate=rate, clients=1024)
+            for name, points in curves.items():
+                points.append((rate, samples[name].p50_ms, samples[name].p99_ms))
             ours, etcd = samples[OURS], samples.get("etcd")
             yield Row(
                 f"{rate:,} puts/s on {size}: median / p99",
@@ -60,6 +65,8 @@ def at_rates(size: int, options: Options) -> Iterator[Row]:
                 ours.p50_ms <= 1.2 * samples[UNDELAYED].p50_ms
                 and (not etcd or (ours.p50_ms < etcd.p50_ms and ours.p99_ms < etcd.p99_ms)),
             )
+    if directory := os.environ.get("PLOT_DIR"):
+        plot_latency(Path(directory, f"latency-{size}.svg"), f"{size} member{'s' * (size > 1)}", curves)
 
 
 def closed_loop(options: Options) -> Iterator[Row]:

@@ -46,7 +46,9 @@ class Operations:
         member = self._follower()
         with tempfile.TemporaryDirectory(dir=member.root) as directory:
             command = [self._options.generator, "backup", "create", directory, f"--endpoints={member.url}"]
-            command += ["--timeout=5m", f"--max-rate={self._options.backup_rate}", *client_flags(self._cluster)]
+            command += ["--timeout=5m", *client_flags(self._cluster)]
+            if self._options.backup_rate:
+                command.append(f"--max-rate={self._options.backup_rate}")
             done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=self._timeout)
             if done.returncode:
                 fail(f"the backup exited with code {done.returncode}: {done.stderr[-1000:]}")

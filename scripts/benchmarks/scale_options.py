@@ -46,7 +46,7 @@ class ScaleOptions:
     generator: str
     etcd: str | None
     member_flags: list[str]
-    backup_rate: str
+    backup_rate: str | None
     compressible: bool
     short: bool
     report_only: bool
@@ -73,7 +73,7 @@ def parse_options(description: str | None) -> list[ScaleOptions]:
     add("--generator", metavar="BIN", help="the binary that generates the load (default: the members' binary)")
     add("--etcd", default=os.environ.get("ALMADIA_ETCD_BIN"), metavar="BIN", help="for write-cost: measure etcd too")
     add("--member-flag", dest="member_flags", action="append", default=[], metavar="FLAG", help="may be repeated")
-    add("--backup-rate", default="16MiB", metavar="SIZE", help="for soak: --max-rate of the backup (default: 16MiB)")
+    add("--backup-rate", metavar="SIZE", help="for soak: --max-rate of the backup (default: none)")
     add("--compressible", action="store_true", help="objects compress almost 2:1 instead of not at all")
     add("--short", action="store_true", help="small sizes; checks results, but no time or memory")
     add("--out", type=Path, metavar="DIR", help="for tables, samples and logs (default: a new temporary directory)")

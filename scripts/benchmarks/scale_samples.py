@@ -21,6 +21,8 @@ Record = dict[str, Any]
 # What a call or a read of /proc raises while the member is down, starting or exiting.
 UNAVAILABLE = (OSError, http.client.HTTPException, ValueError, LookupError)
 CALL_TIMEOUT_SECONDS = 3
+# These explain a high latency, so they keep their labels.
+LABELLED_METRICS = ("almadia_write_stage_seconds", "almadia_background_seconds")
 
 
 class Journal:
@@ -115,7 +117,7 @@ def _metrics(member: Member) -> dict[str, float]:
         for line in response.read().decode().splitlines():
             if line and not line.startswith("#") and "_bucket{" not in line:
                 series, _, value = line.rpartition(" ")
-                sums[series.partition("{")[0]] += float(value)
+                sums[series if series.startswith(LABELLED_METRICS) else series.partition("{")[0]] += float(value)
     return sums
 
 

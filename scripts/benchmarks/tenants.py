@@ -21,6 +21,7 @@ PASSWORD = "benchmark"
 NOISY, NOISY_PREFIX = "noisy", "almadia-bench"
 REQUESTS_PER_SECOND_EACH = 4
 GOAL_FACTOR = 3
+COSTLY_CLIENTS = 16
 
 
 @dataclasses.dataclass
@@ -40,6 +41,7 @@ class Latencies:
 class Result:
     quiet: Latencies
     flooded: Latencies
+    beside_costly: Latencies
     flood: str
     cpu: str
     memory: str
@@ -59,7 +61,8 @@ class Result:
 def tenants(options: Options) -> Iterator[Row]:
     """100 tenants with users and quotas, of which one floods."""
     count = options.size(100, 6)
-    results = {name: measure(name, binary, count, options) for name, binary in options.systems().items()}
+    systems = options.systems() | ({"baseline": options.baseline} if options.baseline else {})
+    results = {name: measure(name, binary, count, options) for name, binary in systems.items()}
     ours = results.pop("Almadia")
     if ours.flooded.failures and (ours.flooded.rejected_count or options.short):
         (fail if ours.flooded.rejected_count else retryable)(f"quiet tenants were refused: {ours.flooded.failures}")
@@ -72,7 +75,16 @@ def tenants(options: Options) -> Iterator[Row]:
         not ours.flooded.failures and ours.factor <= GOAL_FACTOR,
     )
     for name, other in results.items():
-        yield Row(f"The same on {name}, which has no quotas", "", str(other), other.cpu, other.memory)
+        yield Row(f"The same on {name}", "", str(other), other.cpu, other.memory)
+    for name, result in ({"Almadia": ours} | results).items():
+        others = result.beside_costly
+        factor = others.p99_ms / result.quiet.p99_ms
+        yield Row(
+            f"{name}: the same beside small transactions that each compare all keys of their tenant",
+            f"p99 within {GOAL_FACTOR}x of a quiet cluster",
+            f"{others.failures.total()} refused, p99 {others.p99_ms:,.1f} ms, {factor:.1f}x the quiet one",
+            is_met=not others.failures and factor <= GOAL_FACTOR if result is ours else None,
+        )
 
 
 def measure(name: str, binary: str, count: int, options: Options) -> Result:
@@ -96,6 +108,9 @@ def measure(name: str, binary: str, count: int, options: Options) -> Result:
             quiet = asyncio.run(use(leader.url, tokens, seconds))
         if quiet.failures:
             retryable(f"requests to a quiet {name} cluster failed: {quiet.failures}")
+        noisy_token = leader.call("auth/authenticate", name=NOISY, password=PASSWORD)["token"]
+        with preferred():
+            beside_costly = asyncio.run(use_beside_costly(leader.url, tokens, noisy_token, seconds))
         usage = MemberUsage(cluster)
         with contextlib.ExitStack() as stack:
             loads = [stack.enter_context(load) for load in flood(leader.url, keys, seconds + 3, options)]
@@ -108,7 +123,7 @@ def measure(name: str, binary: str, count: int, options: Options) -> Result:
             check_quota(leader, quota_bytes, " ".join(writes.failures))
         rates = f"{writes.per_second:,.0f} writes, {writes.failed_count / (seconds + 3):,.0f} refusals"
         rates += f", {lists.per_second:,.0f} lists and {events.per_second:,.0f} events"
-        return Result(quiet, flooded, f"the flood: {rates} a second", usage.cpu(), usage.memory())
+        return Result(quiet, flooded, beside_costly, f"the flood: {rates} a second", usage.cpu(), usage.memory())
 
 
 def add_user(member: Member, name: str, prefix: str) -> None:
@@ -124,6 +139,21 @@ def flood(url: str, keys: int, seconds: int, options: Options) -> Iterator[Load]
     yield Load(["put"], url, "--no-preload", clients=options.size(512, 16), keys=10**9, value_bytes=16384, **common)
     yield Load(["range"], url, "--no-preload", clients=options.size(64, 4), keys=keys, **common)
     yield Load(["watch"], url, "--no-preload", watchers=options.size(250, 5), keys=keys, value_bytes=1024, **common)
+
+
+async def use_beside_costly(url: str, tokens: dict[str, str], noisy_token: str, seconds: float) -> Latencies:
+    """Like `use`, while the flooding tenant sends writes that are small but slow to apply."""
+    compare = {**prefix_range(NOISY_PREFIX), "target": "VERSION", "result": "GREATER", "version": 0}
+    put = {"request_put": {"key": encode(f"{NOISY_PREFIX}-costly")}}
+    others = asyncio.create_task(use(url, tokens, seconds))
+
+    async def client() -> None:
+        async with Connection(url, noisy_token) as connection:
+            while not others.done():
+                await connection.call("kv/txn", compare=[compare], success=[put])
+
+    await asyncio.gather(*(client() for _ in range(COSTLY_CLIENTS)))
+    return await others
 
 
 async def use(url: str, tokens: dict[str, str], seconds: float) -> Latencies:
