@@ -3,12 +3,11 @@
 
     ALMADIA_ETCD_BIN=DIR/bin/etcd scripts/bench-small-device.py
 
-The systems run at the same time, with their default settings. Figures are the mean per member. ALMADIA names the
-binary, and DATA_DIR a directory on a real disk. Writes are the bytes that the kernel charges to the process, which
-omit the file system's journal; a day is extrapolated from 30 seconds.
+The systems run with their default settings. Figures are the mean per member. ALMADIA names the binary, and DATA_DIR a
+directory on a real disk. Writes are those of the whole block device, so nothing else may use it; a day is extrapolated
+from 30 seconds.
 """
 
-import base64
 import contextlib
 import os
 import random
@@ -21,10 +20,11 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parent / "benchmarks"))
 
+from gateway import encode
 from harness import Options, Row, main, running
 
 from lib.cluster import Cluster
-from lib.outcome import fail
+from lib.outcome import fail, skip
 
 PUTS_PER_SECOND, KEY_COUNT, VALUE_BYTES = 3, 30, 600
 SECONDS_PER_DAY = 86_400
@@ -52,9 +52,10 @@ def measure(size: int, title: str, options: Options) -> Iterator[Row]:
         # The work that follows a start is not idle work.
         time.sleep(options.size(5, 0))
         yield row("Idle CPU", "% of a core", cpu_percent(clusters, options.size(20, 1)))
-        memory = {name: mean_field(cluster, "status", "VmRSS") / 1024 for name, cluster in clusters.items()}
+        memory = {name: resident_mib(cluster) for name, cluster in clusters.items()}
         yield row("Idle resident memory", "MiB", memory)
-        written = gigabytes_per_day(clusters, options.size(30, 1) * PUTS_PER_SECOND)
+        put_count = options.size(30, 1) * PUTS_PER_SECOND
+        written = {name: gigabytes_per_day(cluster, put_count) for name, cluster in clusters.items()}
         yield row(f"Device writes at {PUTS_PER_SECOND} puts/s of {VALUE_BYTES} B", "GB a day", written)
 
 
@@ -79,26 +80,30 @@ def thread_cpu_ns(cluster: Cluster) -> dict[str, int]:
     return threads or fail("this kernel has no /proc/PID/schedstat")
 
 
-def gigabytes_per_day(clusters: Mapping[str, Cluster], put_count: int) -> dict[str, float]:
-    rng = random.Random(1)
-    # A write to a page that is already dirty is not charged again.
-    os.sync()
-    before = {name: mean_field(cluster, "io", "write_bytes") for name, cluster in clusters.items()}
+def gigabytes_per_day(cluster: Cluster, put_count: int) -> float:
+    rng, before = random.Random(1), device_bytes_written(cluster.root)
     for number in range(put_count):
         next_put = time.monotonic() + 1 / PUTS_PER_SECOND
-        key, value = f"key-{number % KEY_COUNT}".encode(), rng.randbytes(VALUE_BYTES)
-        for cluster in clusters.values():
-            cluster[0].call("kv/put", key=base64.b64encode(key).decode(), value=base64.b64encode(value).decode())
+        cluster[0].call("kv/put", key=encode(f"key-{number % KEY_COUNT}"), value=encode(rng.randbytes(VALUE_BYTES)))
         time.sleep(max(0, next_put - time.monotonic()))
-    scale = SECONDS_PER_DAY * PUTS_PER_SECOND / put_count / 1e9
-    return {name: (mean_field(each, "io", "write_bytes") - before[name]) * scale for name, each in clusters.items()}
+    bytes_per_put = (device_bytes_written(cluster.root) - before) / put_count / len(cluster.members)
+    return bytes_per_put * PUTS_PER_SECOND * SECONDS_PER_DAY / 1e9
 
 
-def mean_field(cluster: Cluster, file: str, field: str) -> float:
-    """Returns the members' mean of a field in /proc/PID/FILE."""
+def device_bytes_written(directory: Path) -> int:
+    device = directory.stat().st_dev
+    counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    if not counters.exists():
+        skip(f"{directory} is not on a block device; set DATA_DIR")
+    os.sync()
+    return int(counters.read_text().split()[6]) * 512
+
+
+def resident_mib(cluster: Cluster) -> float:
+    """Returns the members' mean."""
     cluster.check_running()
-    texts = (Path(f"/proc/{member.pid}/{file}").read_text() for member in cluster)
-    return statistics.mean(int(text.split(f"\n{field}:")[1].split()[0]) for text in texts)
+    texts = (Path(f"/proc/{member.pid}/status").read_text() for member in cluster)
+    return statistics.mean(int(text.split("VmRSS:")[1].split()[0]) for text in texts) / 1024
 
 
 if __name__ == "__main__":
