@@ -118,7 +118,9 @@ def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], o
     found: dict[str, Callable[[], object]] = {"no other work": lambda: None}
     if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):
         command = [etcdctl, *save, str(cluster.root / "snapshot")]
-        found["etcdctl snapshot save"] = lambda: subprocess.run(command, env=environment(), capture_output=True, check=True)
+        found["etcdctl snapshot save"] = lambda: subprocess.run(
+            command, env=environment(), capture_output=True, check=True
+        )
     else:
         note("SKIPPED: etcdctl snapshot save, because ALMADIA_ETCDCTL_BIN is not set")
     # etcd's deletion outlasts its request timeout.

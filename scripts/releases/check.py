@@ -389,7 +389,8 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
         try:
             require_writes()
             # The third member holds the version back until its second restart.
-            for number, binary, version in [(0, program, 4), (1, program, 4), (2, program, 3), (1, old, 3), (1, program, 4), (2, program, 4)]:
+            held_back = [(0, program, 4), (1, program, 4), (2, program, 3), (1, old, 3), (1, program, 4)]
+            for number, binary, version in [*held_back, (2, program, 4)]:
                 members[number].stop()
                 members[number].env = {"ALMADIA_MAX_CLUSTER_VERSION": str(version)}
                 Cluster.set_binary(members[number], binary)
