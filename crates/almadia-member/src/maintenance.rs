@@ -276,7 +276,7 @@ impl Maintenance {
 
     /// Watches the free space separately from the work, which may take long: one check is one cheap system call.
     ///
-    /// Commands that have passed the gate when it closes are not stopped: at most the 256 MiB of the proposal queue, in practice those
+    /// Commands that have passed the gate when it closes are not stopped: at most a full proposal queue, in practice those
     /// that arrive between two checks. They go into the current segment, the spare files that are ready (2 or more) and those that the
     /// writer makes itself within the headroom. A follower takes what its leader accepts, and the leader's disk may be larger: the
     /// follower's log waits when even those files are full.
