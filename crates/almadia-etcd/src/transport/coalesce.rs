@@ -35,6 +35,10 @@ const BUFFER_BYTES_KEPT: usize = 32 * 1024;
 /// HTTP/2's usual largest frame. The library flushes after each, also in the middle of a response.
 const FRAME_BYTES: usize = 16 * 1024;
 
+/// After reading this much, a connection lets its requests run. HTTP/2 would otherwise buffer a whole receive window
+/// before any request is counted against the memory budget.
+const READ_BYTES_PER_TURN: usize = 256 * 1024;
+
 /// Flushes for which a connection counts as busy after two requests were in flight on it at the same time.
 const BUSY_FLUSHES: u32 = 64;
 
@@ -44,6 +48,8 @@ pub struct Coalesced<IO> {
     io: IO,
     /// Read from the socket and not passed on yet: the first bytes, or those that wait for the end of a pause.
     unread: BytesMut,
+    /// Bytes read since the task last yielded for [`READ_BYTES_PER_TURN`].
+    read_bytes: usize,
     buffer: Vec<u8>,
     /// Bytes at the front of `buffer` that the socket has already taken.
     written: usize,
@@ -96,6 +102,7 @@ impl<IO> Coalesced<IO> {
         Self {
             io,
             unread: BytesMut::new(),
+            read_bytes: 0,
             buffer: Vec::new(),
             written: 0,
             due: false,
@@ -174,6 +181,11 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
                 return Poll::Ready(Err(error));
             }
         }
+        if self.read_bytes >= READ_BYTES_PER_TURN {
+            self.read_bytes = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let resets_max = ready!(self.reset_pause.poll_allowed(cx));
         let before = into.filled().len();
         ready!(self.poll_io(cx, into))?;
@@ -186,6 +198,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
             into.set_filled(into.filled().len() - later.len());
         }
         self.activity.note_read(&into.filled()[before..]);
+        self.read_bytes += into.filled().len() - before;
         self.reset_pause.note(resets);
         self.activity.note_resets(resets);
         Poll::Ready(Ok(()))
