@@ -6,6 +6,7 @@ import math
 import os
 import statistics
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +16,7 @@ from gateway import encode
 from harness import ETCD_FLAGS, Options, Row, note, running
 from load import Load, expect_no_failures
 from plot import Point, plot_latency
-from processes import MemberUsage, almadia, environment
+from processes import MemberUsage, environment
 
 from lib.cluster import Cluster
 from lib.member import ALMADIA
@@ -110,6 +111,10 @@ def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], o
     leader = cluster.leader()
     save = [f"--endpoints={leader.url}", "snapshot", "save"]
 
+    def save_with(program: str, parent: str | Path) -> None:
+        with tempfile.TemporaryDirectory(dir=parent) as directory:
+            subprocess.run([program, *save, f"{directory}/file"], env=environment(), capture_output=True, check=True)
+
     def delete() -> None:
         first, end = (encode(f"almadia-bench/{number:010}") for number in (HOT_KEYS, HOT_KEYS + keys))
         if (deleted := int(leader.call("kv/deleterange", key=first, range_end=end, timeout=60)["deleted"])) != keys:
@@ -117,15 +122,14 @@ def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], o
 
     found: dict[str, Callable[[], object]] = {"no other work": lambda: None}
     if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):
-        command = [etcdctl, *save, str(cluster.root / "snapshot")]
-        found["etcdctl snapshot save"] = lambda: subprocess.run(
-            command, env=environment(), capture_output=True, check=True
-        )
+        # etcdctl syncs its whole file at the end, which delays every other sync on that disk.
+        found["etcdctl snapshot save to another device"] = lambda: save_with(etcdctl, "/dev/shm")
+        found["etcdctl snapshot save to the members' disk"] = lambda: save_with(etcdctl, cluster.root)
     else:
         note("SKIPPED: etcdctl snapshot save, because ALMADIA_ETCDCTL_BIN is not set")
     # etcd's deletion outlasts its request timeout.
     if not is_etcd:
-        found["almadia snapshot save"] = lambda: almadia(*save, cluster.root / "backup")
+        found["almadia snapshot save"] = lambda: save_with(ALMADIA, cluster.root)
         found[f"the deletion of {keys:,} keys"] = delete
     return found
 
