@@ -1,4 +1,4 @@
-//! Detects clients that write in a loop, the only ones that gain from a batch delay.
+//! Detects clients that write in a loop, which alone gain from a batch delay.
 //!
 //! Once a batch has waited for all of them, nothing arrives until it is applied. Independent clients keep arriving, and
 //! a wait only delays them. The proposer therefore tries a wait now and then, and continues while it succeeds.

@@ -464,8 +464,9 @@ fn idle_watchers_give_up_their_events_and_read_them_again() {
         cursor
     };
     let mut cursors: Vec<_> = (0..100).map(idle).collect();
-    // The least bound, whatever the budget. All their events would take three times as much.
-    assert!((3 << 20..=4 << 20).contains(&paged.store.watches().parked_bytes()));
+    // All their events would take 12 MiB.
+    let share = almadia_store::MemoryPlan::new(BUDGET_BYTES).bytes(almadia_store::MemoryShare::WatchSlices);
+    assert!((share / 4 * 3..=share).contains(&paged.store.watches().parked_bytes()));
     let rest = |mut cursor: Box<EventCursor>| {
         let mut values = Vec::new();
         while let Some(event) = cursor.current().unwrap() {
