@@ -73,6 +73,10 @@ pub const ALL: &[(&str, &str)] = &[
         "a-scale-down-is-cancelled",
         include_str!("../scenarios/a-scale-down-is-cancelled.txt"),
     ),
+    (
+        "a-scale-down-after-a-crash",
+        include_str!("../scenarios/a-scale-down-after-a-crash.txt"),
+    ),
     ("a-torn-write", include_str!("../scenarios/a-torn-write.txt")),
     ("a-vote-is-kept", include_str!("../scenarios/a-vote-is-kept.txt")),
     (
