@@ -145,6 +145,8 @@ async fn merge(
         let current = existing.remove(&prefix);
         let before = current.as_ref().and_then(|status| status.quota.clone());
         let quota = combine(&limits, before.unwrap_or_else(|| message!(Quota { prefix })));
+        // An exceeded quota is written even if it is unchanged, because that grants another allowance.
+        let current = current.filter(|status| quota.bytes.is_none_or(|limit| status.used_bytes <= limit));
         statuses.push(set(cluster, quota, current.as_ref()).await?);
     }
     Ok(render::quotas(&statuses))

@@ -48,6 +48,16 @@ async fn quotas_limit_a_prefix_and_its_usage_is_visible() {
     };
     deployment.until(is_named).await;
 
+    run(&deployment, "put /c/k v");
+    run(&deployment, "quota set /c/ --bytes 1");
+    let grow = |step: usize| deployment.almadia(&["put", "/c/k", &"v".repeat(step * 4096)]);
+    for step in 1..=16 {
+        succeeded(&grow(step));
+    }
+    assert!(failed(&grow(17)).contains("quota exceeded"));
+    run(&deployment, "quota set /c/ --bytes 1");
+    succeeded(&grow(17));
+
     let file = deployment.directory().join("quotas.yaml");
     std::fs::write(&file, "[{prefix: /b/, keys: 5}]").unwrap();
     succeeded(&deployment.almadia(&["quota", "apply", file.to_str().unwrap(), "--prune"]));
