@@ -39,6 +39,11 @@ impl fmt::Display for Hold {
             return formatter.write_str("a downgrade is enabled; end it with 'almadia downgrade cancel'");
         };
         match support {
+            // 0.2.0 reports this version without any flag.
+            Support::UpTo(version) if *version >= ClusterVersion::HISTORY => write!(
+                formatter,
+                "member {name} runs an earlier release or has --max-cluster-version {version}"
+            ),
             Support::UpTo(version) => write!(formatter, "member {name} has --max-cluster-version {version}"),
             Support::EarlierRelease => write!(formatter, "member {name} runs an earlier release"),
             Support::Unreachable => write!(formatter, "member {name} is not reachable"),
@@ -105,5 +110,14 @@ mod tests {
             assert_eq!(decide(false, &supports), Err(reason.to_owned()));
         }
         assert_eq!(decide(true, &[three]), Err(Hold::Downgrade.to_string()));
+    }
+
+    #[test]
+    fn a_member_that_accepts_version_3_may_be_of_an_earlier_release() {
+        let hold = Hold::Member("m2".to_owned(), Support::UpTo(ClusterVersion::HISTORY));
+        assert_eq!(
+            hold.to_string(),
+            "member m2 runs an earlier release or has --max-cluster-version 3"
+        );
     }
 }
