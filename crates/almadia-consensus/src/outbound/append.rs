@@ -4,6 +4,7 @@
 //! stream only when every batch has its response; otherwise it is dropped, so that a late response is never matched to another batch.
 
 use super::client::PeerClient;
+use super::commit_delay::CommitDelay;
 use super::error::{RpcError, network_error};
 use crate::leader_lease::Announcements;
 use crate::liveness::Liveness;
@@ -52,6 +53,9 @@ struct AppendSession<'s, S> {
     input: Option<S>,
     /// A batch that waits for capacity in the pipe.
     outgoing: Option<Bytes>,
+    commit_delay: CommitDelay,
+    /// A batch without entries, and when it is sent unless a later batch replaces it.
+    delayed: Option<(AppendEntriesRequest<Types>, Instant)>,
     /// The size of each batch in flight, in order, and the index before its entries.
     in_flight: VecDeque<(usize, LogIndex)>,
     in_flight_bytes: usize,
@@ -114,6 +118,8 @@ where
             pipe,
             input: Some(input),
             outgoing: None,
+            commit_delay: CommitDelay::new(peer),
+            delayed: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             started_at: Instant::now(),
@@ -122,8 +128,17 @@ where
             term: Term(first.vote.leader_id.term),
             shared,
         };
-        session.send(&first);
+        session.on_batch(first);
         session
+    }
+
+    /// Sends or delays openraft's next batch. Its commit index is no lower than that of a delayed one, which it replaces.
+    fn on_batch(&mut self, batch: AppendEntriesRequest<Types>) {
+        self.delayed = None;
+        match self.commit_delay.until(&batch, Instant::now()) {
+            Some(until) => self.delayed = Some((batch, until)),
+            None => self.send(&batch),
+        }
     }
 
     fn send(&mut self, batch: &AppendEntriesRequest<Types>) {
@@ -146,12 +161,13 @@ where
             let can_send = self.outgoing.is_none()
                 && self.in_flight.len() < BATCHES_IN_FLIGHT_MAX
                 && self.in_flight_bytes < BYTES_IN_FLIGHT_MAX;
-            if self.input.is_none() && self.in_flight.is_empty() {
+            if self.input.is_none() && self.in_flight.is_empty() && self.delayed.is_none() {
                 return None;
             }
             if self.delays_purge() {
                 return Some(Err(network_error(OVERTAKEN)));
             }
+            let due = self.delayed.as_ref().map(|(_, until)| *until);
             tokio::select! {
                 biased;
                 frame = self.pipe.receive.recv(), if !self.in_flight.is_empty() => {
@@ -168,9 +184,13 @@ where
                     }
                 }
                 batch = next_batch(&mut self.input), if can_send => match batch {
-                    Some(batch) => self.send(&batch),
+                    Some(batch) => self.on_batch(batch),
                     None => self.input = None,
                 },
+                () = tokio::time::sleep_until(due.unwrap_or(self.deadline)), if due.is_some() => {
+                    let (batch, _) = self.delayed.take().expect("it is due");
+                    self.send(&batch);
+                }
                 () = tokio::time::sleep(PURGE_DELAY_MAX), if !self.in_flight.is_empty() => {
                     if Instant::now() < self.deadline {
                         continue;

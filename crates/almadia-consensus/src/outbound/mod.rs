@@ -6,6 +6,7 @@
 mod address;
 mod append;
 mod client;
+mod commit_delay;
 mod control;
 mod error;
 mod heartbeat;

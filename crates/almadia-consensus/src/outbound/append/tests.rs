@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::liveness::{HeartbeatResponse, PeerHealth};
+use crate::outbound::commit_delay::COMMIT_DELAY_MAX;
 use crate::raft::{Payload, RaftEntry, RaftLogId, from_position, from_vote};
 use crate::settings::Settings;
 use crate::wire::append::{decode_batch, encode_response};
@@ -20,9 +21,13 @@ fn at(index: u64) -> RaftLogId {
 
 /// All before it is committed.
 fn batch(after: u64, count: u64) -> AppendEntriesRequest<Types> {
+    batch_from(LEADER, after, count)
+}
+
+fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<Types> {
     let entry = |index| RaftEntry {
         log_id: at(index),
-        payload: EntryPayload::Normal(Payload(Proposal::new(LEADER, Ticket(index), &Bytes::new()))),
+        payload: EntryPayload::Normal(Payload(Proposal::new(origin, Ticket(index), &Bytes::new()))),
     };
     AppendEntriesRequest {
         vote: from_vote(&almadia_wal::Vote {
@@ -92,6 +97,59 @@ async fn a_peer_that_reports_pending_syncs_is_not_given_up() {
     }
     let ended = timeout(2 * RESPONSE_TIMEOUT, responses.next()).await;
     assert!(matches!(ended, Ok(Some(Err(_)))), "the reports have stopped");
+}
+
+/// Gives each batch after its pause. Returns the commit index of each frame without entries, and how long after its batch it was sent.
+async fn lone_commits(batches: Vec<(Duration, AppendEntriesRequest<Types>)>) -> Vec<(u64, Duration)> {
+    let (mut idle_pipe, (pipe, mut peer)) = (None, Pipe::pair());
+    let given = Arc::new(std::sync::Mutex::new(Instant::now()));
+    let noted = given.clone();
+    let input = stream::iter(batches).then(move |(pause, batch)| {
+        let noted = noted.clone();
+        async move {
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            *noted.lock().unwrap() = Instant::now();
+            batch
+        }
+    });
+    let first = (batch(8, 1), input.boxed());
+    let session = AppendSession::begin(&mut idle_pipe, (PEER, pipe), first, shared());
+    let mut commits = Vec::new();
+    let responding = async {
+        while let Some(frame) = peer.receive.recv().await {
+            let batch = decode_batch(frame).unwrap();
+            let last = batch.entries.last().map(|entry| entry.log_id);
+            if last.is_none() {
+                let index = to_position(batch.leader_commit.as_ref()).0.0;
+                commits.push((index, given.lock().unwrap().elapsed()));
+            }
+            let response = encode_response(&Ok(last.or(batch.prev_log_id)));
+            peer.send.send(response).await.unwrap();
+        }
+    };
+    tokio::select! {
+        _ = stream::unfold(Some(session), next).count() => {}
+        () = responding => {}
+    }
+    commits
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_waits_only_while_entries_follow_closely_and_the_peer_does_not_await_it() {
+    let now = Duration::ZERO;
+    let rounds = |pause, origin| {
+        let rounds = (9..12).flat_map(move |at| [(now, batch(at, 0)), (pause, batch_from(origin, at, 1))]);
+        rounds.chain([(now, batch(12, 0))]).collect::<Vec<_>>()
+    };
+    let each_at_once = [(9, now), (10, now), (11, now), (12, now)];
+    assert_eq!(
+        lone_commits(rounds(now, LEADER)).await,
+        [(9, now), (12, COMMIT_DELAY_MAX)]
+    );
+    assert_eq!(lone_commits(rounds(A_WHILE, LEADER)).await, each_at_once);
+    assert_eq!(lone_commits(rounds(now, PEER)).await, each_at_once);
 }
 
 #[tokio::test(start_paused = true)]
