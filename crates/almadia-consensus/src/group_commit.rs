@@ -141,7 +141,12 @@ impl GroupRule {
             let is_repeated = size.abs_diff(proposals.len()) <= *size / 8;
             (*size, *count) = (
                 proposals.len(),
-                if is_repeated { count.saturating_add(1) } else { 0 },
+                // One irregular batch does not end a long series.
+                if is_repeated {
+                    (*count + 1).min(4 * REPEATS_MIN)
+                } else {
+                    *count / 2
+                },
             );
             *self.present.entry(origin).or_default() += proposals.len();
         }
