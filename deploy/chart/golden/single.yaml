@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "1"
@@ -28,8 +28,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -52,8 +52,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -75,8 +75,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
   annotations:
     almadia/pod-checksum: sha256-51d54f1487de09ba
 spec:
@@ -110,7 +110,7 @@ spec:
         {}
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.2.0
+          image: localhost/almadia/server:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -183,8 +183,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
 spec:
   groups:
     - name: almadia
@@ -492,8 +492,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
 spec:
   selector:
     matchLabels:
@@ -518,8 +518,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -534,7 +534,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.2.0
+      image: localhost/almadia/server:0.3.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -558,7 +558,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.2.0
+      image: localhost/almadia/server:0.3.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -588,8 +588,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.2.0
-    helm.sh/chart: almadia-0.2.0
+    app.kubernetes.io/version: 0.3.0
+    helm.sh/chart: almadia-0.3.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -604,7 +604,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.2.0
+      image: localhost/almadia/server:0.3.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -628,7 +628,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.2.0
+      image: localhost/almadia/server:0.3.0
       imagePullPolicy: IfNotPresent
       args:
         - verify
