@@ -8,6 +8,7 @@ mod directories;
 mod memory;
 mod open_files;
 mod real;
+mod split;
 
 use std::fmt::Debug;
 use std::io;
@@ -16,6 +17,7 @@ pub use directories::{create_directories, sync_parent};
 pub use memory::{Failure, Fault, Loss, MemDisk, Operation, Recording, Replay};
 pub use open_files::raise_open_files_limit;
 pub use real::RealDisk;
+pub use split::SplitDisk;
 
 /// An error of the disk: the action, the file and the cause.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +69,16 @@ pub trait Disk: Send + Sync + Debug {
     fn sync_dir(&self, dir: &str) -> Result<(), DiskError>;
     /// Space on the volume. One without a size reports more than any threshold.
     fn space(&self) -> Result<Space, DiskError>;
+
+    /// Space on the volume of the directory `wal`; `None` unless that is a volume of its own.
+    fn separate_wal_space(&self) -> Option<Result<Space, DiskError>> {
+        None
+    }
+
+    /// Space on the volume of the directory `wal`.
+    fn wal_space(&self) -> Result<Space, DiskError> {
+        self.separate_wal_space().unwrap_or_else(|| self.space())
+    }
 }
 
 /// An open file. Offsets are explicit: there is no cursor.

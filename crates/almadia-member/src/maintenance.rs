@@ -6,6 +6,7 @@ mod reclaim;
 mod repair;
 mod reserve;
 mod retention;
+mod space;
 
 pub(crate) use repair::{Records, send_records};
 
@@ -14,13 +15,14 @@ use crate::limits::Limits;
 use crate::waiters::ProposalWaiters;
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{BackgroundJob, Consensus, Ended, KeeperHandle, PeerNetwork};
-use almadia_disk::{Disk, Space};
+use almadia_disk::Disk;
 use almadia_metrics::{Gauge, metrics};
 use almadia_store::disk::{Keeper, Scrubbed};
 use almadia_store::{View, ViewAges};
 use almadia_wal::{Wal, WalError};
 use reserve::{ConsumerLog, DiskReading, DiskReserve};
 use retention::{LogRetention, LogUsage};
+use space::{SpaceRequirement, Volumes, volume_share};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -46,12 +48,6 @@ const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Space is ample at this many times the headroom: no client writes that much between two slow checks.
 const AMPLE_SPACE_FACTOR: u64 = 16;
 
-/// The headroom holds this many spare files more than those that are ready.
-const EXTRA_SPARE_FILES: u64 = 2;
-
-/// The gate closes below this much free space, or a twentieth of the volume if that is less.
-const FREE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
-
 metrics! {
     /// Sizes of files, volume and memory, as of the last round of maintenance.
     #[derive(Clone, Debug)]
@@ -72,6 +68,10 @@ metrics! {
             => "almadia_disk_free_bytes", "Free space in bytes on the data volume.";
         pub total_bytes: Gauge
             => "almadia_disk_bytes", "Total size in bytes of the data volume.";
+        pub wal_free_bytes: Gauge
+            => "almadia_wal_disk_free_bytes", "Free space in bytes on the volume of --wal-dir, or on the data volume without that flag.";
+        pub wal_total_bytes: Gauge
+            => "almadia_wal_disk_bytes", "Total size in bytes of the volume of --wal-dir, or of the data volume without that flag.";
         pub memory_bytes_max: Gauge
             => "almadia_memory_budget_bytes", "Memory budget of this member in bytes; 0 if unlimited.";
         pub oldest_view_age_s: Gauge => "almadia_oldest_view_age_seconds",
@@ -188,7 +188,7 @@ impl Maintenance {
         let bytes_max = if self.gate.is_disk_low() {
             self.wal.next_spare_bytes()
         } else {
-            let volume = self.disk.space().map_or(u64::MAX, |space| space.total_bytes);
+            let volume = Volumes::read(&*self.disk).map_or(u64::MAX, Volumes::smallest_bytes);
             checkpoint_bytes(self.checkpoint_bytes, self.own, last.index).min(volume / 16)
         };
         last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max
@@ -199,7 +199,7 @@ impl Maintenance {
         let usage = LogUsage {
             applied,
             snapshot_bytes: self.sizes.disk_bytes.get(),
-            free_bytes: self.disk.space().map_or(u64::MAX, |space| space.free_bytes),
+            free_bytes: self.disk.wal_space().map_or(u64::MAX, |space| space.free_bytes),
             transferred: self.consensus.purgeable(),
         };
         retention.purgeable(
@@ -268,7 +268,7 @@ impl Maintenance {
         let is_new = set_flag(&files.spares_fail, spares.is_some());
         if let Some(error) = spares.filter(|_| is_new) {
             tracing::warn!(%error, "failed to preallocate WAL files; rejecting writes until a retry succeeds. Check the free \
-             space on the data volume");
+             space on the volume of the WAL");
         }
 
         Ok(())
@@ -291,12 +291,14 @@ impl Maintenance {
             self.gate
                 .set_has_reserve(self.consensus.view().quotas().has_high_priority());
             let has_margin = self.check_limits();
-            let pause = match self.disk.space() {
-                Ok(space) => {
+            let pause = match Volumes::read(&*self.disk) {
+                Ok(volumes) => {
                     set_flag(&files.space_unknown, false);
-                    self.sizes.free_bytes.set(space.free_bytes);
-                    self.sizes.total_bytes.set(space.total_bytes);
-                    self.check_space(space, files, &mut reserve)
+                    self.sizes.free_bytes.set(volumes.data.free_bytes);
+                    self.sizes.total_bytes.set(volumes.data.total_bytes);
+                    self.sizes.wal_free_bytes.set(volumes.wal.free_bytes);
+                    self.sizes.wal_total_bytes.set(volumes.wal.total_bytes);
+                    self.check_space(volumes, files, &mut reserve)
                 }
                 Err(error) => {
                     if set_flag(&files.space_unknown, true) {
@@ -335,7 +337,7 @@ impl Maintenance {
             if waits {
                 tracing::error!(
                     "disk is full: WAL writes are paused and this member cannot acknowledge entries. Free \
-                     up space or enlarge the data volume"
+                     up space or enlarge the volume of the WAL"
                 );
             } else {
                 tracing::info!("WAL writes resumed: disk space is available again");
@@ -344,7 +346,7 @@ impl Maintenance {
     }
 
     /// Sets the gate by the free space; returns the time until the next check.
-    fn check_space(&self, space: Space, files: &DiskState, reserve: &mut DiskReserve) -> Duration {
+    fn check_space(&self, volumes: Volumes, files: &DiskState, reserve: &mut DiskReserve) -> Duration {
         let written = self.wal.counters().bytes;
         let need = SpaceRequirement {
             spare_bytes: self.wal.next_spare_bytes(),
@@ -353,6 +355,7 @@ impl Maintenance {
             spares_fail: files.spares_fail.load(Ordering::Relaxed),
             has_reserve: self.gate.has_reserve(),
         };
+        let (volume, space) = need.tightest(volumes);
         let level = need.level(space, self.gate.is_disk_low());
         let margin = reserve.margin(DiskReading {
             level,
@@ -372,19 +375,21 @@ impl Maintenance {
                 DiskSpace::Low => {
                     tracing::error!(
                         free_mib,
-                        "disk is nearly full. Puts are rejected until you compact, free up space, or enlarge the data volume"
+                        volume,
+                        "disk is nearly full. Puts are rejected until you compact, free up space, or enlarge the volume"
                     );
                 }
                 DiskSpace::Exhausted => {
                     tracing::error!(
                         free_mib,
-                        "no disk space for the next WAL file. All writes are rejected until you free up space or enlarge the data volume"
+                        volume,
+                        "no disk space for the next WAL file. All writes are rejected until you free up space or enlarge the volume"
                     );
                 }
             }
         }
         let writable_bytes = match level {
-            DiskSpace::Sufficient => space.free_bytes.saturating_sub(need.headroom(space)),
+            DiskSpace::Sufficient => need.writable_bytes(volumes.data),
             DiskSpace::Low | DiskSpace::Exhausted => 0,
         };
         self.sizes.writable_bytes.set(writable_bytes);
@@ -428,73 +433,11 @@ struct CheckpointRequest {
     index: LogIndex,
 }
 
-/// The needs for free space.
-#[derive(Clone, Copy, Debug)]
-struct SpaceRequirement {
-    spare_bytes: u64,
-    /// A checkpoint writes at most about as much as the log has grown since the last one.
-    checkpoint_bytes: u64,
-    spares_ready: usize,
-    spares_fail: bool,
-    /// Space is kept for high-priority writes.
-    has_reserve: bool,
-}
-
-impl SpaceRequirement {
-    /// The space for WAL files and the next checkpoint. At most a quarter of the volume, so that tiny volumes work.
-    fn working_bytes(&self, space: Space) -> u64 {
-        let files = EXTRA_SPARE_FILES * self.spare_bytes + self.checkpoint_bytes;
-        volume_share(space).max(files).min(space.total_bytes / 4)
-    }
-
-    /// Below this the gate closes.
-    fn headroom(&self, space: Space) -> u64 {
-        let reserve = if self.has_reserve {
-            volume_share(space) / 2
-        } else {
-            0
-        };
-        self.working_bytes(space) + reserve
-    }
-
-    fn level(&self, space: Space, is_low: bool) -> DiskSpace {
-        if self.spares_ready == 0 && (self.spares_fail || space.free_bytes < self.spare_bytes) {
-            return DiskSpace::Exhausted;
-        }
-        // The gate opens only a little above the limit, so that it does not flap.
-        let headroom = self.headroom(space);
-        let enough = if is_low { headroom + headroom / 8 } else { headroom };
-        if self.spares_fail || space.free_bytes < enough {
-            return DiskSpace::Low;
-        }
-        DiskSpace::Sufficient
-    }
-}
-
-fn volume_share(space: Space) -> u64 {
-    FREE_BYTES_MIN.min(space.total_bytes / 20)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const MIB: u64 = 1024 * 1024;
-
-    fn space(free_mib: u64, total_mib: u64) -> Space {
-        Space {
-            free_bytes: free_mib * MIB,
-            total_bytes: total_mib * MIB,
-        }
-    }
-
-    const NEED: SpaceRequirement = SpaceRequirement {
-        spare_bytes: 64 * MIB,
-        checkpoint_bytes: 10 * MIB,
-        spares_ready: 2,
-        spares_fail: false,
-        has_reserve: false,
-    };
 
     #[test]
     fn members_with_the_same_log_rarely_make_checkpoints_together() {
@@ -508,51 +451,5 @@ mod tests {
         assert!(first.windows(2).all(|pair| pair[1] - pair[0] <= CHECKPOINT_BYTES));
         let is_shared = |at: &&u64| second.iter().any(|other| at.abs_diff(*other) < MIB);
         assert!(first.iter().filter(is_shared).count() < 30);
-    }
-
-    #[test]
-    fn the_gate_closes_while_there_is_room_for_spares_and_a_checkpoint() {
-        let level = |free, total| NEED.level(space(free, total), false);
-        assert_eq!(level(1024, 100_000), DiskSpace::Sufficient);
-        assert_eq!(level(1023, 100_000), DiskSpace::Low);
-        assert_eq!(
-            level(138, 1024),
-            DiskSpace::Sufficient,
-            "two spares and a checkpoint are more than 5 %"
-        );
-        assert_eq!(level(137, 1024), DiskSpace::Low);
-        assert_eq!(level(25, 100), DiskSpace::Sufficient, "never more than a quarter");
-        assert_eq!(level(24, 100), DiskSpace::Low);
-    }
-
-    #[test]
-    fn it_opens_when_there_is_a_little_more_and_spares_can_be_made() {
-        assert_eq!(NEED.level(space(140, 1024), true), DiskSpace::Low);
-        assert_eq!(NEED.level(space(160, 1024), true), DiskSpace::Sufficient);
-        let failing = SpaceRequirement {
-            spares_fail: true,
-            ..NEED
-        };
-        assert_eq!(failing.level(space(900, 1024), false), DiskSpace::Low);
-    }
-
-    /// Promise: no entry is accepted when the log's writer could not continue to another file.
-    #[test]
-    fn without_spares_and_room_all_is_refused() {
-        let bare = SpaceRequirement {
-            spares_ready: 0,
-            ..NEED
-        };
-        assert_eq!(bare.level(space(63, 1024), false), DiskSpace::Exhausted);
-        assert_eq!(
-            bare.level(space(900, 1024), false),
-            DiskSpace::Sufficient,
-            "the writer makes one itself"
-        );
-        let failing = SpaceRequirement {
-            spares_fail: true,
-            ..bare
-        };
-        assert_eq!(failing.level(space(900, 1024), false), DiskSpace::Exhausted);
     }
 }

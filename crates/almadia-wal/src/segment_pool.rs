@@ -60,7 +60,7 @@ impl Wal {
 
     /// Two spares and the used segments must fit into a small volume too.
     fn fit_spares_to_volume(&self) {
-        if let Ok(space) = self.shared.disk.space() {
+        if let Ok(space) = self.shared.disk.wal_space() {
             let share = space.total_bytes / VOLUME_SHARE / MIB * MIB;
             let mut state = self.shared.lock();
             state.spare_bytes = state.spare_bytes.min(share.max(SMALL_SPARE_BYTES));
@@ -70,7 +70,7 @@ impl Wal {
     /// The bound on spares, which depends on the free space.
     fn spares_kept_max(&self) -> usize {
         let few = self.shared.spares_min + 1;
-        match self.shared.disk.space() {
+        match self.shared.disk.wal_space() {
             Ok(space) if space.free_bytes >= space.total_bytes / FREE_SPACE_SHARE => {
                 self.shared.spares_kept_max.max(few)
             }
@@ -172,7 +172,7 @@ impl Wal {
 /// An attempt that must fail would occupy all free space while it lasts, again and again, and a checkpoint that could free space would not
 /// get any. If the disk cannot report its free space, try.
 pub(crate) fn check_space(disk: &dyn Disk, name: &str, bytes: u64) -> Result<(), DiskError> {
-    match disk.space() {
+    match disk.wal_space() {
         Ok(space) if space.free_bytes < bytes => Err(DiskError {
             action: "allocate",
             name: name.to_owned(),

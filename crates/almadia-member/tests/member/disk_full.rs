@@ -4,7 +4,7 @@
 
 use crate::world::{World, delete, get, put};
 use almadia_command::Command;
-use almadia_disk::Disk;
+use almadia_disk::{Disk, MemDisk};
 use almadia_member::{Member, ProposeError};
 use std::time::Duration;
 
@@ -104,6 +104,32 @@ async fn a_volume_without_a_byte_left_does_not_stop_a_member() {
     assert!(get(&member, "before").await.is_some());
     world.disk(id).set_capacity(u64::MAX);
     accepted_within(&member, put("after", "3"), Duration::from_secs(2)).await;
+}
+
+/// Promise: a small WAL volume does not limit the store, and either volume closes the gate when it is full.
+#[tokio::test(start_paused = true)]
+async fn a_separate_wal_volume_has_its_own_free_space() {
+    let (mut world, wal) = (World::new(1), MemDisk::new());
+    let id = world.ids()[0];
+    wal.set_capacity(32 * MIB);
+    world.wal_disks.insert(id, wal.clone());
+    let member = world.start(id).await;
+    world.leader().await;
+    let value = noise(0, 64 * 1024);
+    for number in 0..1000 {
+        member.propose(put(&format!("a-{number}"), &value)).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    for disk in [&wal, world.disk(id)] {
+        tokio::time::sleep(Duration::from_secs(70)).await;
+        let space = disk.space().unwrap();
+        disk.set_capacity(space.total_bytes - space.free_bytes);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let refused = member.propose(put("during", "1")).await;
+        assert!(matches!(refused, Err(ProposeError::NoSpace)), "{refused:?}");
+        disk.set_capacity(u64::MAX);
+        accepted_within(&member, put("after", "2"), Duration::from_secs(2)).await;
+    }
 }
 
 /// Waits, in virtual time, until `holds`.

@@ -9,7 +9,7 @@ pub use tasks::{SyncTime, Tasks};
 
 use almadia_command::{ClusterId, ClusterVersion, Command, DeleteRange, GroupId, Kind, MemberId, Put, Range};
 use almadia_consensus::{DialError, Dialing, FRAME_BYTES_MAX, Lane, PeerAddress, PeerNetwork, Pipe};
-use almadia_disk::MemDisk;
+use almadia_disk::{Disk, MemDisk, SplitDisk};
 use almadia_member::identity::{Identity, InitialMember};
 use almadia_member::node::{ForceNewCluster, Node, NodeError, NodeOptions, PeerIdentity, Random};
 use almadia_member::{Limits, Member, Standing, WallClock};
@@ -173,6 +173,8 @@ fn delayed(mut frames: mpsc::Receiver<Bytes>, delay: Duration) -> mpsc::Receiver
 pub struct World {
     links: Shared,
     disks: BTreeMap<MemberId, MemDisk>,
+    /// For members with `--wal-dir`.
+    pub wal_disks: BTreeMap<MemberId, MemDisk>,
     random: Random,
     /// Each member's limits at its next start.
     limits: Mutex<BTreeMap<MemberId, Limits>>,
@@ -197,6 +199,7 @@ impl World {
         Self {
             links: Shared::default(),
             disks,
+            wal_disks: BTreeMap::new(),
             random: random(),
             limits: Mutex::default(),
             versions_max: Mutex::default(),
@@ -312,7 +315,10 @@ impl World {
             limits: self.limits.lock().unwrap().remove(&id).unwrap_or_default(),
             ..NodeOptions::new(GROUP, format!("m{id}"))
         };
-        let disk = Arc::new(self.disks[&id].clone());
+        let mut disk: Arc<dyn Disk> = Arc::new(self.disks[&id].clone());
+        if let Some(wal) = self.wal_disks.get(&id) {
+            disk = Arc::new(SplitDisk::new(disk, Arc::new(wal.clone())));
+        }
         let mut opened = Node::open_with(options, disk, self.random.clone(), force)?;
         if let Some(version) = self.versions_max.lock().unwrap().remove(&id) {
             opened = opened.with_max_cluster_version(version);

@@ -1,0 +1,159 @@
+//! Decides whether the volumes have enough free space for writes.
+
+use crate::gate::DiskSpace;
+use almadia_disk::{Disk, DiskError, Space};
+
+/// The headroom holds this many spare files more than those that are ready.
+const EXTRA_SPARE_FILES: u64 = 2;
+
+/// The gate closes below this much free space, or a twentieth of the volume if that is less.
+const FREE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
+
+/// The space of a member's volumes. Without `--wal-dir` they are the same volume.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Volumes {
+    pub(super) data: Space,
+    pub(super) wal: Space,
+}
+
+impl Volumes {
+    pub(super) fn read(disk: &dyn Disk) -> Result<Self, DiskError> {
+        let data = disk.space()?;
+        let wal = disk.separate_wal_space().transpose()?.unwrap_or(data);
+        Ok(Self { data, wal })
+    }
+
+    pub(super) fn smallest_bytes(self) -> u64 {
+        self.data.total_bytes.min(self.wal.total_bytes)
+    }
+}
+
+/// The needs for free space.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SpaceRequirement {
+    pub(super) spare_bytes: u64,
+    /// A checkpoint writes at most about as much as the log has grown since the last one.
+    pub(super) checkpoint_bytes: u64,
+    pub(super) spares_ready: usize,
+    pub(super) spares_fail: bool,
+    /// Space is kept for high-priority writes.
+    pub(super) has_reserve: bool,
+}
+
+impl SpaceRequirement {
+    /// The space for WAL files and the next checkpoint. At most a quarter of the volume, so that tiny volumes work.
+    pub(super) fn working_bytes(&self, space: Space) -> u64 {
+        let files = EXTRA_SPARE_FILES * self.spare_bytes + self.checkpoint_bytes;
+        volume_share(space).max(files).min(space.total_bytes / 4)
+    }
+
+    /// Below this the gate closes.
+    pub(super) fn headroom(&self, space: Space) -> u64 {
+        let reserve = if self.has_reserve {
+            volume_share(space) / 2
+        } else {
+            0
+        };
+        self.working_bytes(space) + reserve
+    }
+
+    /// The free space above the headroom.
+    pub(super) fn writable_bytes(&self, space: Space) -> u64 {
+        space.free_bytes.saturating_sub(self.headroom(space))
+    }
+
+    /// The volume that is closest to its headroom, or furthest below it, and its name for the log.
+    pub(super) fn tightest(&self, volumes: Volumes) -> (&'static str, Space) {
+        let slack = |space: Space| i128::from(space.free_bytes) - i128::from(self.headroom(space));
+        if slack(volumes.wal) < slack(volumes.data) {
+            ("wal", volumes.wal)
+        } else {
+            ("data", volumes.data)
+        }
+    }
+
+    pub(super) fn level(&self, space: Space, is_low: bool) -> DiskSpace {
+        if self.spares_ready == 0 && (self.spares_fail || space.free_bytes < self.spare_bytes) {
+            return DiskSpace::Exhausted;
+        }
+        // The gate opens only a little above the limit, so that it does not flap.
+        let headroom = self.headroom(space);
+        let enough = if is_low { headroom + headroom / 8 } else { headroom };
+        if self.spares_fail || space.free_bytes < enough {
+            return DiskSpace::Low;
+        }
+        DiskSpace::Sufficient
+    }
+}
+
+pub(super) fn volume_share(space: Space) -> u64 {
+    FREE_BYTES_MIN.min(space.total_bytes / 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1024 * 1024;
+
+    fn space(free_mib: u64, total_mib: u64) -> Space {
+        Space {
+            free_bytes: free_mib * MIB,
+            total_bytes: total_mib * MIB,
+        }
+    }
+
+    const NEED: SpaceRequirement = SpaceRequirement {
+        spare_bytes: 64 * MIB,
+        checkpoint_bytes: 10 * MIB,
+        spares_ready: 2,
+        spares_fail: false,
+        has_reserve: false,
+    };
+
+    #[test]
+    fn the_gate_closes_while_there_is_room_for_spares_and_a_checkpoint() {
+        let level = |free, total| NEED.level(space(free, total), false);
+        assert_eq!(level(1024, 100_000), DiskSpace::Sufficient);
+        assert_eq!(level(1023, 100_000), DiskSpace::Low);
+        assert_eq!(
+            level(138, 1024),
+            DiskSpace::Sufficient,
+            "two spares and a checkpoint are more than 5 %"
+        );
+        assert_eq!(level(137, 1024), DiskSpace::Low);
+        assert_eq!(level(25, 100), DiskSpace::Sufficient, "never more than a quarter");
+        assert_eq!(level(24, 100), DiskSpace::Low);
+    }
+
+    #[test]
+    fn it_opens_when_there_is_a_little_more_and_spares_can_be_made() {
+        assert_eq!(NEED.level(space(140, 1024), true), DiskSpace::Low);
+        assert_eq!(NEED.level(space(160, 1024), true), DiskSpace::Sufficient);
+        let failing = SpaceRequirement {
+            spares_fail: true,
+            ..NEED
+        };
+        assert_eq!(failing.level(space(900, 1024), false), DiskSpace::Low);
+    }
+
+    /// Promise: no entry is accepted when the log's writer could not continue to another file.
+    #[test]
+    fn without_spares_and_room_all_is_refused() {
+        let bare = SpaceRequirement {
+            spares_ready: 0,
+            ..NEED
+        };
+        assert_eq!(bare.level(space(63, 1024), false), DiskSpace::Exhausted);
+        assert_eq!(
+            bare.level(space(900, 1024), false),
+            DiskSpace::Sufficient,
+            "the writer makes one itself"
+        );
+        let failing = SpaceRequirement {
+            spares_fail: true,
+            ..bare
+        };
+        assert_eq!(failing.level(space(900, 1024), false), DiskSpace::Exhausted);
+    }
+}
