@@ -132,6 +132,7 @@ pub struct CheckedConfig {
     pub(crate) leader_priority: u32,
     pub(crate) batch_delay: BatchDelay,
     pub(crate) is_read_replica: bool,
+    pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) cluster_version_max: ClusterVersion,
     /// `--name`, where DNS discovery has replaced the name in `config`.
     pub(crate) published_name: Option<String>,
@@ -147,6 +148,7 @@ impl CheckedConfig {
             leader_priority: 0,
             batch_delay: BatchDelay::default(),
             is_read_replica: false,
+            wal_dir: None,
             cluster_version_max: ClusterVersion::LATEST,
             published_name: None,
         }
@@ -177,6 +179,13 @@ impl CheckedConfig {
     #[must_use]
     pub fn with_read_replica(mut self, is_read_replica: bool) -> Self {
         self.is_read_replica = is_read_replica;
+        self
+    }
+
+    /// The same with `--wal-dir`: a new member keeps its WAL there.
+    #[must_use]
+    pub fn with_wal_dir(mut self, path: Option<PathBuf>) -> Self {
+        self.wal_dir = path;
         self
     }
 

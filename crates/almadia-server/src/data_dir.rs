@@ -8,6 +8,9 @@ mod listing;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod wal_dir;
+
+pub(crate) use wal_dir::WalDirectory;
 
 use crate::chance::Chance;
 use almadia_disk::{Disk, DiskError, RealDisk};
@@ -30,6 +33,12 @@ const ID_FILE_PREFIX: &str = "DIRECTORY-";
 const INCOMPLETE: &str = "restore.incomplete";
 /// New data that is complete and only has to be moved into place.
 const COMPLETE: &str = "restore.complete";
+/// The directory of the WAL, or the file that pairs the data directory with a separate one.
+const WAL: &str = "wal";
+/// The next version of that file.
+const NEXT_WAL: &str = "wal.new";
+/// The directory, once its files have been copied to a separate one.
+const PREVIOUS_WAL: &str = "wal.moved";
 /// Keeps replaced data until the operator deletes it.
 const SET_ASIDE: &str = "set-aside";
 
@@ -92,7 +101,7 @@ fn replace<T>(
         // Only the first error matters, and the next attempt removes what is left.
         let _ = steps::run(root, &steps::discard_staged());
     })?;
-    steps::run(&staging, &steps::mark(&Listing::read(&staging)?, &new_id()?))?;
+    steps::run(&staging, &steps::mark_unstarted(&new_id()?))?;
     steps::run(root, &steps::commit(root, &Listing::read(root)?)?)?;
     steps::run(root, &steps::move_in(root)?)?;
     Ok(written)

@@ -8,7 +8,7 @@ mod storage;
 use crate::chance::Chance;
 use crate::clients::{ClientListener, Entrance};
 use crate::config::{CheckedConfig, ConfigError, OwnUrls, ServerConfig};
-use crate::data_dir::{self, Marker};
+use crate::data_dir::{self, Marker, WalDirectory};
 use crate::first_start;
 use crate::leader_label;
 use crate::listen::ListenError;
@@ -147,6 +147,7 @@ pub struct Server {
     /// Reads certificates again while the member lives.
     _certificates: Certificates,
     _marker: Marker,
+    _wal_dir: Option<WalDirectory>,
 }
 
 /// Checks a configuration and runs a server with it, see [`run_checked`].
@@ -300,6 +301,8 @@ impl Server {
         let random = random()?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&config.data_dir)?);
         data_dir::prepare(&config.data_dir, config.initial_state)?;
+        let wal_dir = WalDirectory::open(&config.data_dir, &disk, checked.wal_dir.as_deref())?;
+        let disk = wal_dir.as_ref().map_or(disk, WalDirectory::disk);
         let budgets = memory::Budgets::follow(config.memory_bytes_max);
         let options = node_options(config, peers, &budgets);
         let opened = Node::open_with(options, disk.clone(), random, &checked.force_new_cluster)?
@@ -345,6 +348,7 @@ impl Server {
             _duplicates: AbortOnDrop(peers.spawn(duplicates)),
             _certificates: certificates,
             _marker: marker,
+            _wal_dir: wal_dir,
         })
     }
 

@@ -1,6 +1,6 @@
 //! Lists a data directory and decides what it contains. It changes nothing.
 
-use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, failed};
+use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, NEXT_WAL, PREVIOUS_WAL, WAL, failed};
 use almadia_disk::DiskError;
 use almadia_member::bootstrap::FOUNDING_FILE;
 use almadia_member::identity::IDENT_FILE;
@@ -10,12 +10,24 @@ use std::path::Path;
 
 /// Precedes the id on its line in the marker.
 const ID_LABEL: &str = "directory-id: ";
-const MARKER_BYTES_MAX: u64 = 4096;
+/// A line in the marker of restored or imported data. The first start replaces that marker.
+pub(super) const UNSTARTED_LINE: &str = "No member has started from this data yet.";
+const TEXT_BYTES_MAX: u64 = 8192;
 
 /// A member's data is in these entries, and in those that begin with one of the prefixes. Everything else stays where it is: a data
 /// directory may also hold certificates, backups or `lost+found`.
-const DATA_NAMES: [&str; 6] = ["wal", "seg", "snap-in", "snap-out", "reserve", "RETIRED"];
-const DATA_PREFIXES: [&str; 4] = [IDENT_FILE, FOUNDING_FILE, "MANIFEST-", "FORCING-"];
+const DATA_NAMES: [&str; 8] = [
+    WAL,
+    NEXT_WAL,
+    PREVIOUS_WAL,
+    "seg",
+    "snap-in",
+    "snap-out",
+    "reserve",
+    "RETIRED",
+];
+const DATA_PREFIXES: [&str; 4] = [IDENT_FILE, FOUNDING_FILE, MANIFEST_PREFIX, "FORCING-"];
+const MANIFEST_PREFIX: &str = "MANIFEST-";
 
 /// The lock of a [`almadia_disk::RealDisk`].
 pub(super) const LOCK: &str = "LOCK";
@@ -59,6 +71,7 @@ pub(super) struct Listing {
     files: Vec<String>,
     pub(super) member: MemberEntry,
     next_marker: MemberEntry,
+    is_unstarted: bool,
 }
 
 impl Listing {
@@ -73,6 +86,7 @@ impl Listing {
         Ok(Self {
             member: entry(MEMBER)?,
             next_marker: entry(NEXT_MARKER)?,
+            is_unstarted: read_small_text(&root.join(MEMBER)).is_ok_and(|text| text.contains(UNSTARTED_LINE)),
             files: names.iter().filter(is_file).cloned().collect(),
             names,
         })
@@ -107,6 +121,15 @@ impl Listing {
 
     pub(super) fn has_identity(&self) -> bool {
         self.has(IDENT_FILE)
+    }
+
+    pub(super) fn has_store(&self) -> bool {
+        self.names().any(|name| name.starts_with(MANIFEST_PREFIX))
+    }
+
+    /// Whether the data was restored or imported, and no member has started from it.
+    pub(super) fn is_unstarted(&self) -> bool {
+        self.is_unstarted
     }
 
     pub(super) fn id_files(&self) -> impl Iterator<Item = &str> {
@@ -155,12 +178,17 @@ impl MemberEntry {
         if metadata.len() == 0 {
             return Ok(Self::Empty);
         }
-        let mut bytes = Vec::new();
-        File::open(path)?.take(MARKER_BYTES_MAX).read_to_end(&mut bytes)?;
-        let text = String::from_utf8_lossy(&bytes);
+        let text = read_small_text(path)?;
         let id = text.lines().find_map(|line| line.strip_prefix(ID_LABEL));
         Ok(Self::File(id.map(|id| id.trim().to_owned())))
     }
+}
+
+/// Reads the beginning of a file that should be a short text.
+pub(super) fn read_small_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 pub(super) fn id_file(id: &str) -> String {

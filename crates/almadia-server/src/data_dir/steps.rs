@@ -3,24 +3,25 @@
 //! Each step is durable before the next begins. The order is chosen so that after any step [`Listing::contents`] leads to the old data,
 //! to the new data, or to a refusal, and never to a mixture or an empty member.
 
-use super::listing::{LOCK, Listing, MemberEntry, id_file, marker_text, names_in};
+use super::listing::{LOCK, Listing, MemberEntry, UNSTARTED_LINE, id_file, marker_text, names_in};
 use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, SET_ASIDE, failed};
 use almadia_disk::DiskError;
 use almadia_disk::sync_parent;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// One change; paths are relative to the data directory.
+/// One change; paths are absolute, or relative to the data directory.
 #[derive(Debug)]
 pub(super) enum Step {
-    Write(String, String),
+    Write(PathBuf, String),
+    Copy(PathBuf, PathBuf),
     /// Does nothing if the directory exists.
-    CreateDirectory(String),
-    Rename(String, String),
+    CreateDirectory(PathBuf),
+    Rename(PathBuf, PathBuf),
     /// Removes a file or a whole directory, if there is one.
-    Remove(String),
+    Remove(PathBuf),
 }
 
 /// Gives the directory a marker with a new id.
@@ -36,11 +37,19 @@ pub(super) fn mark(listing: &Listing, id: &str) -> Vec<Step> {
         Step::Write(NEXT_MARKER.into(), marker_text(id)),
         match listing.id_files().next() {
             Some(old) => rename(old, id_file(id)),
-            None => Step::Write(id_file(id), String::new()),
+            None => Step::Write(id_file(id).into(), String::new()),
         },
         rename(NEXT_MARKER, MEMBER),
     ]);
     steps
+}
+
+/// Gives staged data its first marker.
+pub(super) fn mark_unstarted(id: &str) -> [Step; 2] {
+    [
+        Step::Write(id_file(id).into(), String::new()),
+        Step::Write(MEMBER.into(), format!("{}{UNSTARTED_LINE}\n", marker_text(id))),
+    ]
 }
 
 /// Reverses [`mark`].
@@ -79,7 +88,7 @@ pub(super) fn set_aside(root: &Path, listing: &Listing) -> Result<Vec<Step>, Dis
 pub(super) fn commit(root: &Path, listing: &Listing) -> Result<Vec<Step>, DiskError> {
     let mut steps = set_aside(root, listing)?;
     steps.extend([
-        Step::Remove(format!("{INCOMPLETE}/{LOCK}")),
+        Step::Remove(Path::new(INCOMPLETE).join(LOCK)),
         rename(INCOMPLETE, COMPLETE),
     ]);
     if listing.member == MemberEntry::Directory {
@@ -104,6 +113,7 @@ pub(super) fn move_in(root: &Path) -> Result<Vec<Step>, DiskError> {
 pub(super) fn run(root: &Path, steps: &[Step]) -> Result<(), DiskError> {
     steps.iter().try_for_each(|step| match step {
         Step::Write(name, text) => at(root, name, "write", |path| write(path, text)),
+        Step::Copy(from, to) => at(root, to, "write", |to| copy(&root.join(from), to)),
         Step::CreateDirectory(name) => at(root, name, "create directory", create_directory),
         Step::Remove(name) => at(root, name, "remove", remove),
         Step::Rename(from, to) => at(root, from, "move", |from| {
@@ -119,7 +129,7 @@ pub(super) fn run(root: &Path, steps: &[Step]) -> Result<(), DiskError> {
 
 fn at(
     root: &Path,
-    name: &str,
+    name: &Path,
     action: &'static str,
     change: impl FnOnce(&Path) -> io::Result<()>,
 ) -> Result<(), DiskError> {
@@ -140,6 +150,12 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     sync_parent(path)
 }
 
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::copy(from, to)?;
+    fs::File::open(to)?.sync_all()?;
+    sync_parent(to)
+}
+
 fn create_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     sync_parent(path)
@@ -154,7 +170,7 @@ fn remove(path: &Path) -> io::Result<()> {
     sync_parent(path)
 }
 
-fn rename(from: impl Into<String>, to: impl Into<String>) -> Step {
+pub(super) fn rename(from: impl Into<PathBuf>, to: impl Into<PathBuf>) -> Step {
     Step::Rename(from.into(), to.into())
 }
 

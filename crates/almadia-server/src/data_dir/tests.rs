@@ -8,18 +8,18 @@ use tempfile::TempDir;
 const FILES: [&str; 4] = ["IDENT", "MANIFEST-1", "seg/1.seg", "wal/1.wal"];
 
 /// An empty directory, in memory if possible: every step syncs, which is slow on a busy disk and irrelevant to a kill.
-fn empty() -> TempDir {
+pub(super) fn empty() -> TempDir {
     tempfile::tempdir_in("/dev/shm")
         .or_else(|_| tempfile::tempdir())
         .unwrap()
 }
 
-fn put(path: &Path, text: &str) {
+pub(super) fn put(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
 }
 
-fn writing(data: &str) -> impl FnOnce(&Arc<dyn Disk>) -> Result<(), RestoringError> {
+pub(super) fn writing(data: &str) -> impl FnOnce(&Arc<dyn Disk>) -> Result<(), RestoringError> {
     move |disk| {
         ["seg", "wal"]
             .into_iter()
@@ -32,7 +32,7 @@ fn writing(data: &str) -> impl FnOnce(&Arc<dyn Disk>) -> Result<(), RestoringErr
 }
 
 /// A directory as release 0.1 leaves it.
-fn unmarked(data: &str) -> TempDir {
+pub(super) fn unmarked(data: &str) -> TempDir {
     let directory = empty();
     FILES
         .iter()

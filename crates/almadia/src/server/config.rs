@@ -123,11 +123,13 @@ impl Settings {
             .limits
             .connections_max
             .saturating_add(CONNECTIONS_REFUSED_MAX);
+        let wal_dir = values.written("wal-dir").map(PathBuf::from);
         let checked = server
             .check()
             .map_err(|error| ConfigError::new(error.to_string()))?
             .with_read_replica(values.switch("read-replica", false)?)
             .with_force_new_cluster(force_new_cluster(values)?)
+            .with_wal_dir(wal_dir.clone())
             .with_batch_delay(batch_delay(values)?)
             .with_max_cluster_version(max_cluster_version(values)?)
             .with_leader_priority(leader_priority::read(values, &server.name)?);
@@ -150,7 +152,7 @@ impl Settings {
         let startup = Startup {
             checked,
             discovery,
-            etcd_wal_dir: values.written("wal-dir").map(PathBuf::from),
+            etcd_wal_dir: wal_dir,
             initial_quotas: values.parsed("initial-quota-preset", quota_preset::named)?,
         };
         Ok((settings, startup))

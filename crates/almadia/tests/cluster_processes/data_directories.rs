@@ -1,6 +1,6 @@
 //! Tests that a member rejects an unusable data directory and leaves it unchanged.
 
-use crate::deployment::{Deployment, refused};
+use crate::deployment::{Deployment, refused, succeeded};
 use crate::identity::with_flag;
 
 /// The file that identifies the directory's owner, and the position of the format version in it.
@@ -21,6 +21,28 @@ async fn a_directory_in_use_is_refused() {
     let line = refused(command).await;
     let directory = deployment.cluster.members()[0].data_dir.display().to_string();
     assert!(line.contains(&directory) && line.contains("process"), "{line}");
+}
+
+/// Promise: a member with `--wal-dir` keeps its writes there, and does not start without them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_separate_wal_directory_is_used_and_required() {
+    let mut deployment = Deployment::planned(1);
+    let [wal_dir, moved] = ["fast", "moved"].map(|name| deployment.directory().join(name));
+    let command = with_flag(&deployment, 0, "--wal-dir", wal_dir.to_str().unwrap());
+    deployment.cluster.start_as(0, command).unwrap();
+    deployment.leader_above(0).await;
+    deployment.client(0).await.put("key", "value").await.unwrap();
+    deployment.cluster.kill(&[0]);
+    std::fs::rename(&wal_dir, &moved).unwrap();
+    let line = refused(with_flag(&deployment, 0, "--wal-dir", wal_dir.to_str().unwrap())).await;
+    assert!(
+        line.contains("WAL directory") && line.contains("missing"),
+        "{line}"
+    );
+    let command = with_flag(&deployment, 0, "--wal-dir", moved.to_str().unwrap());
+    deployment.cluster.start_as(0, command).unwrap();
+    deployment.leader_above(0).await;
+    assert!(succeeded(&deployment.almadia(&["get", "key"])).contains("value"));
 }
 
 /// The error names the obstacle and what to do about it.

@@ -64,6 +64,13 @@ const MEMBER: &[Setting] = &[
     )
     .defaults_to("NAME.almadia, or NAME.etcd if that directory has the data"),
     Etcd.flag(
+        "wal-dir",
+        "DIR",
+        "Path of a separate directory for the WAL, usually on its own disk. It applies to a new, restored or imported \
+         member, which then refuses to start without that WAL",
+    )
+    .defaults_to("the directory of the last start, or --data-dir"),
+    Etcd.flag(
         "config-file",
         "FILE",
         "Read all settings from this YAML or JSON file, whose keys are the flag names. Other flags and \

@@ -48,10 +48,6 @@ const fn refused(name: &'static str, reason: &'static str) -> Setting {
 /// In the order of etcd's own help.
 pub const SETTINGS: &[Setting] = &[
     // Member.
-    ignored(
-        "wal-dir",
-        "the WAL is kept in --data-dir; this directory is read only to import etcd's data",
-    ),
     ignored("snapshot-count", "the Raft log is purged after each checkpoint"),
     ignored_switch(
         "initial-election-tick-advance",
