@@ -35,6 +35,15 @@ class Options:
 
 
 @dataclasses.dataclass(frozen=True)
+class TableRow:
+    """Cells of a table in the manual, by column. Those with the same table and label form one row."""
+
+    table: str
+    label: str
+    cells: Mapping[str, str]
+
+
+@dataclasses.dataclass(frozen=True)
 class Row:
     """One measured figure. A wrong result is not a row: it fails the script."""
 
@@ -45,6 +54,7 @@ class Row:
     memory: str = ""
     # None for a figure that is given only for comparison.
     is_met: bool | None = None
+    published: TableRow | None = None
 
 
 Benchmark = Callable[[Options], Iterator[Row]]
@@ -74,6 +84,13 @@ def running(size: int = 3, binary: str = ALMADIA, flags: Sequence[str] = ()) -> 
 
 def main(description: str | None, benchmarks: Mapping[str, Benchmark]) -> None:
     """Runs the selected benchmarks. A missed goal ends the script with the code for a missed deadline."""
+    options, rows = run(description, benchmarks)
+    if not options.short and (missed := [row.measurement for row in rows if row.is_met is False]):
+        retryable("missed the goal of: " + "; ".join(missed))
+
+
+def run(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tuple[Options, list[Row]]:
+    """Runs the benchmarks that the command line selects, and prints each row."""
     names, options = _parse(description, benchmarks)
     make_timeouts_retryable()
     if options.separate_cores:
@@ -81,7 +98,7 @@ def main(description: str | None, benchmarks: Mapping[str, Benchmark]) -> None:
         _member_cores.extend(cores[: (len(cores) + 1) // 2])
         os.sched_setaffinity(0, cores[len(_member_cores) :])
     print("| " + " | ".join(HEADER) + " |\n" + "|---" * len(HEADER) + "|", flush=True)
-    missed = []
+    rows = []
     for name in names:
         began = time.monotonic()
         for row in benchmarks[name](options):
@@ -90,10 +107,9 @@ def main(description: str | None, benchmarks: Mapping[str, Benchmark]) -> None:
             print(
                 f"| {row.measurement} | {row.goal} | {row.result} | {row.cpu} | {row.memory} | {verdict} |", flush=True
             )
-            missed += [row.measurement] * (is_met is False)
+            rows.append(row)
         note(f"{name}: {time.monotonic() - began:.0f} s")
-    if missed:
-        retryable("missed the goal of: " + "; ".join(missed))
+    return options, rows
 
 
 def _parse(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tuple[list[str], Options]:

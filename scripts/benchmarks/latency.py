@@ -13,8 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from gateway import encode
-from harness import ETCD_FLAGS, Options, Row, note, running
+from harness import ETCD_FLAGS, Options, Row, TableRow, note, running
 from load import Load, expect_no_failures
+from manual import compared
 from plot import Point, plot_latency
 from processes import MemberUsage, environment
 
@@ -26,6 +27,7 @@ OURS, UNDELAYED, BASELINE = "Almadia", "without the batch delay", "baseline"
 RATES = [100, 1000, 3000, 6000, 10_000]
 # The puts overwrite this many keys.
 HOT_KEYS = 1000
+NO_JOB = "no other work"
 # The binary and the flags of each system.
 Systems = dict[str, tuple[str, Sequence[str]]]
 
@@ -37,6 +39,23 @@ class Sample:
     p99_ms: float
     max_ms: float
     server_cpu_us_per_op: float
+
+
+LATENCY_COLUMNS = {"Median, ms": "p50_ms", "p99, ms": "p99_ms", "CPU time per put, µs": "server_cpu_us_per_op"}
+THROUGHPUT_COLUMNS = {
+    "Requests per second": "ops_per_second",
+    "p99, ms": "p99_ms",
+    "CPU time per request, µs": "server_cpu_us_per_op",
+}
+# The title, the workload and the number of clients.
+CLOSED_LOOPS = [
+    ("Put, 1 client on the leader", "put", 1),
+    ("Put, 64 clients", "put", 64),
+    ("Put, 1,024 clients", "put", 1024),
+    ("Get, 64 clients", "get", 64),
+    ("Compare-and-swap, 64 clients", "txn", 64),
+    ("List of 500 keys, 64 clients", "range", 64),
+]
 
 
 def three_members(options: Options) -> Iterator[Row]:
@@ -53,7 +72,9 @@ def at_rates(size: int, options: Options) -> Iterator[Row]:
     curves: dict[str, list[Point]] = {name: [] for name in options.systems()}
     with clusters_of(systems(options) | {UNDELAYED: (ALMADIA, ["--max-batch-delay=0"])}, size) as clusters:
         for rate in RATES[: options.size(len(RATES), 1)]:
-            samples = alternate(clusters, options, "put", rate=rate, clients=1024)
+            # A p99 needs several hundred samples.
+            seconds = options.size(max(2, 500 // rate), 1)
+            samples = alternate(clusters, options, "put", rate=rate, clients=1024, duration=seconds)
             for name, points in curves.items():
                 points.append((rate, samples[name].p50_ms, samples[name].p99_ms))
             ours, etcd = samples[OURS], samples.get("etcd")
@@ -65,22 +86,25 @@ def at_rates(size: int, options: Options) -> Iterator[Row]:
                 memory(clusters),
                 ours.p50_ms <= 1.2 * samples[UNDELAYED].p50_ms
                 and (not etcd or (ours.p50_ms < etcd.p50_ms and ours.p99_ms < etcd.p99_ms)),
+                TableRow(f"latency-{size}", f"{rate:,} puts/s", side_by_side(samples, LATENCY_COLUMNS)),
             )
     if directory := os.environ.get("PLOT_DIR"):
         plot_latency(Path(directory, f"latency-{size}.svg"), f"{size} member{'s' * (size > 1)}", curves)
 
 
 def closed_loop(options: Options) -> Iterator[Row]:
-    """The rate of clients that put or get in a loop, on three members."""
+    """The rate of clients that send requests in a loop, on three members."""
     with clusters_of(systems(options), 3) as clusters:
-        for workload, clients in [("put", 64), ("put", 1024), ("get", 64)]:
-            samples = alternate(clusters, options, workload, clients=options.size(clients, 4))
+        for title, workload, clients in CLOSED_LOOPS:
+            load = {"clients": options.size(clients, 4), "target": "any" if clients > 1 else "leader"}
+            samples = alternate(clusters, options, workload, duration=options.size(2, 1), **load)
             yield Row(
-                f"{workload}s of {clients:,} clients in a loop",
+                title,
                 "",
                 listing(samples, lambda sample: f"{sample.ops_per_second:,.0f}/s, p99 {sample.p99_ms:.1f} ms"),
                 cpu(samples),
                 memory(clusters),
+                published=TableRow("throughput", title, side_by_side(samples, THROUGHPUT_COLUMNS)),
             )
 
 
@@ -98,13 +122,10 @@ def background(options: Options) -> Iterator[Row]:
                 while not took.done():
                     samples.append(measure(name, cluster, "put", **load))
                 sample = max(samples, key=lambda sample: sample.p99_ms)
-                yield Row(
-                    f"{name}: puts beside {title}",
-                    "",
-                    f"p99 {sample.p99_ms:,.1f} ms, longest {sample.max_ms:,.0f} ms; the job took {took.result():.1f} s",
-                    usage.cpu(),
-                    usage.memory(),
-                )
+                result = f"p99 {sample.p99_ms:,.1f} ms, longest {sample.max_ms:,.0f} ms"
+                result += f"; the job took {took.result():.1f} s" * (title != NO_JOB)
+                published = TableRow("background", f"Beside {title}", {name: result})
+                yield Row(f"{name}: puts beside {title}", "", result, usage.cpu(), usage.memory(), published=published)
 
 
 def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], object]]:
@@ -120,7 +141,7 @@ def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], o
         if (deleted := int(leader.call("kv/deleterange", key=first, range_end=end, timeout=60)["deleted"])) != keys:
             fail(f"{deleted} of {keys} keys were deleted")
 
-    found: dict[str, Callable[[], object]] = {"no other work": lambda: None}
+    found: dict[str, Callable[[], object]] = {NO_JOB: lambda: None}
     if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):
         # etcdctl syncs its whole file at the end, which delays every other sync on that disk.
         found["etcdctl snapshot save to another device"] = lambda: save_with(etcdctl, "/dev/shm")
@@ -166,21 +187,29 @@ def alternate(clusters: Mapping[str, Cluster], options: Options, workload: str, 
     rounds: dict[str, list[tuple[float, ...]]] = {name: [] for name in clusters}
     for _ in range(options.rounds):
         for name, cluster in clusters.items():
-            sample = measure(name, cluster, workload, duration=options.size(2, 1), **load)
+            sample = measure(name, cluster, workload, **load)
             rounds[name].append(dataclasses.astuple(sample))
     return {name: Sample(*map(statistics.median, zip(*samples, strict=True))) for name, samples in rounds.items()}
 
 
 def measure(name: str, cluster: Cluster, workload: str, **settings: object) -> Sample:
-    flags = ["--no-preload", "--target=any", "--arrivals=poisson", f"--keys={HOT_KEYS}"]
+    flags = ["--no-preload", "--arrivals=poisson", f"--keys={HOT_KEYS}"]
     pids = ",".join(str(member.pid) for member in cluster)
-    with Load([workload], cluster.endpoints, *flags, pids=pids, **settings) as load:
+    with Load([workload], cluster.endpoints, *flags, pids=pids, **{"target": "any"} | settings) as load:
         side = load.report()["loads"][0]["sides"][0]
     if name == OURS:
         expect_no_failures(f"{workload}s", side["failures"])
     elif side["failures"]:
         note(f"{name}: these failed requests are not in the latencies: {side['failures']}")
     return Sample(*(side["figures"][field.name] or math.nan for field in dataclasses.fields(Sample)))
+
+
+def side_by_side(samples: Mapping[str, Sample], columns: Mapping[str, str]) -> dict[str, str]:
+    """Returns a cell for each column, with Almadia's figure, etcd's, and their ratio."""
+    return {
+        title: compared({name: getattr(sample, field) for name, sample in samples.items()})
+        for title, field in columns.items()
+    }
 
 
 def listing(samples: Mapping[str, Sample], show: Callable[[Sample], str]) -> str:

@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import json
 import os
+import statistics
 import subprocess
 import tempfile
 import time
@@ -11,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from lib.cluster import Cluster
 from lib.member import ALMADIA, Member
 from lib.outcome import fail
 
@@ -78,6 +80,13 @@ def _stat_cpu_seconds(stat: str) -> float:
 
 def peak_memory_mib(pid: int | None) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+
+
+def resident_mib(cluster: Cluster) -> float:
+    """Returns the members' mean."""
+    cluster.check_running()
+    texts = (Path(f"/proc/{member.pid}/status").read_text() for member in cluster)
+    return statistics.mean(int(text.split("VmRSS:")[1].split()[0]) for text in texts) / 1024
 
 
 class MemberUsage:

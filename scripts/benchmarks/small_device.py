@@ -1,27 +1,15 @@
-#!/usr/bin/env python3
-"""Measures what a member costs on a small device: idle CPU, idle memory, and device writes per day at 3 puts/s.
-
-    ALMADIA_ETCD_BIN=DIR/bin/etcd scripts/bench-small-device.py
-
-The systems run with their default settings. Figures are the mean per member. ALMADIA names the binary, and DATA_DIR a
-directory on a real disk. Writes are those of the whole block device, so nothing else may use it; a day is extrapolated
-from 30 seconds.
-"""
+"""Measures idle CPU time, idle memory, and device writes per day at 3 puts/s."""
 
 import contextlib
 import os
 import random
-import statistics
-import sys
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parent / "benchmarks"))
-
 from gateway import encode
-from harness import Options, Row, main, running
+from harness import Options, Row, TableRow, running
+from processes import resident_mib
 
 from lib.cluster import Cluster
 from lib.outcome import fail, skip
@@ -44,7 +32,9 @@ def measure(size: int, title: str, options: Options) -> Iterator[Row]:
     def row(measurement: str, unit: str, figures: Mapping[str, float]) -> Row:
         result = "; ".join(f"{name} {figure:.3g} {unit}" for name, figure in figures.items())
         is_met = figures["Almadia"] < figures["etcd"] if "etcd" in figures else None
-        return Row(f"{measurement}, {title}", "below etcd", result, is_met=is_met)
+        cells = {name: f"{figure:.3g} {unit}" for name, figure in figures.items()}
+        label = f"{measurement}, {title}"
+        return Row(label, "below etcd", result, is_met=is_met, published=TableRow("small-device", label, cells))
 
     systems = options.systems() | ({"baseline": options.baseline} if options.baseline else {})
     with contextlib.ExitStack() as stack:
@@ -97,14 +87,3 @@ def device_bytes_written(directory: Path) -> int:
         skip(f"{directory} is not on a block device; set DATA_DIR")
     os.sync()
     return int(counters.read_text().split()[6]) * 512
-
-
-def resident_mib(cluster: Cluster) -> float:
-    """Returns the members' mean."""
-    cluster.check_running()
-    texts = (Path(f"/proc/{member.pid}/status").read_text() for member in cluster)
-    return statistics.mean(int(text.split("VmRSS:")[1].split()[0]) for text in texts) / 1024
-
-
-if __name__ == "__main__":
-    main(__doc__, {"one-member": one_member, "three-members": three_members})

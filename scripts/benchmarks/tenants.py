@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 
 from gateway import Connection, Rejected, at_rate, encode, percentile, prefix_range
-from harness import ETCD_FLAGS, Options, Row, running
+from harness import ETCD_FLAGS, Options, Row, TableRow, running
 from load import Load
 from processes import MemberUsage, almadia, preferred
 
@@ -63,6 +63,11 @@ def tenants(options: Options) -> Iterator[Row]:
     count = options.size(100, 6)
     systems = options.systems() | ({"baseline": options.baseline} if options.baseline else {})
     results = {name: measure(name, binary, count, options) for name, binary in systems.items()}
+    for name, result in results.items():
+        periods = {"No flood": result.quiet, "A flood": result.flooded, "Costly transactions": result.beside_costly}
+        for label, period in periods.items():
+            cell = f"p99 {period.p99_ms:,.1f} ms, {period.failures.total()} failed"
+            yield Row(f"{name}: {label}", "", cell, published=TableRow("tenants", label, {name: cell}))
     ours = results.pop("Almadia")
     if ours.flooded.failures and (ours.flooded.rejected_count or options.short):
         (fail if ours.flooded.rejected_count else retryable)(f"quiet tenants were refused: {ours.flooded.failures}")
