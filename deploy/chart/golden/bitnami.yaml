@@ -202,7 +202,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-0d9941a024cdf853
+    almadia/pod-checksum: sha256-541f4252dba0b24a
 spec:
   replicas: 3
   serviceName: almadia-etcd-peers

@@ -158,7 +158,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-9059085960544176
+    almadia/pod-checksum: sha256-0dc8a2dfbe14259b
 spec:
   replicas: 5
   serviceName: store-peers

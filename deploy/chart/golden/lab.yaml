@@ -184,7 +184,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-b5314bf36d202962
+    almadia/pod-checksum: sha256-dfc57bcab8c4a92d
 spec:
   replicas: 3
   serviceName: almadia-peers

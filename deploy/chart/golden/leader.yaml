@@ -216,7 +216,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-3cff06ed4eb0fa32
+    almadia/pod-checksum: sha256-1bb6afd884a482a6
 spec:
   replicas: 3
   serviceName: almadia-peers

@@ -2214,7 +2214,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-6c11c1decc4319cc
+    almadia/pod-checksum: sha256-016f4abea71b6385
 spec:
   replicas: 3
   serviceName: store-peers

@@ -185,7 +185,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-bb993a3fc345d900
+    almadia/pod-checksum: sha256-f39880209c28b653
 spec:
   replicas: 3
   serviceName: almadia-peers

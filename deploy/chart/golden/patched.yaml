@@ -200,7 +200,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    almadia/pod-checksum: sha256-ef9dcd503dd7c1a5
+    almadia/pod-checksum: sha256-f8c8e4a3ef418b36
     example.com/ticket: "7"
   labels:
     app.kubernetes.io/component: member

@@ -399,7 +399,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-49f0a806b04b4be4
+    almadia/pod-checksum: sha256-fbc7d17066f93dfc
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -651,7 +651,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: almadia-certificates-1ae7c3fd
+  name: almadia-certificates-933901de
   labels:
     app.kubernetes.io/component: certificates
     app.kubernetes.io/instance: almadia

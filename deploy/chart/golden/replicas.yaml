@@ -451,7 +451,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-eefafbc2c5d159f9
+    almadia/pod-checksum: sha256-d4e07ef4ddf3bcd0
 spec:
   replicas: 3
   serviceName: almadia-peers

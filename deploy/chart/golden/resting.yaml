@@ -184,7 +184,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-6d4aa080467c2130
+    almadia/pod-checksum: sha256-0567a2c997d0376b
 spec:
   replicas: 0
   serviceName: almadia-peers

@@ -78,7 +78,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-51d54f1487de09ba
+    almadia/pod-checksum: sha256-4740adbbc6d881b5
 spec:
   replicas: 1
   serviceName: almadia-peers

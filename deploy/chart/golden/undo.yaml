@@ -301,7 +301,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-364bfe43dae4925f
+    almadia/pod-checksum: sha256-b61078dc25f68652
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -499,7 +499,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: almadia-quotas-d9824f75
+  name: almadia-quotas-023574ad
   labels:
     app.kubernetes.io/component: quotas
     app.kubernetes.io/instance: almadia

@@ -223,7 +223,7 @@ metadata:
     app.kubernetes.io/version: 0.3.0
     helm.sh/chart: almadia-0.3.0
   annotations:
-    almadia/pod-checksum: sha256-a74a2078ef9faac0
+    almadia/pod-checksum: sha256-e44a6688b7d8f52a
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -462,7 +462,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: almadia-backup-487cce0c
+  name: almadia-backup-d96bf261
   labels:
     app.kubernetes.io/component: backup
     app.kubernetes.io/instance: almadia
