@@ -9,24 +9,34 @@ use super::security::Security;
 pub struct Address {
     /// As the user wrote it.
     pub given: String,
-    /// With scheme: `http://host:port` or `unix://path`.
+    /// With scheme: `http://host:port`, `unix://path`, or either with TLS.
     pub url: String,
     /// `host:port`, or the URL of a unix socket.
     pub authority: String,
-    /// Whether the scheme is `https`.
+    /// Whether the scheme is `https` or `unixs`.
     pub is_tls: bool,
     /// The TLS settings.
     pub security: Security,
 }
 
 impl Address {
-    /// The name or address that its certificate must have.
+    /// The name or address that its certificate must have: `localhost` for a unix socket.
     pub fn host(&self) -> &str {
+        if self.socket_path().is_some() {
+            return "localhost";
+        }
         let host = self
             .authority
             .rsplit_once(':')
             .map_or(self.authority.as_str(), |(host, _)| host);
         host.trim_start_matches('[').trim_end_matches(']')
+    }
+
+    /// The file of a unix socket.
+    pub(crate) fn socket_path(&self) -> Option<&str> {
+        self.url
+            .strip_prefix("unix://")
+            .or_else(|| self.url.strip_prefix("unixs://"))
     }
 }
 
@@ -57,8 +67,8 @@ pub fn address(endpoint: &str, security: &Security) -> Result<Address, CommandEr
     };
     let given = endpoint.trim();
     let is_local = given
-        .get(..5)
-        .is_some_and(|scheme| scheme.eq_ignore_ascii_case("unix:"));
+        .split_once(':')
+        .is_some_and(|(scheme, _)| ["unix", "unixs"].contains(&scheme.to_ascii_lowercase().as_str()));
     let with_scheme = match (is_local || given.contains("://"), security.is_default()) {
         (true, _) => given.to_owned(),
         (false, true) => format!("https://{given}"),
@@ -70,11 +80,11 @@ pub fn address(endpoint: &str, security: &Security) -> Result<Address, CommandEr
         _ => with_scheme,
     };
     let (url, authority, is_tls) = match ClientUrl::parse(&with_scheme).map_err(|error| bad(&error))? {
-        ClientUrl::Unix { is_tls: false, path } => {
-            let url = format!("unix://{}", path.display());
-            (url.clone(), url, false)
+        ClientUrl::Unix { is_tls, path } => {
+            let scheme = if is_tls { "unixs" } else { "unix" };
+            let url = format!("{scheme}://{}", path.display());
+            (url.clone(), url, is_tls)
         }
-        ClientUrl::Unix { .. } => return Err(bad(&UrlError::Scheme)),
         ClientUrl::Net(url) if url.port == 0 => return Err(bad(&UrlError::Port)),
         ClientUrl::Net(url) => {
             let text = url.to_string();
@@ -91,4 +101,25 @@ pub fn address(endpoint: &str, security: &Security) -> Result<Address, CommandEr
         is_tls,
         security: security.clone(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unix_socket_has_a_path_and_may_use_tls() {
+        for (endpoint, path, is_tls) in [
+            ("unix:///run/kine.sock", "/run/kine.sock", false),
+            ("unixs:///run/kine.sock", "/run/kine.sock", true),
+            ("unixs:/run/kine.sock", "/run/kine.sock", true),
+            ("unixs://kine.sock", "kine.sock", true),
+        ] {
+            let address = address(endpoint, &Security::default()).unwrap();
+            assert_eq!(
+                (address.socket_path(), address.host(), address.is_tls),
+                (Some(path), "localhost", is_tls)
+            );
+        }
+    }
 }

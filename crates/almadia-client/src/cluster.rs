@@ -28,7 +28,7 @@ use super::error::CommandError;
 use super::error_class::{ErrorClass, classify, refused, without_origin};
 use super::global::{Address, Global};
 use super::login::{self, Connection, Login};
-use super::tls::{Dialer, Security, speaks_tls, told_later};
+use super::tls::{Dialer, Security, SocketDialer, speaks_tls, told_later};
 
 /// The longest wait until a member accepts a connection.
 const CONNECT_MAX: Duration = Duration::from_millis(1000);
@@ -403,7 +403,10 @@ enum Attempt {
 
 /// Connects to one member within `limit`; the error text has the reason.
 pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, String> {
-    let endpoint = Endpoint::from_shared(address.url.clone())
+    let tls_socket = address.socket_path().filter(|_| address.is_tls);
+    // tonic does not know `unixs://`.
+    let url = tls_socket.map_or_else(|| address.url.clone(), |_| format!("https://{}", address.host()));
+    let endpoint = Endpoint::from_shared(url)
         .map_err(|error| error.to_string())?
         .connect_timeout(limit)
         .http2_keep_alive_interval(PROBE_INTERVAL)
@@ -412,6 +415,11 @@ pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, Stri
     let connecting = async {
         if !address.is_tls {
             return endpoint.connect().await.map_err(|error| innermost(&error));
+        }
+        if let Some(path) = tls_socket {
+            let dialer = SocketDialer::new(path, address).map_err(|error| error.to_string())?;
+            let connected = endpoint.connect_with_connector(dialer).await;
+            return connected.map_err(|error| innermost(&error));
         }
         let dialer = Dialer::new(address).map_err(|error| error.to_string())?;
         let connected = endpoint.connect_with_connector(dialer).await;
@@ -438,7 +446,8 @@ async fn wrong_transport(address: &Address, status: &Status, repeat: Repeat) -> 
             told => told?,
         }
     } else if speaks_tls(address).await {
-        "the endpoint requires TLS; use an https:// URL and specify the cluster's CA with --cacert".to_owned()
+        let url = address.socket_path().map_or("an https://", |_| "a unixs://");
+        format!("the endpoint requires TLS; use {url} URL and specify the cluster's CA with --cacert")
     } else {
         return None;
     };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use almadia_server::tls::{ClientFiles, Connector, Trust, wording};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls;
 use tonic::codegen::Service;
@@ -70,7 +70,44 @@ impl Service<Uri> for Dialer {
     }
 }
 
-/// Whether a member speaks TLS on a port that the client used without it.
+/// The same for an address with `unixs://`.
+#[derive(Clone)]
+pub(crate) struct SocketDialer {
+    path: String,
+    host: String,
+    connector: Arc<Connector>,
+}
+
+impl SocketDialer {
+    pub(crate) fn new(path: &str, address: &Address) -> Result<Self, CommandError> {
+        Ok(Self {
+            path: path.to_owned(),
+            host: address.host().to_owned(),
+            connector: address.security.connector()?,
+        })
+    }
+}
+
+impl Service<Uri> for SocketDialer {
+    type Response = TokioIo<Box<TlsStream<UnixStream>>>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let dialer = self.clone();
+        Box::pin(async move {
+            let stream = UnixStream::connect(&dialer.path).await?;
+            let secured = dialer.connector.connect(&dialer.host, stream, &ALPN).await;
+            secured.map(TokioIo::new).map_err(io::Error::other)
+        })
+    }
+}
+
+/// Whether a member speaks TLS on a port or socket that the client used without it.
 pub async fn speaks_tls(address: &Address) -> bool {
     let anybody = ClientFiles {
         trust: Trust::Anybody,
@@ -81,12 +118,24 @@ pub async fn speaks_tls(address: &Address) -> bool {
         return false;
     };
     let probe = async {
+        if let Some(path) = address.socket_path() {
+            let stream = UnixStream::connect(path).await.ok()?;
+            return connector
+                .connect(address.host(), stream, &ALPN)
+                .await
+                .ok()
+                .map(drop);
+        }
         let stream = TcpStream::connect(&address.authority).await.ok()?;
-        connector.connect(address.host(), stream, &ALPN).await.ok()
+        connector
+            .connect(address.host(), stream, &ALPN)
+            .await
+            .ok()
+            .map(drop)
     };
     tokio::time::timeout(PROBE_MAX, probe)
         .await
-        .is_ok_and(|stream| stream.is_some())
+        .is_ok_and(|handshake| handshake.is_some())
 }
 
 /// Connects again to read why a member has hung up. HTTP/2 loses the alert if one of its writes fails first.
