@@ -40,7 +40,7 @@ pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Resul
             "the snapshot came from an etcd member that is lagging behind".to_owned(),
         ));
     }
-    target.restart(state.compacted.0, state.auth.clone());
+    target.restart(state.compacted.0, Some(state.auth.clone()));
     let mut sent = copied;
     if copied < state.compacted {
         sent.0 += 1;

@@ -1,9 +1,10 @@
-//! Moves a running etcd's data into an empty cluster at the same revisions: `almadia migrate`.
+//! Moves the data of etcd or kine into an empty cluster at the same revisions: `almadia migrate`.
 //!
 //! The command keeps no state: the target's revision says where to continue. `docs/internals/migration.md` has the reasons.
 
 mod copy;
 mod cut_over;
+mod kine;
 mod mirror;
 mod source;
 mod target;
@@ -43,13 +44,17 @@ Copies the keys with their revisions and history, and all leases, users and role
 command at any time and run it again to resume. --user applies to both clusters and needs the root role. TMPDIR must
 have enough free space for a snapshot of etcd.
 
+--from may also name kine, the SQL datastore of k3s, which is detected automatically. The command then copies the
+current keys with their revisions and TTLs, and exits. kine cannot block writes, so stop its clients before --cut-over.
+
 To go back to etcd, run 'almadia snapshot save --format etcd FILE' and then 'etcdutl snapshot restore FILE'.
 
 Examples:
   almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379
-  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379 --cut-over")]
+  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379 --cut-over
+  almadia migrate --from unix:///run/kine.sock --endpoints almadia:2379 --cut-over")]
 pub struct MigrateArguments {
-    /// Client URLs of the etcd cluster to migrate from.
+    /// Client URLs of the etcd cluster, or the URL of kine, to migrate from.
     #[arg(long, value_name = "URL,…", value_delimiter = ',', required = true)]
     pub from: Vec<String>,
     /// Finish the migration: compare all keys, block writes to etcd, and enable writes on the new cluster.
@@ -86,7 +91,38 @@ pub async fn run(
     cluster: &Cluster,
     global: &Global,
 ) -> Result<Report, CommandError> {
-    let source = Source::connect(arguments, cluster, global).await?;
+    let source = source_cluster(arguments, global)?;
+    match kine::is_kine(&source).await.map_err(unreachable_source)? {
+        true => kine::run(&source, cluster, arguments.cut_over).await,
+        false => from_etcd(arguments, Source::connect(source, cluster).await?, cluster).await,
+    }
+}
+
+/// A client for `--from`, without a user.
+fn source_cluster(arguments: &MigrateArguments, global: &Global) -> Result<Cluster, CommandError> {
+    let mut tls = global.tls.clone();
+    tls.cacert = arguments.from_cacert.clone().or(tls.cacert);
+    tls.cert = arguments.from_cert.clone().or(tls.cert);
+    tls.key = arguments.from_key.clone().or(tls.key);
+    Cluster::new(&Global::of(arguments.from.clone(), global.timeout, tls))
+}
+
+/// The usual advice names the flags of the target.
+fn unreachable_source(error: CommandError) -> CommandError {
+    match error {
+        CommandError::Unreachable { endpoints, reason } => CommandError::failed(format!(
+            "cannot reach etcd or kine at {endpoints}: {}; check --from and --from-cacert",
+            reason.replace(" --cacert", " --from-cacert")
+        )),
+        error => error,
+    }
+}
+
+async fn from_etcd(
+    arguments: &MigrateArguments,
+    source: Source,
+    cluster: &Cluster,
+) -> Result<Report, CommandError> {
     // Listed before this importer begins: each belongs to an importer that can no longer finish afterwards.
     let mut alarms = source.cut_over_alarms().await?;
     let mut target = Target::begin(cluster, source.id()).await?;
@@ -166,12 +202,7 @@ async fn interruptible<T>(
 
 async fn finished(target: &Target, pause: Option<Duration>) -> Result<Report, CommandError> {
     let (revision, keys) = (target.revision(), target.count().await?);
-    let urls: Vec<&str> = target
-        .cluster()
-        .addresses()
-        .iter()
-        .map(|address| address.url.as_str())
-        .collect();
+    let urls = target.urls();
     let outcome = match pause {
         Some(pause) => format!(
             "cut over at revision {revision}: {keys} keys, identical in both clusters; writes paused for {:.2} s",

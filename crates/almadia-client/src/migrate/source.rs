@@ -14,10 +14,9 @@ use almadia_proto::etcdserverpb::{
 use almadia_store::Alarm;
 use tonic::Code;
 
-use super::{MigrateArguments, current_header, patient};
+use super::{current_header, patient, unreachable_source};
 use crate::cluster::{Cluster, Repeat};
 use crate::error::CommandError;
-use crate::global::Global;
 
 /// Requests for the list of leases at most. With all their reads they find one of nine members behind a random balancer.
 const LISTINGS_MAX: usize = 12;
@@ -28,23 +27,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) async fn connect(
-        arguments: &MigrateArguments,
-        target: &Cluster,
-        global: &Global,
-    ) -> Result<Self, CommandError> {
-        let mut tls = global.tls.clone();
-        tls.cacert = arguments.from_cacert.clone().or(tls.cacert);
-        tls.cert = arguments.from_cert.clone().or(tls.cert);
-        tls.key = arguments.from_key.clone().or(tls.key);
-        let flags = Global::of(arguments.from.clone(), global.timeout, tls);
-        let cluster = Cluster::new(&flags)?.with_login(target.login().map(|login| login.without_token()));
-        let header = current_header(&cluster).await.map_err(|error| match error {
-            CommandError::Unreachable { endpoints, reason } => CommandError::failed(format!(
-                "cannot reach etcd at {endpoints}: {reason}; check --from and --from-cacert"
-            )),
-            error => error,
-        })?;
+    pub(super) async fn connect(cluster: Cluster, target: &Cluster) -> Result<Self, CommandError> {
+        let cluster = cluster.with_login(target.login().map(|login| login.without_token()));
+        let header = current_header(&cluster).await.map_err(unreachable_source)?;
         Ok(Self {
             cluster: patient(&cluster),
             id: header.cluster_id,

@@ -76,6 +76,11 @@ impl Target {
         &self.cluster
     }
 
+    pub(super) fn urls(&self) -> Vec<&str> {
+        let addresses = self.cluster.addresses().iter();
+        addresses.map(|address| address.url.as_str()).collect()
+    }
+
     /// The last revision that the target has acknowledged.
     pub(super) fn revision(&self) -> i64 {
         self.applied.revision
@@ -100,11 +105,11 @@ impl Target {
     }
 
     /// Drops the records that were not sent. Users go with the first batch, so no key is ever readable without a login.
-    pub(super) fn restart(&mut self, compacted: i64, auth: ImportedAuth) {
+    pub(super) fn restart(&mut self, compacted: i64, auth: Option<ImportedAuth>) {
         (self.batch, self.batch_bytes) = (
             ImportBatch {
                 compacted,
-                auth: Some(auth),
+                auth,
                 ..ImportBatch::default()
             },
             0,
@@ -173,7 +178,13 @@ impl Target {
     }
 
     pub(super) async fn pages(&self, keys_only: bool) -> Result<Pages, CommandError> {
+        self.pages_at(0, keys_only).await
+    }
+
+    /// Revision 0 is the current one.
+    pub(super) async fn pages_at(&self, revision: i64, keys_only: bool) -> Result<Pages, CommandError> {
         let request = RangeRequest {
+            revision,
             keys_only,
             ..between(UNBOUNDED, UNBOUNDED)
         };

@@ -1,0 +1,279 @@
+//! Reads kine with the requests that all its releases serve.
+
+use std::time::Duration;
+
+use almadia_proto::etcdserverpb::cluster_client::ClusterClient;
+use almadia_proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest, RangeResponse};
+use bytes::Bytes;
+use tokio::time::sleep;
+use tonic::Code;
+
+use super::listing::Listing;
+use crate::cluster::{Cluster, Repeat};
+use crate::error::CommandError;
+use crate::migrate::{Stop, between, patient, range};
+use crate::progress::Progress;
+
+/// kine creates this key at startup. For a missing key, older releases answer with a cached revision.
+const HEALTH_KEY: Bytes = Bytes::from_static(b"/registry/health");
+
+/// The keys of Kubernetes and k3s. Older releases list only prefixes that end in a slash.
+const SLASH_RANGE: (&str, &str) = ("/", "0");
+
+/// All keys. The bounds are valid UTF-8 without NUL, as PostgreSQL requires.
+const RANGES: [(&str, &str); 3] = [("\u{1}", "/"), SLASH_RANGE, ("0", "\u{10ffff}")];
+
+/// kine counts all remaining keys for each page, so small pages are slow. With values of kine's limit, 2 MiB, a page still fits
+/// into a gRPC message.
+const PAGE_KEYS_MAX: i64 = 1000;
+
+/// PostgreSQL assigns a revision before the commit, so a revision can become visible before an earlier one. kine closes such a gap
+/// within milliseconds, or gives up on it after a second.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+pub(super) struct Kine {
+    cluster: Cluster,
+}
+
+/// Asks without a login, which kine does not serve.
+pub(in crate::migrate) async fn is_kine(source: &Cluster) -> Result<bool, CommandError> {
+    match source
+        .ask(
+            Repeat::Freely,
+            MemberListRequest::default(),
+            ClusterClient::member_list,
+        )
+        .await
+    {
+        Ok(response) => Ok(describes_kine(response.get_ref())),
+        Err(CommandError::Refused { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// An etcd member may be called `kine` too, but it has IDs.
+fn describes_kine(response: &MemberListResponse) -> bool {
+    response.header.is_some_and(|header| header.cluster_id == 0)
+        && matches!(&response.members[..], [member] if member.id == 0 && member.name == "kine")
+}
+
+impl Kine {
+    pub(super) fn new(source: &Cluster) -> Self {
+        Self {
+            cluster: patient(source),
+        }
+    }
+
+    /// The newest revision in the database, whichever kine process wrote it.
+    pub(super) async fn revision(&self) -> Result<i64, CommandError> {
+        let response = range(&self.cluster, between(HEALTH_KEY, Bytes::new())).await;
+        Ok(response.map_err(read_failed)?.header.unwrap_or_default().revision)
+    }
+
+    /// All keys at the current revision.
+    pub(super) async fn list(&self) -> Result<Listing, Stop> {
+        let mut listing = Listing::new(self.revision().await?)?;
+        sleep(SETTLE_TIME).await;
+        read_all(&mut listing, PAGE_KEYS_MAX, async |request| {
+            range(&self.cluster, request).await
+        })
+        .await?;
+        Ok(listing)
+    }
+}
+
+async fn read_all(
+    listing: &mut Listing,
+    limit: i64,
+    read: impl AsyncFn(RangeRequest) -> Result<RangeResponse, CommandError>,
+) -> Result<(), Stop> {
+    let mut progress = Progress::new();
+    for (start, end) in RANGES {
+        let mut request = RangeRequest {
+            revision: listing.revision,
+            limit,
+            ..between(start.into(), end.into())
+        };
+        let (before_range, mut announced) = (listing.len(), 0);
+        loop {
+            let (page, before_page) = (read(request.clone()).await.map_err(page_failed)?, listing.len());
+            listing.add(&page.kvs)?;
+            announced = announced.max(usize::try_from(page.count).unwrap_or_default());
+            progress.show(|| format!("{} keys read from kine", listing.len()));
+            let Some(last) = page.kvs.last().filter(|_| page.more) else {
+                break;
+            };
+            if listing.len() == before_page {
+                return Err(Stop::Outdated("kine returned the same page twice".to_owned()));
+            }
+            // Releases differ in whether they return the start key, and some require that it exists.
+            request.key = Bytes::copy_from_slice(&last.key);
+        }
+        // kine takes a query that its database cut short for complete. Other ranges count internal keys too.
+        if (start, end) == SLASH_RANGE && listing.len() - before_range < announced {
+            return Err(Stop::Outdated(
+                "kine returned fewer keys than it counted".to_owned(),
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn page_failed(error: CommandError) -> Stop {
+    match error {
+        CommandError::Refused {
+            code: Code::OutOfRange,
+            message,
+        } => Stop::Outdated(format!(
+            "kine no longer serves the revision being read ({message})"
+        )),
+        error => read_failed(error).into(),
+    }
+}
+
+fn read_failed(error: CommandError) -> CommandError {
+    let reason = match error {
+        CommandError::Unreachable { reason, .. } | CommandError::NotServed { reason, .. } => reason,
+        CommandError::Refused { message, .. } => message,
+        error => error.to_string(),
+    };
+    CommandError::failed(format!(
+        "failed to read from kine: {reason}; check kine and its database, or raise --timeout, and run the \
+         command again"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::migrate::kine::listing::tests::pair;
+    use almadia_proto::etcdserverpb::{Member, ResponseHeader};
+    use almadia_proto::mvccpb::KeyValue;
+    use futures_util::FutureExt;
+
+    const KEYS: [&str; 9] = [
+        "#first",
+        "/registry/b",
+        "/bootstrap/1",
+        "/registry/a",
+        "/registry/a/b",
+        "/registry/a\u{1}",
+        "/z",
+        "compact_rev_key",
+        "über",
+    ];
+
+    /// The ways in which releases continue a list.
+    #[derive(Clone, Copy, Debug)]
+    enum Paging {
+        /// v0.10: one prefix in the order of revisions, after the revision of the start key.
+        ByRevision,
+        /// v0.13: one prefix, after the start key.
+        AfterKey,
+        /// v0.14: one prefix, from the start key.
+        FromKey,
+        /// v0.16: any range.
+        Range,
+    }
+
+    fn serve(paging: Paging, request: &RangeRequest) -> RangeResponse {
+        let mut kvs: Vec<KeyValue> = (2..)
+            .zip(KEYS)
+            .map(|(revision, key)| pair(key, revision, 0))
+            .collect();
+        let start = kvs
+            .iter()
+            .find(|pair| pair.key == request.key)
+            .map(|pair| pair.mod_revision);
+        kvs.retain(|pair| {
+            let has_prefix = request.range_end == "0" && pair.key.starts_with(b"/");
+            match paging {
+                Paging::ByRevision => {
+                    has_prefix && (request.key == "/" || start.is_some_and(|start| pair.mod_revision > start))
+                }
+                Paging::AfterKey => has_prefix && pair.key > request.key,
+                Paging::FromKey => has_prefix && pair.key >= request.key,
+                Paging::Range => (&request.key..&request.range_end).contains(&&pair.key),
+            }
+        });
+        if !matches!(paging, Paging::ByRevision) {
+            kvs.sort_by(|one, other| one.key.cmp(&other.key));
+        }
+        let count = i64::try_from(kvs.len()).unwrap();
+        kvs.truncate(usize::try_from(request.limit).unwrap());
+        RangeResponse {
+            header: None,
+            kvs,
+            more: count > request.limit,
+            count,
+        }
+    }
+
+    fn keys_read(limit: i64, serve: impl Fn(&RangeRequest) -> RangeResponse) -> Result<usize, String> {
+        let mut listing = Listing::new(100).unwrap();
+        let read = async |request: RangeRequest| {
+            assert_eq!(request.revision, 100);
+            Ok(serve(&request))
+        };
+        match read_all(&mut listing, limit, read)
+            .now_or_never()
+            .expect("nothing waits")
+        {
+            Ok(()) => Ok(listing.len()),
+            Err(Stop::Outdated(reason)) => Err(reason),
+            Err(_) => panic!("another attempt may succeed"),
+        }
+    }
+
+    #[test]
+    fn every_way_of_paging_gives_all_keys() {
+        for limit in 2..10 {
+            for (paging, count) in [
+                (Paging::ByRevision, 6),
+                (Paging::AfterKey, 6),
+                (Paging::FromKey, 6),
+                (Paging::Range, 8),
+            ] {
+                let read = keys_read(limit, |request| serve(paging, request));
+                assert_eq!(read, Ok(count), "{paging:?}, {limit} keys a page");
+            }
+        }
+    }
+
+    #[test]
+    fn a_list_that_ends_early_or_never_is_rejected() {
+        let ends_early = |request: &RangeRequest| match request.key.starts_with(b"/registry") {
+            true => RangeResponse::default(),
+            false => serve(Paging::Range, request),
+        };
+        assert!(keys_read(2, ends_early).unwrap_err().contains("fewer keys"));
+        let never_ends = |_: &RangeRequest| RangeResponse {
+            kvs: vec![pair("/a", 2, 0)],
+            more: true,
+            ..RangeResponse::default()
+        };
+        assert!(keys_read(2, never_ends).unwrap_err().contains("same page"));
+    }
+
+    #[test]
+    fn only_a_member_called_kine_without_ids_is_kine() {
+        for (cluster_id, id, name, expected) in [
+            (0, 0, "kine", true),
+            (7, 8, "kine", false),
+            (0, 0, "proxy", false),
+        ] {
+            let response = MemberListResponse {
+                header: Some(ResponseHeader {
+                    cluster_id,
+                    ..ResponseHeader::default()
+                }),
+                members: vec![Member {
+                    id,
+                    name: name.to_owned(),
+                    ..Member::default()
+                }],
+            };
+            assert_eq!(describes_kine(&response), expected, "{response:?}");
+        }
+    }
+}
