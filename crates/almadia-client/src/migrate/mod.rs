@@ -1,4 +1,4 @@
-//! Moves the data of etcd or kine into an empty cluster at the same revisions: `almadia migrate`.
+//! Moves data from etcd or kine into an empty cluster, preserving revisions: `almadia migrate`.
 //!
 //! The command keeps no state: the target's revision says where to continue. `docs/internals/migration.md` has the reasons.
 

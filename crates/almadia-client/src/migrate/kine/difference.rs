@@ -1,4 +1,4 @@
-//! Finds the keys that differ between kine and the target, and the records that fix them.
+//! Finds the differences between kine and the target, and the records that fix them.
 
 use std::collections::BTreeSet;
 
