@@ -9,9 +9,9 @@ use super::checkout::Checkout;
 use std::collections::BTreeSet;
 
 /// Raised with decisions 0006 (from 25 and 250: passwords, signed tokens), 0008 (TLS), 0010 (hyper, metrics, gzip), 0016 (S3),
-/// 0019 (archives, DNS, Huffman coding), 0021 (age) and 0026 (Kubernetes schemas, CBOR).
-const DIRECT_BELOW: usize = 56;
-const LOCKED_BELOW: usize = 465;
+/// 0019 (archives, DNS, Huffman coding), 0021 (age), 0026 (Kubernetes schemas, CBOR) and 0027 (OpenTelemetry, completions).
+const DIRECT_BELOW: usize = 60;
+const LOCKED_BELOW: usize = 475;
 
 /// Checks that both counts are below their bounds.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
