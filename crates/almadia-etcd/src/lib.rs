@@ -7,8 +7,8 @@
 //! [`translate`] (message to command) → [`Backend`] (the member) → `encode` (outcome to bytes). Errors are in
 //! [`error`].
 //!
-//! Imports point down: `router` → `http`, `services` → `context` → `messages`, `transport`, `auth` → `slow` →
-//! `backend`, `error`.
+//! Imports point down: `router` → `http`, `services` → `context` → `messages`, `transport`, `auth` → `spans` →
+//! `slow` → `backend`, `error`.
 
 mod auth;
 pub mod backend;
@@ -28,6 +28,7 @@ mod serve;
 mod services;
 pub mod slow;
 pub mod snapshot;
+pub mod spans;
 mod transport;
 mod usage;
 
@@ -52,6 +53,7 @@ pub use released::{Fault, Originated, Sheet};
 pub use router::Edge;
 pub use serve::{
     Connection, Connections, Transport, serve, serve_member, serve_starting, serve_starting_member,
+    serve_starting_member_traced, serve_starting_traced,
 };
 pub use transport::activity::Activity;
 pub use transport::client_connection::ClientConnection;

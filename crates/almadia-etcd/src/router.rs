@@ -15,6 +15,7 @@ use crate::services::{
     reflection, usage, watch,
 };
 use crate::slow::{Answered, request_trace};
+use crate::spans::{Observer, Recording, Tracer};
 use crate::transport::activity::{UnderWay, Working, under_way};
 use crate::transport::connection::Protocol;
 use crate::transport::connection_info::Served;
@@ -50,6 +51,7 @@ struct State<B> {
     version_json: String,
     metrics: Arc<Metrics>,
     connections: ConnectionTable,
+    tracer: Option<Arc<dyn Tracer>>,
 }
 
 impl<B> Clone for Edge<B> {
@@ -71,6 +73,15 @@ impl<B: Backend> Edge<B> {
 
     /// An edge before its member has started: it answers probes, and lets other requests wait for [`Edge::start`].
     pub fn starting(config: &Config, status: StartupStatus) -> Self {
+        Self::starting_traced(config, status, None)
+    }
+
+    /// The same with distributed tracing, if there is a tracer.
+    pub(crate) fn starting_traced(
+        config: &Config,
+        status: StartupStatus,
+        tracer: Option<Arc<dyn Tracer>>,
+    ) -> Self {
         let metrics = Arc::new(Metrics::default());
         let state = State {
             shared: SetOnce::new(),
@@ -78,6 +89,7 @@ impl<B: Backend> Edge<B> {
             version_json: web::version_json(&config.version, &config.storage_version),
             connections: ConnectionTable::new(&config.limits, metrics.bounds.clone()),
             metrics,
+            tracer,
         };
         Self {
             state: Arc::new(state),
@@ -88,7 +100,8 @@ impl<B: Backend> Edge<B> {
     /// Serves this member from now on. Only the first call counts.
     pub fn start(&self, backend: Arc<B>, config: Config) {
         let (metrics, connections) = (Arc::clone(&self.state.metrics), self.state.connections.clone());
-        let shared = Arc::new(Shared::new(backend, config, metrics, connections));
+        let tracer = self.state.tracer.clone();
+        let shared = Arc::new(Shared::new(backend, config, metrics, connections, tracer));
         crate::http::console::figures::offer(&shared);
         let _ = self.state.shared.set(shared);
     }
@@ -164,7 +177,10 @@ impl<B: Backend> Service<http::Request<Body>> for Edge<B> {
                 Ok(response)
             });
         }
-        Box::pin(answer(shared, request, working))
+        match shared.begin_recording(&request) {
+            None => Box::pin(answer(shared, request, working, ())),
+            Some(recording) => Box::pin(answer_recorded(shared, request, working, recording)),
+        }
     }
 }
 
@@ -173,10 +189,27 @@ type Answering<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> +
 
 /// [`answer`] for the JSON gateway, which must not import the router.
 fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>) -> web::GrpcResponse {
+    if let Some(recording) = shared.begin_recording(&request) {
+        return Box::pin(async move {
+            let Ok(response) = answer_recorded(shared, request, None, recording).await;
+            response
+        });
+    }
     Box::pin(async move {
-        let Ok(response) = answer(shared, request, None).await;
+        let Ok(response) = answer(shared, request, None, ()).await;
         response
     })
+}
+
+/// [`answer`] for a request that is sampled for distributed tracing.
+async fn answer_recorded<B: Backend>(
+    shared: Arc<Shared<B>>,
+    request: http::Request<Body>,
+    working: Option<Working>,
+    mut recording: Recording,
+) -> Result<http::Response<Body>, Infallible> {
+    let Ok(response) = answer(Arc::clone(&shared), request, working, &mut recording).await;
+    Ok(shared.record_response(recording, response))
 }
 
 /// Answers a gRPC request, counts it and times it; the gateway's as well as those from a connection.
@@ -186,6 +219,7 @@ async fn answer<B: Backend>(
     shared: Arc<Shared<B>>,
     request: http::Request<Body>,
     _working: Option<Working>,
+    observer: impl Observer,
 ) -> Result<http::Response<Body>, Infallible> {
     let (method, uri, call) = begin(&shared, request);
     let call = match (call, method) {
@@ -202,7 +236,7 @@ async fn answer<B: Backend>(
     let begun = Instant::now();
     let answering =
         route(&shared, uri.path(), call).unwrap_or_else(|status| Box::pin(ready(Some(status.into_http()))));
-    let (response, trace) = request_trace::followed(answering).await;
+    let (response, trace) = request_trace::followed(observer.observe(answering)).await;
     let mut response = response.unwrap_or_else(|| unserved(uri.path()).into_http());
     let Some((method, unanswered)) = method.zip(unanswered) else {
         return Ok(response);

@@ -7,6 +7,7 @@ use crate::compactor;
 use crate::config::Config;
 use crate::http::startup::StartupStatus;
 use crate::router::Edge;
+use crate::spans::Tracer;
 use crate::transport::coalesce::Coalesced;
 use crate::transport::connection::{Handler, Protocol, Requests, admit};
 use crate::transport::connection_info::{ConnectionInfo, Origin, Served};
@@ -68,7 +69,24 @@ pub async fn serve_starting<B, I, IO, E>(
     IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
     E: std::fmt::Display,
 {
-    let edge = Edge::starting(&config, status);
+    serve_starting_traced(member, status, config, None, incoming, shutdown).await;
+}
+
+/// [`serve_starting`] with distributed tracing, if there is a tracer.
+pub async fn serve_starting_traced<B, I, IO, E>(
+    member: impl Future<Output = (Arc<B>, Config)> + Send + 'static,
+    status: StartupStatus,
+    config: Config,
+    tracer: Option<Arc<dyn Tracer>>,
+    incoming: I,
+    shutdown: impl Future<Output = ()>,
+) where
+    B: Backend,
+    I: Stream<Item = Result<IO, E>>,
+    IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
+    E: std::fmt::Display,
+{
+    let edge = Edge::starting_traced(&config, status, tracer);
     let mut tasks = JoinSet::new();
     let starting = edge.clone();
     tasks.spawn(async move {
@@ -111,11 +129,25 @@ pub fn serve_starting_member(
     incoming: Connections,
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    serve_starting_member_traced(member, status, config, None, incoming, shutdown)
+}
+
+/// [`serve_starting_traced`] for a member, compiled with this crate.
+pub fn serve_starting_member_traced(
+    member: Pin<Box<dyn Future<Output = (Member, Config)> + Send>>,
+    status: StartupStatus,
+    config: Config,
+    tracer: Option<Arc<dyn Tracer>>,
+    incoming: Connections,
+    shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let member = async {
         let (member, config) = member.await;
         (Arc::new(member), config)
     };
-    Box::pin(serve_starting(member, status, config, incoming, shutdown))
+    Box::pin(serve_starting_traced(
+        member, status, config, tracer, incoming, shutdown,
+    ))
 }
 
 /// Serves `incoming` until `shutdown`, and ends in order. `tasks` work for as long as clients are accepted.

@@ -5,6 +5,7 @@ use crate::backend::Backend;
 use crate::messages::position::{self, Position};
 use crate::proto::BACKUP_JOB;
 use crate::slow::request_trace;
+use crate::spans;
 use crate::transport::activity::{Activity, UnderWay, Working};
 use crate::transport::chunked_body::{self, PIECE_BYTES};
 use crate::transport::message_reader::{Encoding, MessageReader, Messages, read_one};
@@ -90,7 +91,7 @@ impl Call {
     where
         S: Borrow<Shared<B>>,
         B: Backend + 'a,
-        M: Message + Default,
+        M: Message + Default + 'static,
         A: Answer,
         R: Future<Output = Result<Replied<A>, Status>>,
     {
@@ -103,7 +104,7 @@ impl Call {
             let message = pin!(read_one(&mut reader, || context.is_unauthenticated(&self.caller)));
             request_trace::receiving(message).await
         };
-        let replied = match read {
+        let replied = match read.inspect(|message| spans::describe(message)) {
             Ok(message) => method(shared, self.caller, message).await,
             Err(status) => Err(status),
         };
@@ -122,13 +123,14 @@ impl Call {
     }
 
     /// The request of a method that responds with a stream.
-    pub(crate) async fn message<B: Backend, M: Message + Default>(
+    pub(crate) async fn message<B: Backend, M: Message + Default + 'static>(
         self,
         shared: &Shared<B>,
     ) -> Result<M, Status> {
         let caller = self.caller();
         let mut reader = self.reader(shared, true);
-        read_one(&mut reader, || shared.is_unauthenticated(&caller)).await
+        let read = read_one(&mut reader, || shared.is_unauthenticated(&caller)).await;
+        read.inspect(|message| spans::describe(message))
     }
 
     /// The messages of a method that takes a stream.

@@ -30,6 +30,7 @@ use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slots};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::{self, Answered, SlowLog};
+use crate::spans::{Recording, Tracer};
 use crate::transport::backlog::TotalBacklog;
 use crate::transport::connection_table::ConnectionTable;
 use crate::transport::message_reader::MessageBounds;
@@ -43,7 +44,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use tokio::sync::{Semaphore, watch};
 use tonic::body::Body;
-use tonic::codegen::http::Response;
+use tonic::codegen::http::{Request, Response};
 
 /// Snapshots in etcd's format that are written at the same time; further ones wait.
 const EXPORTS_MAX: usize = 4;
@@ -70,6 +71,8 @@ pub(crate) struct Shared<B> {
     /// Feeds the open consoles.
     pub(crate) console: Broadcaster,
     slow: Arc<SlowLog>,
+    /// `None` while distributed tracing is disabled.
+    tracer: Option<Arc<dyn Tracer>>,
     recent: RecentRequests,
     /// One report of `almadia du` is computed at a time, because it can occupy a core; further ones wait.
     pub(crate) usage_reports: Arc<Semaphore>,
@@ -82,6 +85,7 @@ impl<B: Backend> Shared<B> {
         mut config: Config,
         metrics: Arc<Metrics>,
         connections: ConnectionTable,
+        tracer: Option<Arc<dyn Tracer>>,
     ) -> Self {
         let bounds = &metrics.bounds;
         let access = Access::new(&config.auth, config.request_timeout, bounds);
@@ -125,6 +129,7 @@ impl<B: Backend> Shared<B> {
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             console: Broadcaster::default(),
             slow,
+            tracer,
             recent: RecentRequests::new(),
             usage_reports: Arc::new(Semaphore::new(1)),
         }
@@ -176,6 +181,21 @@ impl<B: Backend> Shared<B> {
     /// See [`slow::follow`].
     pub(crate) fn trace_response(&self, answered: Answered, response: Response<Body>) -> Response<Body> {
         slow::follow(&self.slow, &self.backend.unchecked, answered, response)
+    }
+
+    /// Begins to record the spans of a request, if tracing is enabled and the request is sampled.
+    #[inline]
+    pub(crate) fn begin_recording(&self, request: &Request<Body>) -> Option<Recording> {
+        let sink = self.tracer.as_ref()?.sample(request.headers())?;
+        // Any other path would be a span name that the client chooses.
+        let method = self.metrics.method(request.uri().path())?;
+        let member = self.backend.identity().member;
+        Some(Recording::begin(sink, method.name(), method.is_stream(), member))
+    }
+
+    /// See [`Recording::follow`].
+    pub(crate) fn record_response(&self, recording: Recording, response: Response<Body>) -> Response<Body> {
+        recording.follow(response, |index| self.backend.unchecked.stages(index))
     }
 
     /// Counts a grant towards the limit on leases.

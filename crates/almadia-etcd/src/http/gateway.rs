@@ -25,7 +25,14 @@ use tonic::{Code, Status};
 const METADATA: &str = "grpc-metadata-";
 
 /// Headers that mean the same without it.
-const PLAIN: [&str; 4] = ["authorization", "token", "hasleader", "almadia-position"];
+const PLAIN: [&str; 6] = [
+    "authorization",
+    "token",
+    "hasleader",
+    "almadia-position",
+    "traceparent",
+    "tracestate",
+];
 
 /// JSON around a message's values: names, brackets, blanks.
 const JSON_OVERHEAD_BYTES: usize = 64 * 1024;

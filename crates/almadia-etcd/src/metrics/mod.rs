@@ -60,6 +60,11 @@ impl Metrics {
         Some(method)
     }
 
+    /// The method with this path.
+    pub(crate) fn method(&self, path: &str) -> Option<&Method> {
+        self.calls.find(path)
+    }
+
     /// Successful and failed calls of the method with this path.
     pub(crate) fn handled(&self, path: &str) -> (u64, u64) {
         self.calls.find(path).map_or((0, 0), Method::handled)

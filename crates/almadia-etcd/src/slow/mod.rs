@@ -10,7 +10,7 @@ mod summary;
 mod write_stages;
 
 pub use parts::{PARTS, Part, Parts, in_words};
-pub(crate) use write_stages::WRITE_STAGES;
+pub(crate) use write_stages::{WRITE_STAGES, stage_times};
 
 use crate::backend::Backend;
 use crate::metrics::SlowCounters;
@@ -27,7 +27,6 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
-use write_stages::stage_times;
 
 /// Slow requests kept for later queries.
 const RECENT_MAX: usize = 128;

@@ -60,6 +60,26 @@ pub(crate) struct Spent {
     pub(crate) receiving: Duration,
 }
 
+/// The part of a [`RequestTrace`] that spans are built from. It omits the key, which shares its memory with the value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    pub(crate) index: Option<LogIndex>,
+    pub(crate) confirmed: Option<(Instant, Instant)>,
+    pub(crate) spent: Spent,
+    pub(crate) waits: bool,
+}
+
+/// The progress of the current request so far.
+pub(crate) fn progress() -> Progress {
+    let read = |trace: &RequestTrace| Progress {
+        index: trace.index,
+        confirmed: trace.confirmed,
+        spent: trace.spent,
+        waits: trace.waits,
+    };
+    TRACE.try_with(|trace| read(&trace.borrow())).unwrap_or_default()
+}
+
 /// Carries a request's trail while it is answered.
 pub(crate) async fn followed<A>(answer: impl Future<Output = A>) -> (A, RequestTrace) {
     TRACE

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 pub(crate) const WRITE_STAGES: [&str; 6] = ["queue", "forward", "sync", "replication", "apply", "response"];
 
 /// The time of each of [`WRITE_STAGES`]. A stage whose end is unknown counts towards a neighbour.
-pub(super) fn stage_times(begun: Instant, stages: &Stages, ended: Instant) -> [Duration; WRITE_STAGES.len()] {
+pub(crate) fn stage_times(begun: Instant, stages: &Stages, ended: Instant) -> [Duration; WRITE_STAGES.len()] {
     let applied = stages.applied.unwrap_or(ended).min(ended);
     let committed = stages.committed.unwrap_or(applied).min(applied);
     // This member's own disk may be later than the majority.

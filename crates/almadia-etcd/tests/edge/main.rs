@@ -17,6 +17,7 @@ mod raw;
 mod services;
 #[path = "../../../almadia/tests/skipped/mod.rs"]
 mod skipped;
+mod spans;
 mod watch;
 mod wire;
 #[allow(dead_code, unused_imports, reason = "these tests use a part of it")]

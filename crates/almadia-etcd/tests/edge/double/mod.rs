@@ -17,11 +17,12 @@ use almadia_command::{
 use almadia_etcd::proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use almadia_etcd::spans::Tracer;
 use almadia_etcd::{
     Applied, Backend, ClusterMember, Config, Health, Identity, MemberInfo, ProposeError, ReadError, Status,
-    serve,
+    serve, serve_starting_traced,
 };
-use almadia_member::{ClientId, SubmitError};
+use almadia_member::{ClientId, Phase, SubmitError};
 use almadia_store::{Store, View, Views};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -277,6 +278,11 @@ impl Scene {
 
     /// With these settings.
     pub async fn with(config: Config) -> Self {
+        Self::traced(config, None).await
+    }
+
+    /// With these settings, and with distributed tracing if there is a tracer.
+    pub async fn traced(config: Config, tracer: Option<Arc<dyn Tracer>>) -> Self {
         let double = Double::new();
         let listener = TcpListener::bind("127.0.0.1:0")
             .await
@@ -286,7 +292,12 @@ impl Scene {
         let backend = Arc::clone(&double);
         let server = tokio::spawn(async move {
             let stopped = async { drop(stopped.await) };
-            serve(backend, config, Incoming(listener), stopped).await;
+            if tracer.is_none() {
+                return serve(backend, config, Incoming(listener), stopped).await;
+            }
+            let member = std::future::ready((backend, config.clone()));
+            let status = Arc::new(|| (Phase::Starting, String::new()));
+            serve_starting_traced(member, status, config, tracer, Incoming(listener), stopped).await;
         });
         let channel = connect(&format!("http://{address}")).await;
         Self {

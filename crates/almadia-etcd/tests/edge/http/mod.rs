@@ -11,7 +11,7 @@ mod fencing;
 mod gateway;
 mod history;
 mod hostile;
-mod identity;
+pub mod identity;
 mod member_health;
 mod slow;
 mod streams;
