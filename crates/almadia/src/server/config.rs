@@ -3,6 +3,7 @@
 //! Each complaint is one line that names the setting and what is allowed. It changes no file and opens no socket.
 
 use super::auth_token::AuthToken;
+use super::distributed_tracing::TracingConfig;
 use super::log::{LogFormat, LogOutput};
 use super::table::{self, Treatment};
 use super::values::{Values, asks_for_nothing};
@@ -98,6 +99,8 @@ pub(super) struct Startup {
     pub(super) etcd_wal_dir: Option<PathBuf>,
     /// The quotas of `--initial-quota-preset`.
     pub(super) initial_quotas: Option<Vec<Quota>>,
+    /// `None` if distributed tracing is disabled.
+    pub(super) tracing: Option<TracingConfig>,
 }
 
 impl Settings {
@@ -137,6 +140,7 @@ impl Settings {
         if fault_injection {
             warnings.push(FAULT_INJECTION.to_owned());
         }
+        let tracing = TracingConfig::read(values, &mut warnings);
         let settings = Self {
             server,
             edge,
@@ -152,6 +156,7 @@ impl Settings {
             discovery,
             etcd_wal_dir: values.written("wal-dir").map(PathBuf::from),
             initial_quotas: values.parsed("initial-quota-preset", quota_preset::named)?,
+            tracing,
         };
         Ok((settings, startup))
     }

@@ -8,6 +8,7 @@ mod command_lines;
 mod config;
 mod data_dir;
 mod discovery;
+mod distributed_tracing;
 mod faults;
 mod file;
 mod flags;

@@ -4,6 +4,7 @@
 
 use super::config::Startup;
 use super::data_dir;
+use super::distributed_tracing::DistributedTracing;
 use super::faults::{Switch, tell_of_cuts};
 use super::log;
 use super::metrics::ProcessMetrics;
@@ -11,6 +12,7 @@ use super::root_password::RootSetting;
 use super::{Flags, Settings};
 use almadia_etcd::proto::almadia_v1::Quota;
 use almadia_etcd::quota_preset;
+use almadia_etcd::spans::Tracer;
 use almadia_etcd::{CertificateName, Connection, Limits, ReadError, Served};
 use almadia_member::Member;
 use almadia_server::clients::{ClientListener, Entrance};
@@ -47,18 +49,23 @@ pub fn run(flags: &Flags) -> ExitCode {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
-    let initial_quotas = startup.initial_quotas.take();
+    let (initial_quotas, tracing_config) = (startup.initial_quotas.take(), startup.tracing.take());
     let checked = match prepare(&settings, startup) {
         Ok(checked) => checked,
         Err(error) => return complain(&*error, ExitCode::FAILURE),
     };
     let mut edge = settings.edge.clone();
     fit_to_files(&mut edge.limits);
-    let faults = settings.fault_injection;
+    let distributed_tracing = DistributedTracing::start(tracing_config);
+    edge.sources.0.push(distributed_tracing.metrics.clone());
+    let (faults, tracer) = (settings.fault_injection, distributed_tracing.tracer.clone());
     let serve = Box::new(move |starting| {
-        Box::pin(serve(starting, edge, faults, root, initial_quotas)) as Pin<Box<dyn Future<Output = ()>>>
+        Box::pin(serve(starting, edge, faults, root, initial_quotas, tracer))
+            as Pin<Box<dyn Future<Output = ()>>>
     });
-    match almadia_server::run_checked(&checked, serve) {
+    let ended = almadia_server::run_checked(&checked, serve);
+    distributed_tracing.shut_down();
+    match ended {
         Ok(()) => {
             log::end(None);
             ExitCode::SUCCESS
@@ -90,6 +97,7 @@ async fn serve(
     fault_injection: bool,
     root: Option<RootSetting>,
     initial_quotas: Option<Vec<Quota>>,
+    tracer: Option<Arc<dyn Tracer>>,
 ) {
     let Starting {
         clients,
@@ -139,10 +147,11 @@ async fn serve(
         });
         (member, config)
     };
-    almadia_etcd::serve_starting_member(
+    almadia_etcd::serve_starting_member_traced(
         Box::pin(member),
         Arc::new(move || state.now()),
         edge,
+        tracer,
         Box::pin(Incoming(clients)),
         Box::pin(async move {
             stop.requested().await;

@@ -21,6 +21,15 @@ pub(super) fn load_file(document: &[u8]) -> Result<Settings, ConfigError> {
 }
 
 fn load_bytes(line: &str, environment: &[(&str, &str)], document: &[u8]) -> Result<Settings, ConfigError> {
+    Settings::from_values(&gather(line, environment, document)?)
+}
+
+/// The unchecked values of a command line with this environment and this config file.
+pub(super) fn gather(
+    line: &str,
+    environment: &[(&str, &str)],
+    document: &[u8],
+) -> Result<Values, ConfigError> {
     let arguments = ["server"]
         .into_iter()
         .chain(line.split_whitespace())
@@ -37,7 +46,7 @@ fn load_bytes(line: &str, environment: &[(&str, &str)], document: &[u8]) -> Resu
         "missing.yaml" => Err(std::io::Error::from(std::io::ErrorKind::NotFound)),
         _ => Ok(document.to_vec()),
     };
-    Settings::from_values(&Values::gather(&flags.given, &environment, read)?)
+    Values::gather(&flags.given, &environment, read)
 }
 
 #[track_caller]

@@ -19,6 +19,7 @@ pub const SECTIONS: &[(&str, &[Setting])] = &[
     ("Peer TLS", PEER_TLS),
     ("TLS for clients and peers", TLS_FOR_CLIENTS_AND_PEERS),
     ("Logging", LOGGING),
+    ("Distributed tracing", DISTRIBUTED_TRACING),
     ("Recovery and testing", RECOVERY_AND_TESTING),
 ];
 
@@ -643,6 +644,38 @@ const LOGGING: &[Setting] = &[
         "Another etcd name for --slow-request-threshold. Used only if neither that flag nor \
          --warning-unary-request-duration is set",
     ),
+];
+
+const DISTRIBUTED_TRACING: &[Setting] = &[
+    Etcd.switch(
+        "enable-distributed-tracing",
+        "Export OpenTelemetry spans of sampled requests. Spans contain keys, but no values",
+    ),
+    Etcd.flag(
+        "distributed-tracing-address",
+        "ADDRESS",
+        "Address of the collector that receives the spans over OTLP/gRPC without TLS: HOST:PORT or \
+         unix://PATH",
+    )
+    .defaults_to("localhost:4317"),
+    Etcd.flag(
+        "distributed-tracing-service-name",
+        "NAME",
+        "The `service.name` of the spans. Use the same name on all members",
+    )
+    .defaults_to("etcd"),
+    Etcd.flag(
+        "distributed-tracing-instance-id",
+        "ID",
+        "The `service.instance.id` of the spans. Use a different ID on each member",
+    ),
+    Etcd.flag(
+        "distributed-tracing-sampling-rate",
+        "NUMBER",
+        "Number of requests per million to trace, of those without a trace context. A request with a \
+         `traceparent` is traced if its caller sampled it",
+    )
+    .defaults_to("0"),
 ];
 
 const RECOVERY_AND_TESTING: &[Setting] = &[

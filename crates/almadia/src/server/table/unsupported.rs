@@ -118,11 +118,6 @@ pub const SETTINGS: &[Setting] = &[
     ignored_switch("enable-log-rotation", LOG_FILES),
     ignored("log-rotation-config-json", LOG_FILES),
     ignored("log-package-levels", "use --log-level instead"),
-    ignored_switch("enable-distributed-tracing", NOT_YET),
-    ignored("distributed-tracing-address", NOT_YET),
-    ignored("distributed-tracing-service-name", NOT_YET),
-    ignored("distributed-tracing-instance-id", NOT_YET),
-    ignored("distributed-tracing-sampling-rate", NOT_YET),
     // Removed since etcd 2; later releases still accept them.
     ignored_switch("cluster-active-size", GONE),
     ignored_switch("cluster-remove-delay", GONE),
