@@ -55,6 +55,7 @@ mod progress;
 pub mod put;
 pub mod quota;
 pub mod read;
+mod released;
 pub mod role;
 mod security;
 mod slow;

@@ -11,7 +11,8 @@ use almadia_proto::mvccpb::KeyValue;
 use super::error::{CommandError, EXIT_OK};
 use super::etcdctl::{self, Answer};
 use super::global::Output;
-pub use super::text::{base64, column_widths, escaped, size, table};
+pub use super::text::{base64, column_widths, escaped, table};
+pub use almadia_metrics::format_size as size;
 
 /// The result of a finished command.
 #[derive(Debug, PartialEq)]

@@ -27,7 +27,6 @@ mod router;
 mod serve;
 mod services;
 pub mod slow;
-pub mod snapshot;
 mod transport;
 mod usage;
 
@@ -48,7 +47,7 @@ pub use limits::Limits;
 pub use messages::{check, position, translate};
 pub use metrics::Sources;
 #[doc(hidden)]
-pub use released::{Fault, Originated, Sheet};
+pub use released::{Fault, Originated, Sheet, snapshot};
 pub use router::Edge;
 pub use serve::{
     Connection, Connections, Transport, serve, serve_member, serve_starting, serve_starting_member,

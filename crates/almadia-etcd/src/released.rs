@@ -6,3 +6,12 @@ pub use crate::error::ApiError as Fault;
 pub use crate::transport::connection_info::ConnectionInfo as Originated;
 #[doc(hidden)]
 pub use almadia_metrics::MetricsWriter as Sheet;
+
+/// The old place of [`almadia_snapshot::etcd`].
+#[doc(hidden)]
+pub mod snapshot {
+    pub use almadia_snapshot::etcd::{
+        DirectoryError, EtcdMembership, EtcdSnapshot, FileStatus, ReadError, cut_over_alarm, is_bbolt,
+        is_cut_over, record_of,
+    };
+}

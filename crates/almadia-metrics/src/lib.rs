@@ -4,8 +4,10 @@
 //! additions. At a scrape every component writes its own to the [`MetricsWriter`], together with the values that are only read then.
 //! Nothing here reads a clock.
 
+mod size;
 mod writer;
 
+pub use size::format_size;
 pub use writer::{IntoNumber, Labels, MetricsWriter, Source};
 
 use std::collections::BTreeMap;

@@ -38,6 +38,17 @@ const GRANTED: &[(&str, &[&str])] = &[
     ("almadia-pem", &[]),
     ("almadia-proto", &[]),
     (
+        "almadia-snapshot",
+        &[
+            "almadia-command",
+            "almadia-disk",
+            "almadia-metrics",
+            "almadia-store",
+            "almadia-member",
+            "almadia-proto",
+        ],
+    ),
+    (
         "almadia-server",
         &[
             "almadia-command",
@@ -59,6 +70,7 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-metrics",
             "almadia-pem",
             "almadia-proto",
+            "almadia-snapshot",
         ],
     ),
     (
@@ -82,6 +94,7 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-store",
             "almadia-member",
             "almadia-metrics",
+            "almadia-snapshot",
             "almadia-server",
             "almadia-proto",
             "almadia-etcd",
@@ -118,6 +131,7 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-disk",
             "almadia-member",
             "almadia-metrics",
+            "almadia-snapshot",
             "almadia-server",
             "almadia-etcd",
             "almadia-client",
@@ -176,6 +190,7 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
         "rustix",
         &[
             "almadia-disk",
+            "almadia-snapshot",
             "almadia-server",
             "almadia-client",
             "almadia-backup",

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use almadia_command::Revision;
+use almadia_snapshot::SnapshotFile;
 use serde_json::json;
 
-use super::file::SnapshotFile;
 use crate::error::CommandError;
 use crate::etcdctl::record::{self, Column};
 use crate::global::Output;
@@ -14,7 +14,7 @@ use crate::output::Report;
 /// The hash up to `revision`, or up to the newest one for 0, as `endpoint hashkv` shows it after a restore.
 pub(crate) fn run(path: &Path, revision: i64, output: Output) -> Result<Report, CommandError> {
     let failed = |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", path.display()));
-    let file = SnapshotFile::open(path, true)?;
+    let file = SnapshotFile::open(path, true).map_err(CommandError::failed)?;
     let revision = if revision == 0 {
         file.revision()
     } else {

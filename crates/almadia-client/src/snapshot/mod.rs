@@ -1,15 +1,16 @@
 //! Saves, checks and restores snapshots: `almadia snapshot`.
 
-pub mod etcd_directory;
-mod file;
 pub(crate) mod hashkv;
-mod packing;
+mod progress;
 mod rate_limit;
 pub mod restore;
 pub mod save;
 pub mod status;
 mod write_behind;
 
+#[doc(hidden)]
+pub use crate::released::etcd_directory;
+pub use progress::unpack_progress;
 pub use rate_limit::MaxRate;
 pub use write_behind::WriteBehind;
 

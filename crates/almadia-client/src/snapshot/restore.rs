@@ -11,12 +11,13 @@ use almadia_member::restoring::{RestoringError, Wishes, restore_with};
 use almadia_server::chance::Chance;
 use almadia_server::config::{group_from_token, parse_group, parse_initial_cluster};
 use almadia_server::data_dir;
+use almadia_snapshot::{SnapshotFile, raise_open_files_limit, short_digest};
 use almadia_store::disk::{Beginning, KeeperError, Options};
 use almadia_store::{Store, View};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use serde_json::json;
 
-use super::file::{SnapshotFile, raise_open_files_limit, short_digest};
+use super::unpack_progress;
 use crate::dialect::Dialect;
 use crate::error::CommandError;
 use crate::output::{Report, tell};
@@ -102,6 +103,7 @@ impl RestoreArguments {
             !self.skip_hash_check,
             nearest.unwrap_or(Path::new(".")),
         )
+        .map_err(CommandError::failed)
     }
 }
 
@@ -117,7 +119,7 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
         )));
     }
     write_directory(arguments, wishes, file.revision(), |disk, beginning| {
-        file.unpack(disk, Options::default(), Some(beginning))
+        file.unpack(disk, Options::default(), Some(beginning), unpack_progress())
     })
 }
 

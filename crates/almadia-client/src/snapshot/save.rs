@@ -10,10 +10,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use almadia_etcd::snapshot::is_bbolt;
 use almadia_proto::SNAPSHOT_WARNING;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use almadia_snapshot::etcd::is_bbolt;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use serde_json::json;

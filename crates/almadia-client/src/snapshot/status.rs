@@ -4,11 +4,11 @@
 
 use std::path::PathBuf;
 
-use almadia_etcd::snapshot::FileStatus;
+use almadia_snapshot::SnapshotFile;
+use almadia_snapshot::etcd::FileStatus;
 use almadia_store::disk::Summary;
 use serde_json::json;
 
-use super::file::SnapshotFile;
 use crate::error::CommandError;
 use crate::etcdctl::record::{self, Column};
 use crate::global::Output;
@@ -38,7 +38,7 @@ pub fn run(arguments: &StatusArguments) -> Result<Report, CommandError> {
 pub fn run_as(arguments: &StatusArguments, output: Output) -> Result<Report, CommandError> {
     let cannot =
         |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", arguments.file.display()));
-    let mut file = SnapshotFile::open(&arguments.file, true)?;
+    let mut file = SnapshotFile::open(&arguments.file, true).map_err(CommandError::failed)?;
     let (bytes, digest, format) = (file.bytes, file.digest.clone(), file.format());
     let etcd_status = match output {
         Output::Etcdctl(_) => file.etcd_status().map_err(|error| cannot(&error))?,

@@ -1,10 +1,12 @@
 //! Chooses the default data directory, and imports etcd's files before the member starts.
 
 use super::ConfigError;
-use almadia_client::error::CommandError;
-use almadia_client::snapshot::etcd_directory;
+use almadia_client::snapshot::unpack_progress;
 use almadia_member::identity::IDENT_FILE;
+use almadia_server::chance::Chance;
 use almadia_server::config::ServerConfig;
+use almadia_server::data_dir;
+use almadia_snapshot::etcd_directory::{self, ImportError, Imported};
 use std::path::{Path, PathBuf};
 use std::thread;
 use tracing::{info, warn};
@@ -39,19 +41,19 @@ pub(super) fn default_path(name: &str, warnings: &mut Vec<String>) -> Result<Pat
 }
 
 /// Imports etcd's files, if the data directory has any.
-pub(super) fn import_from_etcd(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<(), CommandError> {
+pub(super) fn import_from_etcd(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<(), ImportError> {
+    if !data_dir::needs_import(&config.data_dir) {
+        return Ok(());
+    }
     // The allocator keeps freed pages for the thread that allocated them until that thread ends, and other threads load the store.
-    let import = || etcd_directory::import(&config.data_dir, wal_dir, config.group);
+    let import = || import(config, wal_dir);
     let imported = thread::scope(|scope| {
         let importing = thread::Builder::new().name("import".to_owned());
         match importing.spawn_scoped(scope, import) {
             Ok(importing) => importing.join().expect("the import does not panic"),
             Err(_) => import(),
         }
-    });
-    let Some(imported) = imported? else {
-        return Ok(());
-    };
+    })?;
     info!(
         cluster = %imported.identity.cluster,
         members = imported.identity.initial.len(),
@@ -66,6 +68,15 @@ pub(super) fn import_from_etcd(config: &ServerConfig, wal_dir: Option<&Path>) ->
         );
     }
     Ok(())
+}
+
+fn import(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<Imported, ImportError> {
+    let root = &config.data_dir;
+    let mut chance = Chance::open().map_err(|error| ImportError::new(root, error))?;
+    let random = move || chance.draw();
+    etcd_directory::import(root, wal_dir, config.group, random, unpack_progress(), |write| {
+        data_dir::import(root, write)
+    })
 }
 
 #[cfg(test)]

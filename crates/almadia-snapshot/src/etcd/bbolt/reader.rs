@@ -6,7 +6,7 @@ use super::{
     BRANCH_PAGE, BUCKET_BYTES, BUCKET_ELEMENT, ELEMENT_BYTES, HEADER_BYTES, LEAF_PAGE, MAGIC, META_BYTES,
     VERSION, meta_checksum,
 };
-use crate::snapshot::{ReadError, damaged};
+use crate::etcd::{ReadError, damaged};
 use bytes::{Buf, Bytes};
 use std::io::{Read, Seek, SeekFrom};
 

@@ -4,7 +4,7 @@
 
 use super::wal::{ConfigurationChange, Entry, Numbers, Record};
 use super::*;
-use crate::snapshot::bbolt::{Tree, Writer};
+use crate::etcd::bbolt::{Tree, Writer};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::Message;

@@ -5,12 +5,12 @@ use super::{
     ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, HISTORY_HASH, KEYS, LEASES, META, QUOTAS,
     ROLES, ReadError, SCHEDULED_COMPACTION, STORAGE_VERSION, USERS, damaged, decode_position, is_cut_over,
 };
-use crate::proto::etcdserverpb::AlarmMember;
-use crate::proto::{authpb, mvccpb};
 use almadia_command::{
     ImportedAuth, ImportedRole, ImportedUser, LeaseId, MemberId, Permission, Quota, QuotaList, Revision,
     UserAdd,
 };
+use almadia_proto::etcdserverpb::AlarmMember;
+use almadia_proto::{authpb, mvccpb};
 use almadia_store::disk::ForeignState;
 use almadia_store::{Alarm, Position, Record, RecordParts};
 use bytes::{Buf, Bytes};

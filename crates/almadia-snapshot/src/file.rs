@@ -3,20 +3,17 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Take};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use almadia_command::Revision;
 use almadia_disk::Disk;
-use almadia_etcd::snapshot::{EtcdSnapshot, FileStatus, ReadError, is_bbolt};
 use almadia_store::disk::{Archive, Beginning, ForeignState, KeeperError, Options, Summary};
 use almadia_store::{Paging, Store};
 use aws_lc_rs::digest::{Context, SHA256, digest};
 
-use super::packing::unpacked;
-use crate::error::CommandError;
-use crate::output::size;
-use crate::progress::Progress;
+use crate::etcd::{EtcdSnapshot, FileStatus, ReadError, is_bbolt};
+use crate::packing::unpacked;
 
 /// The length of the SHA-256 at the end.
 const DIGEST_BYTES: u64 = 32;
@@ -28,6 +25,7 @@ const SECTOR_BYTES: u64 = 512;
 const BUFFER_BYTES: usize = 8 << 20;
 
 /// A snapshot file that is open for reading.
+#[non_exhaustive]
 pub struct SnapshotFile {
     /// Its length without the SHA-256.
     pub bytes: u64,
@@ -41,17 +39,56 @@ enum Content {
     Etcd(EtcdSnapshot<File>, ForeignState),
 }
 
+/// Why a snapshot file cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FileError {
+    /// The file is missing, or reading it failed.
+    #[error("cannot read {}: {cause}", path.display())]
+    Unreadable {
+        /// The file.
+        path: PathBuf,
+        /// The operating system's error.
+        cause: io::Error,
+    },
+    /// The file is not a complete snapshot, or cannot be decompressed.
+    #[error("{}: {reason}", path.display())]
+    Unusable {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong, and what to do about it.
+        reason: String,
+    },
+}
+
+/// How much of a snapshot has been unpacked. The first report has `done` 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnpackProgress {
+    /// The part that has been unpacked.
+    pub done: u64,
+    /// The whole snapshot.
+    pub total: u64,
+    /// Whether the numbers count bytes, as for Almadia's format, or changes to keys, as for etcd's.
+    pub counts_bytes: bool,
+}
+
 impl SnapshotFile {
     /// Opens a file from `almadia snapshot save`, from `etcdctl snapshot save`, or from etcd's data directory.
-    pub fn open(path: &Path, checks_digest: bool) -> Result<Self, CommandError> {
+    pub fn open(path: &Path, checks_digest: bool) -> Result<Self, FileError> {
         Self::open_near(path, checks_digest, &std::env::temp_dir())
     }
 
     /// The same. A compressed file is unpacked in `scratch`; if that is not writable, in `TMPDIR` or beside the file.
-    pub fn open_near(path: &Path, checks_digest: bool, scratch: &Path) -> Result<Self, CommandError> {
-        let unusable = |why: &dyn Display| CommandError::failed(format!("{}: {why}", path.display()));
-        let cannot =
-            |error: io::Error| CommandError::failed(format!("cannot read {}: {error}", path.display()));
+    pub fn open_near(path: &Path, checks_digest: bool, scratch: &Path) -> Result<Self, FileError> {
+        let unusable = |why: &dyn Display| FileError::Unusable {
+            path: path.to_owned(),
+            reason: why.to_string(),
+        };
+        let cannot = |cause| FileError::Unreadable {
+            path: path.to_owned(),
+            cause,
+        };
         let kind = path.metadata().map_err(cannot)?.file_type();
         if kind.is_dir() {
             return Err(unusable(
@@ -98,7 +135,7 @@ impl SnapshotFile {
     }
 
     /// What etcdutl reports about a file in etcd's format; `None` for Almadia's.
-    pub(super) fn etcd_status(&mut self) -> Result<Option<FileStatus>, ReadError> {
+    pub fn etcd_status(&mut self) -> Result<Option<FileStatus>, ReadError> {
         match &mut self.content {
             Content::Almadia(_) => Ok(None),
             Content::Etcd(snapshot, _) => snapshot.file_status().map(Some),
@@ -106,7 +143,7 @@ impl SnapshotFile {
     }
 
     /// Checks the whole content without writing anything. The hash is that at `hash_revision`, or at the newest revision.
-    pub(super) fn inspect(self, hash_revision: Option<Revision>) -> Result<Summary, KeeperError> {
+    pub fn inspect(self, hash_revision: Option<Revision>) -> Result<Summary, KeeperError> {
         match self.content {
             Content::Almadia(archive) => archive.inspect(hash_revision),
             Content::Etcd(mut snapshot, state) => {
@@ -140,33 +177,36 @@ impl SnapshotFile {
         disk: &Arc<dyn Disk>,
         options: Options,
         beginning: Option<Beginning>,
+        mut progress: impl FnMut(UnpackProgress),
     ) -> Result<Store, KeeperError> {
         raise_open_files_limit();
-        let (paging, mut progress, mut done) = (Paging::eager(BUFFER_BYTES as u64), Progress::new(), 0);
+        let paging = Paging::eager(BUFFER_BYTES as u64);
+        let (total, counts_bytes) = match &self.content {
+            Content::Almadia(_) => (self.bytes, true),
+            Content::Etcd(snapshot, _) => (snapshot.changes(), false),
+        };
+        let mut done = 0;
+        let mut advance = |step| {
+            done += step;
+            progress(UnpackProgress {
+                done,
+                total,
+                counts_bytes,
+            });
+        };
+        advance(0);
         match self.content {
             Content::Almadia(archive) => {
                 archive
                     .paged(paging)
-                    .unpack(disk.clone(), options, beginning, |bytes| {
-                        done += bytes;
-                        progress.show_share(done, self.bytes, || {
-                            format!(
-                                "{} of {} unpacked",
-                                size(done.cast_signed()),
-                                size(self.bytes.cast_signed())
-                            )
-                        });
-                    })
+                    .unpack(disk.clone(), options, beginning, advance)
             }
             Content::Etcd(mut snapshot, state) => {
-                let (total, quotas) = (snapshot.changes(), snapshot.quotas().to_vec());
+                let quotas = snapshot.quotas().to_vec();
                 let records = snapshot
                     .records()
                     .map_err(|error| KeeperError::Transfer(error.to_string()))?
-                    .inspect(|_| {
-                        done += 1;
-                        progress.show_share(done, total, || format!("{done} of {total} changes unpacked"));
-                    });
+                    .inspect(|_| advance(1));
                 state.unpack_with_quotas(disk, options, &paging, beginning, &quotas, records)
             }
         }
@@ -174,7 +214,7 @@ impl SnapshotFile {
 }
 
 /// Each segment is an open file. If the limit stays too low, opening one reports that.
-pub(super) fn raise_open_files_limit() {
+pub fn raise_open_files_limit() {
     let _ = almadia_disk::raise_open_files_limit();
 }
 

@@ -6,13 +6,13 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::path::Path;
 
-use almadia_etcd::snapshot::is_bbolt;
+use almadia_metrics::format_size;
 use almadia_store::disk::is_archive;
 use rawzip::{CompressionMethod, ZipArchive, ZipArchiveEntryWayfinder};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-use crate::output::size;
+use crate::etcd::is_bbolt;
 
 /// The largest unpacked snapshot: twice the largest database that etcd recommends. Users unpack a larger one themselves.
 const UNPACKED_BYTES_MAX: u64 = 16 << 30;
@@ -148,7 +148,7 @@ impl Scratch {
             Some(half) => (half, format!("half of the free space in {}", directory.display())),
             None => (bytes_max, "the limit for a compressed snapshot".to_owned()),
         };
-        let shown = size(bytes_max.cast_signed());
+        let shown = format_size(bytes_max.cast_signed());
         Ok(Self {
             file,
             bytes_max,

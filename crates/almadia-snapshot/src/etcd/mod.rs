@@ -13,7 +13,7 @@ mod write;
 pub use directory::{DirectoryError, EtcdMembership};
 pub use read::{EtcdSnapshot, record_of};
 pub use status::FileStatus;
-pub(crate) use write::Export;
+pub use write::Export;
 
 use almadia_command::{AlarmKind, MemberId, Revision};
 use almadia_store::{Alarm, Position};

@@ -4,18 +4,17 @@ use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use almadia_command::{ClusterId, GroupId, Revision};
-use almadia_etcd::snapshot::EtcdMembership;
+use almadia_disk::Disk;
 use almadia_member::identity::Identity;
-use almadia_member::restoring::write_first_state;
-use almadia_server::chance::Chance;
-use almadia_server::data_dir;
+use almadia_member::restoring::{RestoringError, write_first_state};
 use almadia_store::View;
 use almadia_store::disk::Options;
 
-use super::file::{SnapshotFile, short_digest};
-use crate::error::CommandError;
+use crate::etcd::EtcdMembership;
+use crate::file::{SnapshotFile, UnpackProgress, short_digest};
 
 const DATABASE: &str = "member/snap/db";
 const WAL: &str = "member/wal";
@@ -34,6 +33,28 @@ pub struct Imported {
     pub has_alarms: bool,
 }
 
+/// Why a member cannot start from etcd's data directory.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot start from etcd's data directory {}: {reason}", directory.display())]
+#[non_exhaustive]
+pub struct ImportError {
+    directory: PathBuf,
+    reason: String,
+}
+
+impl ImportError {
+    /// The import of `directory` failed for this reason.
+    pub fn new(directory: &Path, reason: impl Display) -> Self {
+        Self {
+            directory: directory.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// Writes the converted data to an empty disk.
+pub type WriteImported<'a> = Box<dyn FnOnce(&Arc<dyn Disk>) -> Result<Imported, RestoringError> + 'a>;
+
 /// Whether a running etcd has the directory open.
 pub fn is_in_use(directory: &Path) -> bool {
     // A shared lock conflicts with etcd's exclusive one, but not with another probe.
@@ -41,7 +62,8 @@ pub fn is_in_use(directory: &Path) -> bool {
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Imports etcd's files, if the directory has any. `wal_dir` is etcd's `--wal-dir`.
+/// Imports etcd's files. `wal_dir` is etcd's `--wal-dir`, and `random` draws numbers that do not repeat. `replace` calls its
+/// argument with an empty disk, and then replaces etcd's files with the content of that disk.
 ///
 /// The members keep their ids. The cluster gets a new one that depends on the data, so that members with different data refuse each
 /// other.
@@ -52,28 +74,19 @@ pub fn import(
     directory: &Path,
     wal_dir: Option<&Path>,
     group: GroupId,
-) -> Result<Option<Imported>, CommandError> {
-    if !data_dir::needs_import(directory) {
-        return Ok(None);
-    }
-    let cannot = |why: &dyn Display| {
-        CommandError::failed(format!(
-            "cannot start from etcd's data directory {}: {why}",
-            directory.display()
-        ))
-    };
+    random: impl FnMut() -> u64 + Send + 'static,
+    progress: impl FnMut(UnpackProgress),
+    replace: impl FnOnce(WriteImported<'_>) -> Result<Imported, RestoringError>,
+) -> Result<Imported, ImportError> {
+    let cannot = |why: &dyn Display| ImportError::new(directory, why);
     // The lock keeps etcd out until its files are set aside.
     let database = lock_database(directory).map_err(|why| cannot(&why))?;
     let etcd = read_membership(&database, directory, wal_dir).map_err(|why| cannot(&why))?;
     let file = SnapshotFile::open(&directory.join(DATABASE), false).map_err(|error| cannot(&error))?;
-    let mut chance = Chance::open().map_err(|error| cannot(&error))?;
-    let imported = data_dir::import(directory, |disk| {
-        let mut store = write_first_state(
-            disk,
-            &etcd.members,
-            Box::new(move || chance.draw()),
-            |beginning| file.unpack(disk, Options::default(), Some(beginning)),
-        )?;
+    let imported = replace(Box::new(|disk| {
+        let mut store = write_first_state(disk, &etcd.members, Box::new(random), |beginning| {
+            file.unpack(disk, Options::default(), Some(beginning), progress)
+        })?;
         let view = store.publish();
         let identity = Identity {
             group,
@@ -89,8 +102,8 @@ pub fn import(
             keys: view.sizes().keys,
             has_alarms: view.alarms().raised().next().is_some(),
         })
-    });
-    imported.map(Some).map_err(|error| cannot(&error))
+    }));
+    imported.map_err(|error| cannot(&error))
 }
 
 /// Takes the lock that etcd holds while it runs.

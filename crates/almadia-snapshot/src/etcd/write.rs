@@ -5,9 +5,9 @@ use super::{
     ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, HISTORY_HASH, KEYS, LEASES, META, QUOTAS,
     ROLES, SCHEDULED_COMPACTION, USERS, encode_position,
 };
-use crate::proto::etcdserverpb::AlarmMember;
-use crate::proto::{authpb, mvccpb};
 use almadia_command::{ImportedLease, QuotaList, Revision};
+use almadia_proto::etcdserverpb::AlarmMember;
+use almadia_proto::{authpb, mvccpb};
 use almadia_store::{Role, User, View};
 use bytes::Bytes;
 use prost::Message;
@@ -17,26 +17,28 @@ use std::io::{self, Write};
 type Table = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A view as a snapshot of etcd. A file begins with its length, so the view is read twice; that needs no room on the disk.
-pub(crate) struct Export<'a> {
+#[non_exhaustive]
+pub struct Export<'a> {
     view: &'a View,
     layout: Layout,
 }
 
 impl<'a> Export<'a> {
     /// The first pass. `discard` receives its pages, and may cancel it with an error. Blocks.
-    pub(crate) fn measure(view: &'a View, discard: &mut dyn Write) -> io::Result<Self> {
+    pub fn measure(view: &'a View, discard: &mut dyn Write) -> io::Result<Self> {
         Ok(Self {
             view,
             layout: write_buckets(view, discard)?,
         })
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    /// The length of the file.
+    pub fn bytes(&self) -> u64 {
         self.layout.file_bytes()
     }
 
     /// The second pass. Blocks.
-    pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.layout.front())?;
         assert_eq!(
             write_buckets(self.view, out)?,
