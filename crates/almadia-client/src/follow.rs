@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use almadia_pacing::Backoff;
 use tonic::Streaming;
 
 use super::cluster::Cluster;
@@ -55,7 +56,7 @@ pub async fn follow<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<
 
 async fn follow_on<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
     let mut was_open = false;
-    let mut back_off = BACK_OFF_MIN;
+    let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
     let mut is_told = false;
     loop {
         match followed.open(cluster).await {
@@ -66,7 +67,8 @@ async fn follow_on<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(
                     Read::Again => {}
                     Read::Broken { messages, reason } => {
                         if messages > 0 {
-                            (is_told, back_off) = (false, BACK_OFF_MIN);
+                            is_told = false;
+                            backoff.reset();
                         }
                         tell(&mut is_told, &reason);
                     }
@@ -77,8 +79,7 @@ async fn follow_on<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(
             }
             Err(error) => return Err(error),
         }
-        tokio::time::sleep(back_off).await;
-        back_off = (back_off * 2).min(BACK_OFF_MAX);
+        tokio::time::sleep(backoff.advance()).await;
     }
 }
 

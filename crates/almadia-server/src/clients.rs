@@ -7,7 +7,7 @@ mod socket;
 
 use crate::handshakes::Handshakes;
 use crate::listen::{self, ListenError, Listening, Speaks};
-use crate::log_throttle::LogThrottle;
+use crate::log_throttle::SharedLogThrottle;
 use crate::tls::{Acceptor, CLIENT_CERTIFICATE_FLAGS, HandshakeFailure};
 use crate::transport::{Socket, Transport};
 use crate::url::GivenUrl;
@@ -51,7 +51,7 @@ pub enum Entrance {
 pub struct ClientListener {
     accepted: mpsc::Receiver<ClientStream>,
     give: mpsc::Sender<ClientStream>,
-    log_throttle: Arc<LogThrottle>,
+    log_throttle: Arc<SharedLogThrottle>,
     addresses: Vec<SocketAddr>,
     urls: Vec<(Entrance, String)>,
     sockets: Vec<Arc<Listening>>,
@@ -92,7 +92,7 @@ impl ClientListener {
         Self {
             accepted,
             give,
-            log_throttle: Arc::new(LogThrottle::default()),
+            log_throttle: Arc::new(SharedLogThrottle::default()),
             addresses: Vec::new(),
             urls: Vec::new(),
             sockets: Vec::new(),
@@ -214,7 +214,7 @@ struct Comer {
 struct Door {
     permits: Arc<Semaphore>,
     give: mpsc::Sender<ClientStream>,
-    log_throttle: Arc<LogThrottle>,
+    log_throttle: Arc<SharedLogThrottle>,
     entrance: Entrance,
 }
 

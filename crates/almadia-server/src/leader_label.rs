@@ -7,6 +7,7 @@
 use crate::config::ApiObject;
 use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
 use almadia_member::Member;
+use almadia_pacing::Backoff;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -39,7 +40,8 @@ pub(crate) fn keep(pod: ApiObject, member: &Member) -> JoinSet<()> {
 
 async fn follow(pod: ApiObject, leads: impl Fn() -> bool) {
     // The current label is unknown, so it is written.
-    let (mut shown, mut pause, mut complained) = (None, PAUSE_MIN, None);
+    let (mut shown, mut complained) = (None, None);
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     loop {
         let leads = leads();
         if shown == Some(leads) {
@@ -49,7 +51,8 @@ async fn follow(pod: ApiObject, leads: impl Fn() -> bool) {
         match label(&pod, leads).await {
             Ok(()) => {
                 tracing::info!(pod = pod.name, leads, "updated the pod label {LEADER_LABEL}");
-                (shown, pause, complained) = (Some(leads), PAUSE_MIN, None);
+                (shown, complained) = (Some(leads), None);
+                backoff.reset();
             }
             Err(reason) => {
                 if complained.as_ref() != Some(&reason) {
@@ -62,8 +65,7 @@ async fn follow(pod: ApiObject, leads: impl Fn() -> bool) {
                 }
                 // The API may have written it all the same.
                 (shown, complained) = (None, Some(reason));
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                sleep(backoff.advance()).await;
             }
         }
     }

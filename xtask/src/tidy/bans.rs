@@ -29,6 +29,7 @@ const FILES: &[&str] = &[
 const SEEDED: &[(&str, bool)] = &[
     ("almadia-command", true),
     ("almadia-disk", false),
+    ("almadia-pacing", true),
     ("almadia-wal", true),
     ("almadia-store", true),
     ("almadia-consensus", true),

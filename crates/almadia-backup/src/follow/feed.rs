@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use almadia_client::error::CommandError;
+use almadia_pacing::Backoff;
 use almadia_proto::almadia_v1::{ChangesResponse, EventKind, HistoryPosition};
 use almadia_proto::message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -69,19 +70,18 @@ impl<'a> Feed<'a> {
 
     /// Reads until the history is discontinued, and returns the reason. It can be cancelled without losing a change.
     pub(super) async fn follow(&mut self) -> String {
-        let mut stall_max = STALL_MIN;
+        let mut stall_max = Backoff::new(STALL_MIN, STALL_MAX);
         loop {
             let before = self.end;
-            match self.read(true, stall_max).await {
+            match self.read(true, stall_max.advance()).await {
                 Ok(()) => {}
                 Err(SourceError::Discontinued(reason)) => return reason,
                 Err(SourceError::Failed(error)) => self.job.monitor.note_failure(Operation::Read, &error),
             }
             self.job.source.switch_member();
             if self.end > before {
-                stall_max = STALL_MIN;
+                stall_max.reset();
             } else {
-                stall_max = (stall_max * 2).min(STALL_MAX);
                 sleep(RETRY_PAUSE / 4).await;
             }
         }

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use almadia_client::error::CommandError;
+use almadia_pacing::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::monitor::Operation;
@@ -32,7 +33,7 @@ struct Upkeep<'a> {
     progress: &'a Progress,
     /// The chunks that were covered at the last listing. Waiting a round lets readers finish with them.
     covered: BTreeSet<Chunk>,
-    snapshot_pause: Duration,
+    snapshot_backoff: Backoff,
     next_snapshot_at: Instant,
 }
 
@@ -42,7 +43,7 @@ pub(super) async fn run(job: &Job<'_>, progress: &Progress) -> Infallible {
         job,
         progress,
         covered: BTreeSet::new(),
-        snapshot_pause: RETRY_PAUSE,
+        snapshot_backoff: Backoff::new(RETRY_PAUSE, SNAPSHOT_PAUSE_MAX),
         next_snapshot_at: Instant::now(),
     };
     loop {
@@ -52,7 +53,7 @@ pub(super) async fn run(job: &Job<'_>, progress: &Progress) -> Infallible {
         if *progress.is_restorable.borrow() {
             sleep(interval).await;
         } else {
-            sleep(upkeep.snapshot_pause.min(interval)).await;
+            sleep(upkeep.snapshot_backoff.delay().min(interval)).await;
         }
         if let Ok(status) = job.source.status().await {
             job.monitor.note_cluster_time(status.now_ms);
@@ -96,13 +97,12 @@ impl Upkeep<'_> {
             Ok(snapshot) => {
                 self.job.monitor.note_success(Operation::Snapshot);
                 self.note_base(Some(snapshot));
-                self.snapshot_pause = RETRY_PAUSE;
+                self.snapshot_backoff.reset();
                 crate::report(self.job.cluster, crate::Task::Create, false).await;
             }
             Err(error) => {
                 self.job.monitor.note_failure(Operation::Snapshot, &error);
-                self.next_snapshot_at = Instant::now() + self.snapshot_pause;
-                self.snapshot_pause = (self.snapshot_pause * 2).min(SNAPSHOT_PAUSE_MAX);
+                self.next_snapshot_at = Instant::now() + self.snapshot_backoff.advance();
             }
         }
     }

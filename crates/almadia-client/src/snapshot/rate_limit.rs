@@ -3,6 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use almadia_pacing::TokenBucket;
 use tokio::time::{Instant, sleep_until};
 
 /// A lower rate is most likely a number without its unit.
@@ -34,24 +35,26 @@ impl FromStr for MaxRate {
 /// Delays the reader of a stream. Flow control passes the delay on to the sender.
 pub(super) struct RateLimiter {
     max_rate: Option<MaxRate>,
-    due_at: Instant,
+    bucket: TokenBucket,
 }
 
 impl RateLimiter {
     pub(super) fn new(max_rate: Option<MaxRate>) -> Self {
-        Self {
-            max_rate,
-            due_at: Instant::now(),
-        }
+        let now = Instant::now();
+        let mut bucket = TokenBucket::full(BURST_MAX, now);
+        // A transfer starts without a burst.
+        bucket.take(BURST_MAX, now);
+        Self { max_rate, bucket }
     }
 
     /// Accounts for received bytes, and waits until more may be read.
     pub(super) async fn consume(&mut self, bytes: usize) {
         let Some(rate) = self.max_rate else { return };
-        self.due_at += self.due_at.elapsed().saturating_sub(BURST_MAX);
-        self.due_at += Duration::from_secs_f64(bytes as f64 / rate.bytes_per_second as f64);
-        if self.due_at > Instant::now() {
-            sleep_until(self.due_at).await;
+        let (cost, now) = (bytes as f64 / rate.bytes_per_second as f64, Instant::now());
+        self.bucket.take(Duration::from_secs_f64(cost), now);
+        let debt = self.bucket.debt(now);
+        if !debt.is_zero() {
+            sleep_until(now + debt).await;
         }
     }
 }

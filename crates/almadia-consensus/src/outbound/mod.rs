@@ -138,8 +138,8 @@ impl RaftNetworkFactory<Types> for Outbound {
 impl NetBackoff<Types> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
         // Short first (a restarted peer is back at once), bounded by what a recovering cluster can wait.
-        let steps = [10, 20, 40, 80, 160].into_iter().chain(std::iter::repeat(200));
-        Some(Backoff::new(steps.map(Duration::from_millis)))
+        let mut backoff = almadia_pacing::Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
+        Some(Backoff::new(std::iter::repeat_with(move || backoff.advance())))
     }
 }
 

@@ -7,12 +7,16 @@
 
 use crate::error::ApiError;
 use almadia_metrics::Counter;
+use almadia_pacing::TokenBucket;
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+
+/// The limits count the failures in this time, after which all are forgiven.
+const WINDOW: Duration = Duration::from_secs(60);
 
 /// Names and addresses remembered at most.
 const REMEMBERED_MAX: usize = 16 * 1024;
@@ -54,7 +58,7 @@ enum Key {
 /// Failures, each of which is forgiven with time.
 #[derive(Debug)]
 struct Failures {
-    count: f64,
+    allowed: TokenBucket,
     since: Instant,
 }
 
@@ -113,8 +117,10 @@ impl LoginThrottle {
         }
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, max) in self.keys(attempt) {
-            let count = recent.get(&key).map_or(0.0, |failures| failures.left(max, now));
-            if count + 1.0 > f64::from(max) {
+            if recent
+                .get(&key)
+                .is_some_and(|failures| !failures.allowed.has(WINDOW / max, now.into()))
+            {
                 self.refused.inc();
                 return Err(ApiError::TooManyLogins);
             }
@@ -141,7 +147,7 @@ impl LoginThrottle {
                 forget(&mut recent, now);
             }
             let failures = recent.entry(key).or_insert(Failures {
-                count: 0.0,
+                allowed: TokenBucket::full(WINDOW, now.into()),
                 since: now,
             });
             failures.add(max, now);
@@ -166,21 +172,15 @@ impl LoginThrottle {
 impl Failures {
     fn add(&mut self, max: u32, now: Instant) {
         // Failures that were checked concurrently lock a user out for no longer than sequential ones.
-        self.count = (self.left(max, now) + 1.0).min(f64::from(max));
+        self.allowed.take_up_to(WINDOW / max, now.into());
         self.since = now;
-    }
-
-    /// Failures that still count: after a minute none of `max` does.
-    fn left(&self, max: u32, now: Instant) -> f64 {
-        let minutes = now.saturating_duration_since(self.since).as_secs_f64() / 60.0;
-        (self.count - minutes * f64::from(max)).max(0.0)
     }
 }
 
 /// Makes room: forgets failures older than a minute, or else the oldest quarter.
 fn forget(recent: &mut BTreeMap<Key, Failures>, now: Instant) {
     let age = |failures: &Failures| now.saturating_duration_since(failures.since);
-    recent.retain(|_, failures| age(failures) < Duration::from_secs(60));
+    recent.retain(|_, failures| age(failures) < WINDOW);
     if recent.len() < REMEMBERED_MAX {
         return;
     }

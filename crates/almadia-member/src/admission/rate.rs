@@ -1,6 +1,7 @@
 //! Limits the rate of writes to prefixes with token buckets. It reads no clock.
 
 use almadia_command::Priority;
+use almadia_pacing::TokenBucket;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,9 +30,9 @@ pub(super) struct RateLimiter {
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     writes_per_second: u64,
-    full_at: Instant,
-    /// The same if only high-priority writes counted. Never after `full_at`.
-    high_priority_full_at: Instant,
+    all: TokenBucket,
+    /// The same if only high-priority writes counted. It never has fewer tokens than `all`.
+    high_priority: TokenBucket,
 }
 
 impl RateLimiter {
@@ -41,23 +42,23 @@ impl RateLimiter {
     pub(super) fn take(&mut self, charges: &[RateCharge<'_>], priority: Priority, now: Instant) -> bool {
         let has_token = |charge: &RateCharge<'_>| {
             let bucket = self.bucket(charge, now);
-            let full_at = match priority {
-                Priority::High => bucket.high_priority_full_at,
-                _ => bucket.full_at,
+            let tokens = match priority {
+                Priority::High => bucket.high_priority,
+                _ => bucket.all,
             };
-            charge.writes_per_second > 0 && full_at + time_of(1, charge) <= now + BURST
+            charge.writes_per_second > 0 && tokens.has(time_of(1, charge), now)
         };
         if !charges.iter().all(has_token) {
             return false;
         }
         if self.buckets.len() >= BUCKETS_MAX {
-            self.buckets.retain(|_, bucket| bucket.full_at > now);
+            self.buckets.retain(|_, bucket| !bucket.all.is_full(now));
         }
         for charge in charges {
             let (mut bucket, cost) = (self.bucket(charge, now), time_of(charge.writes, charge));
-            bucket.full_at += cost;
+            bucket.all.take(cost, now);
             if priority == Priority::High {
-                bucket.high_priority_full_at += cost;
+                bucket.high_priority.take(cost, now);
             }
             self.buckets.insert(charge.prefix.clone(), bucket);
         }
@@ -68,11 +69,11 @@ impl RateLimiter {
     fn bucket(&self, charge: &RateCharge<'_>, now: Instant) -> Bucket {
         let bucket = self.buckets.get(charge.prefix);
         let bucket = bucket.filter(|bucket| bucket.writes_per_second == charge.writes_per_second);
-        Bucket {
+        bucket.copied().unwrap_or(Bucket {
             writes_per_second: charge.writes_per_second,
-            full_at: bucket.map_or(now, |bucket| bucket.full_at.max(now)),
-            high_priority_full_at: bucket.map_or(now, |bucket| bucket.high_priority_full_at.max(now)),
-        }
+            all: TokenBucket::full(BURST, now),
+            high_priority: TokenBucket::full(BURST, now),
+        })
     }
 }
 

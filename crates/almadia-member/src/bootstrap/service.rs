@@ -13,6 +13,7 @@ use crate::identity::{Identity, IdentityError, draw_id};
 use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_disk::Disk;
+use almadia_pacing::{Backoff, LogThrottle};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
@@ -47,9 +48,6 @@ const TURN: Duration = Duration::from_secs(2);
 
 /// A normal bootstrap is over before this: the first reason for waiting is logged only then.
 const QUIET: Duration = Duration::from_secs(3);
-
-/// Later the reason is logged when it changes, and repeated after this time.
-const REPEAT_LOG: Duration = Duration::from_secs(30);
 
 /// The options of a bootstrap.
 pub struct BootstrapOptions {
@@ -219,8 +217,8 @@ impl BootstrapService {
     /// # Errors
     /// [`BootstrapError::Identity`] and [`BootstrapError::Keeping`] when the disk fails.
     pub async fn establish(&self) -> Result<Identity, BootstrapError> {
-        let (mut log_throttle, mut round) = (LogThrottle::default(), Round::default());
-        let mut pause = PAUSE_MIN;
+        let (mut wait_log, mut round) = (WaitLog::new(), Round::default());
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX).with_growth_percent(50);
         loop {
             if let Some(identity) = self.founded() {
                 if !keeps_promises(&identity) {
@@ -232,11 +230,10 @@ impl BootstrapService {
             self.count_turns(&mut round);
             let Some(reason) = self.act().await? else { continue };
             *self.waits() = Some(reason.clone());
-            pause = if log_throttle.note(&reason) {
-                PAUSE_MIN
-            } else {
-                (pause * 3 / 2).min(PAUSE_MAX)
-            };
+            if wait_log.note(&reason) {
+                backoff.reset();
+            }
+            let pause = backoff.advance();
             let pause = match reason {
                 // Two that try at the same time must not do so for ever.
                 WaitReason::Ballot => Duration::from_millis(self.draw() % PAUSE_BALLOT_MS_MAX),
@@ -596,21 +593,26 @@ struct Round {
     newest: Option<(u64, Instant)>,
 }
 
-/// Remembers the reason to wait, so that it is logged once, and repeated only rarely.
-#[derive(Default)]
-struct LogThrottle {
+/// Logs the reason for a long wait when it changes, and repeats it only rarely.
+struct WaitLog {
     began: Option<Instant>,
     last: Option<WaitReason>,
-    logged: Option<(WaitReason, Instant)>,
+    throttle: LogThrottle<WaitReason>,
 }
 
-impl LogThrottle {
+impl WaitLog {
+    fn new() -> Self {
+        Self {
+            began: None,
+            last: None,
+            throttle: LogThrottle::new(1),
+        }
+    }
+
     /// True when the reason is a new one.
     fn note(&mut self, reason: &WaitReason) -> bool {
-        let now = Instant::now();
-        if self.is_due(reason, now) {
+        if self.is_due(reason, Instant::now()) {
             warn!(%reason, "waiting to bootstrap or join a cluster");
-            self.logged = Some((reason.clone(), now));
         }
         let is_new = self.last.as_ref() != Some(reason);
         if is_new {
@@ -621,10 +623,7 @@ impl LogThrottle {
 
     fn is_due(&mut self, reason: &WaitReason, now: Instant) -> bool {
         let began = *self.began.get_or_insert(now);
-        match &self.logged {
-            None => now - began >= QUIET,
-            Some((logged, at)) => logged != reason || now - *at >= REPEAT_LOG,
-        }
+        now - began >= QUIET && self.throttle.is_due(reason, now)
     }
 }
 
@@ -638,16 +637,20 @@ mod tests {
         let reason = |name: &str| WaitReason::Founder {
             peer: name.to_owned(),
         };
-        let mut log_throttle = LogThrottle::default();
-        assert!(log_throttle.note(&reason("a")) && !log_throttle.note(&reason("a")));
-        tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(log_throttle.note(&reason("b")) && log_throttle.logged.is_none());
-        tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(log_throttle.is_due(&reason("b"), Instant::now()));
-        assert!(!log_throttle.note(&reason("b")) && log_throttle.logged.is_some());
-        assert!(!log_throttle.is_due(&reason("b"), Instant::now()));
-        assert!(log_throttle.is_due(&reason("a"), Instant::now()));
-        tokio::time::advance(REPEAT_LOG).await;
-        assert!(log_throttle.is_due(&reason("b"), Instant::now()));
+        let mut log = WaitLog::new();
+        let start = Instant::now();
+        let new = ["a", "a", "b", "b"].map(|name| log.note(&reason(name)));
+        assert_eq!(new, [true, false, true, false]);
+        let due = [
+            (2, "b"),
+            (3, "b"),
+            (3, "b"),
+            (3, "a"),
+            (3, "b"),
+            (32, "b"),
+            (33, "b"),
+        ]
+        .map(|(seconds, name)| log.is_due(&reason(name), start + Duration::from_secs(seconds)));
+        assert_eq!(due, [false, true, false, true, true, false, true]);
     }
 }

@@ -9,6 +9,7 @@ use crate::member::{Inner, Member};
 use crate::overview::address_of;
 use almadia_command::Revision;
 use almadia_consensus::{Ended, Lane, PeerAddress};
+use almadia_pacing::Backoff;
 use almadia_store::{Position, Record};
 use bytes::Bytes;
 use prost::Message;
@@ -86,14 +87,16 @@ impl WireRecord {
 impl Maintenance {
     /// Repairs the segments in which a read has failed.
     pub(super) async fn repair(&self) -> Result<(), Ended> {
-        let mut pause = TICK;
+        let mut backoff = Backoff::new(TICK, PAUSE_MAX);
         // The records that no peer has, and since when.
         let mut lost: Option<(Vec<Position>, Instant)> = None;
         loop {
-            self.consensus.next_tick(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            self.consensus.next_tick(backoff.advance()).await;
             match self.repair_once().await? {
-                RepairAttempt::Repaired => (pause, lost) = (TICK, None),
+                RepairAttempt::Repaired => {
+                    backoff.reset();
+                    lost = None;
+                }
                 RepairAttempt::Failed => lost = None,
                 RepairAttempt::NotOnPeers(positions) => {
                     lost.take_if(|(earlier, _)| *earlier != positions);

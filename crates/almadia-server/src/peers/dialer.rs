@@ -12,7 +12,7 @@ use super::resolver::{Resolve, SystemResolver};
 use super::reverse::Route;
 use super::socket::{Address, PeerStream};
 use super::{CONNECT_MAX, HANDSHAKE_MAX, LocalPeer, RESOLVE_MAX, handshake, pump};
-use crate::log_throttle::LogThrottle;
+use crate::log_throttle::SharedLogThrottle;
 use crate::tls::Connector;
 use crate::transport::Socket;
 use crate::url::ClientUrl;
@@ -31,7 +31,7 @@ pub struct PeerDialer {
     resolver: Arc<dyn Resolve>,
     /// The peers as this member's own settings list them.
     listed: Arc<[InitialPeer]>,
-    log_throttle: Arc<LogThrottle>,
+    log_throttle: Arc<SharedLogThrottle>,
 }
 
 /// Why one address failed.

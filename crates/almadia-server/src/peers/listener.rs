@@ -9,7 +9,7 @@ use super::socket::{Address, PeerStream};
 use super::{CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake, pump, socket};
 use crate::handshakes::Handshakes;
 use crate::listen::{self, ListenError, Listening, Speaks};
-use crate::log_throttle::LogThrottle;
+use crate::log_throttle::SharedLogThrottle;
 use crate::tls::{Acceptor, HandshakeFailure, PEER_CERTIFICATE_FLAGS};
 use crate::transport::Socket;
 use crate::url::GivenUrl;
@@ -108,7 +108,7 @@ impl PeerListener {
     /// Serves until dropped.
     pub async fn serve(self, accept: Accept) {
         let mut serving = JoinSet::new();
-        let log_throttle = Arc::new(LogThrottle::default());
+        let log_throttle = Arc::new(SharedLogThrottle::default());
         for listener in self.listeners {
             let host = Host {
                 tls: self.tls.clone().filter(|_| listener.speaks.is_tls()),
@@ -130,7 +130,7 @@ struct Host {
     who: LocalPeer,
     accept: Accept,
     connections: Arc<Semaphore>,
-    log_throttle: Arc<LogThrottle>,
+    log_throttle: Arc<SharedLogThrottle>,
 }
 
 impl Host {

@@ -7,6 +7,7 @@ use super::tell_if_new;
 use crate::config::ApiObject as Source;
 use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
 use almadia_member::naming::MEMBERS_MAX;
+use almadia_pacing::Backoff;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -37,12 +38,12 @@ struct Seen {
 /// Follows the object until it is aborted.
 pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
     let from = from(&source);
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let mut complained = None;
     loop {
         match look(&source, &tell).await {
             Ok(()) => {
-                pause = PAUSE_MIN;
+                backoff.reset();
                 complained = None;
             }
             Err(reason) => {
@@ -55,8 +56,7 @@ pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
                     );
                 }
                 complained = Some(reason);
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                sleep(backoff.advance()).await;
             }
         }
     }

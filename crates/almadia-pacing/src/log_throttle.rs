@@ -1,0 +1,76 @@
+//! Suppresses repeated log messages for a while.
+
+use std::borrow::Borrow;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The same message is logged again after this time.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The messages that were logged lately. A new message is never suppressed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LogThrottle<M> {
+    logged: Vec<(M, Instant)>,
+    remembered_max: usize,
+}
+
+impl<M> LogThrottle<M> {
+    /// Beyond `remembered_max` messages, all are forgotten and logged again. With 1, every change of the message is logged.
+    pub fn new(remembered_max: usize) -> Self {
+        Self {
+            logged: Vec::new(),
+            remembered_max,
+        }
+    }
+
+    /// Whether the message should be logged now. If so, it counts as logged.
+    pub fn is_due<Q>(&mut self, message: &Q, now: Instant) -> bool
+    where
+        Q: PartialEq + ToOwned<Owned = M> + ?Sized,
+        M: Borrow<Q>,
+    {
+        match self
+            .logged
+            .iter_mut()
+            .find(|(logged, _)| logged.borrow() == message)
+        {
+            Some((_, logged_at)) if now - *logged_at < REPEAT_INTERVAL => return false,
+            Some((_, logged_at)) => *logged_at = now,
+            None => {
+                if self.logged.len() >= self.remembered_max {
+                    self.logged.clear();
+                }
+                self.logged.push((message.to_owned(), now));
+            }
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_repeated_rarely_and_memory_is_bounded() {
+        let (mut throttle, start) = (LogThrottle::<String>::new(8), Instant::now());
+        let due = ["a", "a", "b", "a"].map(|message| throttle.is_due(message, start));
+        assert_eq!(due, [true, false, true, false]);
+        let later = start + REPEAT_INTERVAL;
+        assert!(throttle.is_due("a", later) && !throttle.is_due("a", later));
+        for number in 0..100 {
+            assert!(throttle.is_due(number.to_string().as_str(), later));
+            assert!(throttle.logged.len() <= 8);
+        }
+    }
+
+    #[test]
+    fn a_memory_of_one_logs_every_change() {
+        let (mut throttle, now) = (LogThrottle::<u8>::new(1), Instant::now());
+        assert_eq!(
+            [1, 1, 2, 1].map(|message| throttle.is_due(&message, now)),
+            [true, false, true, true]
+        );
+    }
+}
