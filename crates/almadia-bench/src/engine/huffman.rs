@@ -1,70 +1,14 @@
 //! Decodes the Huffman code of HPACK (RFC 7541, appendix B).
-//!
-//! The code is canonical: the lengths alone determine it. The decoder is slow and small, because it decodes only unknown trailers.
 
-/// Code length in bits of each byte.
-const CODE_BITS: [u8; 256] = [
-    13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28,
-    28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6, 6, 6, 6,
-    6, 6, 7, 8, 15, 6, 12, 10, 13, 6, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 8, 7,
-    8, 13, 19, 13, 14, 6, 15, 5, 6, 5, 6, 5, 6, 6, 6, 5, 7, 7, 6, 6, 6, 5, 6, 7, 6, 5, 5, 6, 7, 7, 7, 7, 7,
-    15, 11, 14, 13, 28, 20, 22, 20, 20, 22, 22, 22, 23, 22, 23, 23, 23, 23, 23, 24, 23, 24, 24, 22, 23, 24,
-    23, 23, 23, 23, 21, 22, 23, 22, 23, 23, 24, 22, 21, 20, 22, 22, 23, 23, 21, 23, 22, 22, 24, 21, 22, 23,
-    23, 21, 21, 22, 21, 23, 22, 23, 23, 20, 22, 22, 22, 23, 22, 22, 23, 26, 26, 20, 19, 22, 23, 22, 25, 26,
-    26, 26, 27, 27, 26, 24, 25, 19, 21, 26, 27, 27, 26, 27, 24, 21, 21, 26, 26, 28, 27, 27, 27, 20, 24, 20,
-    21, 22, 21, 21, 23, 22, 22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27,
-    27, 27, 26,
-];
-
-/// The longest code.
-const CODE_BITS_MAX: usize = 30;
+use httlib_huffman::DecoderSpeed;
 
 /// Decodes `bytes`; `None` for an unknown code, or when the padding is not the beginning of the end mark.
 pub fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
-    let order = symbols_by_code();
-    let mut out = Vec::with_capacity(bytes.len() * 2);
-    let mut code = 0_u32;
-    let mut bits = 0_usize;
-    for byte in bytes {
-        for shift in (0..8).rev() {
-            code = code << 1 | u32::from(byte >> shift & 1);
-            bits += 1;
-            if let Some(symbol) = symbol_of(&order, code, bits) {
-                out.push(symbol);
-                (code, bits) = (0, 0);
-            } else if bits >= CODE_BITS_MAX {
-                return None;
-            }
-        }
-    }
-    // The remaining bits must be ones: the beginning of the end mark, shorter than a byte.
-    (bits < 8 && code == (1 << bits) - 1).then_some(out)
-}
-
-/// All bytes, in the order of the canonical code.
-fn symbols_by_code() -> Vec<u8> {
-    let mut order: Vec<u8> = (0..=255).collect();
-    order.sort_by_key(|symbol| (CODE_BITS[usize::from(*symbol)], *symbol));
-    order
-}
-
-/// The byte with exactly this `code` of `bits` bits.
-fn symbol_of(order: &[u8], code: u32, bits: usize) -> Option<u8> {
-    let mut next = 0_u32;
-    let mut next_bits = 0;
-    for symbol in order {
-        let symbol_bits = usize::from(CODE_BITS[usize::from(*symbol)]);
-        if symbol_bits > bits {
-            return None;
-        }
-        next <<= symbol_bits - next_bits;
-        next_bits = symbol_bits;
-        if symbol_bits == bits && next == code {
-            return Some(*symbol);
-        }
-        next += 1;
-    }
-    None
+    let (mut decoded, mut encoded) = (Vec::new(), Vec::new());
+    httlib_huffman::decode(bytes, &mut decoded, DecoderSpeed::FourBits).ok()?;
+    // The library also accepts padding with zeros. Only unknown trailers get here, so the second pass costs nothing.
+    httlib_huffman::encode(&decoded, &mut encoded).ok()?;
+    (encoded == bytes).then_some(decoded)
 }
 
 #[cfg(test)]
@@ -90,5 +34,14 @@ mod tests {
     fn wrong_padding_is_refused() {
         assert_eq!(decode(&[0x64, 0x03, 0x00]).map(|text| text.len()), None);
         assert_eq!(decode(&[0xff, 0xff, 0xff, 0xff]), None);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn every_valid_code_is_accepted(text: Vec<u8>) {
+            let mut encoded = Vec::new();
+            httlib_huffman::encode(&text, &mut encoded).unwrap();
+            proptest::prop_assert_eq!(decode(&encoded), Some(text));
+        }
     }
 }
