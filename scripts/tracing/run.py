@@ -164,9 +164,9 @@ def check_dead_collector(member: Member, collector: Collector, started_at: float
     traced_put(member, "dead")
     wait_for("an export to fail", lambda: metric(member, EXPORT_FAILED) > failed)
     expect("exit code", member.stop(), 0)
-    # At least two exports have failed by now, and the member warns at most once a minute.
+    # At least two exports have failed by now, and the member warns at most every 30 s.
     warnings = member.log.read_text().count("dropped tracing spans")
-    if not 1 <= warnings <= 1 + (time.monotonic() - started_at) // 60:
+    if not 1 <= warnings <= 1 + (time.monotonic() - started_at) // 30:
         fail(f"the member logged {warnings} warnings about dropped spans")
     member.start()
     failed = metric(member, EXPORT_FAILED)

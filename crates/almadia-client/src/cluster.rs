@@ -8,6 +8,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use almadia_pacing::Backoff;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::quotas_client::QuotasClient;
 use almadia_proto::almadia_v1::usage_client::UsageClient;
@@ -210,7 +211,7 @@ impl Cluster {
             Repeat::Freely => Duration::ZERO,
             Repeat::OnlyIfNotCarriedOut => self.timeout / ANSWER_SHARE,
         };
-        let mut back_off = BACK_OFF_MIN;
+        let mut back_off = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
         let mut renewed = false;
         let mut unreachable = String::new();
         let mut not_served = None;
@@ -236,8 +237,8 @@ impl Cluster {
             }
             let begin_until = deadline - answer_time;
             if member == (first + self.addresses.len() - 1) % self.addresses.len() {
-                sleep(back_off.min(begin_until.saturating_duration_since(Instant::now()))).await;
-                back_off = (back_off * 2).min(BACK_OFF_MAX);
+                let time_left = begin_until.saturating_duration_since(Instant::now());
+                sleep(back_off.advance().min(time_left)).await;
             }
             if Instant::now() >= begin_until {
                 break;

@@ -138,6 +138,7 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-disk",
             "almadia-member",
             "almadia-metrics",
+            "almadia-pacing",
             "almadia-snapshot",
             "almadia-server",
             "almadia-etcd",

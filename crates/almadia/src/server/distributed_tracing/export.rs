@@ -3,6 +3,7 @@
 use super::config::TracingConfig;
 use super::queue::{SampledRequest, SpanBatches, TracingMetrics};
 use almadia_etcd::spans::AttributeValue;
+use almadia_pacing::LogThrottle;
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_otlp::WithExportConfig;
@@ -19,9 +20,6 @@ pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause after a failed export, so that a collector that rejects everything causes no busy loop.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-
-/// Dropped spans are logged at most once in this time.
-pub(super) const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Creates an exporter, which connects at its first export.
 pub(super) fn connect(config: &TracingConfig) -> Result<opentelemetry_otlp::SpanExporter, String> {
@@ -51,7 +49,8 @@ pub(super) async fn run<E: SpanExporter>(
         connect,
         exporter: None,
         metrics: &batches.metrics.clone(),
-        warning: DropWarning::default(),
+        log_throttle: LogThrottle::new(1),
+        logged_total: 0,
     };
     let mut batch = Vec::new();
     let mut pause = Duration::ZERO;
@@ -86,7 +85,9 @@ struct Collector<'a, C, E> {
     connect: C,
     exporter: Option<E>,
     metrics: &'a TracingMetrics,
-    warning: DropWarning,
+    log_throttle: LogThrottle<()>,
+    /// The number of dropped spans at the last warning.
+    logged_total: u64,
 }
 
 impl<C: Fn() -> Result<E, String>, E: SpanExporter> Collector<'_, C, E> {
@@ -100,15 +101,16 @@ impl<C: Fn() -> Result<E, String>, E: SpanExporter> Collector<'_, C, E> {
             Err(_) => self.metrics.export_failed.inc_by(span_count),
         }
         let dropped_total = self.metrics.export_failed.get() + self.metrics.queue_full.get();
-        if let Err(error) = &sent {
-            self.warning.cause = Some(error.clone());
-        }
-        if let Some((dropped, cause)) = self.warning.due(dropped_total, Instant::now()) {
+        if dropped_total > self.logged_total && self.log_throttle.is_due(&(), Instant::now()) {
             tracing::warn!(
-                dropped,
-                %cause,
+                dropped = dropped_total - self.logged_total,
+                cause = sent.as_ref().err().map_or(
+                    "the export queue was full, or an earlier export failed",
+                    String::as_str
+                ),
                 "dropped tracing spans; check the collector at --distributed-tracing-address"
             );
+            self.logged_total = dropped_total;
         }
         sent.is_ok()
     }
@@ -122,31 +124,6 @@ impl<C: Fn() -> Result<E, String>, E: SpanExporter> Collector<'_, C, E> {
             .map_err(|error| error.to_string())?;
         self.exporter = Some(exporter);
         Ok(())
-    }
-}
-
-/// Sums up dropped spans for the log.
-#[derive(Default)]
-pub(super) struct DropWarning {
-    /// The last error since the previous warning.
-    cause: Option<String>,
-    logged_total: u64,
-    logged_at: Option<Instant>,
-}
-
-impl DropWarning {
-    /// Returns the number of spans dropped since the previous warning and the cause, if a warning is due.
-    pub(super) fn due(&mut self, dropped_total: u64, now: Instant) -> Option<(u64, String)> {
-        let dropped = dropped_total - self.logged_total;
-        if dropped == 0 || self.logged_at.is_some_and(|at| now - at < WARNING_INTERVAL) {
-            return None;
-        }
-        (self.logged_total, self.logged_at) = (dropped_total, Some(now));
-        let cause = self.cause.take();
-        Some((
-            dropped,
-            cause.unwrap_or_else(|| "the export queue was full".to_owned()),
-        ))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests the settings, the sampling, and the export to collectors that work, fail or hang.
 
 use super::config::MILLION;
-use super::export::{self, DropWarning, EXPORT_TIMEOUT, WARNING_INTERVAL};
+use super::export::{self, EXPORT_TIMEOUT};
 use super::queue::{self, BATCH_DELAY, BATCH_REQUESTS_MAX, QUEUED_REQUESTS_MAX};
 use super::sampler::ParentBasedTracer;
 use super::{DistributedTracing, TracingConfig, TracingMetrics};
@@ -293,17 +293,6 @@ async fn spans_are_dropped_and_counted_while_the_collector_hangs() {
     assert_eq!(pipeline.counts(), [0, 10, 0]);
     sleep(EXPORT_TIMEOUT).await;
     assert_eq!(pipeline.counts(), [QUEUED_REQUESTS_MAX, 10, BATCH_REQUESTS_MAX]);
-}
-
-#[test]
-fn warnings_are_rare_and_add_up() {
-    let (mut warning, start) = (DropWarning::default(), Instant::now());
-    let mut due = |total, after| warning.due(total, start + after).map(|(dropped, _)| dropped);
-    assert_eq!(due(0, Duration::ZERO), None);
-    assert_eq!(due(8, Duration::ZERO), Some(8));
-    assert_eq!(due(20, WARNING_INTERVAL / 2), None);
-    assert_eq!(due(30, WARNING_INTERVAL), Some(22));
-    assert_eq!(due(30, WARNING_INTERVAL * 3), None);
 }
 
 /// Promise: the shutdown does not wait for an export to time out.
