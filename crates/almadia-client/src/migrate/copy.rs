@@ -5,7 +5,7 @@ use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 
 use almadia_command::{ImportedAuth, Revision};
-use almadia_etcd::snapshot::{EtcdSnapshot, ReadError, record_of};
+use almadia_snapshot::etcd::{EtcdSnapshot, ReadError, record_of};
 use almadia_store::Record;
 
 use super::source::Source;

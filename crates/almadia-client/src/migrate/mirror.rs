@@ -7,13 +7,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use almadia_command::Revision;
-use almadia_etcd::snapshot::record_of;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{
     RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse, request_op, response_op,
 };
 use almadia_proto::mvccpb::event::EventType;
 use almadia_proto::mvccpb::{Event, KeyValue};
+use almadia_snapshot::etcd::record_of;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use almadia_command::MemberId;
-use almadia_etcd::snapshot::is_cut_over;
 use almadia_proto::etcdserverpb::alarm_request::AlarmAction;
 use almadia_proto::etcdserverpb::auth_client::AuthClient;
 use almadia_proto::etcdserverpb::lease_client::LeaseClient;
@@ -11,6 +10,7 @@ use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{
     AlarmRequest, AuthStatusRequest, AuthStatusResponse, LeaseLeasesRequest, LeaseTimeToLiveRequest,
 };
+use almadia_snapshot::etcd::is_cut_over;
 use almadia_store::Alarm;
 use tonic::Code;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use almadia_command::Revision;
-use almadia_etcd::snapshot::record_of;
 use almadia_proto::mvccpb::KeyValue;
+use almadia_snapshot::etcd::record_of;
 use almadia_store::Record;
 use bytes::Bytes;
 
