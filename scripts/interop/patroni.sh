@@ -217,7 +217,7 @@ echo "patroni $patroni_version against $server${variant}: start $(seconds start)
 rejoin $(seconds rejoin) s, switchover $(seconds switchover) s, store leader killed: $(seconds pause) s without rows, \
 store stopped: demoted after $(seconds demoted) s, back after $(seconds back) s; $SECONDS s in all"
 # To read the numbers beside: what etcd was known for before this suite was there (no lower bar: another machine), and one run of this
-# suite against it, as docs/internals/testing.md has it. SERVER=etcd measures it anew.
+# suite against it. SERVER=etcd measures it anew.
 known="start 19 s, failover 18.8 s, switchover 4.4 s, store stopped: demoted after 8 s, back after 1 s"
 if [ -n "$variant" ]; then
     beside="start 29.8 s, failover 17.0 s, rejoin 14.0 s, switchover 6.1 s, store leader killed: 0.05 s without rows, \

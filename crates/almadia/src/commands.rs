@@ -58,7 +58,7 @@ pub enum ClientCommand {
     /// Save, inspect and restore snapshot files.
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Migrate the data of a running etcd cluster, preserving its revisions.
+    /// Migrate the data of etcd or of kine (k3s), preserving its revisions.
     Migrate(migrate::MigrateArguments),
     /// Continuously mirror keys to another cluster.
     MakeMirror(make_mirror::MakeMirrorArguments),

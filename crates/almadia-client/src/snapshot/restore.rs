@@ -73,7 +73,8 @@ pub struct RestoreArguments {
     pub skip_hash_check: bool,
 }
 
-/// etcdutl's flags for files that Almadia does not have: the log is always in the data directory, and nothing is mapped into memory.
+/// etcdutl's flags for files that Almadia does not have: the first start moves the WAL to its `--wal-dir`, and nothing is
+/// mapped into memory.
 fn ignored_flags() -> [clap::Arg; 2] {
     ["wal-dir", "initial-memory-map-size"].map(|name| {
         clap::Arg::new(name)

@@ -1,5 +1,5 @@
 //! Measures what it costs to count a call. Prints the result and asserts nothing.
-//! It is short unless `ALMADIA_MEASURE_CALLS` sets the number of calls. docs/internals/testing.md has the numbers.
+//! It is short unless `ALMADIA_MEASURE_CALLS` sets the number of calls.
 
 use super::Metrics;
 use std::hint::black_box;

@@ -1,5 +1,5 @@
 //! Measures the filter's CPU time per request, and prints it.
-//! It is short unless `ALMADIA_MEASURE_CALLS` sets the number of requests. docs/internals/edge.md has the numbers.
+//! It is short unless `ALMADIA_MEASURE_CALLS` sets the number of requests.
 
 use super::test_client::{FieldStyle, Framing, TestClient, new_filter};
 use std::hint::black_box;
