@@ -10,7 +10,7 @@ mod steps;
 mod tests;
 mod wal_dir;
 
-pub(crate) use wal_dir::WalDirectory;
+pub(crate) use wal_dir::{WalDirectory, recorded_wal_dir};
 
 use crate::chance::Chance;
 use almadia_disk::{Disk, DiskError, RealDisk};

@@ -4,14 +4,16 @@
 //! directories therefore hold a [`Pairing`]. In the data directory it is the regular file `wal`, which also stops releases
 //! that expect a directory there. `docs/decisions/0028-a-separate-wal-directory.md` has the reasons.
 
+mod first_start;
 mod pairing;
 #[cfg(test)]
 mod tests;
 
-use super::listing::{Listing, names_in};
+use super::listing::names_in;
 use super::steps::{self, Step};
-use super::{MEMBER, NEXT_WAL, PREVIOUS_WAL, WAL, failed, new_id};
+use super::{NEXT_WAL, WAL, failed, new_id};
 use almadia_disk::{Disk, DiskError, RealDisk, SplitDisk};
+use first_start::{finish_move, move_wal, should_move};
 use pairing::Pairing;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -40,6 +42,7 @@ impl WalDirectory {
         data: &Arc<dyn Disk>,
         flag: Option<&Path>,
     ) -> Result<Option<Self>, DiskError> {
+        let data_dir = &absolute(data_dir)?;
         steps::run(data_dir, &finish_move(data_dir))?;
         let flag = flag.map(absolute).transpose()?;
         let (wal, pairing) = if data_dir.join(WAL).is_file() {
@@ -94,27 +97,36 @@ impl Drop for WalDirectory {
     }
 }
 
+/// The separate WAL directory that a data directory was last started with.
+pub(crate) fn recorded_wal_dir(data_dir: &Path) -> Option<PathBuf> {
+    Some(Pairing::read(&data_dir.join(WAL)).ok()??.path)
+}
+
 fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, Pairing), DiskError> {
-    const REMEDY: &str = "Mount the member's WAL volume or set --wal-dir to its location. If the WAL is lost, empty \
-                          both directories and add the member to its cluster again";
-    let recorded = Pairing::read(&data_dir.join(WAL))?;
-    let recorded =
-        recorded.ok_or_else(|| super::unusable(data_dir, format!("the file \"{WAL}\" is corrupt")))?;
+    let recorded = Pairing::read(&data_dir.join(WAL))?.ok_or_else(|| lost_pairing(data_dir, "corrupt"))?;
+    let last = recorded.path.display();
+    // A copy of the data directory would take over the WAL of the original.
+    if flag.is_none() && !recorded.is_for(data_dir) {
+        let cause =
+            format!("it was moved or copied. Set --wal-dir to its WAL directory, which was {last} before");
+        return Err(super::unusable(data_dir, cause));
+    }
     let path = flag.unwrap_or_else(|| recorded.path.clone());
     let refuse = |cause: &str| {
-        let (data_dir, last) = (data_dir.display(), recorded.path.display());
+        let remedy = "Mount the member's WAL volume, or set --wal-dir to its location. If the WAL is lost, replace \
+                      the member; without a quorum, restore the cluster from a backup";
         unusable(
             &path,
-            format!("{cause}. The WAL of {data_dir} was last in {last}. {REMEDY}"),
+            format!("{cause}. This member's WAL was last in {last}. {remedy}"),
         )
     };
     let check = || match Pairing::read(&path.join(OWNER))? {
-        None if names_in(&path)?.is_empty() => Err(refuse("it is missing or empty")),
+        None if !path.is_dir() || names_in(&path)?.is_empty() => Err(refuse("it is missing or empty")),
         None => Err(refuse(&format!("it has no valid {OWNER} file"))),
         Some(found) if found.id != recorded.id => Err(refuse("it belongs to another data directory")),
-        Some(found) if !found.shares_token_with(&recorded) => {
-            Err(refuse("either it or the data directory is an outdated copy"))
-        }
+        Some(found) if !found.shares_token_with(&recorded) => Err(refuse(
+            "either it or the data directory is an outdated copy (the configuration guide says how to accept one)",
+        )),
         Some(_) if !path.join(WAL).is_dir() => Err(refuse(&format!("its subdirectory {WAL}/ is missing"))),
         Some(found) => Ok(found),
     };
@@ -122,108 +134,15 @@ fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, Pair
     check()?;
     let disk = lock(&path)?;
     let found = check()?;
-    Ok((disk, Pairing { path, ..found }))
+    Ok((disk, found.located(data_dir, path)))
 }
 
-/// Whether the flag applies. Earlier releases ignored it, so their members and command lines must keep working.
-fn should_move(data_dir: &Path, path: &Path) -> Result<bool, DiskError> {
-    let root = absolute(data_dir)?;
-    if path == root || [WAL, MEMBER].iter().any(|name| path.starts_with(root.join(name))) {
-        return Ok(false);
-    }
-    let listing = Listing::read(data_dir)?;
-    let is_new = listing.is_unstarted() || (!listing.has_store() && names_in(&root.join(WAL))?.is_empty());
-    if !is_new {
-        warn!(
-            "--wal-dir has no effect, because this member already has its WAL in the data directory. To move the WAL, \
-             replace the member"
-        );
-    }
-    Ok(is_new)
-}
-
-/// Pairs the directories, and moves the first WAL files of a restored member.
-fn move_wal(data_dir: &Path, path: PathBuf) -> Result<(RealDisk, Pairing), DiskError> {
-    let pairing = match Pairing::read(&data_dir.join(NEXT_WAL))? {
-        Some(interrupted) => Pairing { path, ..interrupted },
-        None => Pairing {
-            id: new_id()?,
-            tokens: vec![new_id()?],
-            path,
-        },
-    };
-    refuse_used(data_dir, &pairing)?;
-    let disk = lock(&pairing.path)?;
-    refuse_used(data_dir, &pairing)?;
-    steps::run(data_dir, &move_steps(data_dir, &pairing)?)?;
-    Ok((disk, pairing))
-}
-
-fn refuse_used(data_dir: &Path, pairing: &Pairing) -> Result<(), DiskError> {
-    let path = &pairing.path;
-    if path.exists() && !path.is_dir() {
-        return Err(unusable(path, "it is a file. Set --wal-dir to a directory"));
-    }
-    if path.to_str().is_none_or(|text| text.contains(char::is_control)) {
-        return Err(unusable(
-            path,
-            "its path must be UTF-8 without control characters",
-        ));
-    }
-    let is_foreign = match Pairing::read(&path.join(OWNER))? {
-        Some(found) => found.id != pairing.id,
-        None => path.join(WAL).is_file() || !names_in(&path.join(WAL))?.is_empty(),
-    };
-    // etcd's files stay beside the WAL of the member that has replaced it.
-    let has_other_files = names_in(path)?.iter().any(|name| name.ends_with(".wal"));
-    if is_foreign || (has_other_files && !Listing::read(data_dir)?.is_unstarted()) {
-        let cause = format!(
-            "it contains a WAL that does not belong to the data directory {}. Check --data-dir and --wal-dir. To start \
-             without that WAL, empty the WAL directory",
-            data_dir.display()
-        );
-        return Err(unusable(path, cause));
-    }
-    Ok(())
-}
-
-/// The rename to [`PREVIOUS_WAL`] commits. Before it, the next start repeats the move; after it, [`finish_move`] applies.
-fn move_steps(data_dir: &Path, pairing: &Pairing) -> Result<Vec<Step>, DiskError> {
-    let mut steps = vec![Step::CreateDirectory(WAL.into())];
-    // A repeated attempt must not truncate the file by which it recognizes its own WAL directory.
-    if Pairing::read(&data_dir.join(NEXT_WAL))?.is_none() {
-        steps.push(Step::Write(NEXT_WAL.into(), pairing.to_string()));
-    }
-    steps.extend(replace_owner(pairing));
-    steps.extend([
-        Step::Remove(pairing.file(WAL)),
-        Step::CreateDirectory(pairing.file(WAL)),
-    ]);
-    let files = names_in(&data_dir.join(WAL))?
-        .into_iter()
-        .map(|name| format!("{WAL}/{name}"));
-    steps.extend(files.map(|name| Step::Copy((&name).into(), pairing.file(&name))));
-    steps.extend([
-        steps::rename(WAL, PREVIOUS_WAL),
-        steps::rename(NEXT_WAL, WAL),
-        Step::Remove(PREVIOUS_WAL.into()),
-    ]);
-    Ok(steps)
-}
-
-fn finish_move(data_dir: &Path) -> Vec<Step> {
-    let mut steps = Vec::new();
-    if data_dir.join(PREVIOUS_WAL).exists()
-        && data_dir.join(NEXT_WAL).is_file()
-        && !data_dir.join(WAL).exists()
-    {
-        steps.push(steps::rename(NEXT_WAL, WAL));
-    }
-    // Without the pairing, a directory of this name is the operator's.
-    if !steps.is_empty() || data_dir.join(WAL).is_file() {
-        steps.push(Step::Remove(PREVIOUS_WAL.into()));
-    }
-    steps
+fn lost_pairing(data_dir: &Path, state: &str) -> DiskError {
+    let cause = format!(
+        "its file \"{WAL}\", which pairs it with the directory of --wal-dir, is {state}. If you are sure that the \
+         directories belong together, copy the file {OWNER} from the WAL directory in its place"
+    );
+    super::unusable(data_dir, cause)
 }
 
 /// The data directory accepts both tokens while the WAL directory changes from one to the other.

@@ -1,6 +1,7 @@
 //! Drives log and store on their own threads, and explains repairs of a data directory.
 
 use super::ServerError;
+use crate::data_dir::recorded_wal_dir;
 use crate::metrics::{LogTimer, LogTimes};
 use almadia_consensus::KeeperHandle;
 use almadia_disk::DiskError;
@@ -79,6 +80,16 @@ pub(super) fn with_remedy(error: ServerError, directory: &Path) -> ServerError {
     let Some(failed) = disk_error(&error) else {
         return error;
     };
+    if failed.name.starts_with("wal/")
+        && let Some(wal_dir) = recorded_wal_dir(directory)
+    {
+        let cause = format!("{failed}. Check the free space and the permissions of --wal-dir");
+        return ServerError::Disk(DiskError {
+            action: "use the WAL directory",
+            name: wal_dir.display().to_string(),
+            cause: io::Error::new(failed.cause.kind(), cause),
+        });
+    }
     let remedy = match failed.cause.kind() {
         ErrorKind::PermissionDenied => {
             "Give this process's user read and write access, or choose another directory with --data-dir"

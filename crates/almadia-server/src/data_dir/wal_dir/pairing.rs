@@ -11,6 +11,7 @@ const FORMAT_LABEL: &str = "format: ";
 const FORMAT: &str = "1";
 const ID_LABEL: &str = "pair-id: ";
 const TOKENS_LABEL: &str = "tokens: ";
+const DATA_DIR_LABEL: &str = "data-dir: ";
 const PATH_LABEL: &str = "wal-dir: ";
 
 /// The content of the file in either directory.
@@ -20,11 +21,22 @@ pub(super) struct Pairing {
     pub(super) id: String,
     /// Never empty. The data directory has two while the token changes.
     pub(super) tokens: Vec<String>,
+    /// The absolute path of the data directory at the last start, escaped to one line.
+    data_dir: String,
     /// The absolute path of the WAL directory at the last start.
     pub(super) path: PathBuf,
 }
 
 impl Pairing {
+    pub(super) fn new(id: String, token: String, data_dir: &Path, path: PathBuf) -> Self {
+        Self {
+            id,
+            tokens: vec![token],
+            data_dir: one_line(data_dir),
+            path,
+        }
+    }
+
     /// `None` if the file is missing or is not a pairing.
     pub(super) fn read(file: &Path) -> Result<Option<Self>, DiskError> {
         match read_small_text(file) {
@@ -44,10 +56,26 @@ impl Pairing {
                 .split_whitespace()
                 .map(str::to_owned)
                 .collect(),
+            data_dir: field(DATA_DIR_LABEL)?.to_owned(),
             path: field(PATH_LABEL)?.into(),
         };
+        // The ID becomes the name of a directory.
+        let is_id = u64::from_str_radix(&pairing.id, 16).is_ok();
         // The format is the last line, so that a partly written file is not a pairing.
-        (field(FORMAT_LABEL)? == FORMAT && !pairing.tokens.is_empty()).then_some(pairing)
+        (field(FORMAT_LABEL)? == FORMAT && is_id && !pairing.tokens.is_empty()).then_some(pairing)
+    }
+
+    /// The same pair at these absolute paths.
+    pub(super) fn located(self, data_dir: &Path, path: PathBuf) -> Self {
+        Self {
+            data_dir: one_line(data_dir),
+            path,
+            ..self
+        }
+    }
+
+    pub(super) fn is_for(&self, data_dir: &Path) -> bool {
+        self.data_dir == one_line(data_dir)
     }
 
     pub(super) fn with_tokens(&self, tokens: Vec<String>) -> Self {
@@ -76,7 +104,12 @@ impl fmt::Display for Pairing {
         writeln!(f, "Copy, move or remove the two directories together.")?;
         writeln!(f, "{ID_LABEL}{}", self.id)?;
         writeln!(f, "{TOKENS_LABEL}{}", self.tokens.join(" "))?;
+        writeln!(f, "{DATA_DIR_LABEL}{}", self.data_dir)?;
         writeln!(f, "{PATH_LABEL}{}", self.path.display())?;
         writeln!(f, "{FORMAT_LABEL}{FORMAT}")
     }
+}
+
+fn one_line(path: &Path) -> String {
+    path.as_os_str().as_encoded_bytes().escape_ascii().to_string()
 }

@@ -1,8 +1,9 @@
 //! Tests which WAL a member starts with, also after an interruption at every step.
 
+use super::first_start::{move_steps, set_aside};
 use super::*;
 use crate::data_dir::tests::{empty, put, unmarked, writing};
-use crate::data_dir::{Marker, prepare, restore};
+use crate::data_dir::{MEMBER, Marker, PREVIOUS_WAL, prepare, restore};
 use almadia_member::bootstrap::InitialState;
 use std::fs;
 use tempfile::TempDir;
@@ -31,6 +32,7 @@ fn run(data_dir: &Path, flag: Option<&Path>, text: &str) -> Result<String, Strin
 
 fn paired(text: &str) -> (TempDir, TempDir) {
     let (data, wal) = (empty(), empty());
+    put(&data.path().join("IDENT"), text);
     run(data.path(), Some(wal.path()), text).unwrap();
     assert_eq!(fs::read_to_string(wal.path().join(SEGMENT)).unwrap(), text);
     (data, wal)
@@ -86,6 +88,50 @@ fn a_missing_foreign_or_outdated_directory_is_refused() {
 }
 
 #[test]
+fn a_copy_of_the_data_directory_does_not_take_the_wal_of_the_original() {
+    let (data, wal) = paired("a");
+    let (copied_data, copied_wal) = (copy(data.path()), copy(wal.path()));
+    assert!(
+        run(copied_data.path(), None, "lost")
+            .unwrap_err()
+            .contains("moved or copied")
+    );
+    assert_eq!(
+        run(copied_data.path(), Some(copied_wal.path()), "lost").unwrap(),
+        "a"
+    );
+    assert_eq!(run(data.path(), None, "lost").unwrap(), "a");
+}
+
+#[test]
+fn a_lost_pairing_is_repaired_from_the_wal_directory() {
+    let (data, wal) = paired("a");
+    put(&data.path().join(WAL), "");
+    assert_refused(data.path(), wal.path(), "is corrupt");
+    fs::remove_file(data.path().join(WAL)).unwrap();
+    assert_refused(data.path(), wal.path(), "is missing");
+    fs::copy(wal.path().join(OWNER), data.path().join(WAL)).unwrap();
+    assert_eq!(run(data.path(), None, "lost").unwrap(), "a");
+}
+
+#[test]
+fn replaced_data_keeps_its_wal() {
+    for done in 0.. {
+        let (data, wal) = paired("old");
+        let id = Pairing::read(&wal.path().join(OWNER)).unwrap().unwrap().id;
+        fs::remove_file(data.path().join(MEMBER)).unwrap();
+        restore(data.path(), writing("restored")).unwrap();
+        let steps = set_aside(wal.path(), &id);
+        let Some(steps) = steps.get(..done) else { break };
+        steps::run(wal.path(), steps).unwrap();
+        assert_eq!(run(data.path(), Some(wal.path()), "lost").unwrap(), "restored");
+        let old_data = data.path().join("set-aside/almadia-1");
+        let old_wal = wal.path().join("set-aside").join(id);
+        assert_eq!(run(&old_data, Some(&old_wal), "lost").unwrap(), "old");
+    }
+}
+
+#[test]
 fn a_new_member_does_not_take_a_used_directory() {
     let ((other_data, other_wal), etcd) = (paired("b"), empty());
     put(&etcd.path().join("0000000000000000-0000000000000000.wal"), "etcd");
@@ -127,11 +173,7 @@ fn an_interrupted_move_keeps_the_restored_wal() {
     for done in 0.. {
         let (data, wal) = (empty(), empty());
         restore(data.path(), writing("restored")).unwrap();
-        let pairing = Pairing {
-            id: "id".into(),
-            tokens: vec!["token".into()],
-            path: wal.path().to_owned(),
-        };
+        let pairing = Pairing::new("1f".into(), "token".into(), data.path(), wal.path().into());
         let steps = move_steps(data.path(), &pairing).unwrap();
         let Some(steps) = steps.get(..done) else { break };
         steps::run(data.path(), steps).unwrap();
@@ -156,7 +198,7 @@ fn an_interrupted_renewal_leaves_a_valid_pair() {
 fn the_pairing_has_a_fixed_text_and_no_part_of_it_is_valid() {
     let text = "This file pairs a data directory of Almadia with its WAL directory.\n\
                 Copy, move or remove the two directories together.\n\
-                pair-id: 1f\ntokens: 2a 3b\nwal-dir: /fast disk/wal\nformat: 1\n";
+                pair-id: 1f\ntokens: 2a 3b\ndata-dir: /data\nwal-dir: /fast disk/wal\nformat: 1\n";
     let pairing = Pairing::parse(text).unwrap();
     assert_eq!(pairing.to_string(), text);
     assert_eq!(Pairing::parse(&text.replace('\n', "\r\n")), Some(pairing));
