@@ -38,17 +38,19 @@ fn paired(text: &str) -> (TempDir, TempDir) {
     (data, wal)
 }
 
+/// Starts no `cp`: a child process briefly inherits the directory locks of all tests.
 fn copy(from: &Path) -> TempDir {
     let to = empty();
-    let mut cp = std::process::Command::new("cp");
-    assert!(
-        cp.arg("-R")
-            .arg(from.join("."))
-            .arg(to.path())
-            .status()
-            .unwrap()
-            .success()
-    );
+    let in_wal = names_in(&from.join(WAL)).unwrap_or_default();
+    let in_wal = in_wal.into_iter().map(|name| format!("{WAL}/{name}"));
+    for name in names_in(from).unwrap().into_iter().chain(in_wal) {
+        if from.join(&name).is_file() {
+            put(
+                &to.path().join(&name),
+                &fs::read_to_string(from.join(&name)).unwrap(),
+            );
+        }
+    }
     to
 }
 
