@@ -79,6 +79,11 @@ impl Interceptor for ShowToken {
     }
 }
 
+/// Returns the user of a command, and may ask for a password.
+///
+/// A command that took the function as a type parameter would be compiled in its caller's crate.
+pub type LoginSource<'a> = Box<dyn FnOnce() -> Result<Option<Login>, CommandError> + 'a>;
+
 /// A user that logs in when needed.
 pub struct Login {
     user: String,

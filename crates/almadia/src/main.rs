@@ -7,13 +7,13 @@ mod command_groups;
 mod command_reference;
 #[cfg(test)]
 mod reference_page;
-mod usage_commands;
 
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
 use almadia::{commands, completions, renew_secrets, server, usage};
+use almadia_cli::usage_commands;
 use almadia_client::command_line::{self, Dialect};
 use almadia_client::{cert, error, etcdutl, global, login};
 use almadia_testbed::demo;
@@ -166,7 +166,7 @@ fn run(program: Program) -> ExitCode {
         Command::Demo(flags) => demo::run(flags, program.global.output),
         Command::Client(command) => commands::run_as(&command, &program.global, log_in),
         Command::Usage(command) => {
-            almadia_client::finish(usage_commands::run(&command, &program.global, log_in))
+            almadia_client::finish(usage_commands::run(&command, &program.global, Box::new(log_in)))
         }
         Command::History(arguments) => almadia_backup::run_history(&arguments, &program.global, log_in),
         Command::Undo(arguments) => almadia_backup::run_undo(&arguments, &program.global, log_in),

@@ -122,6 +122,7 @@ const GRANTED: &[(&str, &[&str])] = &[
         ],
     ),
     ("almadia-testbed", &["almadia-proto", "almadia-client"]),
+    ("almadia-cli", &["almadia-client", "almadia-testbed"]),
     (
         "almadia-bench",
         &[
@@ -146,6 +147,7 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-bench",
             "almadia-backup",
             "almadia-testbed",
+            "almadia-cli",
         ],
     ),
     ("xtask", &[]),
@@ -190,6 +192,7 @@ const RESERVED: &[(&str, &[&str], &str)] = &[
             "almadia-bench",
             "almadia-backup",
             "almadia-testbed",
+            "almadia-cli",
             "almadia",
         ],
         "only the command-line crates parse flags",

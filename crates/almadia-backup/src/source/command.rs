@@ -9,7 +9,7 @@ use almadia_client::error::CommandError;
 use almadia_client::etcdctl::Kind;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::{Global, Output};
-use almadia_client::login::Login;
+use almadia_client::login::{Login, LoginSource};
 
 use crate::history::{self, HistoryArguments};
 use crate::kube::{self, KubeArguments};
@@ -21,9 +21,7 @@ pub fn run_history(
     global: &Global,
     login: impl FnOnce() -> Result<Option<Login>, CommandError>,
 ) -> ExitCode {
-    run(global, login, async |cluster, output| {
-        history::run(arguments, cluster, output).await
-    })
+    run(Command::History(arguments), global, Box::new(login))
 }
 
 /// Runs `almadia undo` as the user that `login` returns.
@@ -32,9 +30,7 @@ pub fn run_undo(
     global: &Global,
     login: impl FnOnce() -> Result<Option<Login>, CommandError>,
 ) -> ExitCode {
-    run(global, login, async |cluster, output| {
-        undo::run(arguments, cluster, output).await
-    })
+    run(Command::Undo(arguments), global, Box::new(login))
 }
 
 /// Runs `almadia kube` as the user that `login` returns.
@@ -43,16 +39,16 @@ pub fn run_kube(
     global: &Global,
     login: impl FnOnce() -> Result<Option<Login>, CommandError>,
 ) -> ExitCode {
-    run(global, login, async |cluster, output| {
-        kube::run(arguments, cluster, output).await
-    })
+    run(Command::Kube(arguments), global, Box::new(login))
 }
 
-fn run(
-    global: &Global,
-    login: impl FnOnce() -> Result<Option<Login>, CommandError>,
-    command: impl AsyncFnOnce(&Cluster, Output) -> Result<u8, CommandError>,
-) -> ExitCode {
+enum Command<'a> {
+    History(&'a HistoryArguments),
+    Undo(&'a UndoArguments),
+    Kube(&'a KubeArguments),
+}
+
+fn run(command: Command<'_>, global: &Global, login: LoginSource<'_>) -> ExitCode {
     let command = async {
         // etcdctl has no such commands, so its `--write-out json` means Almadia's JSON.
         let output = match global.print_as()? {
@@ -60,7 +56,12 @@ fn run(
             Output::Etcdctl(_) => Output::Text,
             output => output,
         };
-        command(&Cluster::new(global)?.with_login(login()?), output).await
+        let cluster = Cluster::new(global)?.with_login(login()?);
+        match command {
+            Command::History(arguments) => history::run(arguments, &cluster, output).await,
+            Command::Undo(arguments) => undo::run(arguments, &cluster, output).await,
+            Command::Kube(arguments) => kube::run(arguments, &cluster, output).await,
+        }
     };
     almadia_client::finish(Foreground::new().and_then(|foreground| foreground.block_on(command)))
 }

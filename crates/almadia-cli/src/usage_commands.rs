@@ -6,11 +6,12 @@ use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Global;
-use almadia_client::login::Login;
+use almadia_client::login::LoginSource;
 use almadia_client::{du, quota, top};
 
 /// The commands.
 #[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
 pub enum UsageCommand {
     /// Show keys, live bytes and history bytes by prefix.
     Du(du::DuArguments),
@@ -22,11 +23,7 @@ pub enum UsageCommand {
 }
 
 /// Runs a command as the user that `login` returns, and returns its exit code.
-pub fn run(
-    command: &UsageCommand,
-    global: &Global,
-    login: impl FnOnce() -> Result<Option<Login>, CommandError>,
-) -> Result<u8, CommandError> {
+pub fn run(command: &UsageCommand, global: &Global, login: LoginSource<'_>) -> Result<u8, CommandError> {
     Foreground::new()?.block_on(async {
         let output = global.print_as()?;
         let cluster = Cluster::new(global)?.with_login(login()?);

@@ -1,0 +1,9 @@
+//! Lists the client commands, and runs the one that was given.
+//!
+//! An async function is compiled in the crate that polls it. This crate polls all client commands, so that they are
+//! optimized for size, and not with the server's costlier settings.
+
+mod commands;
+pub mod usage_commands;
+
+pub use commands::{ClientCommand, run, run_as};
