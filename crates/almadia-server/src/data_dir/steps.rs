@@ -118,13 +118,23 @@ pub(super) fn run(root: &Path, steps: &[Step]) -> Result<(), DiskError> {
         Step::Remove(name) => at(root, name, "remove", remove),
         Step::Rename(from, to) => at(root, from, "move", |from| {
             let to = root.join(to);
-            fs::rename(from, &to)?;
+            fs::rename(from, &to).map_err(explain_mount_point)?;
             if to.parent() != from.parent() {
                 sync_parent(&to)?;
             }
             sync_parent(from)
         }),
     })
+}
+
+fn explain_mount_point(error: io::Error) -> io::Error {
+    match error.kind() {
+        ErrorKind::ResourceBusy => io::Error::other(
+            "it is a mount point. Mount that volume outside the data directory, set --wal-dir to it if it is for \
+             the WAL, and try again",
+        ),
+        _ => error,
+    }
 }
 
 fn at(

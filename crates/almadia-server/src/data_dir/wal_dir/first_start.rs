@@ -1,7 +1,7 @@
 //! Gives a new, restored or imported member its separate WAL directory. All paths are absolute.
 
 use super::pairing::Pairing;
-use super::{OWNER, lock, lost_pairing, replace_owner, unusable};
+use super::{OWNER, absolute, lock, lost_pairing, replace_owner, unusable};
 use crate::data_dir::listing::{Listing, names_in};
 use crate::data_dir::steps::{self, Step};
 use crate::data_dir::{MEMBER, NEXT_WAL, PREVIOUS_WAL, SET_ASIDE, WAL, new_id};
@@ -11,11 +11,9 @@ use tracing::warn;
 
 /// Whether the flag applies. Earlier releases ignored it, so their members and command lines must keep working.
 pub(super) fn should_move(data_dir: &Path, path: &Path) -> Result<bool, DiskError> {
-    if path == data_dir
-        || [WAL, MEMBER]
-            .iter()
-            .any(|name| path.starts_with(data_dir.join(name)))
-    {
+    // `path` is resolved, and `wal` may be a symbolic link.
+    let usual = [absolute(&data_dir.join(WAL))?, data_dir.join(MEMBER)];
+    if path == data_dir || usual.iter().any(|usual| path.starts_with(usual)) {
         return Ok(false);
     }
     let listing = Listing::read(data_dir)?;

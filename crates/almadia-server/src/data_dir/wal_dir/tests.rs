@@ -162,6 +162,17 @@ fn the_usual_paths_in_the_data_directory_mean_the_default() {
 }
 
 #[test]
+fn the_target_of_a_linked_wal_means_the_default() {
+    let (data, wal) = (empty(), empty());
+    let link = data.path().join(WAL);
+    std::os::unix::fs::symlink(wal.path(), &link).unwrap();
+    for flag in [&link, wal.path()] {
+        assert_eq!(run(data.path(), Some(flag), "a").unwrap(), "a");
+        assert!(link.is_symlink() && data.path().join(SEGMENT).exists());
+    }
+}
+
+#[test]
 fn a_restored_wal_moves_only_at_the_first_start() {
     let (data, wal) = (empty(), empty());
     restore(data.path(), writing("restored")).unwrap();
