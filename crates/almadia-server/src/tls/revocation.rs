@@ -8,7 +8,7 @@ use super::pem::{FileError, Named};
 use super::signature;
 use std::collections::HashSet;
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::CertificateRevocationListDer;
 use tokio_rustls::rustls::{CertificateError, Error};
@@ -29,6 +29,8 @@ struct List {
     der: CertificateRevocationListDer<'static>,
     /// The key that is known to have signed it, so that a large list is not hashed for each handshake.
     signer: OnceLock<Vec<u8>>,
+    /// Guards the warning that the list has no effect.
+    warning: Once,
 }
 
 impl fmt::Debug for List {
@@ -70,6 +72,7 @@ impl Revocations {
         // A certificate that is trusted without an authority has no key to check a list with.
         let is_known = issuer.subject() == certificate.issuer();
         let (mut is_listed, mut is_signed, mut is_doubtful) = (false, false, false);
+        let mut foreign = None;
         for list in self.0.iter().filter(|list| list.issuer == certificate.issuer()) {
             let counts = list.is_signed_by(issuer, algorithms);
             if counts || !is_known || !list.is_of_another_key(issuer) {
@@ -77,6 +80,8 @@ impl Revocations {
                 is_listed |= list.serials.contains(serial);
                 is_signed |= counts;
                 is_doubtful |= !counts;
+            } else {
+                foreign = Some(list);
             }
         }
         if is_listed {
@@ -88,6 +93,13 @@ impl Revocations {
                 issuer.name()
             ))
             .into());
+        }
+        if !is_signed && let Some(list) = foreign {
+            list.warning.call_once(|| {
+        tracing::warn!(ca = %issuer.name(),
+                    "the revocation list has no effect on this CA's certificates, because another key has signed \
+                     it; obtain a list from this CA");
+    });
         }
         Ok(())
     }
@@ -132,6 +144,7 @@ impl List {
                 .collect(),
             der: der.clone(),
             signer: OnceLock::new(),
+            warning: Once::new(),
         })
     }
 
