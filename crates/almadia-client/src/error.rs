@@ -122,6 +122,17 @@ impl CommandError {
         Self::Failed(text.to_string())
     }
 
+    /// The cause without the advice, which is about one request and may be wrong for a command that sends several.
+    pub(crate) fn into_cause(self) -> String {
+        match self {
+            Self::Unreachable { reason, .. } | Self::NotServed { reason, .. } | Self::Unknown { reason } => {
+                reason
+            }
+            Self::Refused { message, .. } => message,
+            error => error.to_string(),
+        }
+    }
+
     /// Whether the cluster rejected the request with this code.
     pub(crate) fn is_refused(&self, with: tonic::Code) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == with)

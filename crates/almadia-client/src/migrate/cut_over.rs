@@ -146,7 +146,8 @@ async fn open(target: &mut Target, source: u64, leases: Leases) -> TargetState {
         Err(_) => TargetState::Unknown(CommandError::Unknown {
             reason: format!(
                 "the cut-over may have completed, so etcd still rejects writes; run the same command again to \
-                 resolve this: {error}"
+                 resolve this: {}",
+                error.into_cause()
             ),
         }),
     }

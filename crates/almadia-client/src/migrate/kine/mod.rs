@@ -149,7 +149,8 @@ fn unconfirmed(error: CommandError) -> CommandError {
         CommandError::Refused { .. } => error,
         _ => CommandError::Unknown {
             reason: format!(
-                "the cut-over may have completed; run the same command again to resolve this: {error}"
+                "the cut-over may have completed; run the same command again to resolve this: {}",
+                error.into_cause()
             ),
         },
     }
@@ -171,7 +172,8 @@ async fn check_late_writes(kine: &Kine, target: &Target, revision: i64) -> Resul
         ))),
         Err(error) => Err(CommandError::failed(format!(
             "the cut-over has completed, but the last check for writes to kine failed; run the command again \
-             before you start any client: {error}"
+             before you start any client: {}",
+            error.into_cause()
         ))),
     }
 }

@@ -132,11 +132,7 @@ fn page_failed(error: CommandError) -> Stop {
 }
 
 fn read_failed(error: CommandError) -> CommandError {
-    let reason = match error {
-        CommandError::Unreachable { reason, .. } | CommandError::NotServed { reason, .. } => reason,
-        CommandError::Refused { message, .. } => message,
-        error => error.to_string(),
-    };
+    let reason = error.into_cause();
     CommandError::failed(format!(
         "failed to read from kine: {reason}; check kine and its database, or raise --timeout, and run the \
          command again"
