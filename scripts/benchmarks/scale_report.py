@@ -57,8 +57,8 @@ def report(directory: Path) -> list[Row]:
         return []
     results = Results(records)
     rows = [*results.load_rows(), *results.latency_rows(), *results.operation_rows(), *results.size_rows()]
-    tables = [goals_table(rows, results.options["short"]), results.usage_table(), *results.request_tables()]
-    publish(directory, [results.title(), *tables, *problems])
+    tables = [goals_table(rows, results.options["short"]), results.usage_table(), results.stage_table()]
+    publish(directory, [results.title(), *tables, *results.request_tables(), *problems])
     return rows
 
 
@@ -186,8 +186,7 @@ class Results:
         rows = []
         for name in sorted({sample["name"] for sample in self._samples}):
             samples = [sample for sample in self._samples if sample["name"] == name]
-            # Counters start again with each process.
-            pairs = [(a, b) for a, b in itertools.pairwise(samples) if a["pid"] == b["pid"]]
+            pairs = _pairs(samples)
             rates = [_rate(pairs, field) / 1e6 for field in ("written_bytes", "peer_sent_bytes", "client_sent_bytes")]
             row = [name, f"{_rate(pairs, 'cpu_seconds'):.2f}", _threads_text(pairs), *(f"{rate:.1f}" for rate in rates)]
             row += [
@@ -195,6 +194,18 @@ class Results:
             ]
             rows.append(row)
         return markdown([*header, "Peak memory MiB", "Peak disk MiB"], rows)
+
+    def stage_table(self) -> str:
+        growth: dict[str, float] = collections.defaultdict(float)
+        for a, b in _pairs(sample for sample in self._samples if "metrics" in sample):
+            for series, value in b["metrics"].items():
+                growth[series] += value - a["metrics"].get(series, 0)
+        rows = [
+            [series.split('"')[1], f"{1000 * growth.get(series.replace('_count', '_sum'), 0) / count:.2f}"]
+            for series, count in growth.items()
+            if count and series.startswith("almadia_write_stage_seconds_count")
+        ]
+        return markdown(["Stage of a write, whole run", "Mean ms"], rows)
 
     def request_tables(self) -> Iterator[str]:
         for summary in self._records["summary"]:
@@ -229,6 +240,12 @@ def _latency_text(intervals: Sequence[Record]) -> str:
         f"p99 {p99_ms(intervals, 'writes'):,} ms, max {slowest:,.0f} ms, "
         f"watch lag p99 {p99_ms(intervals, 'watch_lag'):,} ms, gap {gap:,.0f} ms, over {seconds:,.0f} s"
     )
+
+
+def _pairs(samples: Iterable[Record]) -> list[tuple[Record, Record]]:
+    """Returns the consecutive samples of each process, because counters start again with a new one."""
+    ordered = sorted(samples, key=lambda sample: sample["name"])
+    return [(a, b) for a, b in itertools.pairwise(ordered) if a["pid"] == b["pid"]]
 
 
 def _rate(pairs: Sequence[tuple[Record, Record]], field: str) -> float:
