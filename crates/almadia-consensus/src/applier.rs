@@ -22,9 +22,8 @@ use tokio::time::Instant;
 /// The [cost](Store::cost) of one batch that the Raft thread bears: about a millisecond, and no read from disk.
 const RAFT_THREAD_COST_MAX: u64 = 256;
 
-/// Revisions to clear of garbage after each applied batch, or as many as the batch has entries, so that compaction keeps pace
-/// with writing.
-const COMPACT_REVISIONS: usize = 64;
+/// The [cost](Store::cost) of a write in a transaction with one comparison, as Kubernetes sends it.
+const COST_PER_WRITE: u64 = 4;
 
 /// Between two attempts to apply a command that needs a damaged block.
 const UNREADABLE_PAUSE: Duration = Duration::from_millis(50);
@@ -182,7 +181,9 @@ impl Applier {
         }
         // Publishing frees what the whole batch has replaced.
         self.liveness.applies.begin(total_cost, Instant::now());
-        self.compact_slice(COMPACT_REVISIONS.max(batch.entries.len()));
+        // The batch waits for this slice, so it only keeps pace with the batch's own writes. The rest is background work.
+        let writes = total_cost.min(RAFT_THREAD_COST_MAX) / COST_PER_WRITE;
+        self.compact_slice(batch.entries.len().max(writes as usize));
         self.metrics
             .note_applied(batch.started_at, batch.result.index, batch.entries.len() as u64);
         self.sink.applied(std::mem::take(&mut batch.result));
@@ -233,5 +234,51 @@ impl Applier {
             self.store.apply_unheard(index, term, &content.command);
         }
         Ok(Some(outcome))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::openraft_tests::NoCallers;
+    use crate::raft::from_position;
+    use crate::settings::Settings;
+    use almadia_command::{Compact, Kind, Put};
+
+    /// The obsolete versions that a batch of this size drops after a large compaction.
+    async fn dropped_by(entries: u64) -> u64 {
+        let puts = (0..4000).map(|number| {
+            Kind::Put(Put {
+                key: format!("{:04}", number % 2000).into(),
+                ..Put::default()
+            })
+        });
+        let compact = Kind::Compact(Compact {
+            revision: 4001,
+            physical: false,
+        });
+        let mut store = Store::empty();
+        for (index, kind) in (1..).zip(puts.chain([compact])) {
+            store.apply(LogIndex(index), Term(1), &kind.into());
+        }
+        let liveness = Arc::new(Liveness::new(Settings::default()));
+        let mut applier = Applier::new(store, MemberId(1), Arc::new(NoCallers), Arc::default(), liveness);
+        let blank = |index| RaftEntry {
+            log_id: from_position(LogIndex(index), Term(1)).unwrap(),
+            payload: EntryPayload::Blank,
+        };
+        let mut batch = PendingBatch::new((4002..4002 + entries).map(blank).collect());
+        applier.apply(&mut batch, ApplyThread::Raft).await.unwrap();
+        4000 - applier.store.publish().sizes().revisions
+    }
+
+    /// Promise: sweeps keep pace with writes, and many small batches do not fill the Raft thread with sweeping.
+    #[tokio::test]
+    async fn a_batch_sweeps_in_proportion_to_its_size() {
+        let (small, large) = (dropped_by(1).await, dropped_by(64).await);
+        assert!(
+            small >= 1 && large >= 64 && large >= 8 * small,
+            "{small}, {large}"
+        );
     }
 }

@@ -224,7 +224,7 @@ fn vote(term: u64, member: u64, committed: bool) -> RaftVote {
     .into()
 }
 
-struct NoCallers;
+pub(crate) struct NoCallers;
 
 impl ApplySink for NoCallers {
     fn applied(&self, _: AppliedBatch) {}
