@@ -96,10 +96,12 @@ impl Revocations {
         }
         if !is_signed && let Some(list) = foreign {
             list.warning.call_once(|| {
-        tracing::warn!(ca = %issuer.name(),
-                    "the revocation list has no effect on this CA's certificates, because another key has signed \
-                     it; obtain a list from this CA");
-    });
+                tracing::warn!(
+                    ca = %issuer.name(),
+                    "the revocation list has no effect on this CA's certificates, because another key has \
+                     signed it; obtain a list from this CA"
+                );
+            });
         }
         Ok(())
     }
