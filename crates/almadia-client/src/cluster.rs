@@ -29,6 +29,7 @@ use super::error::CommandError;
 use super::error_class::{ErrorClass, classify, refused, without_origin};
 use super::global::{Address, Global};
 use super::login::{self, Connection, Login};
+use super::output::tell_line;
 use super::tls::{Dialer, Security, SocketDialer, speaks_tls, told_later};
 
 /// The longest wait until a member accepts a connection.
@@ -44,6 +45,8 @@ const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 /// The pause after all members were tried without success: the first and the longest.
 const BACK_OFF_MIN: Duration = Duration::from_millis(25);
 const BACK_OFF_MAX: Duration = Duration::from_millis(400);
+/// An outage is reported after this time, which is longer than an election.
+const OUTAGE_REPORT_DELAY: Duration = Duration::from_secs(3);
 /// The part of a write's time that is reserved for its response: a rejected write is not sent again just before the time limit,
 /// when its outcome could no longer arrive.
 const ANSWER_SHARE: u32 = 4;
@@ -76,6 +79,7 @@ pub struct Cluster {
     timeout: Duration,
     /// The longest wait for one member; `None`: half of the remaining time while other members are left to try.
     attempt_max: Option<Duration>,
+    reports_outages: bool,
     /// The member that responded last, and the connection to it.
     last: Mutex<(usize, Option<Channel>)>,
     /// The user, if there is one.
@@ -89,6 +93,7 @@ impl Cluster {
             addresses: global.addresses()?,
             timeout: global.timeout,
             attempt_max: None,
+            reports_outages: false,
             last: Mutex::new((0, None)),
             login: None,
         })
@@ -113,6 +118,7 @@ impl Cluster {
             addresses: self.addresses.clone(),
             timeout: self.timeout,
             attempt_max: self.attempt_max,
+            reports_outages: self.reports_outages,
             last: Mutex::new((0, None)),
             login: self.login.clone(),
         }
@@ -123,6 +129,12 @@ impl Cluster {
     pub fn with_attempt_max(mut self, attempt_max: Duration, timeout: Duration) -> Self {
         self.attempt_max = Some(attempt_max);
         self.timeout = timeout;
+        self
+    }
+
+    /// The same client, but a call that keeps retrying says so once on standard error.
+    pub(crate) fn reporting_outages(mut self) -> Self {
+        self.reports_outages = true;
         self
     }
 
@@ -215,6 +227,7 @@ impl Cluster {
         let mut renewed = false;
         let mut unreachable = String::new();
         let mut not_served = None;
+        let mut report_at = self.reports_outages.then(|| Instant::now() + OUTAGE_REPORT_DELAY);
         let first = self.last.lock().expect("no panic holds it").0;
         for attempt in 0.. {
             let member = (first + attempt) % self.addresses.len();
@@ -238,6 +251,11 @@ impl Cluster {
             let begin_until = deadline - answer_time;
             if member == (first + self.addresses.len() - 1) % self.addresses.len() {
                 let time_left = begin_until.saturating_duration_since(Instant::now());
+                if report_at.take_if(|at| *at <= Instant::now()).is_some() {
+                    let (reason, seconds) =
+                        (not_served.as_ref().unwrap_or(&unreachable), time_left.as_secs());
+                    tell_line(&format!("almadia: {reason}; retrying for up to {seconds} s"));
+                }
                 sleep(back_off.advance().min(time_left)).await;
             }
             if Instant::now() >= begin_until {

@@ -183,7 +183,9 @@ impl Applier {
         self.liveness.applies.begin(total_cost, Instant::now());
         // The batch waits for this slice, so it only keeps pace with the batch's own writes. The rest is background work.
         let writes = total_cost.min(RAFT_THREAD_COST_MAX) / COST_PER_WRITE;
-        self.compact_slice(batch.entries.len().max(writes as usize));
+        self.store
+            .compact_after_writes(batch.entries.len().max(writes as usize));
+        self.store.publish();
         self.metrics
             .note_applied(batch.started_at, batch.result.index, batch.entries.len() as u64);
         self.sink.applied(std::mem::take(&mut batch.result));
@@ -275,9 +277,9 @@ mod tests {
     /// Promise: sweeps keep pace with writes, and many small batches do not fill the Raft thread with sweeping.
     #[tokio::test]
     async fn a_batch_sweeps_in_proportion_to_its_size() {
-        let (small, large) = (dropped_by(1).await, dropped_by(64).await);
+        let (small, large) = (dropped_by(1).await, dropped_by(256).await);
         assert!(
-            small >= 1 && large >= 64 && large >= 8 * small,
+            small >= 1 && (256..=4 * 256).contains(&large) && large >= 8 * small,
             "{small}, {large}"
         );
     }

@@ -158,7 +158,9 @@ impl RaftLogStorage<Types> for LogStorage {
 
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
-            self.wal.save_committed(log_id(&committed));
+            let committed = log_id(&committed);
+            self.metrics.committed.note(committed.index, Instant::now());
+            self.wal.save_committed(committed);
         }
         Ok(())
     }

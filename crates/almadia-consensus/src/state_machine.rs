@@ -107,6 +107,8 @@ impl StateMachine {
         let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let mut applier = self.applier.clone().lock_owned().await;
         let (first, _) = to_position(entries.first().map(|entry| &entry.log_id));
+        let scheduler = self.keeper.scheduler();
+        scheduler.record_apply_start(self.metrics.committed.find(first));
         let mut batch = PendingBatch::new(entries);
         if responders.len() < OFFLOADED_ENTRIES_MIN {
             applier.apply(&mut batch, ApplyThread::Raft).await?;
@@ -116,9 +118,7 @@ impl StateMachine {
             self.apply_runtime.spawn(rest).await.map_err(io::Error::other)??;
         }
         if let Some(received_at) = self.metrics.received.find(first) {
-            self.keeper
-                .scheduler()
-                .record_latency(Foreground::Write, received_at.elapsed());
+            scheduler.record_latency(Foreground::Write, received_at.elapsed());
         }
         responders
             .into_iter()

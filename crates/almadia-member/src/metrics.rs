@@ -38,7 +38,7 @@ pub struct Stages {
     pub received: Option<Instant>,
     /// Its entry was synced on this member's disk.
     pub persisted: Option<Instant>,
-    /// It was known to be committed, and applying began.
+    /// It was known to be committed.
     pub committed: Option<Instant>,
     /// It was applied and could be read.
     pub applied: Option<Instant>,

@@ -17,6 +17,10 @@ const RELEASED_PER_PUBLICATION_MAX: usize = 256;
 /// The effort of a sweep for each revision of a slice. A put causes less, so slices keep pace with writes.
 const EFFORT_PER_REVISION: u64 = 12;
 
+/// A sweep over histories drops many versions from each leaf, and the more the later it comes. This lower effort therefore
+/// keeps pace too, and spreads the sweep that follows a checkpoint over more writes.
+const HISTORY_EFFORT_PER_WRITE: u64 = 3;
+
 /// An eviction leaves the newest records in the revision log, for watchers and lists that are a little behind: a quarter of what the log
 /// may hold, and no more than this many.
 const KEPT_RECORDS_MAX: usize = 4096;
@@ -55,19 +59,28 @@ struct Sweep {
 impl Compaction {
     /// Does about the work that `revisions_max` puts cause. Returns true when there is more to do.
     pub(crate) fn slice(&mut self, state: &mut View, revisions_max: usize) -> bool {
+        self.work(state, revisions_max, EFFORT_PER_REVISION);
+        has_leftovers(state)
+    }
+
+    /// Does the least work that keeps pace with this many writes.
+    pub(crate) fn keep_pace(&mut self, state: &mut View, writes: usize) {
+        self.work(state, writes, HISTORY_EFFORT_PER_WRITE);
+    }
+
+    fn work(&mut self, state: &mut View, revisions_max: usize, history_effort: u64) {
         adopt_segments(state);
         release(state, revisions_max);
         if let Some(paged) = &state.paged {
             assert_evicted_on_disk(state, paged.segments.revision);
         }
-        let effort = (revisions_max as u64).saturating_mul(EFFORT_PER_REVISION);
+        let effort = |each: u64| each.saturating_mul(revisions_max as u64);
         let visits =
             Holds::HISTORY.when(state.compaction_pending()) | Holds::SUPERSEDED.when(has_superseded(state));
         if self.history.is_some() || visits != Holds::default() {
-            self.sweep_history(state, visits, effort);
+            self.sweep_history(state, visits, effort(history_effort));
         }
-        self.evict_values(state, value_horizon(state), effort);
-        has_leftovers(state)
+        self.evict_values(state, value_horizon(state), effort(EFFORT_PER_REVISION));
     }
 
     /// Continues the sweep over histories, or begins one.

@@ -367,4 +367,9 @@ impl Store {
     pub fn compact_slice(&mut self, revisions_max: usize) -> bool {
         self.compaction.slice(&mut self.state, revisions_max)
     }
+
+    /// Does only as much of that work as keeps memory bounded after this many writes.
+    pub fn compact_after_writes(&mut self, writes: usize) {
+        self.compaction.keep_pace(&mut self.state, writes);
+    }
 }

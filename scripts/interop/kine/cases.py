@@ -286,6 +286,20 @@ def write_during_comparison(stack: ExitStack) -> None:
     expect_copied(kine, target)
 
 
+def outage(stack: ExitStack) -> None:
+    """a kine that stops is reported while the command retries, and the next run finishes"""
+    kine, target = start_kine(stack, "unix", 10), start_target(stack)
+    waiting = Migration(stack, kine.url, target.endpoints, "--cut-over")
+    waiting.await_line("that no client writes")
+    kine.stop()
+    waiting.await_line("retrying for up to")
+    waiting.process.kill()
+    kine.start("unix")
+    Migration(stack, kine.url.replace("unix:", "unixs:"), target.endpoints).ends(1, "unix:// instead of unixs://")
+    Migration(stack, kine.url, target.endpoints, "--cut-over").ends(0, "cut over")
+    expect_copied(kine, target)
+
+
 def old_release(stack: ExitStack) -> None:
     """kine v0.13 moves to a cluster that requires client certificates, with --user"""
     kine, target = start_kine(stack, "unix", 2500, "kine-old"), start_target(stack, tls="mutual")
@@ -331,7 +345,7 @@ def main() -> None:
     make_timeouts_retryable()
     # Without unwinding, the programs would keep running.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    every_case = sqlite, postgres, disturbed, late_write, write_during_comparison, old_release, refusals
+    every_case = sqlite, postgres, disturbed, late_write, write_during_comparison, outage, old_release, refusals
     cases = {case.__name__: case for case in every_case}
     chosen = [cases.get(name) or fail(f"there is no case {name}") for name in sys.argv[1:] or cases]
     conda_program("kube-apiserver", f"kubernetes-server={VERSION}")

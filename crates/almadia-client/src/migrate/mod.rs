@@ -225,7 +225,7 @@ async fn finished(target: &Target, pause: Option<Duration>) -> Result<Report, Co
 }
 
 fn patient(cluster: &Cluster) -> Cluster {
-    cluster.again().with_attempt_max(
+    cluster.again().reporting_outages().with_attempt_max(
         ATTEMPT_MAX.max(cluster.timeout()),
         OUTAGE_MAX.max(cluster.timeout()),
     )

@@ -1,7 +1,7 @@
 //! Sets the share of time for background work from the latency of requests.
 //!
 //! The share grows by a step in each period, and is halved when requests are clearly slower than without background work.
-//! It reads no clock.
+//! It is lowest while the member falls behind in applying. The controller reads no clock.
 
 use super::Foreground;
 use std::time::Duration;
@@ -20,6 +20,7 @@ pub(super) struct ShareController {
     /// The share while there are requests, in steps above the lowest.
     steps: u32,
     has_requests: bool,
+    has_backlog: bool,
     latencies: [Latency; 2],
 }
 
@@ -44,7 +45,19 @@ impl ShareController {
         recorded.count += 1;
     }
 
+    pub(super) fn record_backlog(&mut self) {
+        self.has_backlog = true;
+    }
+
     pub(super) fn end_period(&mut self, had_work: bool) {
+        if std::mem::take(&mut self.has_backlog) {
+            // The latency of an overloaded member must not become its usual one.
+            for latency in &mut self.latencies {
+                latency.end_period(false);
+            }
+            (self.steps, self.has_requests) = (0, true);
+            return;
+        }
         // A delay that outlasts the lowest share has another cause, such as more load.
         let is_baseline = !had_work || self.steps == 0;
         let verdicts = self
@@ -105,6 +118,19 @@ mod tests {
         );
         controller.end_period(true);
         assert_eq!(controller.share(), 1.0, "an idle member");
+    }
+
+    #[test]
+    fn a_lasting_backlog_keeps_the_lowest_share() {
+        let controller = &mut ShareController::default();
+        run(controller, true, |_| 2);
+        for _ in 0..100 {
+            controller.record(Foreground::Write, Duration::from_secs(5));
+            controller.record_backlog();
+            controller.end_period(true);
+            assert_eq!(controller.share(), SHARE_MIN);
+        }
+        assert_eq!(run(controller, true, |_| 2), [1.0; 20]);
     }
 
     #[test]

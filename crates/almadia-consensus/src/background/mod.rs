@@ -16,6 +16,10 @@ use tokio::time::Instant;
 /// waited for a stalled disk does not wait again.
 const PERIOD: Duration = Duration::from_millis(100);
 
+/// A member is overloaded if committed entries wait longer than this to be applied. Unlike the latency of requests, this
+/// wait does not depend on the network or the WAL.
+const APPLY_WAIT_MAX: Duration = Duration::from_millis(25);
+
 /// The resolution of timers. Shorter pauses add up until they reach it.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -105,6 +109,14 @@ impl BackgroundScheduler {
     /// Records the latency of a batch of requests.
     pub fn record_latency(&self, kind: Foreground, latency: Duration) {
         self.schedule(Instant::now()).controller.record(kind, latency);
+    }
+
+    /// Records that a batch begins to be applied. Its commit is unknown if very many others have followed it.
+    pub(crate) fn record_apply_start(&self, committed_at: Option<Instant>) {
+        let now = Instant::now();
+        if committed_at.is_none_or(|at| now - at > APPLY_WAIT_MAX) {
+            self.schedule(now).controller.record_backlog();
+        }
     }
 
     /// Begins a slice of a job.
@@ -253,6 +265,20 @@ mod tests {
         let jobs = [Urgency::Low, Urgency::Normal, Urgency::High];
         assert_eq!(worked_ms(false, &jobs).await, [1000; 3]);
         assert_eq!(worked_ms(true, &jobs).await, [32, 250, 500]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_is_behind_in_applying_is_not_idle() {
+        for (wait, share) in [
+            (Some(PAUSE_MIN), 1.0),
+            (Some(PERIOD), SHARE_MIN),
+            (None, SHARE_MIN),
+        ] {
+            let scheduler = BackgroundScheduler::default();
+            scheduler.record_apply_start(wait.map(|wait| Instant::now() - wait));
+            sleep(PERIOD).await;
+            assert_eq!(scheduler.schedule(Instant::now()).controller.share(), share);
+        }
     }
 
     #[tokio::test(start_paused = true)]

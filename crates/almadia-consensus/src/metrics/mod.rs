@@ -46,7 +46,7 @@ metrics! {
         pub received: IndexTimeline;
         /// Entries synced here.
         pub persisted: IndexTimeline;
-        /// Entries known to be committed: applying them began.
+        /// Entries known to be committed.
         pub committed: IndexTimeline;
         /// Entries applied and visible to readers.
         pub applied: IndexTimeline;
@@ -150,7 +150,6 @@ impl RaftMetrics {
         self.apply.note(now.duration_since(started_at));
         self.commits.note(now.duration_since(started_at));
         self.entries.inc_by(entries);
-        self.committed.note(upto, started_at);
         self.applied.note(upto, now);
     }
 }

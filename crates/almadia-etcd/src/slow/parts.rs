@@ -142,7 +142,9 @@ pub fn in_words(part: Part) -> &'static str {
         "queue" => "the member had no leader, was still catching up, or was busy with other requests",
         "disk" => "this member's disk was slow to sync the WAL",
         "quorum" => "the leader or a majority of members was slow to respond",
-        "apply" => "a large request, this one or an earlier one, was slow to apply",
+        "apply" => {
+            "a large request, this one or an earlier one, was slow to apply, or the member lacked CPU time"
+        }
         "read" => "the read covered many keys or large values",
         "password" => "password hashing was slow (high --bcrypt-cost or many concurrent logins)",
         "change" => "a membership change or leader transfer was in progress",
@@ -203,6 +205,8 @@ mod tests {
             [0, 0, 100, 1, 0, 1],
         );
         check([None, None, None, None, None], 50, [0, 0, 50, 0, 0, 0]);
+        // A long apply backlog has displaced the earlier moments.
+        check([None, None, None, None, Some(6000)], 6001, [0, 0, 0, 6000, 0, 1]);
         // The batch it belongs to was begun before it came.
         check(
             [Some(0), Some(0), Some(0), Some(2), Some(400)],

@@ -10,7 +10,12 @@ pub(crate) const WRITE_STAGES: [&str; 6] = ["queue", "forward", "sync", "replica
 /// The time of each of [`WRITE_STAGES`]. A stage whose end is unknown counts towards a neighbour.
 pub(crate) fn stage_times(begun: Instant, stages: &Stages, ended: Instant) -> [Duration; WRITE_STAGES.len()] {
     let applied = stages.applied.unwrap_or(ended).min(ended);
-    let committed = stages.committed.unwrap_or(applied).min(applied);
+    let committed = match (stages.committed, stages.applied) {
+        (Some(committed), _) => committed.min(applied),
+        // So many commits followed while the entry waited to be applied that its own is forgotten.
+        (None, Some(_)) => begun,
+        (None, None) => ended,
+    };
     // This member's own disk may be later than the majority.
     let [entered, received, persisted] =
         [stages.entered, stages.received, stages.persisted].map(|end| end.unwrap_or(begun).min(committed));

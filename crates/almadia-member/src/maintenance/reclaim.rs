@@ -32,10 +32,14 @@ impl Maintenance {
                     retry_at = Instant::now() + TICK;
                 }
             } else if self.consensus.view().has_leftovers() {
+                let urgency = match self.consensus.view().is_over_budget() {
+                    true => Urgency::Normal,
+                    false => Urgency::Low,
+                };
                 let slice = self.consensus.compact_slice(SLICE_REVISIONS);
                 self.keeper
                     .scheduler()
-                    .run(BackgroundJob::Sweep, Urgency::Normal, slice)
+                    .run(BackgroundJob::Sweep, urgency, slice)
                     .await?;
             } else {
                 self.consensus.next_tick(MEMORY_PAUSE).await;

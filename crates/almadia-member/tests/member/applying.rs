@@ -40,6 +40,27 @@ async fn start() -> (World, Member, Member, SyncTime) {
     (world, leader, follower, time)
 }
 
+async fn delete_all(member: &Member) {
+    let delete = DeleteRange {
+        key: "k".into(),
+        range_end: "l".into(),
+        prev_kv: false,
+    };
+    member.propose(Kind::DeleteRange(delete).into()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_an_earlier_entry_counts_as_applying() {
+    let (_world, leader, follower, time) = start().await;
+    time.set(SECOND);
+    delete_all(&follower).await;
+    let stages = leader.stages(leader.propose(put("other", "v")).await.unwrap().index);
+    assert!(
+        stages.applied.unwrap() - stages.committed.unwrap() > SECOND / 2,
+        "{stages:?}"
+    );
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_long_apply_causes_no_election_and_ends_no_lease() {
     let (_world, leader, follower, time) = start().await;
@@ -87,12 +108,7 @@ async fn a_long_apply_causes_no_election_and_ends_no_lease() {
 async fn a_leader_that_stops_applying_is_unhealthy_and_hands_over() {
     let (world, leader, follower, time) = start().await;
     time.set(3600 * SECOND);
-    let delete = DeleteRange {
-        key: "k".into(),
-        range_end: "l".into(),
-        prev_kv: false,
-    };
-    follower.propose(Kind::DeleteRange(delete).into()).await.unwrap();
+    delete_all(&follower).await;
     sleep(5 * SECOND).await;
     assert_eq!(leader.health().problem, Some(HealthProblem::ApplyStalled));
     assert!(!leader.health().is_ready());

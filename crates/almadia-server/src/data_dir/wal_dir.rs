@@ -9,7 +9,7 @@ mod pairing;
 #[cfg(test)]
 mod tests;
 
-use super::listing::names_in;
+use super::listing::{Listing, names_in};
 use super::steps::{self, Step};
 use super::{NEXT_WAL, WAL, failed, new_id};
 use almadia_disk::{Disk, DiskError, RealDisk, SplitDisk};
@@ -128,6 +128,10 @@ fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, Pair
             "either it or the data directory is an outdated copy (the configuration guide says how to accept one)",
         )),
         Some(_) if !path.join(WAL).is_dir() => Err(refuse(&format!("its subdirectory {WAL}/ is missing"))),
+        // The first WAL segment is written before the store.
+        Some(_) if names_in(&path.join(WAL))?.is_empty() && Listing::read(data_dir)?.has_store() => {
+            Err(refuse(&format!("its subdirectory {WAL}/ is empty")))
+        }
         Some(found) => Ok(found),
     };
     // Locking would create a missing directory, so the check comes first. Only the one under the lock is final.

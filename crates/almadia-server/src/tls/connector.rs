@@ -288,7 +288,7 @@ fn not_connected(error: &io::Error, host: &str) -> NotConnected {
 pub fn wording(error: &Error, host: &str) -> String {
     match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "the server does not use TLS on this port; use http:// instead of https://".to_owned()
+            "the server does not use TLS on this port; use http:// instead of https://, or unix:// instead of unixs://".to_owned()
         }
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             "the server certificate is not signed by a trusted CA; check the CA file".to_owned()

@@ -195,7 +195,7 @@ impl View {
     }
 
     /// Whether the newest records of keys must be evicted.
-    pub(crate) fn is_over_budget(&self) -> bool {
+    pub fn is_over_budget(&self) -> bool {
         self.paging().is_some_and(|paging| {
             let memory = self.memory();
             memory.record_bytes + memory.cache_bytes > paging.value_bytes(memory.index_bytes)

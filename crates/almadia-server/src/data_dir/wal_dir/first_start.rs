@@ -66,6 +66,14 @@ fn refuse_used(data_dir: &Path, pairing: &Pairing) -> Result<(), DiskError> {
         ));
     }
     let owner = Pairing::read(&path.join(OWNER))?;
+    if owner.is_none() && path.join(WAL).join("lost+found").is_dir() {
+        let volume = path.join(WAL);
+        let cause = format!(
+            "its subdirectory {WAL}/ is the root of a volume. Set --wal-dir to {}",
+            volume.display()
+        );
+        return Err(unusable(path, cause));
+    }
     let is_foreign = match &owner {
         Some(owner) => owner.id != pairing.id && !is_set_aside(data_dir, owner)?,
         None => path.join(WAL).is_file() || !names_in(&path.join(WAL))?.is_empty(),

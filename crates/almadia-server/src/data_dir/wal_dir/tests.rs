@@ -85,6 +85,9 @@ fn a_missing_foreign_or_outdated_directory_is_refused() {
     assert_refused(data.path(), old_wal.path(), "outdated copy");
     assert_refused(old_data.path(), wal.path(), "outdated copy");
     assert_eq!(run(data.path(), Some(wal.path()), "lost").unwrap(), "a");
+    put(&data.path().join("MANIFEST-1"), "a");
+    fs::remove_file(wal.path().join(SEGMENT)).unwrap();
+    assert_refused(data.path(), wal.path(), "wal/ is empty");
     fs::remove_dir_all(wal.path().join(WAL)).unwrap();
     assert_refused(data.path(), wal.path(), "wal/ is missing");
 }
@@ -141,6 +144,15 @@ fn a_new_member_does_not_take_a_used_directory() {
         assert_refused(empty().path(), used.path(), "does not belong");
     }
     assert_refused(empty().path(), &other_wal.path().join(OWNER), "is a file");
+}
+
+#[test]
+fn a_volume_below_the_flag_is_named() {
+    let (data, parent) = (empty(), empty());
+    let volume = parent.path().join(WAL);
+    fs::create_dir_all(volume.join("lost+found")).unwrap();
+    assert_refused(data.path(), parent.path(), "root of a volume");
+    assert_eq!(run(data.path(), Some(&volume), "a").unwrap(), "a");
 }
 
 #[test]
