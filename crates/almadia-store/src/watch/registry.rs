@@ -12,6 +12,7 @@ use crate::record::Record;
 use crate::view::View;
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -33,7 +34,8 @@ pub(super) struct Registry {
     groups: Vec<Group>,
     /// Numbers of unused groups.
     free: Vec<usize>,
-    live: usize,
+    /// The position of each live watcher in its group. It is never iterated, because its order depends on addresses.
+    positions: BTreeMap<FollowerId, usize>,
     /// The events of this turn, of all groups.
     turn_events: usize,
     /// The memory of the parcels since the last [`Registry::has_distributed`]; a record counts once.
@@ -60,16 +62,19 @@ pub(super) struct Follower {
     pub(super) wants_prev: bool,
 }
 
+/// The address of a watcher's inbox, and its number there.
+type FollowerId = (usize, u64);
+
 impl Follower {
-    fn is(&self, other: &Self) -> bool {
-        self.watcher == other.watcher && Arc::ptr_eq(&self.inbox, &other.inbox)
+    fn id(&self) -> FollowerId {
+        (Arc::as_ptr(&self.inbox).addr(), self.watcher)
     }
 }
 
 impl Registry {
     /// How many watchers are live.
     pub(super) fn live(&self) -> usize {
-        self.live
+        self.positions.len()
     }
 
     /// The ranges with the most watchers, the largest number first, no more than `count_max`.
@@ -100,7 +105,7 @@ impl Registry {
     /// Starts to send a watcher what comes after `upto`. Returns false when other watchers have already received some of that, or it is no
     /// longer in the log: then the watcher must read on by itself first.
     pub(super) fn join(&mut self, range: &KeyRange, follower: Follower, upto: Revision, view: &View) -> bool {
-        if self.live == 0 {
+        if self.positions.is_empty() {
             self.dispatched = upto.min(view.revision);
         }
         if self.dispatched > upto || !view.holds_from(Revision(self.dispatched.0 + 1)) {
@@ -112,8 +117,8 @@ impl Registry {
         };
         let group = &mut self.groups[group];
         group.prev_wanted += usize::from(follower.wants_prev);
+        self.positions.insert(follower.id(), group.followers.len());
         group.followers.push(follower);
-        self.live += 1;
         true
     }
 
@@ -133,13 +138,15 @@ impl Registry {
     pub(super) fn leave(&mut self, range: &KeyRange, follower: &Follower) {
         let number = self.ranges.get(range).expect("a live watcher has a group");
         let group = &mut self.groups[number];
-        let at = group.followers.iter().position(|other| other.is(follower));
-        let gone = group
-            .followers
-            .swap_remove(at.expect("a live watcher is in its group"));
+        let at = self.positions.remove(&follower.id());
+        let at = at.expect("a live watcher has a position");
+        let gone = group.followers.swap_remove(at);
+        assert_eq!(gone.id(), follower.id(), "a live watcher is at its position");
+        if let Some(moved) = group.followers.get(at) {
+            self.positions.insert(moved.id(), at);
+        }
         gone.inbox.readmit(gone.watcher);
         group.prev_wanted -= usize::from(gone.wants_prev);
-        self.live -= 1;
         if group.followers.is_empty() {
             self.ranges.remove(range);
             self.groups[number] = Group::default();
@@ -158,7 +165,7 @@ impl Registry {
 
     /// Distributes a bounded part of the records in `view` that are not distributed yet; true when there is more.
     pub(super) fn turn(&mut self, view: &View, wake: &mut Vec<Waker>) -> bool {
-        if self.live == 0 || view.revision <= self.dispatched {
+        if self.positions.is_empty() || view.revision <= self.dispatched {
             return false;
         }
         let from = Revision(self.dispatched.0 + 1);
