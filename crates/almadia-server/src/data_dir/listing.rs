@@ -16,7 +16,7 @@ const TEXT_BYTES_MAX: u64 = 8192;
 
 /// A member's data is in these entries, and in those that begin with one of the prefixes. Everything else stays where it is: a data
 /// directory may also hold certificates, backups or `lost+found`.
-const DATA_NAMES: [&str; 8] = [
+pub(super) const DATA_NAMES: [&str; 8] = [
     WAL,
     NEXT_WAL,
     PREVIOUS_WAL,

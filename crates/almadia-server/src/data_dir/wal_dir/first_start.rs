@@ -2,7 +2,7 @@
 
 use super::pairing::Pairing;
 use super::{OWNER, absolute, lock, lost_pairing, replace_owner, unusable};
-use crate::data_dir::listing::{Listing, names_in};
+use crate::data_dir::listing::{DATA_NAMES, Listing, names_in};
 use crate::data_dir::steps::{self, Step};
 use crate::data_dir::{MEMBER, NEXT_WAL, PREVIOUS_WAL, SET_ASIDE, WAL, new_id};
 use almadia_disk::{DiskError, RealDisk};
@@ -14,6 +14,15 @@ pub(super) fn should_move(data_dir: &Path, path: &Path) -> Result<bool, DiskErro
     // `path` is resolved, and `wal` may be a symbolic link.
     let usual = [absolute(&data_dir.join(WAL))?, data_dir.join(MEMBER)];
     if path == data_dir || usual.iter().any(|usual| path.starts_with(usual)) {
+        return Ok(false);
+    }
+    if let Some(name) = DATA_NAMES
+        .iter()
+        .find(|name| path.starts_with(data_dir.join(name)))
+    {
+        warn!(
+            "--wal-dir has no effect, because the member uses {name} in the data directory for other files"
+        );
         return Ok(false);
     }
     let listing = Listing::read(data_dir)?;

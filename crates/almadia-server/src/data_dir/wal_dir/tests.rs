@@ -174,6 +174,15 @@ fn the_usual_paths_in_the_data_directory_mean_the_default() {
 }
 
 #[test]
+fn the_wal_stays_out_of_the_directories_of_the_store() {
+    for name in ["seg", "snap-in", "snap-out/wal"] {
+        let data = empty();
+        assert_eq!(run(data.path(), Some(&data.path().join(name)), "a").unwrap(), "a");
+        assert!(data.path().join(SEGMENT).exists(), "{name}");
+    }
+}
+
+#[test]
 fn the_target_of_a_linked_wal_means_the_default() {
     let (data, wal) = (empty(), empty());
     let link = data.path().join(WAL);
