@@ -148,15 +148,14 @@ impl Reads {
         self.visited() <= UNPACED_KEYS_MAX && loaded.sum::<u64>() <= TINY_LOAD_BYTES_MAX
     }
 
-    /// A transaction that reads the same keys over and over is rejected: once in the log, every member would have to carry it out, and
-    /// again after a restart.
+    /// A transaction that reads or compares the same keys over and over is rejected: once in the log, every member would
+    /// have to apply it, and again after a restart.
     fn of_txn<B: Backend>(shared: &Shared<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
         let mut reads = Self::default();
         reads.add_txn(view, txn);
         // Everything there is gets counted only for the few that read much.
-        if reads.keys > shared.budget.keys_max()
-            && reads.keys > ALL_KEYS_TIMES_MAX * view.keys_ever(&[0], &[0])
-        {
+        let keys = reads.visited();
+        if keys > shared.budget.keys_max() && keys > ALL_KEYS_TIMES_MAX * view.keys_ever(&[0], &[0]) {
             return Err(ApiError::TooMuchToRead);
         }
         Ok(reads)

@@ -139,8 +139,21 @@ async fn a_transaction_reads_no_more_than_there_is() {
         let refused = refusal(scene.kv.txn(txn_request(operations, vec![])).await);
         assert_eq!(refused, of(ApiError::TooMuchToRead));
     }
+    let compare = pb::Compare {
+        key: bytes("k/"),
+        range_end: bytes("k0"),
+        target_union: Some(pb::compare::TargetUnion::Version(1)),
+        ..Default::default()
+    };
+    let comparing = |times| pb::TxnRequest {
+        compare: vec![compare.clone(); times],
+        ..txn_request(vec![write()], vec![])
+    };
+    let refused = refusal(scene.kv.txn(comparing(12)).await);
+    assert_eq!(refused, of(ApiError::TooMuchToRead));
     let after = scene.double.proposals.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(after, proposals, "nothing of it came to the log");
+    scene.must_txn(comparing(8)).await;
     scene
         .must_txn(txn_request(vec![nested(0, 8), write()], vec![]))
         .await;
