@@ -8,6 +8,7 @@ use crate::context::{Call, Shared};
 use crate::error::ApiError;
 use crate::http as web;
 use crate::http::startup::{self, StartupStatus};
+use crate::limits::Slot;
 use crate::metrics::{Method, Metrics};
 use crate::proto::METHODS;
 use crate::services::{
@@ -222,9 +223,9 @@ async fn answer<B: Backend>(
     observer: impl Observer,
 ) -> Result<http::Response<Body>, Infallible> {
     let (method, uri, call) = begin(&shared, request);
-    let call = match (call, method) {
-        (Ok(call), _) => call,
-        (Err(status), Some(method)) => return Ok(method.note(status.into_http(), None)),
+    let (call, slot) = match (call, method) {
+        (Ok(admitted), _) => admitted,
+        (Err(status), Some(method)) => return Ok(method.note(status.into_http(), ())),
         (Err(status), None) => return Ok(status.into_http()),
     };
     let client = call.address();
@@ -254,19 +255,29 @@ async fn answer<B: Backend>(
         response = shared.trace_response(answered, response);
     }
     unanswered.end();
-    Ok(method.note(response, open))
+    Ok(method.note(response, (open, slot)))
 }
 
-/// Counts the begin of a request, and frees its headers.
+/// A call, and its slot if it is a stream that needs one.
+type AdmittedCall = (Call, Option<Slot>);
+
+/// Counts and admits a request, and frees its headers.
 fn begin<B: Backend>(
     shared: &Shared<B>,
     request: http::Request<Body>,
-) -> (Option<&Method>, http::Uri, Result<Call, Status>) {
+) -> (Option<&Method>, http::Uri, Result<AdmittedCall, Status>) {
     let (parts, body) = request.into_parts();
     let method = shared.metrics.begin(parts.uri.path());
     let is_stream = method.is_some_and(Method::is_stream);
     let noted = shared.metrics.note_version(&parts.headers, is_stream);
-    let call = noted.map(|()| Call::new(&parts.headers, &parts.extensions, body));
+    let call = noted.and_then(|()| {
+        let call = Call::new(&parts.headers, &parts.extensions, body);
+        let slot = match is_stream {
+            true => shared.admit_stream(&call.caller())?,
+            false => None,
+        };
+        Ok((call, slot))
+    });
     (method, parts.uri, call)
 }
 

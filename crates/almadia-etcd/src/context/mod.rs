@@ -26,7 +26,7 @@ use crate::backend::{Backend, FaultSwitch};
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
-use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slots};
+use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slot, Slots};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::{self, Answered, SlowLog};
@@ -38,6 +38,7 @@ use crate::transport::pacer::Pacer;
 use crate::transport::response_budget::ResponseBudget;
 use crate::usage::RecentRequests;
 use almadia_command::{LeaseId, Revision, Term};
+use almadia_metrics::Gauge;
 use almadia_store::View;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -64,6 +65,8 @@ pub(crate) struct Shared<B> {
     pub(crate) budget: Arc<ResponseBudget>,
     pub(crate) pacer: Pacer,
     pub(crate) watch_slots: Slots,
+    /// The open streams of tenants and of unauthenticated clients.
+    stream_slots: Slots,
     lease_limit: LeaseLimit,
     pub(crate) history_slots: HistorySlots,
     pub(crate) watch_backlog: Arc<TotalBacklog>,
@@ -95,6 +98,11 @@ impl<B: Backend> Shared<B> {
             bounds.watches.clone(),
             bounds.watches_refused.clone(),
         );
+        let stream_slots = Slots::new(
+            config.limits.requests_max,
+            Gauge::default(),
+            bounds.requests_refused.clone(),
+        );
         let budget = Arc::new(ResponseBudget::new(
             config.limits.answer_bytes_max,
             backend.view().paging().cloned(),
@@ -124,6 +132,7 @@ impl<B: Backend> Shared<B> {
                 tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers()),
             ),
             watch_slots,
+            stream_slots,
             history_slots,
             watch_backlog: Arc::default(),
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
@@ -217,6 +226,23 @@ impl<B: Backend> Shared<B> {
             self.metrics.bounds.leases_refused.inc();
             ApiError::TooManyLeases
         })
+    }
+
+    /// Counts a stream towards its user's share of all requests. Unauthenticated clients count as one user. Root needs no
+    /// slot, and neither does anyone while authentication is disabled.
+    pub(crate) fn admit_stream(&self, caller: &Caller) -> Result<Option<Slot>, ApiError> {
+        let view = self.backend.unchecked.view();
+        let tenant = match self.actor(caller, &view) {
+            Ok(Some(actor)) => self.tenant(Some(&actor)),
+            _ => view
+                .auth()
+                .is_enabled()
+                .then(|| caller.principal(None).client.user),
+        };
+        let take = |tenant| self.stream_slots.take(Some(tenant));
+        tenant
+            .map(|tenant| take(tenant).ok_or(ApiError::TooManyRequests))
+            .transpose()
     }
 
     /// Why a stream cannot even begin.

@@ -4,7 +4,6 @@ use super::latency::{Latency, Spread};
 use super::requests::{Requests, Timed};
 use crate::proto::METHODS;
 use crate::slow::request_trace::RequestTrace;
-use crate::transport::activity::Open;
 use crate::transport::wire::STATUS;
 use almadia_metrics::{Counter, Family, Histogram, MetricsWriter, metrics};
 use bytes::Bytes;
@@ -193,14 +192,18 @@ impl Method {
         Unanswered(Some(self))
     }
 
-    /// Notes how a call went: at once, or for a stream when it is over; `open` lasts as long.
-    pub(crate) fn note(&self, response: http::Response<Body>, open: Option<Open>) -> http::Response<Body> {
+    /// Notes how a call went: at once, or for a stream when it is over; `guard` lasts as long.
+    pub(crate) fn note(
+        &self,
+        response: http::Response<Body>,
+        guard: impl Send + Unpin + 'static,
+    ) -> http::Response<Body> {
         if self.is_stream && !response.headers().contains_key(STATUS) {
             return response.map(|body| {
                 Body::new(Counted {
                     body,
                     handled: Some(self.handled.clone()),
-                    _open: open,
+                    _guard: guard,
                 })
             });
         }
@@ -231,14 +234,14 @@ impl Drop for Unanswered<'_> {
 }
 
 /// The body of a stream, which is counted by how it ends.
-struct Counted {
+struct Counted<G> {
     body: Body,
     /// None once it was counted.
     handled: Option<[Counter; CODES.len()]>,
-    _open: Option<Open>,
+    _guard: G,
 }
 
-impl Counted {
+impl<G> Counted<G> {
     fn count(&mut self, code: usize) {
         if let Some(handled) = self.handled.take().as_ref().and_then(|handled| handled.get(code)) {
             handled.inc();
@@ -246,7 +249,7 @@ impl Counted {
     }
 }
 
-impl http_body::Body for Counted {
+impl<G: Unpin> http_body::Body for Counted<G> {
     type Data = Bytes;
     type Error = Status;
 
@@ -273,7 +276,7 @@ impl http_body::Body for Counted {
     }
 }
 
-impl Drop for Counted {
+impl<G> Drop for Counted<G> {
     fn drop(&mut self) {
         self.count(CANCELED);
     }
@@ -299,9 +302,9 @@ mod tests {
         let put = calls.find("/etcdserverpb.KV/Put").unwrap();
         for _ in 0..3 {
             put.begin();
-            put.note(http::Response::new(Body::empty()), None);
+            put.note(http::Response::new(Body::empty()), ());
         }
-        put.note(Status::permission_denied("no").into_http(), None);
+        put.note(Status::permission_denied("no").into_http(), ());
         let count = |method: &Method, code: usize| method.handled[code].get();
         assert_eq!(
             (put.started.get(), count(put, 0), count(put, 7), count(put, 1)),
@@ -345,16 +348,16 @@ mod tests {
         let calls = Calls::default();
         let watch = calls.find("/etcdserverpb.Watch/Watch").unwrap();
         let counts = || [0, CANCELED, 9, 14].map(|code| watch.handled[code].get());
-        watch.note(Status::failed_precondition("no").into_http(), None);
+        watch.note(Status::failed_precondition("no").into_http(), ());
         assert_eq!(counts(), [0, 0, 1, 0]);
         let silence = tokio_stream::pending::<Result<Plain<()>, Status>>();
-        let going_on = watch.note(crate::transport::stream::respond(silence), None);
+        let going_on = watch.note(crate::transport::stream::respond(silence), ());
         assert_eq!(counts(), [0, 0, 1, 0]);
         drop(going_on);
         assert_eq!(counts(), [0, 1, 1, 0]);
         let ending = tokio_stream::once(Err::<Plain<()>, _>(Status::unavailable("")));
         let mut body = watch
-            .note(crate::transport::stream::respond(ending), None)
+            .note(crate::transport::stream::respond(ending), ())
             .into_body();
         while std::future::poll_fn(|context| http_body::Body::poll_frame(Pin::new(&mut body), context))
             .await

@@ -26,7 +26,7 @@ fn count(metrics: &Metrics, headers: &HeaderMap) {
     let begun = Instant::now();
     method.note_time(begun.elapsed());
     unanswered.end();
-    black_box(method.note(http::Response::new(Body::empty()), None));
+    black_box(method.note(http::Response::new(Body::empty()), ()));
 }
 
 fn calls() -> u32 {

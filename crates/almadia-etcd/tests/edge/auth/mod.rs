@@ -8,6 +8,7 @@ mod like_etcd;
 mod manage;
 mod matrix;
 mod methods;
+mod streams;
 mod texts;
 mod tokens;
 
