@@ -73,9 +73,10 @@ def recovery(bed: Testbed) -> Measurement:
 
 
 def outlast(
-    bed: Testbed, fault: Callable[[Testbed], Iterator[Member]], slow_disks: bool, network: bool
+    bed: Testbed, fault: Callable[[Testbed], Iterator[Member]], slow_disks: bool, network: bool, flags: list[str]
 ) -> Iterator[Measurement]:
-    bed.start(volume_mib=bed.scaled(VOLUME_MIB), budget_mib=BUDGET_MIB, slow_disks=slow_disks, network=network)
+    volume_mib = bed.scaled(VOLUME_MIB)
+    bed.start(flags=flags, volume_mib=volume_mib, budget_mib=BUDGET_MIB, slow_disks=slow_disks, network=network)
     bed.fill(bed.cluster[0], KEYS, VALUE_BYTES)
     with contextlib.contextmanager(fault)(bed) as member:
         writer = bed.writer([member], interval=0.25)
@@ -115,6 +116,8 @@ def _scenario(name: str, situation: str, fault: Callable[..., Iterator[Member]],
         fault=functools.partial(fault, **settings),
         slow_disks=fault in (faults.slow_disk, faults.all_disks_slow, faults.failed_sync),
         network=fault in (faults.cut_off, faults.bad_link, faults.flapping_link),
+        # The default limit rejects a transaction that compares enough keys for a long apply.
+        flags=[f"--max-answer-bytes={16 << 30}"] if fault is faults.long_applies else [],
     )
     return Scenario(f"lasting-{name}", f"lasting: {situation}", run, runs_alone=True, runs_on_etcd=False)
 
