@@ -117,7 +117,7 @@ def _scenario(name: str, situation: str, fault: Callable[..., Iterator[Member]],
         slow_disks=fault in (faults.slow_disk, faults.all_disks_slow, faults.failed_sync),
         network=fault in (faults.cut_off, faults.bad_link, faults.flapping_link),
         # The default limit rejects a transaction that compares enough keys for a long apply.
-        flags=[f"--max-answer-bytes={16 << 30}"] if fault is faults.long_applies else [],
+        flags=[f"--max-answer-bytes={3 << 30}"] if fault is faults.long_applies else [],
     )
     return Scenario(f"lasting-{name}", f"lasting: {situation}", run, runs_alone=True, runs_on_etcd=False)
 
