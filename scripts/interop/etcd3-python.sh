@@ -19,10 +19,6 @@ export PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python
 
 # Patches a module "etcdrpc" that has never been importable by that name; fails before it asks the server.
 expected_failures[TestClient::test_user_pwd_auth]="fails against etcd as well"
-if [ "$server" = almadia ]; then
-    # Has etcdctl read the saved file, which must then be a bbolt file; crates/almadia-etcd/tests/SURFACE.md, B5.2.
-    expected_failures[TestEtcd3::test_snapshot]="Almadia's snapshots are not bbolt files"
-fi
 
 need pgrep procps
 find_programs
