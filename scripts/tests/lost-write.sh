@@ -81,8 +81,8 @@ plant() {
                 : >"$lost") & false'
             command=scripts/console/browser.sh message='write is lost|AssertionError' ;;
         client-python)
-            wrap_etcdctl 'put /doot/' '"$real" "$@"; delete /doot/a_key --endpoints "$PYTHON_ETCD_HTTP_URL"'
-            command=scripts/interop/etcd3-python.sh message='FAILED TestEtcd3' ;;
+            wrap_etcdctl 'put /doot/range19 ' 'delete /doot/range0 --endpoints "$PYTHON_ETCD_HTTP_URL"'
+            command=scripts/interop/etcd3-python.sh message='FAILED TestEtcd3::test_get_prefix$' ;;
         containers)
             need_packages docker=docker.io
             wrap_on_path docker 'get --prefix load/' '"$real" "${@:1:$#-5}" del --prefix load/0/'
