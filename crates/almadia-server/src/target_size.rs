@@ -86,7 +86,7 @@ impl TargetSizeWatch {
             match &self.source {
                 TargetSizeSource::Fixed => Ok(()),
                 TargetSizeSource::File(path) => file::look(path, &self.tell).await,
-                TargetSizeSource::StatefulSet(set) => statefulset::get(set, &self.tell).await.map(drop),
+                TargetSizeSource::StatefulSet(set) => statefulset::get(set, &self.tell).await,
             }
         };
         let looked = timeout(REFRESH_MAX, looked).await;

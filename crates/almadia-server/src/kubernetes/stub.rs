@@ -33,6 +33,8 @@ pub(crate) struct State {
     pub(crate) merged: Vec<String>,
     /// The answer instead of the object.
     pub(crate) refusal: Option<&'static str>,
+    /// Whether watches end after their first event, as behind a proxy that does not stream.
+    pub(crate) ends_watches: bool,
 }
 
 impl State {
@@ -165,11 +167,19 @@ where
     }
     let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
     let _ = stream.write_all(head.as_bytes()).await;
-    while let Ok(event) = events.recv().await {
+    // The API server keeps only minutes of history, so the version of an unchanged object expires.
+    let mut next = Some(if path.contains("resourceVersion=") {
+        "{\"type\":\"ERROR\",\"object\":{\"code\":410}}\n".to_owned()
+    } else {
+        format!("{{\"type\":\"ADDED\",\"object\":{body}}}\n")
+    });
+    let ends_watches = state.lock().unwrap().ends_watches;
+    while let Some(event) = next {
         let chunk = format!("{:x}\r\n{event}\r\n", event.len());
-        if stream.write_all(chunk.as_bytes()).await.is_err() || event.contains("ERROR") {
+        if stream.write_all(chunk.as_bytes()).await.is_err() || event.contains("ERROR") || ends_watches {
             let _ = stream.write_all(b"0\r\n\r\n").await;
             return;
         }
+        next = events.recv().await.ok();
     }
 }

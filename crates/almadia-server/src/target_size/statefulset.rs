@@ -11,7 +11,7 @@ use almadia_pacing::Backoff;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The permission that the pod's account needs.
 const RIGHT: Right = Right {
@@ -25,15 +25,9 @@ const WATCH_SECONDS: u64 = 30;
 /// One that does not end by then is given up.
 const WATCH_MAX: Duration = Duration::from_secs(40);
 
-/// Pauses after a failure, from the first to the longest.
+/// Pauses between attempts. They grow while attempts fail or watches end early.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-
-/// The last known state of the object.
-struct Seen {
-    size: u32,
-    version: String,
-}
 
 /// Follows the object until it is aborted.
 pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
@@ -41,11 +35,9 @@ pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let mut complained = None;
     loop {
+        let started_at = Instant::now();
         match look(&source, &tell).await {
-            Ok(()) => {
-                backoff.reset();
-                complained = None;
-            }
+            Ok(()) => complained = None,
             Err(reason) => {
                 if complained.as_ref() != Some(&reason) {
                     tracing::warn!(
@@ -56,21 +48,24 @@ pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
                     );
                 }
                 complained = Some(reason);
-                sleep(backoff.advance()).await;
             }
         }
+        if started_at.elapsed() >= PAUSE_MAX {
+            backoff.reset();
+        }
+        sleep(backoff.advance()).await;
     }
 }
 
-/// Gets the object once; the version that it has.
-pub(super) async fn get(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<String, String> {
+/// Gets the object once.
+pub(super) async fn get(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), String> {
     let Source { namespace, name, .. } = source;
     let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}");
     let mut object = Conversation::get(source, RIGHT, &path).await?;
     let text = timeout(ANSWER_MAX, object.whole()).await;
-    let seen = read(&text.map_err(|_| "the Kubernetes API request timed out".to_owned())??)?;
-    tell_if_new(tell, seen.size, &from(source));
-    Ok(seen.version)
+    let size = size_of(&text.map_err(|_| "the Kubernetes API request timed out".to_owned())??)?;
+    tell_if_new(tell, size, &from(source));
+    Ok(())
 }
 
 fn from(source: &Source) -> String {
@@ -79,18 +74,20 @@ fn from(source: &Source) -> String {
 
 /// Gets the object once, then follows its changes until the watch ends.
 async fn look(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), String> {
-    let version = get(source, tell).await?;
+    // Unlike the watch, this reports a missing object.
+    get(source, tell).await?;
     let Source { namespace, name, .. } = source;
+    // Without a resourceVersion, the watch begins with the current state. The object's own version would be rejected as
+    // expired once the object has not changed for a few minutes.
     let path = format!(
         "/apis/apps/v1/namespaces/{namespace}/statefulsets?watch=true&fieldSelector=metadata.name%3D{name}\
-         &resourceVersion={version}&timeoutSeconds={WATCH_SECONDS}"
+         &timeoutSeconds={WATCH_SECONDS}"
     );
     let mut events = Conversation::get(source, RIGHT, &path).await?;
     let heard = timeout(WATCH_MAX, async {
         while let Some(line) = events.line().await? {
-            match event(&line)? {
-                Some(seen) => tell_if_new(tell, seen.size, &from(source)),
-                // Too old, or over: it is got anew.
+            match size_after(&line)? {
+                Some(size) => tell_if_new(tell, size, &from(source)),
                 None => return Ok(()),
             }
         }
@@ -99,32 +96,35 @@ async fn look(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), 
     heard.await.unwrap_or(Ok(()))
 }
 
-/// The size that an object's bytes tell.
+/// Parses the size from a StatefulSet.
 ///
 /// # Errors
-/// Says in one line why they tell none.
+/// The reason, in one line.
 pub fn size_of(object: &[u8]) -> Result<u32, String> {
-    read(object).map(|seen| seen.size)
+    let object: Value =
+        serde_json::from_slice(object).map_err(|error| format!("cannot parse the StatefulSet: {error}"))?;
+    replicas(&object)
 }
 
-/// The size that a line of a watch tells; `None` when the watch is over.
+/// Parses the size from a watch event; `None` when the watch is over. A deleted StatefulSet stops its pods, but removes no
+/// member.
 ///
 /// # Errors
-/// Says in one line why it tells none.
+/// The reason, in one line.
 pub fn size_after(line: &[u8]) -> Result<Option<u32>, String> {
-    Ok(event(line)?.map(|seen| seen.size))
+    let event: Value =
+        serde_json::from_slice(line).map_err(|error| format!("cannot parse the watch event: {error}"))?;
+    match event["type"].as_str() {
+        Some("ADDED" | "MODIFIED") => replicas(&event["object"]).map(Some),
+        _ => Ok(None),
+    }
 }
 
-/// An object's bytes.
-fn read(text: &[u8]) -> Result<Seen, String> {
-    let object: Value =
-        serde_json::from_slice(text).map_err(|error| format!("cannot parse the StatefulSet: {error}"))?;
-    seen(&object)
-}
-
-fn seen(object: &Value) -> Result<Seen, String> {
-    let version = object["metadata"]["resourceVersion"].as_str();
-    let version = version.ok_or("the object has no resourceVersion")?;
+fn replicas(object: &Value) -> Result<u32, String> {
+    // Otherwise any JSON without `spec.replicas` would set the size to one.
+    if !object["metadata"]["resourceVersion"].is_string() {
+        return Err("the object has no resourceVersion".to_owned());
+    }
     // Left out it means one.
     let size = match &object["spec"]["replicas"] {
         Value::Null => Some(1),
@@ -132,22 +132,7 @@ fn seen(object: &Value) -> Result<Seen, String> {
     };
     let size = size.ok_or("spec.replicas is not a number")?;
     let size = u32::try_from(size).ok().filter(|size| *size <= MEMBERS_MAX);
-    Ok(Seen {
-        size: size
-            .ok_or_else(|| format!("spec.replicas is above {MEMBERS_MAX}, the maximum cluster size"))?,
-        version: version.to_owned(),
-    })
-}
-
-/// Reads an event of a watch; `None` when the watch is of no more use. A deleted StatefulSet stops its pods, but removes no
-/// member.
-fn event(line: &[u8]) -> Result<Option<Seen>, String> {
-    let event: Value =
-        serde_json::from_slice(line).map_err(|error| format!("cannot parse the watch event: {error}"))?;
-    match event["type"].as_str() {
-        Some("ADDED" | "MODIFIED") => seen(&event["object"]).map(Some),
-        _ => Ok(None),
-    }
+    size.ok_or_else(|| format!("spec.replicas is above {MEMBERS_MAX}, the maximum cluster size"))
 }
 
 #[cfg(test)]

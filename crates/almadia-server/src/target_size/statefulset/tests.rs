@@ -32,14 +32,27 @@ async fn the_size_is_followed() {
     api.scale("0");
     becomes(&mut size, 0).await;
     let path = "/apis/apps/v1/namespaces/stores/statefulsets";
-    let watch = format!(
-        "{path}?watch=true&fieldSelector=metadata.name%3Dalmadia&resourceVersion=0&timeoutSeconds=30"
-    );
+    let watch = format!("{path}?watch=true&fieldSelector=metadata.name%3Dalmadia&timeoutSeconds=30");
     assert_eq!(
         api.asked(),
         [format!("{path}/almadia"), watch],
         "nothing else is asked for"
     );
+}
+
+#[tokio::test]
+async fn watches_that_end_early_are_reopened_after_growing_pauses() {
+    let api = Api::new().await;
+    api.state().ends_watches = true;
+    let started_at = std::time::Instant::now();
+    let target_size = followed(api.object("almadia"));
+    while api.asked().len() < 5 {
+        sleep(Duration::from_millis(10)).await;
+    }
+    let elapsed = started_at.elapsed();
+    assert!(elapsed >= PAUSE_MIN * 3, "a third attempt after {elapsed:?}");
+    api.scale("5");
+    becomes(&mut target_size.size(), 5).await;
 }
 
 /// A watch that ends with an error, a token that is replaced, an API that refuses for a while: the last size stays, and the next
@@ -115,9 +128,8 @@ async fn refusals_are_told_in_words() {
 #[test]
 fn a_size_left_out_is_one() {
     let object = br#"{"metadata":{"resourceVersion":"7"},"spec":{}}"#;
-    let seen = read(object).unwrap();
-    assert_eq!((seen.size, seen.version.as_str()), (1, "7"));
-    assert!(read(b"[]").is_err() && read(b"").is_err());
-    assert!(matches!(event(br#"{"type":"DELETED","object":{}}"#), Ok(None)));
-    assert!(event(b"\0").is_err());
+    assert_eq!(size_of(object), Ok(1));
+    assert!(size_of(b"[]").is_err() && size_of(b"").is_err());
+    assert_eq!(size_after(br#"{"type":"DELETED","object":{}}"#), Ok(None));
+    assert!(size_after(b"\0").is_err());
 }
