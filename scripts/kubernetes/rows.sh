@@ -87,6 +87,17 @@ row_install() {
     [ "$(kubectl get pods -l app.kubernetes.io/component=member -o 'jsonpath={range .items[*]}{.spec.nodeName}{"\n"}{end}' | sort -u | wc -l)" = 3 ] || fail "two members share a machine"
 }
 
+# A restart of the API server expires the StatefulSet's resource version, as a few minutes without a change do.
+row_api_requests() {
+    local requests
+    stop kube-apiserver
+    start_api_server "$store"
+    sleep 25
+    requests=$(kubectl get --raw /metrics |
+        awk '/^apiserver_request_total.*resource="statefulsets".*verb="GET"/ { sum += $NF } END { print sum + 0 }')
+    ((requests >= 3 && requests <= 15)) || fail "three idle members read their StatefulSet $requests times in 25 s"
+}
+
 row_helm_test() {
     helm test almadia --logs --timeout 3m >"$work/test" || { tail -n 30 "$work/test" >&2; fail "helm test"; }
     cat "$work/test"
