@@ -5,7 +5,7 @@
 use almadia_command::Revision;
 
 use super::error::KeeperError;
-use super::garbage::{RECORD_OVERHEAD_BYTES, REWRITTEN_MAX};
+use super::garbage::RECORD_OVERHEAD_BYTES;
 use super::keeper::Keeper;
 use crate::View;
 
@@ -57,22 +57,15 @@ impl Keeper {
         self.replaced_bytes() + counted_bytes.max(excess_bytes).min(dirty_bytes)
     }
 
-    /// The oldest neighbours that may hold dead records, with about one segment of live ones: a rewrite needs that much free space.
-    /// Oldest first, so that tombstones go with the records that they hide.
+    /// The oldest neighbours that may hold dead records. Oldest first, so that tombstones go with the records that they hide.
     fn first_run_with_garbage(&self, compacted: i64) -> Option<std::ops::Range<usize>> {
         let segments = &self.current.segments;
-        let start = segments
-            .iter()
-            .position(|segment| segment.clean_at() < compacted)?;
-        let mut live_bytes = 0;
-        let run = segments[start..]
-            .iter()
-            .take(REWRITTEN_MAX)
-            .take_while(|segment| {
-                let fits = live_bytes < self.options.segment_bytes;
-                live_bytes += self.garbage.live_share(segment);
-                fits && segment.clean_at() < compacted
-            });
-        Some(start..start + run.count().max(1))
+        let is_dirty = |at: usize| segments[at].clean_at() < compacted;
+        let start = (0..segments.len()).find(|at| is_dirty(*at))?;
+        let room_bytes = self.rewrite_room_bytes();
+        Some(
+            self.garbage
+                .run_from(segments, start, &self.options, room_bytes, is_dirty),
+        )
     }
 }

@@ -39,7 +39,10 @@ const MERGED_RAW_BYTES_MAX: u64 = 4 << 20;
 const SEGMENTS_MANY: usize = 256;
 
 /// Segments in one rewrite of garbage at most: their space is freed only at its end.
-pub(super) const REWRITTEN_MAX: usize = 16;
+const REWRITTEN_MAX: usize = 16;
+
+/// A rewrite takes at most this part of the free space, unless one segment needs more. The WAL and checkpoints need the rest.
+const FREE_SPACE_SHARE: u64 = 4;
 
 /// Counts of dead records, as far as they are known.
 #[derive(Debug, Default)]
@@ -109,22 +112,36 @@ impl Garbage {
         }
     }
 
-    /// The neighbours to rewrite because of the dead records in them.
-    fn worst(&self, segments: &[SegmentInfo], options: &Options) -> Option<Range<usize>> {
-        if let Some(start) = (0..segments.len()).find(|at| self.is_mostly_dead(segments, *at)) {
-            let mut end = start + 1;
-            let mut live = self.live_share(&segments[start]);
-            while end < segments.len()
-                && end - start < REWRITTEN_MAX
-                && self.is_mostly_dead(segments, end)
-                && live < options.segment_bytes
-            {
-                live += self.live_share(&segments[end]);
-                end += 1;
-            }
-            return Some(start..end);
+    /// The neighbours to rewrite because of the dead records in them. If no segment fits into `room_bytes`, the one that comes closest.
+    fn worst(&self, segments: &[SegmentInfo], options: &Options, room_bytes: u64) -> Option<Range<usize>> {
+        let is_mostly_dead = |at: usize| self.is_mostly_dead(segments, at);
+        let start = (0..segments.len())
+            .filter(|at| is_mostly_dead(*at))
+            .min_by_key(|at| self.live_share(&segments[*at]).saturating_sub(room_bytes));
+        match start {
+            Some(start) => Some(self.run_from(segments, start, options, room_bytes, is_mostly_dead)),
+            None => self.in_the_way(segments).map(|at| at..at + 1),
         }
-        self.in_the_way(segments).map(|at| at..at + 1)
+    }
+
+    /// The segment at `start` and the `eligible` ones after it, up to about one segment of live bytes and within `room_bytes`.
+    pub(super) fn run_from(
+        &self,
+        segments: &[SegmentInfo],
+        start: usize,
+        options: &Options,
+        room_bytes: u64,
+        eligible: impl Fn(usize) -> bool,
+    ) -> Range<usize> {
+        let mut live_bytes = self.live_share(&segments[start]);
+        let added = (start + 1..segments.len())
+            .take(REWRITTEN_MAX - 1)
+            .take_while(|at| {
+                let is_full = live_bytes >= options.segment_bytes;
+                live_bytes += self.live_share(&segments[*at]);
+                !is_full && live_bytes <= room_bytes && eligible(*at)
+            });
+        start..start + 1 + added.count()
     }
 
     /// Whether a rewrite would drop more than half.
@@ -219,11 +236,11 @@ impl Keeper {
             self.step_walk(view);
             return Ok(true);
         }
-        let segments = &self.current.segments;
+        let (segments, room_bytes) = (&self.current.segments, self.rewrite_room_bytes());
         let run = self
             .garbage
-            .worst(segments, &self.options)
-            .or_else(|| merge_run(segments, &self.options));
+            .worst(segments, &self.options, room_bytes)
+            .or_else(|| merge_run(segments, &self.options, room_bytes));
         if let Some(run) = run {
             self.begin_rewrite(run, view);
             return Ok(true);
@@ -239,6 +256,12 @@ impl Keeper {
             });
         }
         Ok(is_due || self.keep_key_files(view))
+    }
+
+    /// The bytes that the next rewrite may write; unlimited on a volume that does not report its size.
+    pub(super) fn rewrite_room_bytes(&self) -> u64 {
+        let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
+        space.map_or(u64::MAX, |space| space.free_bytes / FREE_SPACE_SHARE)
     }
 
     /// Removes the segments that only the previous manifest names, if they are more than a full segment. The next checkpoint would, but
@@ -339,23 +362,24 @@ fn find_segment(segments: &[SegmentInfo], revision: Revision) -> Option<&Segment
 }
 
 /// The neighbours to merge, when there are too many small ones: the run that removes the most segments per byte written.
-fn merge_run(segments: &[SegmentInfo], options: &Options) -> Option<Range<usize>> {
+fn merge_run(segments: &[SegmentInfo], options: &Options, room_bytes: u64) -> Option<Range<usize>> {
     let small_max = options.segment_bytes / 2;
     let small = || segments.iter().filter(|segment| segment.bytes < small_max);
     let tiny = small().filter(|segment| segment.counts.raw_bytes < MERGED_RAW_BYTES_MAX);
     if tiny.count() <= options.small_segments_max && small().count() <= SEGMENTS_MANY {
         return None;
     }
-    best_run(segments, options, |run, bytes| {
+    let bytes_max = options.segment_bytes.min(room_bytes);
+    best_run(segments, bytes_max, |run, bytes| {
         run.len() >= MERGE_MIN && run.iter().all(|segment| segment.bytes <= bytes / 2)
     })
-    .or_else(|| best_run(segments, options, |run, _| run.len() >= 2))
+    .or_else(|| best_run(segments, bytes_max, |run, _| run.len() >= 2))
 }
 
-/// Of the runs that fit one segment and are `eligible` (with their bytes), the one that writes the fewest bytes per removed segment.
+/// Of the runs within `bytes_max` that are `eligible` (with their bytes), the one that writes the fewest bytes per removed segment.
 fn best_run(
     segments: &[SegmentInfo],
-    options: &Options,
+    bytes_max: u64,
     eligible: impl Fn(&[SegmentInfo], u64) -> bool,
 ) -> Option<Range<usize>> {
     let mut best: Option<(Range<usize>, u64)> = None;
@@ -363,7 +387,7 @@ fn best_run(
         let mut bytes = 0;
         for end in start + 1..=segments.len() {
             bytes += segments[end - 1].bytes;
-            if bytes > options.segment_bytes {
+            if bytes > bytes_max {
                 break;
             }
             let removed = (end - start - 1) as u128;
@@ -423,19 +447,41 @@ mod tests {
     #[test]
     fn small_neighbours_are_merged() {
         assert_eq!(
-            merge_run(&segments(&[10, 10, 10, 10, 900, 900]), &options()),
+            merge_run(&segments(&[10, 10, 10, 10, 900, 900]), &options(), u64::MAX),
             None
         );
         assert_eq!(
-            merge_run(&segments(&[400, 10, 10, 10, 10, 400]), &options()),
+            merge_run(&segments(&[400, 10, 10, 10, 10, 400]), &options(), u64::MAX),
             Some(1..5)
         );
         assert_eq!(
             merge_run(
                 &segments(&[10, 900, 10, 900, 10, 900, 10, 900, 20, 30]),
-                &options()
+                &options(),
+                u64::MAX
             ),
             Some(8..10)
+        );
+    }
+
+    #[test]
+    fn rewrites_fit_into_the_free_space() {
+        let small = segments(&[10; 6]);
+        let merged = |room_bytes| merge_run(&small, &options(), room_bytes);
+        assert_eq!([60, 45, 19].map(merged), [Some(0..6), Some(0..4), None]);
+
+        let mut dirty = segments(&[800, 400, 400, 400]);
+        dirty
+            .iter_mut()
+            .for_each(|segment| segment.counts.tombstone_bytes = 0);
+        let garbage = Garbage {
+            live: BTreeMap::from([(1, 300), (2, 100), (3, 100), (4, 50)]),
+            ..Garbage::default()
+        };
+        let rewritten = |room_bytes| garbage.worst(&dirty, &options(), room_bytes).unwrap();
+        assert_eq!(
+            [550, 549, 299, 199, 0].map(rewritten),
+            [0..4, 0..3, 1..4, 1..2, 3..4]
         );
     }
 
@@ -450,7 +496,7 @@ mod tests {
         let (mut all, mut written) = (Vec::new(), 0);
         for at in 0..5000 {
             all.push(segment(at, 100));
-            while let Some(run) = merge_run(&all, &options) {
+            while let Some(run) = merge_run(&all, &options, u64::MAX) {
                 let bytes = all[run.clone()].iter().map(|segment| segment.bytes).sum();
                 written += bytes;
                 let merged = SegmentInfo {
@@ -478,20 +524,20 @@ mod tests {
             ..Garbage::default()
         };
         assert_eq!(
-            garbage.worst(&segments, &options()),
+            garbage.worst(&segments, &options(), u64::MAX),
             None,
             "30 live and 25 held of 100"
         );
         segments[0].clean_to = 30;
-        assert_eq!(garbage.worst(&segments, &options()), Some(1..2));
+        assert_eq!(garbage.worst(&segments, &options(), u64::MAX), Some(1..2));
         segments[0].clean_to = 0;
         segments[1].counts.tombstone_bytes = 60;
         assert_eq!(
-            garbage.worst(&segments, &options()),
+            garbage.worst(&segments, &options(), u64::MAX),
             Some(0..1),
             "held tombstones are too many"
         );
         garbage.live.insert(1, 40);
-        assert_eq!(garbage.worst(&segments, &options()), Some(0..1));
+        assert_eq!(garbage.worst(&segments, &options(), u64::MAX), Some(0..1));
     }
 }

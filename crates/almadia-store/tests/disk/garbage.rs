@@ -2,7 +2,7 @@
 
 use crate::common::{Member, delete, delete_all, noise, put, small};
 use almadia_command::Revision;
-use almadia_disk::Disk;
+use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::Options;
 
 fn options() -> Options {
@@ -100,6 +100,42 @@ fn an_emptied_store_is_small() {
     member.compact(member.state_revision());
     member.checkpoint().unwrap();
     check(&mut member, 2000);
+}
+
+/// The live records of all dirty segments fit into one segment, but not into the free space.
+#[test]
+fn a_nearly_full_volume_is_reclaimed_in_small_steps() {
+    for is_defragmentation in [false, true] {
+        let disk = MemDisk::new();
+        let options = Options {
+            segment_bytes: 1 << 20,
+            small_segments_max: 100,
+            ..options()
+        };
+        let mut member = Member::on(disk.clone(), options);
+        for segment in 0..12 {
+            for at in 0..30 {
+                let key = if at < 10 {
+                    format!("stays-{segment}-{at}")
+                } else {
+                    "overwritten".to_owned()
+                };
+                member.apply(put(&key, &noise(segment * 30 + at, 500)));
+            }
+            member.checkpoint().unwrap();
+        }
+        member.compact(member.state_revision());
+        let expected = member.checkpoint().unwrap();
+        let used_bytes = disk.space().map(|it| it.total_bytes - it.free_bytes).unwrap();
+        disk.set_capacity(used_bytes + used_bytes / 6);
+        if is_defragmentation {
+            defragment(&mut member);
+        } else {
+            member.collect_garbage();
+        }
+        assert!(member.keeper.disk_bytes() < used_bytes / 3 * 2);
+        assert_eq!(member.restart(), expected);
+    }
 }
 
 /// Without garbage nothing is rewritten, and the second call does nothing.
