@@ -87,12 +87,17 @@ row_install() {
     [ "$(kubectl get pods -l app.kubernetes.io/component=member -o 'jsonpath={range .items[*]}{.spec.nodeName}{"\n"}{end}' | sort -u | wc -l)" = 3 ] || fail "two members share a machine"
 }
 
-# A restart of the API server expires the StatefulSet's resource version, as a few minutes without a change do.
+# A restart of the API server expires the resource version of an unchanged StatefulSet.
 row_api_requests() {
-    local requests
+    local version requests
+    kubectl wait statefulset/almadia --for 'jsonpath={.status.availableReplicas}=3' --timeout 90s >/dev/null
+    kubectl annotate namespace default later-write=yes >/dev/null
     stop kube-apiserver
     start_api_server "$store"
     sleep 25
+    version=$(kubectl get statefulset almadia -o 'jsonpath={.metadata.resourceVersion}')
+    [[ $(kubectl get --raw "/apis/apps/v1/statefulsets?watch=true&timeoutSeconds=1&resourceVersion=$version") = *Expired* ]] ||
+        fail "the StatefulSet's version has not expired, so this row would test nothing"
     requests=$(kubectl get --raw /metrics |
         awk '/^apiserver_request_total.*resource="statefulsets".*verb="GET"/ { sum += $NF } END { print sum + 0 }')
     ((requests >= 3 && requests <= 15)) || fail "three idle members read their StatefulSet $requests times in 25 s"

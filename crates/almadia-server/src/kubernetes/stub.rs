@@ -167,7 +167,7 @@ where
     }
     let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
     let _ = stream.write_all(head.as_bytes()).await;
-    // The API server keeps only minutes of history, so the version of an unchanged object expires.
+    // As after a restart of the API server, the version of an unchanged object has expired.
     let mut next = Some(if path.contains("resourceVersion=") {
         "{\"type\":\"ERROR\",\"object\":{\"code\":410}}\n".to_owned()
     } else {

@@ -78,7 +78,7 @@ async fn look(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), 
     get(source, tell).await?;
     let Source { namespace, name, .. } = source;
     // Without a resourceVersion, the watch begins with the current state. The object's own version would be rejected as
-    // expired once the object has not changed for a few minutes.
+    // expired once the API server has restarted, or has dropped that change from its watch cache.
     let path = format!(
         "/apis/apps/v1/namespaces/{namespace}/statefulsets?watch=true&fieldSelector=metadata.name%3D{name}\
          &timeoutSeconds={WATCH_SECONDS}"
