@@ -123,6 +123,10 @@ pub const ALL: &[(&str, &str)] = &[
         "the-leaders-disk-is-full",
         include_str!("../scenarios/the-leaders-disk-is-full.txt"),
     ),
+    (
+        "a-slow-voter-needs-a-snapshot",
+        include_str!("../scenarios/a-slow-voter-needs-a-snapshot.txt"),
+    ),
 ];
 
 impl Scenario {

@@ -14,6 +14,7 @@ use almadia_consensus::{
 use almadia_member::node::{PeerAcceptor, PeerIdentity};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -107,6 +108,9 @@ struct Pump {
     to: HostIndex,
     /// Whether it carries frames from the dialer.
     is_outward: bool,
+    lane: Lane,
+    /// The frames that have arrived.
+    delivered: Arc<AtomicU64>,
     handle: AbortHandle,
 }
 
@@ -185,6 +189,15 @@ impl Net {
         self.lock().pumps.iter().any(|pump| {
             (pump.from, pump.to, pump.is_outward) == (dialer, to, true) && !pump.handle.is_finished()
         })
+    }
+
+    /// The frames that a machine has received in a snapshot transfer that is still open.
+    pub(crate) fn snapshot_frames(&self, to: HostIndex) -> Option<u64> {
+        let state = self.lock();
+        let transfers = state.pumps.iter().filter(|pump| {
+            (pump.to, pump.lane, pump.is_outward) == (to, Lane::Snapshot, true) && !pump.handle.is_finished()
+        });
+        transfers.map(|pump| pump.delivered.load(Ordering::Relaxed)).max()
     }
 
     fn host_of(&self, dialer: HostIndex, url: &str) -> Option<HostIndex> {
@@ -352,7 +365,13 @@ impl Net {
     }
 
     /// Carries one direction of a connection.
-    async fn pump(self, way: Road, mut receive: mpsc::Receiver<Bytes>, send: mpsc::Sender<Bytes>) {
+    async fn pump(
+        self,
+        way: Road,
+        mut receive: mpsc::Receiver<Bytes>,
+        send: mpsc::Sender<Bytes>,
+        delivered: Arc<AtomicU64>,
+    ) {
         let Road { from, to, lane, .. } = way;
         let mut road: VecDeque<(Instant, Bytes)> = VecDeque::new();
         let mut last = Instant::now();
@@ -375,6 +394,7 @@ impl Net {
                     }
                     let Some((_, frame)) = road.pop_front() else { continue };
                     self.carried(from, to, lane, &frame);
+                    delivered.fetch_add(1, Ordering::Relaxed);
                     if send.send(frame).await.is_err() {
                         break;
                     }
@@ -456,8 +476,10 @@ impl Net {
     }
 
     fn carry(&self, road: Road, receive: mpsc::Receiver<Bytes>, send: mpsc::Sender<Bytes>) {
-        let (from, to, is_outward) = (road.from, road.to, road.is_outward);
-        let pump = self.handle.spawn(self.clone().pump(road, receive, send));
+        let (from, to, is_outward, lane) = (road.from, road.to, road.is_outward, road.lane);
+        let delivered = Arc::<AtomicU64>::default();
+        let pump = self.clone().pump(road, receive, send, Arc::clone(&delivered));
+        let pump = self.handle.spawn(pump);
         let mut state = self.lock();
         // Each holds its task's memory until it is let go.
         state.pumps.retain(|pump| !pump.handle.is_finished());
@@ -465,6 +487,8 @@ impl Net {
             from,
             to,
             is_outward,
+            lane,
+            delivered,
             handle: pump.abort_handle(),
         });
     }

@@ -48,8 +48,8 @@ pub(super) type Voters = [BTreeSet<MemberId>];
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Voter {
     pub(super) machine: usize,
-    id: MemberId,
-    life: u64,
+    pub(super) id: MemberId,
+    pub(super) life: u64,
 }
 
 impl Availability {

@@ -2,7 +2,8 @@
 //!
 //! [`availability`](super::availability) demands nothing while disks or links are slow. This check does:
 //!
-//! - While a majority of the voters has working disks and links, a write commits within a bound derived from their delays.
+//! - While a majority of the voters has working disks and links, a write commits within a bound derived from their delays,
+//!   and from the size of the snapshot if one of them needs one.
 //! - A leader with a hung disk or apply thread is replaced within the same bound.
 //! - While all voters are equally slow and nothing changes, the leader stays and every member stays ready.
 
@@ -22,6 +23,9 @@ const BASE_MS: u64 = 7_000;
 /// The syncs and round trips that the bound allows for: an election, a split vote, a truncation, the new leader's first
 /// entry and the write, each of which may queue behind a sync in progress.
 const STEPS_MAX: u64 = 10;
+
+/// The disk jobs of a snapshot transfer besides one for each frame: opening it, installing it, and a job in progress.
+const SNAPSHOT_EXTRA_JOBS: u64 = 3;
 
 /// A write is sent whenever the clients have committed none for this long, so that there always is one to commit.
 const PROBE_MS: u64 = 500;
@@ -57,6 +61,8 @@ struct Wait {
     revision: i64,
     majority: Vec<Voter>,
     delays: Delays,
+    /// The time allowed for the largest snapshot transfer. Transfers do not add up, so endless attempts exceed the bound.
+    snapshot_ms: u64,
 }
 
 /// A period in which all voters work with the same delays.
@@ -129,7 +135,8 @@ impl Progress {
         if world.hosts.iter().any(|host| host.load.state().is_busy) {
             self.wait = None;
         }
-        self.check_commits(now_ms, revision, majority, delays)
+        let snapshot_ms = snapshot_ms(world, &majority);
+        self.check_commits(now_ms, revision, majority, delays, snapshot_ms)
     }
 
     fn check_hung_leader(&mut self, world: &World, majority: &[Voter], delays: Delays) -> Result<(), String> {
@@ -168,6 +175,7 @@ impl Progress {
         revision: i64,
         majority: Vec<Voter>,
         delays: Delays,
+        snapshot_ms: u64,
     ) -> Result<(), String> {
         let continues = |wait: &Wait| wait.revision == revision && wait.majority == majority;
         let wait = self.wait.take().filter(continues);
@@ -176,11 +184,13 @@ impl Progress {
             revision,
             majority,
             delays,
+            snapshot_ms,
         }));
         wait.delays = wait.delays.max(delays);
+        wait.snapshot_ms = wait.snapshot_ms.max(snapshot_ms);
         let waited_ms = now_ms - wait.since_ms;
         let machines: Vec<usize> = wait.majority.iter().map(|voter| voter.machine).collect();
-        if waited_ms > wait.delays.bound_ms() {
+        if waited_ms > wait.delays.bound_ms() + wait.snapshot_ms {
             return Err(format!(
                 "machines {machines:?} are a working majority with {:?}, and committed no write since {} ms",
                 wait.delays, wait.since_ms
@@ -223,5 +233,53 @@ impl Progress {
             }
         }
         Ok(())
+    }
+}
+
+/// The time that the disks may need for what has arrived of a snapshot for one of these voters. It is zero on fast disks.
+fn snapshot_ms(world: &World, majority: &[Voter]) -> u64 {
+    let machines = || majority.iter().map(|voter| voter.machine);
+    let frames = machines()
+        .filter_map(|machine| world.net.snapshot_frames(machine))
+        .max();
+    let job_ms = machines()
+        .map(|machine| world.hosts[machine].pace.keeper_ms_max)
+        .max();
+    frames
+        .zip(job_ms)
+        .map_or(0, |(frames, job_ms)| (frames + SNAPSHOT_EXTRA_JOBS) * job_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use almadia_command::MemberId;
+
+    /// When the check fails for a majority that never commits, given the time allowed for a snapshot at each look.
+    fn fails_at_ms(snapshot_ms: impl Fn(u64) -> u64) -> Option<u64> {
+        let mut progress = Progress::default();
+        let voter = Voter {
+            machine: 0,
+            id: MemberId(1),
+            life: 1,
+        };
+        (0..100_000).step_by(LOOK_MS as usize).find(|now_ms| {
+            let (majority, delays) = (vec![voter.clone()], Delays::default());
+            progress
+                .check_commits(*now_ms, 1, majority, delays, snapshot_ms(*now_ms))
+                .is_err()
+        })
+    }
+
+    #[test]
+    fn a_snapshot_extends_the_bound_once() {
+        assert_eq!(fails_at_ms(|_| 0), Some(BASE_MS + LOOK_MS));
+        let extended = Some(BASE_MS + 5_000 + LOOK_MS);
+        assert_eq!(
+            fails_at_ms(|now_ms| if now_ms < 1_000 { 5_000 } else { 0 }),
+            extended
+        );
+        // A transfer that starts again every other second.
+        assert_eq!(fails_at_ms(|now_ms| now_ms / 1_000 % 2 * 5_000), extended);
     }
 }
