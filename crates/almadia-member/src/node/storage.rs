@@ -1,12 +1,12 @@
-//! Opens log and store, and refuses a store without its log.
+//! Opens log and store, and refuses a store that its log does not continue.
 
 use super::{NodeError, Random, Recovery, draw_from};
 use almadia_command::planted::{Bug, planted};
 use almadia_consensus::{ApplyPace, KeeperHandle};
 use almadia_disk::{Disk, DiskError};
-use almadia_store::disk::Keeper;
+use almadia_store::disk::{Damage, Keeper, KeeperError};
 use almadia_store::{Paging, Store};
-use almadia_wal::{Wal, WalError, Writer};
+use almadia_wal::{LogId, Wal, WalError, Writer};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -75,6 +75,7 @@ pub(super) fn open(
     }
     let paging = driver.paging();
     let (keeper, store) = Keeper::open_paged(disk.clone(), driver.store_options(), paging.as_ref())?;
+    refuse_gap(&keeper, recovered.purged)?;
     let index_bytes = store.views().load().memory().index_bytes;
     if let Some(budget_bytes) = paging
         .map(|paging| paging.budget_bytes())
@@ -117,6 +118,23 @@ fn refuse_without_log(disk: &dyn Disk) -> Result<(), NodeError> {
         }
         _ => Ok(()),
     }
+}
+
+/// The store falls back to an older checkpoint when the newest is corrupt. The log may have been purged beyond that one: after a
+/// restore or a snapshot, or when a crash lost log entries that the newest checkpoint contains.
+fn refuse_gap(keeper: &Keeper, purged: Option<LogId>) -> Result<(), KeeperError> {
+    let (applied, _) = keeper.checkpointed();
+    let Some(purged) = purged.filter(|purged| purged.index > applied) else {
+        return Ok(());
+    };
+    let gap = Damage {
+        name: "wal/".to_owned(),
+        why: format!(
+            "the log begins after entry {}, but the newest readable checkpoint ends at entry {applied}",
+            purged.index
+        ),
+    };
+    Err(KeeperError::NothingValid([keeper.damages(), &[gap]].concat()))
 }
 
 /// Preallocated files do not count: nothing was ever written there that is still promised.
@@ -178,6 +196,43 @@ mod tests {
             "{refused}"
         );
         assert!(!has_segment(&disk).unwrap(), "a refused start makes no new log");
+    }
+
+    /// The log lacks entries that the previous checkpoint needs after a restore, and after a crash that lost log entries
+    /// which the newest checkpoint contains.
+    #[test]
+    fn a_previous_checkpoint_is_used_only_if_the_log_continues_it() {
+        use almadia_command::{LogIndex, Term};
+        for (purged, is_usable) in [(5, true), (6, false)] {
+            let disk = MemDisk::new();
+            let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+            let (wal, mut writer, _) =
+                Wal::open(shared.clone(), Nothing.log_options(Box::new(|| 7))).unwrap();
+            wal.purge_to(almadia_wal::LogId {
+                term: Term(2),
+                index: LogIndex(purged),
+            });
+            while writer.step().unwrap() {}
+            wal.close();
+            let (mut keeper, mut store) = Keeper::open(shared, Nothing.store_options()).unwrap();
+            for applied in [5, 9] {
+                store.note_applied(LogIndex(applied), Term(2));
+                keeper.checkpoint(&store.publish()).unwrap();
+            }
+            drop((keeper, store));
+            disk.flip_bit("MANIFEST-3", 20, 0);
+            match opened(&disk) {
+                Ok(()) => assert!(is_usable),
+                Err(refused) => {
+                    let text = refused.to_string();
+                    assert!(!is_usable, "{text}");
+                    assert!(
+                        text.contains("MANIFEST-3") && text.contains("restore a backup"),
+                        "{text}"
+                    );
+                }
+            }
+        }
     }
 
     /// The disk of a new member that took a snapshot and lost its power before its log had heard where it begins: the log is empty but
