@@ -27,7 +27,7 @@ impl Keeper {
         } else if self.current.revision < compacted {
             // The next checkpoint would write dead records.
             self.checkpoint(view)?;
-        } else if let Some(run) = self.first_run_with_garbage(compacted) {
+        } else if let Some(run) = self.first_run_with_garbage(compacted)? {
             self.begin_rewrite(run, view);
         } else {
             if self.replaced_bytes() > 0 {
@@ -57,15 +57,30 @@ impl Keeper {
         self.replaced_bytes() + counted_bytes.max(excess_bytes).min(dirty_bytes)
     }
 
-    /// The oldest neighbours that may hold dead records. Oldest first, so that tombstones go with the records that they hide.
-    fn first_run_with_garbage(&self, compacted: i64) -> Option<std::ops::Range<usize>> {
+    /// The oldest neighbours that may hold dead records. Oldest first, so that tombstones go with the records that they hide; if the
+    /// oldest does not fit into the volume, smaller ones make room for it first.
+    fn first_run_with_garbage(
+        &mut self,
+        compacted: i64,
+    ) -> Result<Option<std::ops::Range<usize>>, KeeperError> {
+        let free_bytes = self.make_room()?;
         let segments = &self.current.segments;
         let is_dirty = |at: usize| segments[at].clean_at() < compacted;
-        let start = (0..segments.len()).find(|at| is_dirty(*at))?;
-        let room_bytes = self.rewrite_room_bytes();
-        Some(
-            self.garbage
-                .run_from(segments, start, &self.options, room_bytes, is_dirty),
+        let Some(oldest) = (0..segments.len()).find(|at| is_dirty(*at)) else {
+            return Ok(None);
+        };
+        Ok(
+            match self
+                .garbage
+                .next_run(segments, &self.options, free_bytes, is_dirty)
+            {
+                Some(run)
+                    if run.start == oldest || !self.garbage.fits_alone(&segments[oldest], free_bytes) =>
+                {
+                    Some(run)
+                }
+                _ => Some(oldest..oldest + 1),
+            },
         )
     }
 }

@@ -16,10 +16,14 @@ use super::segment::SegmentInfo;
 use crate::View;
 use crate::bounds::{Bounds, End};
 
-/// A walk begins when one in this many records on disk has died since the last one. A walk is worth it only when one in this many is dead
+/// A segment is rewritten when more than one in this many bytes is dead: the first number while space is plentiful, and at most the
+/// second on a full volume. See [`tolerated_share`].
+const TOLERATED_SHARES: (u64, u64) = (2, 16);
+
+/// A walk begins when this part of the tolerated garbage has died since the last one, and is worth it only when the second part is dead
 /// at all.
-const NEW_GARBAGE_SHARE: u64 = 16;
-const GARBAGE_SHARE_MIN: u64 = 8;
+const NEW_GARBAGE_SHARE: u64 = 8;
+const GARBAGE_SHARE_MIN: u64 = 4;
 
 /// Tombstones that older segments still need may take one in this many bytes. Above that, the oldest segments are rewritten although more
 /// than half of their bytes are live, to remove what the tombstones hide.
@@ -112,27 +116,36 @@ impl Garbage {
         }
     }
 
-    /// The neighbours to rewrite because of the dead records in them. If no segment fits into `room_bytes`, the one that comes closest.
-    fn worst(&self, segments: &[SegmentInfo], options: &Options, room_bytes: u64) -> Option<Range<usize>> {
-        let is_mostly_dead = |at: usize| self.is_mostly_dead(segments, at);
-        let start = (0..segments.len())
-            .filter(|at| is_mostly_dead(*at))
-            .min_by_key(|at| self.live_share(&segments[*at]).saturating_sub(room_bytes));
-        match start {
-            Some(start) => Some(self.run_from(segments, start, options, room_bytes, is_mostly_dead)),
-            None => self.in_the_way(segments).map(|at| at..at + 1),
-        }
+    /// The neighbours to rewrite because of the dead records in them.
+    fn worst(&self, segments: &[SegmentInfo], options: &Options, free_bytes: u64) -> Option<Range<usize>> {
+        let share = tolerated_share(segments, free_bytes);
+        let is_worth_it = |at: usize| {
+            // A rewrite that does not fit fills the volume in vain. It is tried only for a segment that is mostly dead.
+            let fits = self.fits_alone(&segments[at], free_bytes);
+            self.has_more_garbage(segments, at, if fits { share } else { TOLERATED_SHARES.0 })
+        };
+        self.next_run(segments, options, free_bytes, is_worth_it)
+            .or_else(|| self.in_the_way(segments).map(|at| at..at + 1))
     }
 
-    /// The segment at `start` and the `eligible` ones after it, up to about one segment of live bytes and within `room_bytes`.
-    pub(super) fn run_from(
+    /// Whether a rewrite of this segment alone leaves some space for the WAL and checkpoints.
+    pub(super) fn fits_alone(&self, segment: &SegmentInfo, free_bytes: u64) -> bool {
+        self.live_share(segment) <= free_bytes - room_bytes(free_bytes)
+    }
+
+    /// The oldest `eligible` neighbours that fit into [`room_bytes`], up to about one segment of live bytes. If no segment fits, the
+    /// one that comes closest.
+    pub(super) fn next_run(
         &self,
         segments: &[SegmentInfo],
-        start: usize,
         options: &Options,
-        room_bytes: u64,
+        free_bytes: u64,
         eligible: impl Fn(usize) -> bool,
-    ) -> Range<usize> {
+    ) -> Option<Range<usize>> {
+        let room_bytes = room_bytes(free_bytes);
+        let start = (0..segments.len())
+            .filter(|at| eligible(*at))
+            .min_by_key(|at| self.live_share(&segments[*at]).saturating_sub(room_bytes))?;
         let mut live_bytes = self.live_share(&segments[start]);
         let added = (start + 1..segments.len())
             .take(REWRITTEN_MAX - 1)
@@ -141,11 +154,11 @@ impl Garbage {
                 live_bytes += self.live_share(&segments[*at]);
                 !is_full && live_bytes <= room_bytes && eligible(*at)
             });
-        start..start + 1 + added.count()
+        Some(start..start + 1 + added.count())
     }
 
-    /// Whether a rewrite would drop more than half.
-    fn is_mostly_dead(&self, segments: &[SegmentInfo], at: usize) -> bool {
+    /// Whether a rewrite would drop more than one in `share` bytes.
+    fn has_more_garbage(&self, segments: &[SegmentInfo], at: usize, share: u64) -> bool {
         let segment = &segments[at];
         let Some(live) = self.live.get(&segment.generation) else {
             return false;
@@ -155,7 +168,8 @@ impl Garbage {
         } else {
             segment.counts.tombstone_bytes
         };
-        (live + held) * 2 < segment.counts.raw_bytes
+        let raw_bytes = segment.counts.raw_bytes;
+        raw_bytes.saturating_sub(live + held) * share > raw_bytes
     }
 
     /// The oldest segment with garbage that newer tombstones must hide, when there are too many of those.
@@ -177,26 +191,28 @@ impl Garbage {
         segments.iter().position(is_dirty)
     }
 
-    fn is_walk_due(&self, segments: &[SegmentInfo], view: &View, checkpointed: i64) -> bool {
+    fn is_walk_due(&self, segments: &[SegmentInfo], view: &View, checkpointed: i64, free_bytes: u64) -> bool {
+        let share = tolerated_share(segments, free_bytes);
         let records = records(segments);
         let dead = dead(segments, view, checkpointed);
         let are_many = dead > 0
-            && dead >= records / GARBAGE_SHARE_MIN
+            && dead >= records / share / GARBAGE_SHARE_MIN
             && dead
                 >= self
                     .dead_then
-                    .saturating_add(records / NEW_GARBAGE_SHARE)
+                    .saturating_add(records / share / NEW_GARBAGE_SHARE)
                     .min(records);
         // A few large values among many small ones.
         let raw_bytes: u64 = segments.iter().map(|segment| segment.counts.raw_bytes).sum();
-        let are_large = view.dropped_bytes.saturating_sub(self.dropped_then) > raw_bytes / GARBAGE_SHARE_MIN;
+        let are_large =
+            view.dropped_bytes.saturating_sub(self.dropped_then) > raw_bytes / share / GARBAGE_SHARE_MIN;
         view.compacted().0.min(checkpointed) > self.counted_at && (are_many || are_large)
     }
 }
 
 impl Keeper {
-    /// Does a bounded piece of the work that keeps the files small and few: it counts dead records, rewrites segments that are more than
-    /// half dead, merges small ones, and writes key files. Returns true when there is more to do now. A piece that completes a rewrite is
+    /// Does a bounded piece of the work that keeps the files small and few: it counts dead records, rewrites segments that have too
+    /// many, merges small ones, and writes key files. Returns true when there is more to do now. A piece that completes a rewrite is
     /// also a checkpoint of `view`.
     ///
     /// # Errors
@@ -236,16 +252,19 @@ impl Keeper {
             self.step_walk(view);
             return Ok(true);
         }
-        let (segments, room_bytes) = (&self.current.segments, self.rewrite_room_bytes());
+        let free_bytes = self.make_room()?;
+        let segments = &self.current.segments;
         let run = self
             .garbage
-            .worst(segments, &self.options, room_bytes)
-            .or_else(|| merge_run(segments, &self.options, room_bytes));
+            .worst(segments, &self.options, free_bytes)
+            .or_else(|| merge_run(segments, &self.options, room_bytes(free_bytes)));
         if let Some(run) = run {
             self.begin_rewrite(run, view);
             return Ok(true);
         }
-        let is_due = self.garbage.is_walk_due(segments, view, self.current.revision);
+        let is_due = self
+            .garbage
+            .is_walk_due(segments, view, self.current.revision, free_bytes);
         if is_due {
             // Segments of later checkpoints would be counted only in part.
             let began_at = view.compacted().0.min(self.current.revision);
@@ -258,10 +277,20 @@ impl Keeper {
         Ok(is_due || self.keep_key_files(view))
     }
 
-    /// The bytes that the next rewrite may write; unlimited on a volume that does not report its size.
-    pub(super) fn rewrite_room_bytes(&self) -> u64 {
+    /// Removes the segments that only the previous manifest names, if the next rewrite may need their space. Returns the free bytes.
+    pub(super) fn make_room(&mut self) -> Result<u64, KeeperError> {
+        let free_bytes = self.free_bytes();
+        if self.replaced_bytes() <= room_bytes(free_bytes) {
+            return Ok(free_bytes);
+        }
+        self.commit(self.current.clone())?;
+        Ok(self.free_bytes())
+    }
+
+    /// Unlimited on a volume that does not report its size.
+    fn free_bytes(&self) -> u64 {
         let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
-        space.map_or(u64::MAX, |space| space.free_bytes / FREE_SPACE_SHARE)
+        space.map_or(u64::MAX, |space| space.free_bytes)
     }
 
     /// Removes the segments that only the previous manifest names, if they are more than a full segment. The next checkpoint would, but
@@ -335,6 +364,20 @@ impl Keeper {
         self.garbage.dropped_then = view.dropped_bytes;
         self.garbage.dead_then = dead(segments, view, self.current.revision);
     }
+}
+
+/// The bytes that a rewrite may write, unless one segment needs more.
+fn room_bytes(free_bytes: u64) -> u64 {
+    free_bytes / FREE_SPACE_SHARE
+}
+
+/// One in this many bytes of a segment may be dead. Garbage gets about the share that the free space has, so a full volume
+/// is not left with garbage that a rewrite could free. The price is more rewriting, and only while space is short.
+fn tolerated_share(segments: &[SegmentInfo], free_bytes: u64) -> u64 {
+    let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+    (bytes / free_bytes.max(1))
+        .saturating_add(1)
+        .clamp(TOLERATED_SHARES.0, TOLERATED_SHARES.1)
 }
 
 /// Tombstones up to this revision in the segment at `at` are no longer needed: all older segments are clean.
@@ -478,7 +521,11 @@ mod tests {
             live: BTreeMap::from([(1, 300), (2, 100), (3, 100), (4, 50)]),
             ..Garbage::default()
         };
-        let rewritten = |room_bytes| garbage.worst(&dirty, &options(), room_bytes).unwrap();
+        let rewritten = |room_bytes| {
+            garbage
+                .worst(&dirty, &options(), room_bytes * FREE_SPACE_SHARE)
+                .unwrap()
+        };
         assert_eq!(
             [550, 549, 299, 199, 0].map(rewritten),
             [0..4, 0..3, 1..4, 1..2, 3..4]

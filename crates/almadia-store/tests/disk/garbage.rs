@@ -102,40 +102,87 @@ fn an_emptied_store_is_small() {
     check(&mut member, 2000);
 }
 
-/// The live records of all dirty segments fit into one segment, but not into the free space.
-#[test]
-fn a_nearly_full_volume_is_reclaimed_in_small_steps() {
-    for is_defragmentation in [false, true] {
-        let disk = MemDisk::new();
-        let options = Options {
-            segment_bytes: 1 << 20,
-            small_segments_max: 100,
-            ..options()
-        };
-        let mut member = Member::on(disk.clone(), options);
-        for segment in 0..12 {
-            for at in 0..30 {
-                let key = if at < 10 {
-                    format!("stays-{segment}-{at}")
-                } else {
-                    "overwritten".to_owned()
-                };
-                member.apply(put(&key, &noise(segment * 30 + at, 500)));
-            }
-            member.checkpoint().unwrap();
+/// A compacted store whose segments have these numbers of keys, of which `is_deleted` selects some by their position. Its
+/// volume has room for `free_keys` more.
+fn on_a_full_volume(segments: &[u64], is_deleted: fn(u64) -> bool, free_keys: u64) -> (Member, MemDisk) {
+    const VALUE_BYTES: u64 = 2000;
+    let disk = MemDisk::new();
+    let options = Options {
+        segment_bytes: 1 << 20,
+        small_segments_max: 100,
+        ..options()
+    };
+    let mut member = Member::on(disk.clone(), options);
+    let mut keys = 0;
+    for count in segments {
+        for key in keys..keys + count {
+            member.apply(put(&format!("key-{key}"), &noise(key, VALUE_BYTES as usize)));
         }
-        member.compact(member.state_revision());
-        let expected = member.checkpoint().unwrap();
-        let used_bytes = disk.space().map(|it| it.total_bytes - it.free_bytes).unwrap();
-        disk.set_capacity(used_bytes + used_bytes / 6);
-        if is_defragmentation {
-            defragment(&mut member);
-        } else {
-            member.collect_garbage();
-        }
-        assert!(member.keeper.disk_bytes() < used_bytes / 3 * 2);
-        assert_eq!(member.restart(), expected);
+        keys += count;
+        member.checkpoint().unwrap();
     }
+    for key in (0..keys).filter(|key| is_deleted(*key)) {
+        member.apply(delete(&format!("key-{key}")));
+    }
+    member.apply(put("last", b""));
+    member.compact(member.state_revision());
+    member.checkpoint().unwrap();
+    let space = disk.space().unwrap();
+    disk.set_capacity(space.total_bytes - space.free_bytes + free_keys * VALUE_BYTES);
+    (member, disk)
+}
+
+/// A name, and the arguments of [`on_a_full_volume`].
+type FullVolume = (&'static str, &'static [u64], fn(u64) -> bool, u64);
+
+/// In each case the live records of all segments fit into one segment, but not into the free space.
+const FULL_VOLUMES: [FullVolume; 4] = [
+    ("two thirds are dead", &[30; 12], |key| key % 3 > 0, 60),
+    ("a third is dead", &[30; 12], |key| key % 3 == 0, 35),
+    ("a tenth is dead", &[10; 36], |key| key % 10 == 0, 15),
+    (
+        "the oldest does not fit",
+        &[90, 30, 30, 30, 30, 30, 30, 30, 30, 30],
+        |key| key % 3 == 0,
+        35,
+    ),
+];
+
+/// Promise: deleting keys and compacting frees space on a full volume, without a defragmentation.
+#[test]
+fn garbage_collection_makes_room_on_a_full_volume() {
+    for (case, segments, is_deleted, free_keys) in FULL_VOLUMES {
+        let (mut member, disk) = on_a_full_volume(segments, is_deleted, free_keys);
+        let (expected, before) = (member.state(), disk.space().unwrap().free_bytes);
+        member.collect_garbage();
+        let after = disk.space().unwrap().free_bytes;
+        assert!(
+            after > before * 2,
+            "{case}: {before} bytes were free, and {after} are"
+        );
+        assert_eq!(member.restart(), expected, "{case}");
+    }
+}
+
+#[test]
+fn one_defragmentation_completes_on_a_full_volume() {
+    for (case, segments, is_deleted, free_keys) in FULL_VOLUMES {
+        let (mut member, _) = on_a_full_volume(segments, is_deleted, free_keys);
+        let expected = member.state();
+        defragment(&mut member);
+        let view = member.view();
+        assert_eq!(member.keeper.reclaimable_bytes(&view), 0, "{case}");
+        assert_eq!(member.restart(), expected, "{case}");
+    }
+}
+
+/// A rewrite that cannot fit would fill the volume at each attempt.
+#[test]
+fn a_mostly_live_segment_that_does_not_fit_is_left_alone() {
+    let (mut member, _) = on_a_full_volume(&[300], |key| key % 3 == 0, 35);
+    let before = member.keeper.disk_bytes();
+    member.collect_garbage();
+    assert!(member.keeper.disk_bytes() > before / 100 * 99);
 }
 
 /// Without garbage nothing is rewritten, and the second call does nothing.
