@@ -459,8 +459,7 @@ impl Run {
     /// Whether enough voters run to commit: a leader without a majority still calls itself leader. Before bootstrap has finished,
     /// all founding members must run.
     fn can_commit(&self) -> bool {
-        let up = self.members().map(|member| member.id()).collect();
-        self.observer.committed_len() > 0 && self.observer.is_majority(&up)
+        self.observer.committed_len() > 0 && self.observer.has_running_majority(&self.world)
     }
 
     /// How much shorter a lease may seem, in millionths of its time, because of the fastest clock. Clock jumps are disturbances of

@@ -407,6 +407,21 @@ impl Observer {
         availability::is_majority(ids, self.memberships.voters())
     }
 
+    /// Whether the running members are a majority, also by the membership in each voter's log, which may be uncommitted.
+    pub(crate) fn has_running_majority(&self, world: &World) -> bool {
+        let running = || {
+            world
+                .hosts
+                .iter()
+                .filter_map(|host| Some((host.index, host.member()?.id())))
+        };
+        let ids = running().map(|(_, id)| id).collect();
+        let mut own_memberships = running()
+            .filter(|(_, id)| self.voters().iter().any(|set| set.contains(id)))
+            .filter_map(|(machine, _)| self.slots.voters_of(&self.seen.get(&machine)?.log));
+        self.is_majority(&ids) && own_memberships.all(|voters| availability::is_majority(&ids, voters))
+    }
+
     /// The replica that applied every committed entry, one by one.
     pub fn reference(&self) -> &Reference {
         &self.reference
