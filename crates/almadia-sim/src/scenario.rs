@@ -127,6 +127,14 @@ pub const ALL: &[(&str, &str)] = &[
         "a-slow-voter-needs-a-snapshot",
         include_str!("../scenarios/a-slow-voter-needs-a-snapshot.txt"),
     ),
+    (
+        "a-pod-leaves-a-dead-machine",
+        include_str!("../scenarios/a-pod-leaves-a-dead-machine.txt"),
+    ),
+    (
+        "an-abandoned-pod-leads",
+        include_str!("../scenarios/an-abandoned-pod-leads.txt"),
+    ),
 ];
 
 impl Scenario {

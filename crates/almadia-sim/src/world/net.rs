@@ -4,13 +4,14 @@
 //! never a gap, and a duplicate packet never reaches a member. Across connections, and from one connection to the next, frames may overtake
 //! each other.
 
+mod dial;
+
+pub use dial::Wire;
+
 use crate::chance::Chance;
 use crate::trace::Trace;
 use almadia_command::{MemberId, Term};
-use almadia_consensus::{
-    DialError, Dialing, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe, brings_own_term, vote_given,
-    vote_question,
-};
+use almadia_consensus::{Lane, PIPE_FRAMES_MAX, brings_own_term, vote_given, vote_question};
 use almadia_member::node::{PeerAcceptor, PeerIdentity};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,12 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
-
-/// A dial is given up after this time, as in the server.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 /// Time between two looks at a link that is cut.
 const LOOK: Duration = Duration::from_millis(20);
@@ -80,6 +78,8 @@ struct State {
     silent: BTreeSet<HostIndex>,
     /// Pairs of sender and receiver that are cut: no frame arrives.
     cut: BTreeSet<(HostIndex, HostIndex)>,
+    /// Pairs of dialer and listener: members that have shaken hands since both started, and since their connections last broke.
+    dialed: BTreeSet<(HostIndex, HostIndex)>,
     pumps: Vec<Pump>,
     frames: u64,
     given: Vec<VoteGiven>,
@@ -132,6 +132,8 @@ type Asked = Arc<Mutex<BTreeSet<u64>>>;
 struct Road {
     from: HostIndex,
     to: HostIndex,
+    from_member: MemberId,
+    to_member: MemberId,
     lane: Lane,
     /// Whether it carries frames from the dialer.
     is_outward: bool,
@@ -150,6 +152,7 @@ impl Net {
             names: BTreeMap::new(),
             silent: BTreeSet::new(),
             cut: BTreeSet::new(),
+            dialed: BTreeSet::new(),
             pumps: Vec::new(),
             frames: 0,
             given: Vec::new(),
@@ -219,6 +222,7 @@ impl Net {
     pub fn leave(&self, host: HostIndex, is_silent: bool) {
         let mut state = self.lock();
         state.doors.remove(&host);
+        state.dialed.retain(|(one, other)| *one != host && *other != host);
         if is_silent {
             state.silent.insert(host);
         }
@@ -272,8 +276,11 @@ impl Net {
 
     /// Breaks the connections between two machines, as a firewall that forgets them.
     pub fn break_connections(&self, hit: impl Fn(HostIndex, HostIndex) -> bool) {
-        self.lock().pumps.retain(|pump| {
-            if hit(pump.from, pump.to) || hit(pump.to, pump.from) {
+        let is_hit = |one, other| hit(one, other) || hit(other, one);
+        let mut state = self.lock();
+        state.dialed.retain(|(one, other)| !is_hit(*one, *other));
+        state.pumps.retain(|pump| {
+            if is_hit(pump.from, pump.to) {
                 pump.handle.abort();
                 return false;
             }
@@ -416,63 +423,7 @@ impl Net {
         if sends_snapshot {
             self.tell(format!("m{from} sends m{to} no more of a snapshot"));
         }
-        // The end of a connection must get through as well.
-        while self.is_silent(from) || self.is_silent(to) || self.is_cut(from, to) {
-            sleep(LOOK).await;
-        }
-    }
-
-    async fn connect(
-        &self,
-        own: HostIndex,
-        identity: &PeerIdentity,
-        to: &PeerAddress,
-        lane: Lane,
-    ) -> Result<Pipe, DialError> {
-        let unreachable = |reason: &str| DialError::Unreachable {
-            name: to.name.clone(),
-            url: to.urls.first().cloned().unwrap_or_default(),
-            reason: reason.to_owned(),
-        };
-        let Some(target) = to.urls.iter().find_map(|url| self.host_of(own, url)) else {
-            return Err(unreachable("no such machine"));
-        };
-        let began = Instant::now();
-        let there_and_back = self.draw().unwrap_or_default() + self.draw().unwrap_or_default();
-        sleep(there_and_back).await;
-        while self.is_cut(own, target) || self.is_cut(target, own) || self.is_silent(target) {
-            if began.elapsed() > CONNECT_MAX {
-                return Err(unreachable("no connection in time"));
-            }
-            sleep(LOOK).await;
-        }
-        let door = self.lock().doors.get(&target).cloned();
-        let door = door.ok_or_else(|| unreachable("connection refused"))?;
-        let shaken = door.identity.shake_hands(identity, to, lane);
-        shaken.map_err(|refusal| DialError::Refused {
-            name: to.name.clone(),
-            reason: refusal.to_string(),
-        })?;
-        let (near, near_end) = Pipe::pair();
-        let (far, far_end) = Pipe::pair();
-        let directions = [
-            (own, target, near_end.receive, far.send),
-            (target, own, far.receive, near_end.send),
-        ];
-        let asked = Asked::default();
-        for (from, to, receive, send) in directions {
-            let road = Road {
-                from,
-                to,
-                lane,
-                is_outward: from == own,
-                asked: asked.clone(),
-                disk: self.lock().disk(from),
-            };
-            self.carry(road, receive, send);
-        }
-        door.acceptor.accept(lane, identity.member(), far_end);
-        Ok(near)
+        self.wait_for_close(&way).await;
     }
 
     fn carry(&self, road: Road, receive: mpsc::Receiver<Bytes>, send: mpsc::Sender<Bytes>) {
@@ -491,34 +442,5 @@ impl Net {
             delivered,
             handle: pump.abort_handle(),
         });
-    }
-}
-
-/// Connects one life of a process with its peers.
-pub struct Wire {
-    /// Its machine.
-    pub host: HostIndex,
-    /// Its identity.
-    pub identity: PeerIdentity,
-    /// The network.
-    pub net: Net,
-}
-
-impl PeerNetwork for Wire {
-    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing {
-        let (give, take) = oneshot::channel();
-        let (net, identity, host) = (self.net.clone(), self.identity.clone(), self.host);
-        let name = to.name.clone();
-        self.net.handle.spawn(async move {
-            // The dialer may be gone by now.
-            let _ = give.send(net.connect(host, &identity, &to, lane).await);
-        });
-        Box::pin(async move {
-            take.await.unwrap_or(Err(DialError::Unreachable {
-                name,
-                url: String::new(),
-                reason: "the machine is gone".to_owned(),
-            }))
-        })
     }
 }

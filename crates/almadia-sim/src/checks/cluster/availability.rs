@@ -280,7 +280,7 @@ pub(super) fn connected_majority<'a>(
 }
 
 /// Whether a machine finds another one. It finds a pod of a set by the name of its ordinal, which may still point to another machine.
-pub(super) fn is_found(world: &World, from: usize, to: usize) -> bool {
+fn is_found(world: &World, from: usize, to: usize) -> bool {
     let set = world.hosts[to].flags.set.as_ref();
     set.is_none_or(|set| world.net.finds(from, set.own) == Some(to))
 }

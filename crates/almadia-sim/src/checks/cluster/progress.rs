@@ -7,7 +7,7 @@
 //! - A leader with a hung disk or apply thread is replaced within the same bound.
 //! - While all voters are equally slow and nothing changes, the leader stays and every member stays ready.
 
-use super::availability::{Voter, Voters, connected_majority, is_found};
+use super::availability::{Voter, Voters, connected_majority};
 use crate::world::World;
 use crate::world::host::Host;
 
@@ -132,7 +132,7 @@ impl Progress {
             self.steady = None;
         }
         self.check_hung_leader(world, &majority, delays)?;
-        if world.hosts.iter().any(|host| host.load.state().is_busy) || is_leader_hidden(world, &majority) {
+        if world.hosts.iter().any(|host| host.load.state().is_busy) {
             self.wait = None;
         }
         let snapshot_ms = snapshot_ms(world, &majority);
@@ -234,20 +234,6 @@ impl Progress {
         }
         Ok(())
     }
-}
-
-/// Whether a voter follows a running leader whose name points to another pod. It cannot forward writes then, because the simulated
-/// network lacks the reverse connections of the real one.
-fn is_leader_hidden(world: &World, majority: &[Voter]) -> bool {
-    majority.iter().any(|voter| {
-        let member = world.hosts[voter.machine].member();
-        let Some(leader) = member.and_then(|member| member.standing().borrow().leader) else {
-            return false;
-        };
-        let mut leaders = world.hosts.iter().filter(|host| host.member_id() == Some(leader));
-        leader != voter.id
-            && leaders.any(|host| host.member().is_some() && !is_found(world, voter.machine, host.index))
-    })
 }
 
 /// The time that the disks may need for what has arrived of a snapshot for one of these voters. It is zero on fast disks.

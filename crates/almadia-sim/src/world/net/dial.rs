@@ -1,0 +1,180 @@
+//! Opens and closes simulated connections by the rules of the real transport.
+//!
+//! The transport itself needs sockets. `docs/internals/peers.md` describes the rules that are repeated here.
+
+use super::{Asked, Door, HostIndex, LOOK, Net, Road, State};
+use almadia_command::MemberId;
+use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_member::node::PeerIdentity;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+/// A dial is given up after this time, as in the server.
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+
+/// A socket whose peer acknowledges nothing is closed after this time, as in the server.
+const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
+
+/// Connects one life of a process with its peers.
+#[derive(Clone)]
+pub struct Wire {
+    /// Its machine.
+    pub host: HostIndex,
+    /// Its identity.
+    pub identity: PeerIdentity,
+    /// The network.
+    pub net: Net,
+}
+
+impl PeerNetwork for Wire {
+    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing {
+        let (give, take) = oneshot::channel();
+        let (wire, name) = (self.clone(), to.name.clone());
+        self.net.handle.spawn(async move {
+            // The dialer may be gone by now.
+            let _ = give.send(wire.connect(&to, lane).await);
+        });
+        Box::pin(async move {
+            take.await.unwrap_or(Err(DialError::Unreachable {
+                name,
+                url: String::new(),
+                reason: "the machine is gone".to_owned(),
+            }))
+        })
+    }
+}
+
+impl Wire {
+    async fn connect(&self, to: &PeerAddress, lane: Lane) -> Result<Pipe, DialError> {
+        match self.connect_by_url(to, lane).await {
+            Ok(pipe) => Ok(pipe),
+            Err(error) => self.connect_in_reverse(to, lane).await.ok_or(error),
+        }
+    }
+
+    fn resolve(&self, to: &PeerAddress) -> Option<HostIndex> {
+        to.urls.iter().find_map(|url| self.net.host_of(self.host, url))
+    }
+
+    async fn connect_by_url(&self, to: &PeerAddress, lane: Lane) -> Result<Pipe, DialError> {
+        let target = self
+            .resolve(to)
+            .ok_or_else(|| unreachable(to, "no such machine"))?;
+        let door = self.shake_hands(target, to, lane).await?;
+        let cluster = self.identity.cluster();
+        if cluster.get() != 0 && cluster == door.identity.cluster() {
+            self.net.lock().dialed.insert((self.host, target));
+        }
+        Ok(self.open(target, &door, lane))
+    }
+
+    /// Uses the connection that a peer offers to each member that it has dialed. If its URL is right, the fault that stopped the dial
+    /// stops that connection too.
+    async fn connect_in_reverse(&self, to: &PeerAddress, lane: Lane) -> Option<Pipe> {
+        let target = {
+            let state = self.net.lock();
+            let has_offered = |host: &HostIndex| state.dialed.contains(&(*host, self.host));
+            state.host_of_member(to.member).filter(has_offered)?
+        };
+        if self.resolve(to) == Some(target) {
+            return None;
+        }
+        let door = self.shake_hands(target, to, lane).await.ok()?;
+        let text = format!("m{} reaches m{target} over a reverse connection", self.host);
+        self.net.tell(text);
+        Some(self.open(target, &door, lane))
+    }
+
+    async fn shake_hands(&self, target: HostIndex, to: &PeerAddress, lane: Lane) -> Result<Door, DialError> {
+        let (net, began) = (&self.net, Instant::now());
+        let there_and_back = net.draw().unwrap_or_default() + net.draw().unwrap_or_default();
+        sleep(there_and_back).await;
+        while net.is_cut(self.host, target) || net.is_cut(target, self.host) || net.is_silent(target) {
+            if began.elapsed() > CONNECT_MAX {
+                return Err(unreachable(to, "no connection in time"));
+            }
+            sleep(LOOK).await;
+        }
+        let door = net.lock().doors.get(&target).cloned();
+        let door = door.ok_or_else(|| unreachable(to, "connection refused"))?;
+        let shaken = door.identity.shake_hands(&self.identity, to, lane);
+        shaken.map_err(|refusal| DialError::Refused {
+            name: to.name.clone(),
+            reason: refusal.to_string(),
+        })?;
+        Ok(door)
+    }
+
+    fn open(&self, target: HostIndex, door: &Door, lane: Lane) -> Pipe {
+        let (near, near_end) = Pipe::pair();
+        let (far, far_end) = Pipe::pair();
+        let own = (self.host, self.identity.member());
+        let peer = (target, door.identity.member());
+        let directions = [
+            (own, peer, near_end.receive, far.send),
+            (peer, own, far.receive, near_end.send),
+        ];
+        let asked = Asked::default();
+        for ((from, from_member), (to, to_member), receive, send) in directions {
+            let road = Road {
+                from,
+                to,
+                from_member,
+                to_member,
+                lane,
+                is_outward: from == self.host,
+                asked: asked.clone(),
+                disk: self.net.lock().disk(from),
+            };
+            self.net.carry(road, receive, send);
+        }
+        door.acceptor.accept(lane, self.identity.member(), far_end);
+        near
+    }
+}
+
+impl Net {
+    /// Waits until the other end learns that a connection has ended. While nothing gets through, it does so by a timeout, or by
+    /// finding the member on another machine.
+    pub(super) async fn wait_for_close(&self, road: &Road) {
+        let (from, to, began) = (road.from, road.to, Instant::now());
+        while (self.is_silent(from) || self.is_silent(to) || self.is_cut(from, to))
+            && began.elapsed() < UNCONFIRMED_MAX
+        {
+            if self.lock().knows_of_move(from, road.to_member, to) {
+                return self.tell(format!(
+                    "m{from} closes a connection to m{to}, whose member has moved"
+                ));
+            }
+            if self.lock().knows_of_move(to, road.from_member, from) {
+                return;
+            }
+            sleep(LOOK).await;
+        }
+    }
+}
+
+impl State {
+    fn host_of_member(&self, member: MemberId) -> Option<HostIndex> {
+        let mut doors = self.doors.iter().filter(|_| member.get() != 0);
+        doors.find_map(|(host, door)| (door.identity.member() == member).then_some(*host))
+    }
+
+    /// Whether `own` has met a process of the member on another machine than `old`, and finds that machine by name.
+    fn knows_of_move(&self, own: HostIndex, member: MemberId, old: HostIndex) -> bool {
+        self.host_of_member(member).is_some_and(|new| {
+            let has_met = self.dialed.contains(&(own, new)) || self.dialed.contains(&(new, own));
+            let mut names = self.names.iter();
+            new != old && has_met && names.any(|((dialer, _), host)| (*dialer, *host) == (own, new))
+        })
+    }
+}
+
+fn unreachable(to: &PeerAddress, reason: &str) -> DialError {
+    DialError::Unreachable {
+        name: to.name.clone(),
+        url: to.urls.first().cloned().unwrap_or_default(),
+        reason: reason.to_owned(),
+    }
+}
