@@ -275,8 +275,18 @@ pub(super) fn connected_majority<'a>(
         chosen.contains(&(place - 1))
     });
     let ids: BTreeSet<MemberId> = sound.iter().map(|voter| voter.id).collect();
-    let has_majority = |voter: &Voter| own(voter.machine).is_none_or(|own| is_majority(&ids, own));
-    (is_majority(&ids, voters) && sound.iter().all(has_majority)).then_some(sound)
+    let machines = sound.iter().map(|voter| voter.machine);
+    is_quorum(&ids, voters, machines.filter_map(own)).then_some(sound)
+}
+
+/// Whether these are a majority of the committed voters, and of each membership in their own logs: members count votes by the latest
+/// one, even if it is uncommitted.
+pub(super) fn is_quorum<'a>(
+    ids: &BTreeSet<MemberId>,
+    committed: &Voters,
+    mut in_logs: impl Iterator<Item = &'a Voters>,
+) -> bool {
+    is_majority(ids, committed) && in_logs.all(|voters| is_majority(ids, voters))
 }
 
 /// Whether a machine finds another one. It finds a pod of a set by the name of its ordinal, which may still point to another machine.

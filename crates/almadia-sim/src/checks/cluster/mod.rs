@@ -416,10 +416,10 @@ impl Observer {
                 .filter_map(|host| Some((host.index, host.member()?.id())))
         };
         let ids = running().map(|(_, id)| id).collect();
-        let mut own_memberships = running()
+        let in_logs = running()
             .filter(|(_, id)| self.voters().iter().any(|set| set.contains(id)))
             .filter_map(|(machine, _)| self.slots.voters_of(&self.seen.get(&machine)?.log));
-        self.is_majority(&ids) && own_memberships.all(|voters| availability::is_majority(&ids, voters))
+        availability::is_quorum(&ids, self.voters(), in_logs)
     }
 
     /// The replica that applied every committed entry, one by one.

@@ -3,11 +3,11 @@
 //! [`availability`](super::availability) demands nothing while disks or links are slow. This check does:
 //!
 //! - While a majority of the voters has working disks and links, a write commits within a bound derived from their delays,
-//!   and from the size of the snapshot if one of them needs one.
+//!   and from the size of the snapshot if they are no majority without its receiver.
 //! - A leader with a hung disk or apply thread is replaced within the same bound.
 //! - While all voters are equally slow and nothing changes, the leader stays and every member stays ready.
 
-use super::availability::{Voter, Voters, connected_majority};
+use super::availability::{Voter, Voters, connected_majority, is_majority};
 use crate::world::World;
 use crate::world::host::Host;
 
@@ -135,7 +135,7 @@ impl Progress {
         if world.hosts.iter().any(|host| host.load.state().is_busy) {
             self.wait = None;
         }
-        let snapshot_ms = snapshot_ms(world, &majority);
+        let snapshot_ms = snapshot_ms(world, &majority, voters);
         self.check_commits(now_ms, revision, majority, delays, snapshot_ms)
     }
 
@@ -236,8 +236,13 @@ impl Progress {
     }
 }
 
-/// The time that the disks may need for what has arrived of a snapshot for one of these voters. It is zero on fast disks.
-fn snapshot_ms(world: &World, majority: &[Voter]) -> u64 {
+/// The time that the disks may need for what has arrived of a snapshot for one of these voters. It is zero on fast disks, and if the
+/// others can commit alone.
+fn snapshot_ms(world: &World, majority: &[Voter], voters: &Voters) -> u64 {
+    let others = (majority.iter()).filter(|voter| world.net.snapshot_frames(voter.machine).is_none());
+    if is_majority(&others.map(|voter| voter.id).collect(), voters) {
+        return 0;
+    }
     let machines = || majority.iter().map(|voter| voter.machine);
     let frames = machines()
         .filter_map(|machine| world.net.snapshot_frames(machine))
