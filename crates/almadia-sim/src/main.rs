@@ -3,7 +3,7 @@
 use almadia_sim::jobs::Share;
 use almadia_sim::pace::core_us;
 use almadia_sim::report::{Floors, Sum, print_batch_failure, print_failure, print_timeline};
-use almadia_sim::run::{Plan, is_same_again, run};
+use almadia_sim::run::{Plan, Report, is_same_again, run};
 use almadia_sim::scenario::{ALL, Scenario};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -236,11 +236,15 @@ fn scenarios() -> Result<bool, String> {
                 .find(|(one, other)| one != other);
             println!("  first difference: {differs:?}; UPDATE=1 rewrites the expected timelines");
         }
-        for failure in &report.failures {
-            println!("  FAILED {}: {}", failure.check, failure.text);
-        }
+        print_failed_checks(&report);
     }
     Ok(is_good)
+}
+
+fn print_failed_checks(report: &Report) {
+    for failure in &report.failures {
+        println!("  FAILED {}: {}", failure.check, failure.text);
+    }
 }
 
 /// Runs one scenario and prints its timeline.
@@ -265,6 +269,7 @@ fn tell(scenario: &Scenario) -> Result<bool, String> {
     println!();
     let report = scenario.run();
     print_timeline(&report, usize::MAX);
+    print_failed_checks(&report);
     println!(
         "\n{} client calls, {} entries committed in {} terms, {} checks failed",
         report.history.calls.len(),
