@@ -99,6 +99,20 @@ async fn after_a_member_update_the_process_at_the_old_address_is_the_duplicate()
     assert!(!new_pipe.send.is_closed());
 }
 
+/// A machine without power does not close its connections, and heartbeats must not wait for them to time out.
+#[tokio::test]
+async fn connections_to_a_silent_process_are_closed_when_its_successor_answers() {
+    let verifier = Verifier::new().await;
+    let old = verifier.start_registered().await;
+    let to = old.as_peer_at(2, "http://127.0.0.1:PORT");
+    let dialed = PeerDialer::new(verifier.one.who.clone()).dial(to, Lane::Control);
+    let old_pipe = dialed.await.unwrap();
+    let new = verifier.start_registered().await;
+    let new_pipe = verifier.dialed_by(&new.who).await.unwrap();
+    assert_closed(old_pipe).await;
+    assert!(!new_pipe.send.is_closed());
+}
+
 #[test]
 fn the_process_follows_the_bytes_that_earlier_releases_read() {
     let hello = process_at("").hello(MemberId(1), "m1", Lane::Control as u8);
