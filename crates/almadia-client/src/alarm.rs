@@ -33,15 +33,39 @@ Examples:
 /// Runs the command.
 pub async fn run(command: &AlarmCommand, cluster: &Cluster) -> Result<Report, CommandError> {
     let answer = act(cluster, AlarmAction::Get, &AlarmMember::default()).await?;
-    let raised = answer.alarms.clone();
     let members = members::list(cluster, false).await.unwrap_or_default();
-    if let AlarmCommand::Disarm = command {
-        for alarm in &raised {
-            act(cluster, AlarmAction::Deactivate, alarm).await?;
+    let report = match command {
+        AlarmCommand::List => {
+            let (text, json) = render(&answer.alarms, &members);
+            Report::new(or_none(text), json!({ "raised": json }))
         }
-        return Ok(render(&raised, &members, "cleared").answering(Answer::Alarms(answer)));
+        AlarmCommand::Disarm => disarm(cluster, &answer.alarms, &members).await?,
+    };
+    Ok(report.answering(Answer::Alarms(answer)))
+}
+
+/// A member lists its own alarm for as long as the cause persists, so only a second look shows what was cleared.
+async fn disarm(
+    cluster: &Cluster,
+    alarms: &[AlarmMember],
+    members: &[Member],
+) -> Result<Report, CommandError> {
+    for alarm in alarms {
+        act(cluster, AlarmAction::Deactivate, alarm).await?;
     }
-    Ok(render(&raised, &members, "raised").answering(Answer::Alarms(answer)))
+    let active = raised(cluster).await?;
+    let mut cleared = alarms.to_vec();
+    cleared.retain(|alarm| !active.contains(alarm));
+    let (cleared, active) = (render(&cleared, members), render(&active, members));
+    let sections = [("cleared", cleared.0), ("still active; fix the cause", active.0)];
+    let text = sections
+        .into_iter()
+        .filter_map(|(title, table)| Some(format!("{title}:\n{}", table?)))
+        .reduce(|first, second| first + &second);
+    Ok(Report::new(
+        or_none(text),
+        json!({ "cleared": cleared.1, "raised": active.1 }),
+    ))
 }
 
 /// The active alarms.
@@ -66,7 +90,12 @@ async fn act(
     Ok(answer.into_inner())
 }
 
-fn render(alarms: &[AlarmMember], members: &[Member], what: &str) -> Report {
+fn or_none(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "no alarms\n".to_owned())
+}
+
+/// The alarms as a table, unless there are none, and as JSON.
+fn render(alarms: &[AlarmMember], members: &[Member]) -> (Option<String>, Vec<Value>) {
     let name_of = |id| {
         let member = members.iter().find(|member| member.id == id);
         member.map(|member| member.name.clone()).unwrap_or_default()
@@ -91,12 +120,8 @@ fn render(alarms: &[AlarmMember], members: &[Member], what: &str) -> Report {
             })
         })
         .collect();
-    let text = match (rows.is_empty(), what) {
-        (true, _) => "no alarms\n".to_owned(),
-        (false, "cleared") => format!("cleared:\n{}", table(&["ALARM", "MEMBER", "NAME"], &rows)),
-        (false, _) => table(&["ALARM", "MEMBER", "NAME"], &rows),
-    };
-    Report::new(text, json!({ what: json }))
+    let text = (!rows.is_empty()).then(|| table(&["ALARM", "MEMBER", "NAME"], &rows));
+    (text, json)
 }
 
 #[cfg(test)]
@@ -116,10 +141,10 @@ mod tests {
             name: "almadia-0".to_owned(),
             ..Member::default()
         };
-        let report = render(&[alarm], &[member], "raised");
+        let (text, json) = render(&[alarm], &[member]);
         let expected = "ALARM    MEMBER  NAME\nNOSPACE  ab      almadia-0\n";
-        assert_eq!(String::from_utf8(report.text).expect("UTF-8"), expected);
-        assert_eq!(report.json["raised"][0]["alarm"], "NOSPACE");
-        assert_eq!(render(&[], &[], "cleared").text, b"no alarms\n");
+        assert_eq!(text.as_deref(), Some(expected));
+        assert_eq!(json[0]["alarm"], "NOSPACE");
+        assert_eq!(render(&[], &[]).0, None);
     }
 }

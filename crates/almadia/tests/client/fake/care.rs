@@ -20,6 +20,8 @@ pub struct Care {
     /// Whether the fake supports RangeStream.
     pub streams_ranges: bool,
     alarms: Vec<AlarmMember>,
+    /// Whether alarms stay active when they are disarmed.
+    keeps_alarms: bool,
     members: Vec<Member>,
     /// The requests received, in order.
     acts: Vec<String>,
@@ -35,6 +37,11 @@ impl Fake {
             alarm: AlarmType::Nospace.into(),
         };
         self.shared.lock().care.alarms.push(alarm);
+    }
+
+    /// Keeps the alarms active, as a member does whose volume is still full.
+    pub fn keep_alarms(&self) {
+        self.shared.lock().care.keeps_alarms = true;
     }
 
     /// The requests that the members received, in order.
@@ -155,7 +162,7 @@ impl Maintenance for Service {
     async fn alarm(&self, request: Request<AlarmRequest>) -> Answer<AlarmResponse> {
         let (request, mut state) = (request.into_inner(), self.state());
         let alarms = state.care.alarms.clone();
-        if request.action == i32::from(AlarmAction::Deactivate) {
+        if request.action == i32::from(AlarmAction::Deactivate) && !state.care.keeps_alarms {
             let is_it =
                 |alarm: &AlarmMember| (alarm.member_id, alarm.alarm) == (request.member_id, request.alarm);
             state.care.alarms.retain(|alarm| !is_it(alarm));

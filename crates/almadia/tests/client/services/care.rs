@@ -85,6 +85,20 @@ fn alarms_are_shown_and_cleared() {
 }
 
 #[test]
+fn an_alarm_whose_cause_persists_is_not_reported_as_cleared() {
+    let member = Fake::start(Mood::Serving);
+    member.raise_alarm();
+    member.keep_alarms();
+    assert_eq!(
+        done(&member, &["alarm", "disarm"]),
+        "still active; fix the cause:\nALARM    MEMBER  NAME\nNOSPACE  2       almadia-1\n"
+    );
+    let report = json(&done(&member, &["alarm", "disarm", "-o", "json"]));
+    assert_eq!(report["cleared"], json("[]"));
+    assert_eq!(report["raised"][0]["alarm"], "NOSPACE");
+}
+
+#[test]
 fn health_of_each() {
     let (well, leaderless) = (Fake::start(Mood::Serving), Fake::start(Mood::NoLeader));
     let (text, code) = outcome(&almadia(
