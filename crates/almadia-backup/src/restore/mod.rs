@@ -3,6 +3,7 @@
 //! In a set only the first member restores, as a cluster of one, and the others join it. Restored ids derive from the backup: a member
 //! that restored again after losing its disk would vote under its old id, without its log.
 
+mod destination;
 mod report;
 
 use std::fs;
@@ -20,10 +21,10 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::archive::{self, Archive, Point, Scope, Target};
+use crate::cannot_use;
 use crate::encryption::IdentityArguments;
 use crate::place::{self, Place};
 use crate::point::PointArguments;
-use crate::{cannot_use, sync_directory};
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -72,7 +73,10 @@ pub(crate) async fn run(arguments: &Arguments, retry_for: Duration) -> Result<Re
         Some((pattern, size)) if has_cluster(pattern, size).await? => {
             skip("the cluster already exists, and this member will join it")
         }
-        _ => restore_place(&Place::open(&snapshot.file, retry_for)?, arguments, &directory).await,
+        _ => {
+            let directory = destination::resolve(&directory)?;
+            restore_place(&Place::open(&snapshot.file, retry_for)?, arguments, &directory).await
+        }
     }
 }
 
@@ -172,8 +176,7 @@ async fn restore_whole<T>(
         let (json, result) = restore(staged, &scratch).await?;
         let identity = fs::read(data_dir.join(IDENT_FILE)).map_err(&cannot)?;
         let identity = Identity::read(&identity).map_err(CommandError::failed)?;
-        fs::rename(&data_dir, directory).map_err(cannot_use(directory))?;
-        sync_directory(&directory.join(".."))?;
+        destination::replace(&data_dir, directory)?;
         Ok((
             report::of_cluster(json, &identity, &directory.to_string_lossy()),
             result,
