@@ -228,6 +228,8 @@ bugs! {
         SnapshotFilesKept = "snapshot-files-kept",
         /// Applied proposals stay in the table of pending proposals.
         AppliedProposalsKept = "applied-proposals-kept",
+        /// A member that gets no heartbeat proposes without a time, although its leader has one.
+        TimeNotAwaited = "time-not-awaited",
     }
 }
 

@@ -123,8 +123,15 @@ impl Proposer {
             // Without a leader, commands stay in the queue; callers keep their own time limits.
             let has_leader = |standing: &Standing| standing.leader.is_some();
             let standing = *self.standing.wait_for(has_leader).await.ok()?;
-            let time_ms = self.consensus.clock().stamp_ms(standing.term).await;
-            // The first reading after a start may have outlasted an election.
+            let time_ms = tokio::select! {
+                biased;
+                time_ms = self.consensus.clock().wait_for_stamp_ms(standing.term) => time_ms,
+                changed = self.standing.changed() => {
+                    changed.ok()?;
+                    continue;
+                }
+            };
+            // The first time after a start may come from a later leader.
             if *self.standing.borrow() != standing {
                 continue;
             }

@@ -135,6 +135,10 @@ pub const ALL: &[(&str, &str)] = &[
         "an-abandoned-pod-leads",
         include_str!("../scenarios/an-abandoned-pod-leads.txt"),
     ),
+    (
+        "a-write-waits-for-the-time",
+        include_str!("../scenarios/a-write-waits-for-the-time.txt"),
+    ),
 ];
 
 impl Scenario {

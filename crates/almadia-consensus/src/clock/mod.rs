@@ -25,7 +25,7 @@ const FIRST_ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// If the clocks disagree, a leader without a time waits this long for the remaining voters.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Proposals wait this long for the first time, once per term. After that they go without one.
+/// A leader waits this long for its first time. If it can commit by then, proposals go without a time until it has one.
 const STAMP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns a member's time of day, in milliseconds since 1970.
@@ -70,16 +70,27 @@ impl ClusterClock {
     }
 
     /// The time for the proposals to the leader of `term`; 0 if there is none, as under a leader of an earlier release. After a
-    /// start it waits for the leader's first time, for 3 s at most.
-    pub async fn stamp_ms(&self, term: Term) -> u64 {
+    /// start it waits until that leader provides a time or reports that it has none. The caller ends the wait if the leader changes.
+    pub async fn wait_for_stamp_ms(&self, term: Term) -> u64 {
         let is_settled = |state: &ClockState| state.anchor.is_some() || state.unavailable_in >= Some(term);
         if self.wall_clock.get().is_some() && !is_settled(&self.state.borrow()) {
             let mut state = self.state.subscribe();
-            if timeout(STAMP_WAIT_MAX, state.wait_for(is_settled)).await.is_err() {
-                self.set_unavailable(term);
+            tokio::select! {
+                biased;
+                _ = state.wait_for(is_settled) => {}
+                () = sleep(STAMP_WAIT_MAX), if Mutant::TimeNotAwaited.is_planted() => {}
             }
         }
         self.now_ms().unwrap_or(0)
+    }
+
+    /// Like [`ClusterClock::wait_for_stamp_ms`], but gives up after 3 s. Only the leader of `term` may decide that.
+    pub async fn stamp_ms(&self, term: Term) -> u64 {
+        let stamp = timeout(STAMP_WAIT_MAX, self.wait_for_stamp_ms(term)).await;
+        stamp.unwrap_or_else(|_| {
+            self.set_unavailable(term);
+            0
+        })
     }
 
     /// How far this member's wall clock is ahead of the cluster clock; negative when it is behind.
@@ -163,6 +174,9 @@ impl Consensus {
                 let is_first = self.clock().anchor().is_none();
                 let is_overdue = elected_at.elapsed() >= RESPONSE_WAIT_MAX;
                 let has_time = self.compare_clocks(&mut rules, term, is_overdue);
+                if !has_time && elected_at.elapsed() >= STAMP_WAIT_MAX && self.view().applied().1 == term {
+                    self.clock().set_unavailable(term);
+                }
                 if is_first && has_time {
                     self.send_heartbeats().await;
                 }
@@ -240,6 +254,20 @@ mod tests {
         sleep(Duration::from_secs(1)).await;
         assert_eq!(clock.stamp_ms(Term(3)).await, 6000);
         assert_eq!(clock.offset_ms(), Some(3000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_goes_without_a_time_only_if_its_leader_has_none() {
+        let clock = clock();
+        let heartbeats = async {
+            sleep(2 * STAMP_WAIT_MAX).await;
+            clock.follow(Term(1), Some(WireClusterTime::default()));
+            sleep(2 * STAMP_WAIT_MAX).await;
+            clock.follow(Term(1), None);
+        };
+        let started_at = Instant::now();
+        let stamp = async { (clock.wait_for_stamp_ms(Term(1)).await, started_at.elapsed()) };
+        assert_eq!(tokio::join!(stamp, heartbeats).0, (0, 4 * STAMP_WAIT_MAX));
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,17 +6,25 @@
 use super::availability::Voters;
 use super::state::Reference;
 use crate::clients::recorder::Acknowledged;
+use crate::world::host::Host;
 use crate::world::wall_clock::true_time_ms;
-use almadia_command::{ClusterVersion, Entry, MemberId};
+use almadia_command::{ClusterVersion, Entry, MemberId, Term};
 use almadia_store::View;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The allowed difference from the true time. A member carries the time over partitions with a monotonic clock that may be 20 % wrong,
 /// and may take it from a heartbeat that was delayed. A faulty wall clock is wrong by an hour or more.
 const ERROR_MS_MAX: u64 = 60_000;
 
+/// A leader gives up on a first time after 3 s of its own clock, which may run 20 % fast.
+const FIRST_TIME_MS_MAX: u64 = 2_000;
+
 #[derive(Default)]
 pub(super) struct LogTime {
+    /// Until when the leader of each term certainly waits for a first time.
+    waits_until_ms: BTreeMap<Term, u64>,
+    /// The terms whose leader had a time before it could give up, so that each write must have one.
+    dated_terms: BTreeSet<Term>,
     /// Members that have run on a machine with a faulty wall clock.
     suspects: BTreeSet<MemberId>,
     /// The world's time from which the log time may be wrong.
@@ -26,6 +34,19 @@ pub(super) struct LogTime {
 impl LogTime {
     pub(super) fn note_faulty_clock(&mut self, member: MemberId) {
         self.suspects.insert(member);
+    }
+
+    pub(super) fn note_leader(&mut self, term: Term, host: &Host, now_ms: u64) {
+        let until_ms = self
+            .waits_until_ms
+            .entry(term)
+            .or_insert(now_ms + FIRST_TIME_MS_MAX);
+        if host.has_leapt(now_ms) {
+            *until_ms = 0;
+        }
+        if now_ms < *until_ms && host.member().is_some_and(|member| member.now_ms().is_some()) {
+            self.dated_terms.insert(term);
+        }
     }
 
     pub(super) fn excuse(&mut self, now_ms: u64) {
@@ -49,14 +70,19 @@ impl LogTime {
         }
     }
 
-    /// Checks that no write has a time from long before it was sent, and that the last one, made without faults, has a time. The first
-    /// time of a log may be too early, because the earliest clock wins when there is nothing to compare with.
+    /// Checks that no write has a time from long before it was sent. The first time of a log may be too early, because the earliest clock
+    /// wins when there is nothing to compare with. A write has a time if its leader found one soon, and so has the last, made without faults.
     pub(super) fn finish(&self, acknowledged: &[Acknowledged], reference: &Reference) -> Result<(), String> {
         let mut writes: Vec<&Acknowledged> = acknowledged.iter().collect();
         writes.sort_by_key(|write| write.applied.index);
         let time_of = |write: &Acknowledged| reference.time_of(write.applied.index.0);
         if writes.last().is_some_and(|last| time_of(last) == Some(0)) {
             return Err("the last write has no time".to_owned());
+        }
+        let mut dated = (writes.iter()).filter(|write| self.dated_terms.contains(&write.applied.term));
+        if let Some(write) = dated.find(|write| time_of(write) == Some(0)) {
+            let index = write.applied.index;
+            return Err(format!("entry {index} has no time, although its leader had one"));
         }
         let excused_from_us = self.excused_from_ms.map_or(u64::MAX, |ms| ms * 1000);
         let mut lags = (writes.iter())

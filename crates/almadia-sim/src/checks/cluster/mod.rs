@@ -233,8 +233,12 @@ impl Observer {
         }
         let (view, voters) = (self.reference.view(), self.memberships.voters());
         for glimpse in glimpses {
-            if world.hosts[glimpse.host].wall_clock.is_faulty() {
+            let (host, standing) = (&world.hosts[glimpse.host], glimpse.standing);
+            if host.wall_clock.is_faulty() {
                 self.log_time.note_faulty_clock(glimpse.id);
+            }
+            if standing.leading {
+                self.log_time.note_leader(standing.term, host, now_ms);
             }
         }
         let votes = |id: MemberId| voters.iter().any(|set| set.contains(&id));
