@@ -72,7 +72,9 @@ impl Maintenance {
             {
                 tracing::warn!(%error, "failed to reclaim disk space from segment files; retrying");
             }
-            (has_failed, pause) = (piece.is_err(), piece.unwrap_or(TICK));
+            // Each new attempt begins with pieces that succeed, so only the end of the work ends a failure.
+            has_failed = piece.as_ref().map_or(true, |pause| has_failed && *pause != TICK);
+            pause = piece.unwrap_or(TICK);
         }
     }
 
