@@ -62,10 +62,14 @@ pub(crate) async fn run(arguments: &Arguments, retry_for: Duration) -> Result<Re
         ))
     };
     match arguments.metrics_pattern.as_deref().zip(arguments.cluster_size) {
-        None if has_data => Err(CommandError::failed(format!(
-            "{} is not empty: specify a new or empty --data-dir",
-            directory.display()
-        ))),
+        None if has_data => {
+            // A new volume may have `lost+found`, and emptying a mount point would not help.
+            destination::resolve(&directory)?;
+            Err(CommandError::failed(format!(
+                "{} is not empty: specify a new or empty --data-dir",
+                directory.display()
+            )))
+        }
         Some(_) if has_data => skip("this member already has data"),
         Some(_) if !snapshot.name.ends_with("-0") => {
             skip("this member will receive its data from the leader")
