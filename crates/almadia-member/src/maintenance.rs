@@ -13,7 +13,7 @@ pub(crate) use repair::{Records, send_records};
 use crate::gate::{Access, DiskSpace, SpaceGate};
 use crate::limits::Limits;
 use crate::waiters::ProposalWaiters;
-use almadia_command::{LogIndex, MemberId};
+use almadia_command::{LogIndex, MemberId, Revision};
 use almadia_consensus::{BackgroundJob, Consensus, Ended, KeeperHandle, PeerNetwork};
 use almadia_disk::Disk;
 use almadia_metrics::{Gauge, metrics};
@@ -133,11 +133,7 @@ impl Maintenance {
 
     async fn work(&self, files: &DiskState) {
         let mut ticks = self.consensus.ticks(TICK);
-        let mut checkpoint = CheckpointRequest {
-            at: Instant::now(),
-            bytes: self.wal.counters().bytes,
-            index: self.consensus.progress().checkpoint,
-        };
+        let mut checkpoint = self.checkpoint_request();
         files.saved_bytes.store(checkpoint.bytes, Ordering::Relaxed);
         let mut scrubbed = Instant::now();
         let mut retention = LogRetention::new(self.checkpoint_bytes);
@@ -168,14 +164,19 @@ impl Maintenance {
             files.saved_bytes.store(checkpoint.bytes, Ordering::Relaxed);
         }
         if self.checkpoint_is_due(checkpoint) {
-            *checkpoint = CheckpointRequest {
-                at: Instant::now(),
-                bytes: self.wal.counters().bytes,
-                index: self.consensus.progress().checkpoint,
-            };
+            *checkpoint = self.checkpoint_request();
             self.consensus.checkpoint().await?;
         }
         self.purge(checkpoint.index, retention).await
+    }
+
+    fn checkpoint_request(&self) -> CheckpointRequest {
+        CheckpointRequest {
+            at: Instant::now(),
+            bytes: self.wal.counters().bytes,
+            index: self.consensus.progress().checkpoint,
+            compacted: self.consensus.view().compacted(),
+        }
     }
 
     fn checkpoint_is_due(&self, last: &CheckpointRequest) -> bool {
@@ -191,7 +192,9 @@ impl Maintenance {
             let volume = Volumes::read(&*self.disk).map_or(u64::MAX, Volumes::smallest_bytes);
             checkpoint_bytes(self.checkpoint_bytes, self.own, last.index).min(volume / 16)
         };
-        last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max
+        // Garbage collection sees a compaction only up to the checkpointed revision, and a checkpoint that failed may fit now.
+        let frees_space = self.gate.is_disk_low() && self.consensus.view().compacted() > last.compacted;
+        last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max || frees_space
     }
 
     /// The last entry that no lagging member needs.
@@ -348,14 +351,14 @@ impl Maintenance {
     /// Sets the gate by the free space; returns the time until the next check.
     fn check_space(&self, volumes: Volumes, files: &DiskState, reserve: &mut DiskReserve) -> Duration {
         let written = self.wal.counters().bytes;
-        let need = SpaceRequirement {
+        let data_need = SpaceRequirement {
             spare_bytes: self.wal.next_spare_bytes(),
             checkpoint_bytes: written.saturating_sub(files.saved_bytes.load(Ordering::Relaxed)),
             spares_ready: self.wal.spares_ready(),
             spares_fail: files.spares_fail.load(Ordering::Relaxed),
             has_reserve: self.gate.has_reserve(),
         };
-        let (volume, space) = need.tightest(volumes);
+        let (volume, space, need) = data_need.tightest(volumes);
         let level = need.level(space, self.gate.is_disk_low());
         let margin = reserve.margin(DiskReading {
             level,
@@ -389,7 +392,7 @@ impl Maintenance {
             }
         }
         let writable_bytes = match level {
-            DiskSpace::Sufficient => need.writable_bytes(volumes.data),
+            DiskSpace::Sufficient => data_need.writable_bytes(volumes.data),
             DiskSpace::Low | DiskSpace::Exhausted => 0,
         };
         self.sizes.writable_bytes.set(writable_bytes);
@@ -431,6 +434,7 @@ struct CheckpointRequest {
     bytes: u64,
     /// The checkpoint that existed then.
     index: LogIndex,
+    compacted: Revision,
 }
 
 #[cfg(test)]

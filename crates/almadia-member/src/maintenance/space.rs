@@ -41,10 +41,11 @@ pub(super) struct SpaceRequirement {
 }
 
 impl SpaceRequirement {
-    /// The space for WAL files and the next checkpoint. At most a quarter of the volume, so that tiny volumes work.
+    /// The space for WAL files and the next checkpoint. The files get at most a quarter of the volume, so that tiny volumes work. The
+    /// checkpoint always gets its space, because nothing is freed without one.
     pub(super) fn working_bytes(&self, space: Space) -> u64 {
-        let files = EXTRA_SPARE_FILES * self.spare_bytes + self.checkpoint_bytes;
-        volume_share(space).max(files).min(space.total_bytes / 4)
+        let files = (EXTRA_SPARE_FILES * self.spare_bytes).min(space.total_bytes / 4);
+        volume_share(space).max(files + self.checkpoint_bytes)
     }
 
     /// Below this the gate closes.
@@ -62,13 +63,18 @@ impl SpaceRequirement {
         space.free_bytes.saturating_sub(self.headroom(space))
     }
 
-    /// The volume that is closest to its headroom, or furthest below it, and its name for the log.
-    pub(super) fn tightest(&self, volumes: Volumes) -> (&'static str, Space) {
-        let slack = |space: Space| i128::from(space.free_bytes) - i128::from(self.headroom(space));
-        if slack(volumes.wal) < slack(volumes.data) {
-            ("wal", volumes.wal)
+    /// The volume that is closest to its headroom, or furthest below it: its name for the log, its space, and the needs on it.
+    pub(super) fn tightest(self, volumes: Volumes) -> (&'static str, Space, Self) {
+        let slack =
+            |need: Self, space: Space| i128::from(space.free_bytes) - i128::from(need.headroom(space));
+        let wal_need = Self {
+            checkpoint_bytes: 0,
+            ..self
+        };
+        if slack(wal_need, volumes.wal) < slack(self, volumes.data) {
+            ("wal", volumes.wal, wal_need)
         } else {
-            ("data", volumes.data)
+            ("data", volumes.data, self)
         }
     }
 
@@ -122,8 +128,12 @@ mod tests {
             "two spares and a checkpoint are more than 5 %"
         );
         assert_eq!(level(137, 1024), DiskSpace::Low);
-        assert_eq!(level(25, 100), DiskSpace::Sufficient, "never more than a quarter");
-        assert_eq!(level(24, 100), DiskSpace::Low);
+        assert_eq!(
+            level(35, 100),
+            DiskSpace::Sufficient,
+            "a quarter and a checkpoint"
+        );
+        assert_eq!(level(34, 100), DiskSpace::Low);
     }
 
     #[test]

@@ -2,10 +2,12 @@
 //!
 //! The volumes are tiny, so that a few hundred writes fill them; time is virtual, so waiting costs nothing.
 
+use crate::captured_log::CapturedLog;
 use crate::world::{World, delete, get, put};
-use almadia_command::Command;
+use almadia_command::{Command, Compact, Kind};
 use almadia_disk::{Disk, MemDisk};
 use almadia_member::{Member, ProposeError};
+use std::ops::Range;
 use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
@@ -104,6 +106,67 @@ async fn a_volume_without_a_byte_left_does_not_stop_a_member() {
     assert!(get(&member, "before").await.is_some());
     world.disk(id).set_capacity(u64::MAX);
     accepted_within(&member, put("after", "3"), Duration::from_secs(2)).await;
+}
+
+/// Promise: deleting and compacting frees a volume on which the next checkpoint did not fit. No file is freed without a checkpoint.
+#[tokio::test(start_paused = true)]
+async fn writes_resume_although_the_deleted_keys_never_fitted_into_a_checkpoint() {
+    let (log, world) = (CapturedLog::start(), World::new(1));
+    let id = world.ids()[0];
+    world.disk(id).set_capacity(200 * MIB);
+    let member = world.start(id).await;
+    world.leader().await;
+    let leave_free = |bytes: u64| {
+        let space = world.disk(id).space().unwrap();
+        world
+            .disk(id)
+            .set_capacity(space.total_bytes - space.free_bytes + bytes);
+    };
+    let write = async |numbers: Range<u64>| {
+        for number in numbers {
+            let command = put(&format!("key-{number}"), &noise(number, 64 * 1024));
+            member.propose(command).await.unwrap();
+        }
+    };
+    write(0..600).await;
+    // Two checkpoints while space is short leave no log to purge.
+    for _ in 0..3 {
+        member.propose(delete("absent")).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(70)).await;
+        leave_free(MIB);
+    }
+    leave_free(100 * MIB);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    write(600..660).await;
+    for _ in 0..700 {
+        leave_free(MIB);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    log.expect_line(&["failed to write a checkpoint"]);
+
+    // In two steps: the second compaction frees nothing that the checkpointed revision shows.
+    for numbers in [0..10, 10..660] {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let refused = member.propose(put("key", "value")).await;
+        assert!(matches!(refused, Err(ProposeError::NoSpace)), "{refused:?}");
+        for number in numbers {
+            member.propose(delete(&format!("key-{number}"))).await.unwrap();
+        }
+        let compact = Compact {
+            revision: member.view().revision().0,
+            physical: true,
+        };
+        member.propose(Kind::Compact(compact).into()).await.unwrap();
+    }
+    accepted_within(&member, put("key", "value"), Duration::from_secs(5)).await;
+
+    world.crash(id).await;
+    let member = world.start(id).await;
+    world.leader().await;
+    assert!(get(&member, "key").await.is_some());
+    for number in [0, 599, 600, 659] {
+        assert_eq!(get(&member, &format!("key-{number}")).await, None);
+    }
 }
 
 /// Promise: a small WAL volume does not limit the store, and either volume closes the gate when it is full.

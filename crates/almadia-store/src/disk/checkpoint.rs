@@ -15,6 +15,7 @@ use super::reserve;
 use super::segment::SegmentInfo;
 use crate::View;
 use crate::compaction;
+use crate::record::Record;
 
 /// The result of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +153,8 @@ impl Keeper {
         }
     }
 
-    /// Writes the records after the last checkpoint.
+    /// Writes the records after the last checkpoint, except dead values: on a full volume, deleting and compacting must make a
+    /// checkpoint fit, because no file is freed without one.
     fn write_delta(&mut self, view: &View) -> Result<Vec<Arc<OpenSegment>>, KeeperError> {
         let from = self.current.revision;
         // A view with another pager belongs to the state before a snapshot.
@@ -161,9 +163,12 @@ impl Keeper {
         {
             compaction::assert_evicted_on_disk(view, Revision(from));
         }
-        // Above `from` nothing is dead at `from`; at a higher compacted revision some records may be.
+        // Above `from` nothing is dead at `from`; at a higher compacted revision some tombstones may be.
         let mut batch = Batch::new(&self.options, from.min(view.compacted().0));
-        for record in view.recent_after(Revision(from)) {
+        let is_needed = |record: &&Record| {
+            record.mod_revision() >= view.compacted() || record.is_tombstone() || view.is_live(record)
+        };
+        for record in view.recent_after(Revision(from)).filter(is_needed) {
             let pushed = batch.push(
                 self.disk.as_ref(),
                 &mut self.next_generation,
