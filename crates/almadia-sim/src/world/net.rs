@@ -82,6 +82,8 @@ struct State {
     dialed: BTreeSet<(HostIndex, HostIndex)>,
     pumps: Vec<Pump>,
     frames: u64,
+    /// How often connections were broken.
+    resets: u64,
     given: Vec<VoteGiven>,
     /// How often a machine has got another disk.
     disks: BTreeMap<HostIndex, u64>,
@@ -155,6 +157,7 @@ impl Net {
             dialed: BTreeSet::new(),
             pumps: Vec::new(),
             frames: 0,
+            resets: 0,
             given: Vec::new(),
             disks: BTreeMap::new(),
         };
@@ -278,6 +281,7 @@ impl Net {
     pub fn break_connections(&self, hit: impl Fn(HostIndex, HostIndex) -> bool) {
         let is_hit = |one, other| hit(one, other) || hit(other, one);
         let mut state = self.lock();
+        state.resets += 1;
         state.dialed.retain(|(one, other)| !is_hit(*one, *other));
         state.pumps.retain(|pump| {
             if is_hit(pump.from, pump.to) {
@@ -286,6 +290,11 @@ impl Net {
             }
             !pump.handle.is_finished()
         });
+    }
+
+    /// How often connections were broken so far.
+    pub(crate) fn resets(&self) -> u64 {
+        self.lock().resets
     }
 
     /// Frames carried so far.

@@ -37,6 +37,10 @@ pub struct Availability {
     /// Machines that serve with this leader, in this life, since then.
     serving: BTreeMap<usize, (MemberId, u64, u64)>,
     duties: Vec<Duty>,
+    /// The network's count of resets at the last step.
+    resets: u64,
+    /// When connections were reset while a prefix had a rate limit.
+    limited_resets_ms: Vec<u64>,
     /// The longest that a sound majority was without a leader.
     pub leaderless_ms_max: u64,
 }
@@ -110,6 +114,20 @@ impl Availability {
         Err(format!(
             "machines {machines:?} are a sound majority since {since_ms} ms, and nobody leads"
         ))
+    }
+
+    /// A write that is in flight at a reset is sent again, and times out if the leader rejects it for a rate: the follower cannot
+    /// know that the first copy was rejected too.
+    pub(super) fn note_resets(&mut self, resets: u64, has_rate_limit: impl FnOnce() -> bool, now_ms: u64) {
+        if std::mem::replace(&mut self.resets, resets) != resets && has_rate_limit() {
+            self.limited_resets_ms.push(now_ms);
+        }
+    }
+
+    fn may_be_rejected_unnoticed(&self, call: &Call) -> bool {
+        let in_flight_us = call.invoked_us..call.returned_us;
+        let mut resets_ms = self.limited_resets_ms.iter();
+        matches!(call.outcome, Outcome::Unknown) && resets_ms.any(|ms| in_flight_us.contains(&(ms * 1000)))
     }
 
     fn note_serving(&mut self, majority: &[Voter], leader: Option<MemberId>, now_ms: u64) {
@@ -187,7 +205,10 @@ impl Availability {
         for duty in &self.duties {
             by_machine.entry(duty.machine).or_default().push(*duty);
         }
-        for call in calls.iter().filter(|call| has_failed(call)) {
+        for call in calls
+            .iter()
+            .filter(|call| has_failed(call) && !self.may_be_rejected_unnoticed(call))
+        {
             let duties = call
                 .member
                 .and_then(|machine| by_machine.get(&(machine as usize)));
@@ -386,6 +407,23 @@ mod tests {
         }
         let refused = put(1, 6_000, 6_100, Outcome::Refused(Refusal::LeaseNotFound));
         assert_eq!(watched().finish(&[refused], 20_000), Ok(()));
+    }
+
+    #[test]
+    fn only_a_write_in_flight_at_a_reset_under_a_rate_limit_may_time_out() {
+        for (reset_ms, has_rate_limit, is_found) in
+            [(6_010, true, false), (6_010, false, true), (5_990, true, true)]
+        {
+            let mut availability = watched();
+            availability.note_resets(1, || has_rate_limit, reset_ms);
+            availability.note_resets(1, || true, 6_020);
+            let calls = [put(1, 6_000, 8_000, Outcome::Unknown)];
+            assert_eq!(
+                availability.finish(&calls, 20_000).is_err(),
+                is_found,
+                "{reset_ms}"
+            );
+        }
     }
 
     #[test]

@@ -196,6 +196,13 @@ impl Observer {
                 .look(glimpse, &world.hosts[glimpse.host], &self.committed, now_ms);
         }
         self.look_at_time_and_version(world, &glimpses);
+        let has_rate_limit = || {
+            let view = self.reference.view();
+            let mut quotas = view.quotas().iter();
+            quotas.any(|status| status.quota.writes_per_second.is_some())
+        };
+        self.availability
+            .note_resets(world.net.resets(), has_rate_limit, now_ms);
         let (seen, slots) = (&self.seen, &self.slots);
         let own = |machine: usize| slots.voters_of(&seen.get(&machine)?.log);
         let result = self.availability.look(world, self.memberships.voters(), own);
