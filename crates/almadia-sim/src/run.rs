@@ -475,7 +475,7 @@ impl Run {
     fn are_all_members_up(&self) -> bool {
         let on = |host: &&crate::world::host::Host| host.power != crate::world::host::Power::Off;
         let mut hosts = self.world.hosts.iter().filter(on);
-        hosts.all(|host| host.member().is_some())
+        hosts.all(|host| host.member().is_some() && !host.is_stopping())
     }
 
     fn members(&self) -> impl Iterator<Item = almadia_member::Member> {

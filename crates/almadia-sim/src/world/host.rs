@@ -281,16 +281,19 @@ impl Host {
 
     /// Whether it is intact, except that its process may hang or lack memory.
     pub(crate) fn is_undamaged(&self, now_ms: u64) -> bool {
-        // A process that stops in good order accepts no more requests.
-        let stops = |life: &Life| *life.stop.borrow();
         self.clock_ppm == 0
             && !self.has_leapt(now_ms)
             && matches!(self.power, Power::On { .. })
-            && !self.life.as_ref().is_some_and(stops)
+            && !self.is_stopping()
             && self.dies_inside.is_none()
             && self.disk.is_free_of_faults()
             && self.disk.capacity() >= PLENTY_BYTES
             && !self.member().is_some_and(|member| member.view().has_damage())
+    }
+
+    /// Whether its process is shutting down gracefully, and accepts no more requests.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.life.as_ref().is_some_and(|life| *life.stop.borrow())
     }
 
     /// Whether its clock has jumped lately.
