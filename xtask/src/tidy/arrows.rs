@@ -218,6 +218,10 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (directory, manifest) in checkout.manifests() {
         let package = directory.rsplit('/').next().unwrap_or(directory);
+        // This crate lists every library and has no code.
+        if package == "workspace-hack" {
+            continue;
+        }
         let Some((_, granted)) = GRANTED.iter().find(|(name, _)| *name == package) else {
             let message =
                 format!("add a row for {package} in xtask/src/tidy/arrows.rs and in ARCHITECTURE.md");

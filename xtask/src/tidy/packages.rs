@@ -18,6 +18,7 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
     let names: BTreeSet<&str> = checkout
         .manifests()
+        .filter(|(directory, _)| !directory.ends_with("workspace-hack"))
         .flat_map(|(_, manifest)| dependencies(&manifest.text))
         .filter(|dependency| !dependency.is_dev)
         .map(|dependency| dependency.name)

@@ -3,11 +3,10 @@
 //! The JSON comes from random messages of the protocol files, in the forms that clients use, and is then damaged as text.
 
 use super::double::Double;
-use super::generate::{Chance, Protocol};
+use super::generate::{Chance, Protocol, pool};
 use super::{ANSWERS_MAX, PATIENCE, REQUESTS_PER_STORE, listen_for_panics, number_from, take_panic};
 use almadia_etcd::{Config, Edge};
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
-use std::path::Path;
 use std::pin::Pin;
 use std::time::{Duration, Instant, SystemTime};
 use tonic::body::Body;
@@ -101,17 +100,6 @@ fn gateway() {
         "seed {seed}: nothing of {requests} requests was carried out"
     );
     println!("gateway: {requests} requests, {served} carried out, seed {seed}");
-}
-
-fn pool() -> DescriptorPool {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
-    let files = [
-        "etcdserverpb/rpc.proto",
-        "v3lockpb/v3lock.proto",
-        "v3electionpb/v3election.proto",
-    ];
-    let set = protox::compile(files, [root]).expect("the protocol files are right");
-    DescriptorPool::from_file_descriptor_set(set).expect("the protocol files are whole")
 }
 
 fn draw(protocol: &Protocol, pool: &DescriptorPool, chance: &mut Chance) -> (String, Vec<u8>) {

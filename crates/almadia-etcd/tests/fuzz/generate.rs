@@ -2,8 +2,8 @@
 //!
 //! Most have the right form, with values that matter and unusual ones. Some have damaged bytes.
 
+use prost_reflect::DescriptorPool;
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// Nesting of messages at most; the product reads no deeper than 100.
 const DEPTH_MAX: u32 = 12;
@@ -118,22 +118,20 @@ pub struct Protocol {
     methods: BTreeMap<String, Vec<Method>>,
 }
 
+/// Returns the descriptors of all protocol files.
+pub fn pool() -> DescriptorPool {
+    let mut pool = DescriptorPool::new();
+    for file in almadia_proto::descriptors::FILES {
+        pool.decode_file_descriptor_proto(file.bytes).expect(file.name);
+    }
+    pool
+}
+
 impl Protocol {
     pub fn read() -> Self {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
-        let files = [
-            "etcdserverpb/rpc.proto",
-            "v3lockpb/v3lock.proto",
-            "v3electionpb/v3election.proto",
-            "grpc/health/v1/health.proto",
-            "grpc/reflection/v1/reflection.proto",
-            "almadia.proto",
-            "almadia/history.proto",
-            "almadia/usage.proto",
-        ];
-        let set = protox::compile(files, [root]).expect("the protocol files are right");
+        let pool = pool();
         let (mut messages, mut methods) = (BTreeMap::new(), BTreeMap::new());
-        for file in &set.file {
+        for file in pool.file_descriptor_protos() {
             let package = file.package();
             for message in &file.message_type {
                 let fields = message.field.iter().map(|field| Field {

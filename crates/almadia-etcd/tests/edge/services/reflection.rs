@@ -4,8 +4,8 @@ use super::*;
 use almadia_etcd::proto::grpc_reflection_v1::{self as pb, server_reflection_client::ServerReflectionClient};
 use pb::server_reflection_request::MessageRequest;
 use pb::server_reflection_response::MessageResponse;
-use protox::prost::Message;
-use protox::prost_reflect::DescriptorPool;
+use prost::Message;
+use prost_reflect::DescriptorPool;
 use std::collections::BTreeSet;
 use tonic::Code;
 use tonic::codegen::tokio_stream;
@@ -139,9 +139,8 @@ async fn files_are_found_by_what_they_hold() {
         let MessageResponse::FileDescriptorResponse(files) = answer else {
             panic!("{answer:?}");
         };
-        let described = protox::prost_reflect::prost_types::FileDescriptorProto::decode(
-            &files.file_descriptor_proto[0][..],
-        );
+        let described =
+            prost_reflect::prost_types::FileDescriptorProto::decode(&files.file_descriptor_proto[0][..]);
         assert_eq!(described.expect("it is one").name(), file);
     }
     assert!(matches!(answers[3], MessageResponse::FileDescriptorResponse(_)));
