@@ -4,15 +4,13 @@
 //! entry of its own term. Two majorities always share a member, because at most one vote comes or goes at a time, or both sets of
 //! voters decide together.
 
-use crate::consensus::Consensus;
 use crate::error::Ended;
 use crate::member_info::MemberInfo;
 use crate::membership::{self, ClusterMember};
 use crate::raft::{CommittedLeader, RaftMembership, RaftStoredMembership, Types, to_index, to_position};
+use crate::raft_handle::RaftHandle;
 use almadia_command::planted::{Bug, planted};
-use almadia_command::{
-    Author, Cause, ClusterVersion, ControlKind, LogIndex, MemberId, MembershipAnnouncement, Term,
-};
+use almadia_command::{ClusterVersion, ControlKind, LogIndex, MemberId, MembershipAnnouncement, Term};
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftPayload;
@@ -21,6 +19,7 @@ use openraft::raft::Precondition;
 use openraft::{ChangeMembers, EntryPayload, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::sync::Mutex;
 
 /// The members by the newest membership entry, committed or not, with their progress, which only a leader knows.
 #[derive(Clone, Debug)]
@@ -106,161 +105,120 @@ impl MembershipView {
     }
 }
 
-impl Consensus {
-    /// The members as this member sees them now; only a leader knows their progress.
-    pub fn membership_view(&self) -> MembershipView {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched().clone();
-        let matched = metrics.replication.unwrap_or_default();
-        let acked_at = metrics.heartbeat.unwrap_or_default();
-        let last = metrics.last_log_index.map_or(LogIndex(0), to_index);
-        let member_progress = |member: ClusterMember| {
-            let id = member.id.0;
-            if id == metrics.id {
-                return MemberProgress {
-                    member,
-                    matched: Some(last),
-                    silent_for: Some(Duration::ZERO),
-                };
-            }
-            let matched = matched.get(&id).and_then(Option::as_ref);
-            let acked_at = acked_at.get(&id).and_then(Option::as_ref);
-            // A member with a stalled disk responds to heartbeats, but is of no use to a majority.
-            let reported = self.liveness.contacts.heartbeat(id, self.liveness.lease);
-            let stalled = reported
-                .and_then(|last| last.health)
-                .filter(|health| health.is_stalled);
-            let stalled_for = stalled.map_or(Duration::ZERO, |health| health.sync_latency);
-            MemberProgress {
+/// Returns the newest membership with the replication progress of each member.
+pub(crate) fn membership_view(handle: &RaftHandle) -> MembershipView {
+    let metrics = handle.raft.metrics();
+    let metrics = metrics.borrow_watched().clone();
+    let matched = metrics.replication.unwrap_or_default();
+    let acked_at = metrics.heartbeat.unwrap_or_default();
+    let last = metrics.last_log_index.map_or(LogIndex(0), to_index);
+    let member_progress = |member: ClusterMember| {
+        let id = member.id.0;
+        if id == metrics.id {
+            return MemberProgress {
                 member,
-                matched: matched.map(|matched| to_position(Some(matched)).0),
-                silent_for: acked_at.map(|acked_at| acked_at.elapsed().max(stalled_for)),
-            }
-        };
-        let stored = metrics.membership_config.as_ref().clone();
-        let members = membership::list(stored.membership());
-        MembershipView {
-            members: members.into_iter().map(member_progress).collect(),
-            last,
-            index: to_position(stored.log_id().as_ref()).0,
-            term: Term(metrics.vote.leader_id.term),
-            stored,
+                matched: Some(last),
+                silent_for: Some(Duration::ZERO),
+            };
         }
-    }
-
-    /// Applies a change, if the membership is still the one that was `seen` and this member still leads in that term. Returns
-    /// the index of its entry, once it is committed and applied here.
-    ///
-    /// # Errors
-    /// [`ChangeError`].
-    pub async fn change_members(
-        &self,
-        seen: &MembershipView,
-        change: MemberChange,
-    ) -> Result<LogIndex, ChangeError> {
-        let author = Author::from(Cause::Cluster).encode_bytes();
-        self.change_members_by(author, seen, change).await
-    }
-
-    /// The same for a change that the journal attributes to an encoded [`Author`].
-    ///
-    /// # Errors
-    /// [`ChangeError`].
-    pub async fn change_members_by(
-        &self,
-        author: Bytes,
-        seen: &MembershipView,
-        change: MemberChange,
-    ) -> Result<LogIndex, ChangeError> {
-        let again = |reason: &str| ChangeError::Again(reason.to_owned());
-        // One change at a time, so that each follows its own announcement, and none overtakes a new cluster version.
-        let changing = self.versions.changing.try_lock();
-        let _changing =
-            changing.map_err(|_| again("the leader is changing the membership or the version"))?;
-        if self.view().applied().1 < self.saved_term() || seen.index > self.progress().committed {
-            return Err(again("earlier entries are not applied yet"));
+        let matched = matched.get(&id).and_then(Option::as_ref);
+        let acked_at = acked_at.get(&id).and_then(Option::as_ref);
+        // A member with a stalled disk responds to heartbeats, but is of no use to a majority.
+        let reported = handle.liveness.contacts.heartbeat(id, handle.liveness.lease);
+        let stalled = reported
+            .and_then(|last| last.health)
+            .filter(|health| health.is_stalled);
+        let stalled_for = stalled.map_or(Duration::ZERO, |health| health.sync_latency);
+        MemberProgress {
+            member,
+            matched: matched.map(|matched| to_position(Some(matched)).0),
+            silent_for: acked_at.map(|acked_at| acked_at.elapsed().max(stalled_for)),
         }
-        let update = next_membership(seen.stored.membership(), &change)?;
-        self.announce(author, seen.term, &change).await?;
-        let conditions = [
-            Precondition::LastMembershipLogId {
-                last_membership_log_id: *seen.stored.log_id(),
-            },
-            Precondition::CommittedLeaderId {
-                committed_leader_id: CommittedLeader::new(seen.term.0),
-            },
-        ];
-        let conditions = match planted(Bug::StaleRoster) {
-            true => Vec::new(),
-            false => conditions.to_vec(),
-        };
-        let written = match update {
-            MembershipUpdate::Replace(membership) => {
-                let payload = EntryPayload::blank();
-                self.raft.append_membership(membership, payload, conditions).await
-            }
-            // The only way to change a member's name and addresses. It takes one entry too, since the voters do not change.
-            MembershipUpdate::Info(id, info) => {
-                let changes = ChangeMembers::SetNodes(BTreeMap::from([(id, info)]));
-                self.raft.change_membership_if(changes, true, conditions).await
-            }
-        };
-        match written {
-            Ok(response) => Ok(to_index(response.log_id.index)),
-            Err(RaftError::Fatal(error)) => Err(Ended(error.to_string()).into()),
-            Err(RaftError::APIError(error)) => Err(to_change_error(error)),
+    };
+    let stored = metrics.membership_config.as_ref().clone();
+    let members = membership::list(stored.membership());
+    MembershipView {
+        members: members.into_iter().map(member_progress).collect(),
+        last,
+        index: to_position(stored.log_id().as_ref()).0,
+        term: Term(metrics.vote.leader_id.term),
+        stored,
+    }
+}
+
+/// Appends a change and waits until it is applied. `changing` is the lock that is shared with version upgrades.
+pub(crate) async fn propose(
+    handle: &RaftHandle,
+    saved_term: Term,
+    changing: &Mutex<()>,
+    author: Bytes,
+    seen: &MembershipView,
+    change: MemberChange,
+) -> Result<LogIndex, ChangeError> {
+    let again = |reason: &str| ChangeError::Again(reason.to_owned());
+    // One change at a time, so that each follows its own announcement, and none overtakes a new cluster version.
+    let changing = changing.try_lock();
+    let _changing = changing.map_err(|_| again("the leader is changing the membership or the version"))?;
+    if handle.view().applied().1 < saved_term || seen.index > handle.progress().committed {
+        return Err(again("earlier entries are not applied yet"));
+    }
+    let update = next_membership(seen.stored.membership(), &change)?;
+    announce(handle, author, seen.term, &change).await?;
+    let conditions = [
+        Precondition::LastMembershipLogId {
+            last_membership_log_id: *seen.stored.log_id(),
+        },
+        Precondition::CommittedLeaderId {
+            committed_leader_id: CommittedLeader::new(seen.term.0),
+        },
+    ];
+    let conditions = match planted(Bug::StaleRoster) {
+        true => Vec::new(),
+        false => conditions.to_vec(),
+    };
+    let written = match update {
+        MembershipUpdate::Replace(membership) => {
+            let payload = EntryPayload::blank();
+            handle
+                .raft
+                .append_membership(membership, payload, conditions)
+                .await
         }
-    }
-
-    /// Appends the entry that gives the next membership entry a time and an author, if the cluster version allows it.
-    async fn announce(&self, author: Bytes, term: Term, change: &MemberChange) -> Result<(), Ended> {
-        if self.view().cluster_version() < ClusterVersion::HISTORY {
-            return Ok(());
+        // The only way to change a member's name and addresses. It takes one entry too, since the voters do not change.
+        MembershipUpdate::Info(id, info) => {
+            let changes = ChangeMembers::SetNodes(BTreeMap::from([(id, info)]));
+            handle.raft.change_membership_if(changes, true, conditions).await
         }
-        let mut announcement = MembershipAnnouncement::default();
-        announcement.member = match change {
-            MemberChange::Add(id, _)
-            | MemberChange::Remove(id)
-            | MemberChange::SetInfo(id, _)
-            | MemberChange::GiveVote(id)
-            | MemberChange::Swap { new: id, .. } => id.0,
-            MemberChange::Settle => 0,
-        };
-        let time_ms = self.clock().stamp_ms(term).await;
-        let kind = ControlKind::AnnounceMembership(announcement);
-        self.append_control(term, kind, author, time_ms).await.map(drop)
+    };
+    match written {
+        Ok(response) => Ok(to_index(response.log_id.index)),
+        Err(RaftError::Fatal(error)) => Err(Ended(error.to_string()).into()),
+        Err(RaftError::APIError(error)) => Err(to_change_error(error)),
     }
+}
 
-    /// The members by the newest membership entry that is applied here; before there is one, by the newest in the log.
-    pub fn applied_members(&self) -> Vec<ClusterMember> {
-        let applied = self.applied_membership();
-        applied.map_or_else(|| self.members(), |applied| applied.members)
+/// Appends the entry that gives the next membership entry a time and an author, if the cluster version allows it.
+async fn announce(
+    handle: &RaftHandle,
+    author: Bytes,
+    term: Term,
+    change: &MemberChange,
+) -> Result<(), Ended> {
+    if handle.view().cluster_version() < ClusterVersion::HISTORY {
+        return Ok(());
     }
-
-    /// The newest membership entry that is applied here, if there is one.
-    pub fn applied_membership(&self) -> Option<AppliedMembership> {
-        let stored = membership::decode_stored(self.view().membership());
-        // The store has checked these bytes, and this release wrote them.
-        let stored = stored.expect("a membership that was applied can be read");
-        Some(AppliedMembership {
-            index: to_position(Some(stored.log_id().as_ref()?)).0,
-            is_joint: stored.membership().get_joint_config().len() > 1,
-            members: membership::list(stored.membership()),
-        })
-    }
-
-    /// Whether `id` votes by the membership that is applied here; during joint consensus, in both configurations.
-    pub fn is_full_voter(&self, id: MemberId) -> bool {
-        membership::decode_stored(self.view().membership()).is_ok_and(|stored| {
-            let configs = stored.membership().get_joint_config();
-            !configs.is_empty() && configs.iter().all(|voters| voters.contains(&id.0))
-        })
-    }
-
-    /// Whether this member was removed, by the entries that are applied here.
-    pub fn is_removed(&self, id: MemberId) -> bool {
-        !planted(Bug::RemovedNotTold) && membership::lists_as_removed(self.view().membership(), id)
-    }
+    let mut announcement = MembershipAnnouncement::default();
+    announcement.member = match change {
+        MemberChange::Add(id, _)
+        | MemberChange::Remove(id)
+        | MemberChange::SetInfo(id, _)
+        | MemberChange::GiveVote(id)
+        | MemberChange::Swap { new: id, .. } => id.0,
+        MemberChange::Settle => 0,
+    };
+    let time_ms = handle.clock().stamp_ms(term).await;
+    let kind = ControlKind::AnnounceMembership(announcement);
+    handle.append_control(term, kind, author, time_ms).await.map(drop)
 }
 
 /// The membership to write for a change.

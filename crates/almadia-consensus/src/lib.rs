@@ -58,6 +58,7 @@ mod background;
 mod batch_delay;
 mod change;
 mod clock;
+mod clock_sync;
 mod cluster_version;
 mod consensus;
 mod elections;
@@ -69,7 +70,6 @@ mod idle;
 mod inbound;
 mod keeper;
 mod leader_lease;
-mod leadership;
 mod liveness;
 mod log_storage;
 mod member_info;
@@ -82,6 +82,7 @@ mod openraft_tests;
 mod outbound;
 mod purge_guard;
 mod raft;
+mod raft_handle;
 mod read_index;
 mod read_rounds;
 mod released;
@@ -92,8 +93,8 @@ mod settings;
 mod sole_voter;
 mod standing;
 mod state_machine;
-mod status;
 mod transfer;
+mod voters;
 mod wire;
 
 pub use applier::{AppliedBatch, ApplyPace, ApplySink, ApplyThread, OwnOutcome};
@@ -118,11 +119,11 @@ pub use network::{
     DialError, Dialing, FRAME_BYTES_MAX, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe,
 };
 pub use raft::RejectionSink;
+pub use raft_handle::Progress;
 #[doc(hidden)]
 pub use released::*;
 pub use rng::{seed_rng, stir_rng};
 pub use settings::Settings;
 pub use sole_voter::SoleVoter;
 pub use standing::{RaftStatus, Role, Standing};
-pub use status::Progress;
 pub use wire::inspect::{brings_own_term, vote_given, vote_question};

@@ -8,11 +8,14 @@
 //! A round runs where it is called, over connections of its own. Each lives on the runtime that needed it first: with three members,
 //! that of the clients.
 
-use crate::consensus::Consensus;
 use crate::error::{ReadIndexError, ended};
+use crate::leader_lease::Announcements;
 use crate::liveness;
 use crate::outbound::ControlLinks;
 use crate::raft::{RaftStoredMembership, to_index, to_position};
+use crate::raft_handle::RaftHandle;
+use crate::read_rounds::ReadRounds;
+use crate::saved_term::SavedTerm;
 use crate::wire::WireVote;
 use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat};
 use almadia_command::planted::{Bug, planted};
@@ -24,41 +27,50 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-impl Consensus {
-    /// Confirms that this member leads, and returns the index that a linearizable read must wait for until it is applied. It takes one
-    /// round trip to the nearest majority, and no disk write. Call it once for all reads that wait.
-    ///
-    /// # Errors
-    /// [`ReadIndexError`].
-    pub async fn read_index(&self) -> Result<LogIndex, ReadIndexError> {
-        self.read_index_for(self.own, self.saved_term()).await
+/// Serves read index requests on the leader.
+pub(crate) struct ReadIndexService {
+    handle: RaftHandle,
+    saved_term: SavedTerm,
+    announced: Announcements,
+    read_links: ControlLinks,
+    rounds: ReadRounds,
+}
+
+impl ReadIndexService {
+    pub(crate) fn new(
+        handle: RaftHandle,
+        saved_term: SavedTerm,
+        announced: Announcements,
+        read_links: ControlLinks,
+    ) -> Self {
+        Self {
+            handle,
+            saved_term,
+            announced,
+            read_links,
+            rounds: ReadRounds::default(),
+        }
     }
 
-    /// The same for a read on `member`, which had the [`saved_term`](Self::saved_term) `term` after the read began. If that is the
-    /// leader's term, the member counts for the majority: of three members, no other is queried.
-    ///
-    /// # Errors
-    /// [`ReadIndexError`].
-    pub async fn read_index_for(&self, member: MemberId, term: Term) -> Result<LogIndex, ReadIndexError> {
+    pub(crate) async fn read_index_for(
+        &self,
+        member: MemberId,
+        term: Term,
+    ) -> Result<LogIndex, ReadIndexError> {
         if planted(Bug::ReadUnconfirmed)
             || planted(Bug::OldAnswerCounted) && self.has_majority_ever_responded()
         {
-            return Ok(self.progress().committed);
+            return Ok(self.handle.progress().committed);
         }
         // Boxed, or the future of every caller would contain this one.
         Box::pin(self.read_index_confirmed(member, term)).await
-    }
-
-    /// The highest term in which this member may have voted.
-    pub fn saved_term(&self) -> Term {
-        self.saved_term.get()
     }
 
     /// An index that covers all that any member has applied, and this leader's term. None unless a majority has responded recently and an
     /// entry of that term is committed: only then does the leader know of all earlier commits.
     fn commit_index_if_quorum_active(&self) -> Option<(LogIndex, Term)> {
         let (committed, term) = {
-            let metrics = self.raft.metrics();
+            let metrics = self.handle.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics
                 .state
@@ -68,15 +80,21 @@ impl Consensus {
         // The metrics may be older than what was sent or applied.
         let index = committed
             .max(self.announced.commit_index())
-            .max(self.view().applied().0);
-        let leads = term == self.saved_term() && !self.announced.has_transferred(term);
-        (leads && self.is_quorum_active(self.election_max())).then_some((index, term))
+            .max(self.handle.view().applied().0);
+        let leads = term == self.saved_term.get() && !self.announced.has_transferred(term);
+        (leads && self.handle.is_quorum_active(self.handle.election_max())).then_some((index, term))
     }
 
     /// Waits for a majority to respond, for one election timeout at most, and returns that index and term.
     async fn wait_for_quorum_commit_index(&self) -> Result<(LogIndex, Term), ReadIndexError> {
         // Boxed, because openraft's future is deeply nested.
-        match Box::pin(self.raft.get_read_linearizer(LinearizerOption::new(None, true))).await {
+        match Box::pin(
+            self.handle
+                .raft
+                .get_read_linearizer(LinearizerOption::new(None, true)),
+        )
+        .await
+        {
             Ok(linearizer) => Ok(to_position(Some(linearizer.read_log_id().log_id()))),
             Err(RaftError::APIError(_)) => Err(ReadIndexError::NotLeader),
             Err(RaftError::Fatal(error)) => Err(ended(error).into()),
@@ -90,7 +108,7 @@ impl Consensus {
         index: LogIndex,
         term: Term,
     ) -> Result<Arc<RaftStoredMembership>, ReadIndexError> {
-        let mut metrics = self.raft.metrics();
+        let mut metrics = self.handle.raft.metrics();
         loop {
             {
                 let metrics = metrics.borrow_and_update();
@@ -109,11 +127,17 @@ impl Consensus {
 
     /// For a planted bug: whether a majority has responded to this leader in its term, however long before the read.
     fn has_majority_ever_responded(&self) -> bool {
-        let standing = *self.standing.borrow();
-        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+        let standing = *self.handle.standing.borrow();
+        let membership = self
+            .handle
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let has_responded = |id| {
-            let last = self.liveness.contacts.heartbeat(id, Duration::MAX);
-            id == self.own.0 || last.is_some_and(|response| response.term == standing.term)
+            let last = self.handle.liveness.contacts.heartbeat(id, Duration::MAX);
+            id == self.handle.own.0 || last.is_some_and(|response| response.term == standing.term)
         };
         standing.leading && liveness::is_majority(membership.membership().get_joint_config(), has_responded)
     }
@@ -130,14 +154,14 @@ impl Consensus {
             None => self.wait_for_quorum_commit_index().await?,
         };
         let membership = self.membership_at(index, term).await?;
-        let mut in_term = BTreeSet::from([self.own.0]);
+        let mut in_term = BTreeSet::from([self.handle.own.0]);
         if member_term == term {
             in_term.insert(member.0);
         }
         let voters = membership.membership().get_joint_config();
-        let has_term = |voter| has_term(&self.read_links, voter, self.own, term);
+        let has_term = |voter| has_term(&self.read_links, voter, self.handle.own, term);
         match tokio::time::timeout(
-            self.election_max() + 2 * self.liveness.round_trip(),
+            self.handle.election_max() + 2 * self.handle.liveness.round_trip(),
             self.rounds.confirm(voters, in_term, has_term),
         )
         .await

@@ -3,9 +3,9 @@
 //! From the start of a transfer to the end of the term, openraft accepts no write and sends no heartbeat. It cannot cancel
 //! a transfer, so the leader ends its term if no other voter has done so by the deadline.
 
-use crate::consensus::Consensus;
 use crate::error::{Ended, ended};
 use crate::raft::{RaftVote, from_position};
+use crate::raft_handle::RaftHandle;
 use crate::state_machine::Raft;
 use almadia_command::{LogIndex, MemberId, Term};
 use openraft::raft::VoteRequest;
@@ -21,42 +21,39 @@ const DEADLINE_STEPS: u32 = 3;
 /// The time between two checks of a successor.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-impl Consensus {
-    /// Asks `to` to take leadership over. Nothing happens when this member does not lead. If `to` does not take over in
-    /// time, an election follows, which this member may win.
-    ///
-    /// # Errors
-    /// [`Ended`] when consensus has ended.
-    pub async fn transfer_to(&self, to: MemberId) -> Result<(), Ended> {
-        if to == self.own {
-            return Ok(());
-        }
-        let quorum = self.liveness.quorum().unwrap_or_default();
-        let limit = self.liveness.lease * DEADLINE_LEASES
-            + (quorum.sync_latency + quorum.round_trip) * DEADLINE_STEPS;
-        self.raft.trigger().transfer_leader(to.0).await.map_err(ended)?;
-        tokio::spawn(end_term_after(limit, self.raft.clone(), to));
-        Ok(())
+/// Starts a leadership transfer and its deadline.
+pub(crate) async fn transfer_to(handle: &RaftHandle, to: MemberId) -> Result<(), Ended> {
+    if to == handle.own {
+        return Ok(());
     }
+    let quorum = handle.liveness.quorum().unwrap_or_default();
+    let limit =
+        handle.liveness.lease * DEADLINE_LEASES + (quorum.sync_latency + quorum.round_trip) * DEADLINE_STEPS;
+    handle.raft.trigger().transfer_leader(to.0).await.map_err(ended)?;
+    tokio::spawn(end_term_after(limit, handle.raft.clone(), to));
+    Ok(())
+}
 
-    /// Waits until `to` has responded to a new heartbeat and has all entries that the log has now. A transfer to any other
-    /// member would stop all writes until an election. It also returns when `to` is removed or the term ends. The
-    /// caller sets the timeout.
-    pub async fn wait_for_successor(&self, to: MemberId) {
-        let (term, last, since) = (self.standing.borrow().term, self.progress().last, Instant::now());
-        self.send_heartbeats().await;
-        let is_ready = || {
-            self.last_heartbeat(to.0, term)
-                .is_some_and(|response| response.sent_at >= since)
-                && self
-                    .replicated()
-                    .iter()
-                    .any(|(id, matched)| *id == to && *matched >= last)
-        };
-        let is_member = || self.replicated().iter().any(|(id, _)| *id == to);
-        while self.leads_in(term) && is_member() && !is_ready() {
-            sleep(POLL_INTERVAL).await;
-        }
+/// Waits until `to` is responsive and caught up, is removed, or the term ends.
+pub(crate) async fn wait_for_successor(handle: &RaftHandle, to: MemberId) {
+    let (term, last, since) = (
+        handle.standing.borrow().term,
+        handle.progress().last,
+        Instant::now(),
+    );
+    handle.send_heartbeats().await;
+    let is_ready = || {
+        handle
+            .last_heartbeat(to.0, term)
+            .is_some_and(|response| response.sent_at >= since)
+            && handle
+                .replicated()
+                .iter()
+                .any(|(id, matched)| *id == to && *matched >= last)
+    };
+    let is_member = || handle.replicated().iter().any(|(id, _)| *id == to);
+    while handle.leads_in(term) && is_member() && !is_ready() {
+        sleep(POLL_INTERVAL).await;
     }
 }
 

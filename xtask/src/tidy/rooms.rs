@@ -1,4 +1,4 @@
-//! Checks which modules of almadia-etcd import which others.
+//! Checks which modules of a crate import which others.
 //!
 //! Otherwise every service would soon import the router, which imports every service.
 
@@ -6,23 +6,27 @@ use super::Problem;
 use super::checkout::Checkout;
 use super::text::{is_word, line_of, without_comments_and_literals};
 
-const SOURCES: &str = "crates/almadia-etcd/src/";
+const API: &str = "crates/almadia-etcd/src/";
+const CONSENSUS: &str = "crates/almadia-consensus/src/";
 
 /// The upper modules, and the other modules that may import them. All other modules may be imported freely.
-const IMPORTERS: &[(&str, &[&str])] = &[
-    ("serve", &["lib"]),
-    ("router", &["lib", "serve"]),
+const IMPORTERS: &[(&str, &str, &[&str])] = &[
+    (API, "serve", &["lib"]),
+    (API, "router", &["lib", "serve"]),
     // The console's subscribers are part of what requests share.
-    ("http", &["serve", "router", "context"]),
-    ("services", &["router", "http"]),
-    ("context", &["router", "services", "http"]),
+    (API, "http", &["serve", "router", "context"]),
+    (API, "services", &["router", "http"]),
+    (API, "context", &["router", "services", "http"]),
+    (CONSENSUS, "consensus", &["health_monitor"]),
+    (CONSENSUS, "Consensus", &["released"]),
+    (CONSENSUS, "health_monitor", &[]),
 ];
 
 /// Checks that no module imports one above it.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
     for file in checkout.rust() {
-        let Some(module) = file.path.strip_prefix(SOURCES) else {
+        let Some(module) = IMPORTERS.iter().find_map(|rule| file.path.strip_prefix(rule.0)) else {
             continue;
         };
         let module = module.split(['/', '.']).next().unwrap_or(module);
@@ -31,8 +35,10 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
             let imported = &code[at + path.len()..];
             let len = imported.bytes().take_while(|byte| is_word(*byte)).count();
             let imported = &imported[..len];
-            let rule = IMPORTERS.iter().find(|(upper, _)| *upper == imported);
-            if let Some((_, importers)) = rule
+            let rule = IMPORTERS
+                .iter()
+                .find(|(sources, upper, _)| file.path.starts_with(sources) && *upper == imported);
+            if let Some((_, _, importers)) = rule
                 && module != imported
                 && !importers.contains(&module)
             {
@@ -68,5 +74,7 @@ mod tests {
         let source = "//! As `crate::context`.\nfn f() {\n    crate::context::g()\n}\n";
         check_lines("crates/almadia-etcd/src/backend.rs", source, &[3]);
         check_lines("crates/almadia-etcd/src/http/health.rs", source, &[]);
+        let source = "use crate::consensus::Consensus;\nuse crate::router::Route;\n";
+        check_lines("crates/almadia-consensus/src/transfer.rs", source, &[1]);
     }
 }

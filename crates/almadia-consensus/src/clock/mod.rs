@@ -4,29 +4,20 @@
 //! sends it with its heartbeats. Between heartbeats, and across elections, each member advances that time by its monotonic clock.
 //! No member stamps an entry with its own wall clock. Nothing that Raft guarantees depends on this module.
 
-mod rules;
+pub(crate) mod rules;
 
-use crate::consensus::Consensus;
 use crate::wire::control::WireClusterTime;
 use almadia_command::Term;
 use almadia_command::planted::Mutant;
-use openraft::async_runtime::WatchReceiver;
-use rules::{AGREEMENT_MS, Anchor, ClockRules, Round};
+use rules::Anchor;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time between two rounds of the leader, and the same before its first result.
-const ROUND_INTERVAL: Duration = Duration::from_millis(100);
-const FIRST_ROUND_INTERVAL: Duration = Duration::from_millis(10);
-
-/// If the clocks disagree, a leader without a time waits this long for the remaining voters.
-const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
-
 /// A leader waits this long for its first time. If it can commit by then, proposals go without a time until it has one.
-const STAMP_WAIT_MAX: Duration = Duration::from_secs(3);
+pub(crate) const STAMP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns a member's time of day, in milliseconds since 1970.
 pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -139,93 +130,25 @@ impl ClusterClock {
         }
     }
 
-    fn anchor(&self) -> Option<Anchor> {
+    pub(crate) fn anchor(&self) -> Option<Anchor> {
         self.state.borrow().anchor
     }
 
-    fn set_anchor(&self, anchor: Anchor) {
+    pub(crate) fn set_anchor(&self, anchor: Anchor) {
         self.state.send_modify(|state| state.anchor = Some(anchor));
     }
 
-    fn set_unavailable(&self, term: Term) {
+    pub(crate) fn set_unavailable(&self, term: Term) {
         self.state
             .send_modify(|state| state.unavailable_in = state.unavailable_in.max(Some(term)));
     }
 
-    fn monotonic_ms(&self) -> u64 {
+    pub(crate) fn monotonic_ms(&self) -> u64 {
         to_ms(self.origin.elapsed())
     }
 }
 
-impl Consensus {
-    /// The clock for the times of log entries.
-    pub fn clock(&self) -> &ClusterClock {
-        &self.liveness.clock
-    }
-
-    /// Compares the voters' clocks whenever this member leads, until consensus ends.
-    pub(crate) async fn keep_time(self) {
-        while let Some(term) = self.next_leadership().await {
-            let (mut rules, elected_at) = (ClockRules::default(), Instant::now());
-            if self.clock().anchor().is_none() && self.clock().wall_ms().is_some() {
-                self.send_heartbeats().await;
-            }
-            while self.leads_in(term) {
-                let is_first = self.clock().anchor().is_none();
-                let is_overdue = elected_at.elapsed() >= RESPONSE_WAIT_MAX;
-                let has_time = self.compare_clocks(&mut rules, term, is_overdue);
-                if !has_time && elected_at.elapsed() >= STAMP_WAIT_MAX && self.view().applied().1 == term {
-                    self.clock().set_unavailable(term);
-                }
-                if is_first && has_time {
-                    self.send_heartbeats().await;
-                }
-                let is_urgent = !has_time && !is_overdue && self.clock().wall_ms().is_some();
-                match is_urgent {
-                    true => sleep(FIRST_ROUND_INTERVAL).await,
-                    false => self.next_tick(ROUND_INTERVAL).await,
-                }
-            }
-        }
-    }
-
-    /// Runs one round; true if the clock has a time afterwards.
-    fn compare_clocks(&self, rules: &mut ClockRules, term: Term, is_overdue: bool) -> bool {
-        let (clock, anchor, view) = (self.clock(), self.clock().anchor(), self.view());
-        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        let mut round = Round {
-            voters_count: 0,
-            readings: Vec::new(),
-            is_overdue,
-            log_time_ms: view.time_ms(),
-            is_log_applied: view.applied().1 == term,
-            monotonic_ms: clock.monotonic_ms(),
-        };
-        let mut has_voter_without_clock = false;
-        for voter in membership.voter_ids() {
-            round.voters_count += 1;
-            if voter == self.own.0 {
-                round.readings.extend(clock.wall_ms());
-            } else if let Some(response) = self.last_heartbeat(voter, term) {
-                has_voter_without_clock |= response.wall_clock_ms.is_none();
-                // The peer read its clock at an unknown moment of the round trip. Assuming the end never overestimates.
-                let is_useful = anchor.is_none() || to_ms(response.round_trip()) <= AGREEMENT_MS;
-                let age_ms = to_ms(response.received_at.elapsed());
-                let reading = response.wall_clock_ms.filter(|_| is_useful);
-                round.readings.extend(reading.map(|ms| ms.saturating_add(age_ms)));
-            }
-        }
-        let next = rules.next(anchor, &round);
-        match next {
-            Some(anchor) => clock.set_anchor(anchor),
-            None if has_voter_without_clock && !round.has_majority() => clock.set_unavailable(term),
-            None => {}
-        }
-        next.is_some()
-    }
-}
-
-fn to_ms(duration: Duration) -> u64 {
+pub(crate) fn to_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -245,7 +168,7 @@ mod tests {
         let heartbeats = async {
             clock.follow(Term(1), None);
             for time_ms in [0, 5000] {
-                sleep(ROUND_INTERVAL).await;
+                sleep(Duration::from_millis(100)).await;
                 let is_slowed = false;
                 clock.follow(Term(2), Some(WireClusterTime { time_ms, is_slowed }));
             }

@@ -4,7 +4,7 @@
 //! next reading. The rules prefer the second error. All values are milliseconds; "monotonic" ones have an arbitrary origin.
 
 /// Wall clocks that differ by no more than this agree. It is etcd's threshold for its warning about clock drift.
-pub(super) const AGREEMENT_MS: u64 = 1000;
+pub(crate) const AGREEMENT_MS: u64 = 1000;
 
 /// The rate of the clock while the log time is ahead of the wall clocks. Durations stay nearly right, and the difference shrinks.
 const SLOWED_PERCENT: u64 = 90;
@@ -24,22 +24,22 @@ pub(crate) struct Anchor {
 
 /// The inputs of one comparison of the clocks.
 #[derive(Clone, Debug)]
-pub(super) struct Round {
-    pub(super) voters_count: usize,
+pub(crate) struct Round {
+    pub(crate) voters_count: usize,
     /// The present wall clocks of the voters that respond, including the leader's.
-    pub(super) readings: Vec<u64>,
+    pub(crate) readings: Vec<u64>,
     /// The voters have had enough time to respond.
-    pub(super) is_overdue: bool,
+    pub(crate) is_overdue: bool,
     /// The latest time in the log; 0 if it has none.
-    pub(super) log_time_ms: u64,
+    pub(crate) log_time_ms: u64,
     /// The leader has applied all entries of earlier terms, so `log_time_ms` is up to date.
-    pub(super) is_log_applied: bool,
-    pub(super) monotonic_ms: u64,
+    pub(crate) is_log_applied: bool,
+    pub(crate) monotonic_ms: u64,
 }
 
 /// The state that the leader keeps between two rounds.
 #[derive(Debug, Default)]
-pub(super) struct ClockRules {
+pub(crate) struct ClockRules {
     /// The monotonic time since which a sole voter's clock has been too far ahead.
     step_since_ms: Option<u64>,
 }
@@ -54,7 +54,7 @@ impl Anchor {
 }
 
 impl Round {
-    pub(super) fn has_majority(&self) -> bool {
+    pub(crate) fn has_majority(&self) -> bool {
         self.readings.len() >= self.majority()
     }
 
@@ -80,7 +80,7 @@ impl Round {
 
 impl ClockRules {
     /// The anchor after a round. A round that allows no conclusion keeps `anchor`.
-    pub(super) fn next(&mut self, anchor: Option<Anchor>, round: &Round) -> Option<Anchor> {
+    pub(crate) fn next(&mut self, anchor: Option<Anchor>, round: &Round) -> Option<Anchor> {
         let anchored_ms = anchor.map_or(0, |anchor| anchor.time_at(round.monotonic_ms));
         let present_ms = anchored_ms.max(round.log_time_ms);
         // The first time is not guessed while a voter that could settle the question may still respond.

@@ -6,11 +6,11 @@
 
 mod rules;
 
-use crate::consensus::Consensus;
 use crate::membership::{self, ClusterMember};
+use crate::raft_handle::RaftHandle;
 use almadia_command::{Author, Cause, ClusterVersion, ControlKind, LogIndex, Term};
 use rules::{Hold, Support};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -37,9 +37,9 @@ pub struct ClusterVersionStatus {
     pub hold: Option<String>,
 }
 
-/// The state that the task shares with the rest of consensus.
-#[derive(Debug)]
-pub(crate) struct VersionState {
+/// Raises the cluster version on the leader, and delays the first writes of a new cluster until then.
+pub(crate) struct VersionUpgrader {
+    handle: RaftHandle,
     pub(crate) version_max: ClusterVersion,
     /// Held by the leader while it changes the membership or the version.
     pub(crate) changing: tokio::sync::Mutex<()>,
@@ -48,9 +48,10 @@ pub(crate) struct VersionState {
     hold: Mutex<Option<Hold>>,
 }
 
-impl VersionState {
-    pub(crate) fn new(version_max: ClusterVersion) -> Self {
+impl VersionUpgrader {
+    pub(crate) fn new(handle: RaftHandle, version_max: ClusterVersion) -> Self {
         Self {
+            handle,
             version_max: version_max.clamp(ClusterVersion::INITIAL, ClusterVersion::LATEST),
             changing: tokio::sync::Mutex::default(),
             delays_writes: watch::Sender::new(true),
@@ -65,24 +66,21 @@ impl VersionState {
     fn hold(&self) -> MutexGuard<'_, Option<Hold>> {
         self.hold.lock().expect("no panic while the hold is locked")
     }
-}
 
-impl Consensus {
-    /// The cluster version, and what holds it back.
-    pub fn cluster_version_status(&self) -> ClusterVersionStatus {
+    pub(crate) fn status(&self) -> ClusterVersionStatus {
         ClusterVersionStatus {
-            version: self.view().cluster_version(),
-            version_max: self.versions.version_max,
-            hold: self.versions.hold().as_ref().map(Hold::to_string),
+            version: self.handle.view().cluster_version(),
+            version_max: self.version_max,
+            hold: self.hold().as_ref().map(Hold::to_string),
         }
     }
 
     /// Waits until the first writes of a new cluster would follow its version in the log, or this member stops leading in `term`.
     pub(crate) async fn wait_for_first_version(&self, term: Term) {
-        if !*self.versions.delays_writes.borrow() || self.is_latest_version() {
+        if !*self.delays_writes.borrow() || self.is_latest_version() {
             return;
         }
-        let (mut standing, mut delays) = (self.standing(), self.versions.delays_writes.subscribe());
+        let (mut standing, mut delays) = (self.handle.standing.clone(), self.delays_writes.subscribe());
         tokio::select! {
             biased;
             _ = standing.wait_for(|standing| !standing.leading || standing.term != term) => {}
@@ -91,42 +89,42 @@ impl Consensus {
     }
 
     /// Raises the version whenever this member leads, until it is the latest or consensus ends.
-    pub(crate) async fn keep_version(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         while !self.is_latest_version()
-            && let Some(term) = self.next_leadership().await
+            && let Some(term) = self.handle.next_leadership().await
         {
             self.raise_version_in(term).await;
-            *self.versions.hold() = None;
+            *self.hold() = None;
         }
-        self.versions.admit_writes();
+        self.admit_writes();
     }
 
     async fn raise_version_in(&self, term: Term) {
         let elected_at = Instant::now();
-        if self.progress().last > NEW_CLUSTER_INDEX_MAX {
-            self.versions.admit_writes();
+        if self.handle.progress().last > NEW_CLUSTER_INDEX_MAX {
+            self.admit_writes();
         } else if !self.is_latest_version() {
-            self.send_heartbeats().await;
+            self.handle.send_heartbeats().await;
         }
         let mut logged = None;
-        while self.leads_in(term) && !self.is_latest_version() {
-            let hold = self.next_version(term, &self.members()).err();
+        while self.handle.leads_in(term) && !self.is_latest_version() {
+            let hold = self.next_version(term, &self.handle.members()).err();
             if hold.is_none() {
-                *self.versions.hold() = None;
+                *self.hold() = None;
                 // The next check tries again if this fails.
                 let _ = self.raise_version(term).await;
             }
             let is_overdue = elected_at.elapsed() >= RESPONSE_WAIT_MAX;
             if let Some(reason) = hold.as_ref().filter(|hold| is_overdue || !hold.may_be_brief()) {
-                self.versions.admit_writes();
+                self.admit_writes();
                 if logged != hold {
-                    let version = self.view().cluster_version();
+                    let version = self.handle.view().cluster_version();
                     tracing::info!(%version, %reason, "the cluster version is not raised yet");
                     logged.clone_from(&hold);
                 }
             }
-            *self.versions.hold() = hold;
-            let is_urgent = !is_overdue && *self.versions.delays_writes.borrow();
+            *self.hold() = hold;
+            let is_urgent = !is_overdue && *self.delays_writes.borrow();
             sleep(if is_urgent {
                 FIRST_CHECK_INTERVAL
             } else {
@@ -138,24 +136,27 @@ impl Consensus {
 
     /// Decides again under the lock, appends the entry, and waits until it is applied. `None` if it must be tried again.
     async fn raise_version(&self, term: Term) -> Option<()> {
-        let _changing = self.versions.changing.lock().await;
+        let _changing = self.changing.lock().await;
         // Entries of earlier leaders may raise the version or enable a downgrade.
-        if self.view().applied().1 != term {
+        if self.handle.view().applied().1 != term {
             return None;
         }
-        let time_ms = self.clock().stamp_ms(term).await;
+        let time_ms = self.handle.clock().stamp_ms(term).await;
         // The metrics may lack the newest membership entry.
         let members = self
+            .handle
             .raft
             .with_raft_state(|state| membership::list(state.membership_state.effective().membership()));
         let members = members.await.ok()?;
         let version = self.next_version(term, &members).ok()?;
         let (raise, author) = (ControlKind::RaiseVersion(version.0), Author::from(Cause::Cluster));
-        let rejection = self.append_control(term, raise, author.encode_bytes(), time_ms);
+        let rejection = self
+            .handle
+            .append_control(term, raise, author.encode_bytes(), time_ms);
         let rejection = rejection.await.ok()?;
-        self.versions.admit_writes();
-        while self.view().cluster_version() < version {
-            if !self.leads_in(term) || rejection.has_happened() {
+        self.admit_writes();
+        while self.handle.view().cluster_version() < version {
+            if !self.handle.leads_in(term) || rejection.has_happened() {
                 return None;
             }
             sleep(FIRST_CHECK_INTERVAL).await;
@@ -168,22 +169,27 @@ impl Consensus {
             "" => (member.id.to_string(), self.support_of(member, term)),
             name => (name.to_owned(), self.support_of(member, term)),
         };
-        let own = members.iter().find(|member| member.id == self.own);
-        let unlisted = || (self.own.to_string(), Support::UpTo(self.versions.version_max));
+        let own = members.iter().find(|member| member.id == self.handle.own);
+        let unlisted = || (self.handle.own.to_string(), Support::UpTo(self.version_max));
         let mut supports = vec![own.map_or_else(unlisted, named)];
-        supports.extend(members.iter().filter(|member| member.id != self.own).map(named));
-        let view = self.view();
+        supports.extend(
+            members
+                .iter()
+                .filter(|member| member.id != self.handle.own)
+                .map(named),
+        );
+        let view = self.handle.view();
         let is_downgrading = !view.downgrade().target().is_empty();
         rules::next_version(view.cluster_version(), is_downgrading, &supports)
     }
 
     fn support_of(&self, member: &ClusterMember, term: Term) -> Support {
-        if member.id == self.own {
-            return Support::UpTo(self.versions.version_max);
+        if member.id == self.handle.own {
+            return Support::UpTo(self.version_max);
         }
         let info = &member.info;
         let is_unclaimed = (info.voter_to_be || !member.votes) && info.instance == 0;
-        match self.last_heartbeat(member.id.0, term) {
+        match self.handle.last_heartbeat(member.id.0, term) {
             Some(response) => response
                 .version_max
                 .map_or(Support::EarlierRelease, Support::UpTo),
@@ -193,6 +199,6 @@ impl Consensus {
     }
 
     fn is_latest_version(&self) -> bool {
-        self.view().cluster_version() >= ClusterVersion::LATEST
+        self.handle.view().cluster_version() >= ClusterVersion::LATEST
     }
 }

@@ -1,43 +1,49 @@
 //! Defines the API of consensus, in types that do not expose openraft.
 //!
-//! More methods of [`Consensus`] are in `status.rs` (status), `change.rs` (membership changes), `read_index.rs` (reads) and
-//! `health_monitor.rs` (health).
+//! [`Consensus`] starts the other modules and delegates to them. None of them depends on it.
+
+mod leadership;
+mod members;
+mod status;
 
 use crate::applier::{Applier, ApplyPace, ApplySink};
 use crate::background::BackgroundScheduler;
 use crate::batch_delay::BatchDelay;
 use crate::clock::WallClock;
-use crate::cluster_version::VersionState;
+use crate::clock_sync;
+use crate::cluster_version::VersionUpgrader;
 use crate::elections::{self, RestartVoteDelay};
 use crate::error::{Ended, ended};
 use crate::group_commit::{GroupCommit, ProposalBatch};
+use crate::idle::{self, Ticker};
 use crate::inbound::{self, ControlService, ControlTraffic};
 use crate::keeper::{KeeperHandle, NewestView};
-use crate::leader_lease::{Announcements, LeaderLease, Leads};
+use crate::leader_lease::{Announcements, LeaderLease};
 use crate::liveness::Liveness;
 use crate::log_storage::LogStorage;
 use crate::member_info::MemberInfo;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
-use crate::outbound::{self, ControlLinks, Outbound, StateSource};
+use crate::outbound::{self, Outbound, StateSource};
 use crate::raft::{RejectionSink, from_index};
-use crate::read_rounds::ReadRounds;
+use crate::raft_handle::RaftHandle;
+use crate::read_index::ReadIndexService;
 use crate::saved_term::SavedTerm;
 use crate::settings::Settings;
-use crate::standing::{self, LastContact, RaftStatus, Standing};
+use crate::standing::{self, LastContact, RaftStatus};
 use crate::state_machine::{Checkpoints, Raft, StateMachine};
 use almadia_command::{ClusterVersion, LogIndex, MemberId, Proposal, Term};
 use almadia_store::{Store, View};
 use almadia_wal::Wal;
-use arc_swap::ArcSwap;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, Sleep};
 
 /// Everything that consensus needs from outside.
 pub struct Parts {
@@ -88,20 +94,14 @@ impl Default for StartOptions {
 /// One member's part in consensus. Cheap to clone.
 #[derive(Clone)]
 pub struct Consensus {
-    pub(crate) raft: Raft,
-    pub(crate) own: MemberId,
-    pub(crate) standing: watch::Receiver<Standing>,
-    pub(crate) raft_status: watch::Receiver<RaftStatus>,
-    pub(crate) last_contact: LastContact,
-    pub(crate) metrics: Arc<RaftMetrics>,
-    pub(crate) announced: Announcements,
-    pub(crate) saved_term: SavedTerm,
-    pub(crate) read_links: ControlLinks,
-    pub(crate) rounds: Arc<ReadRounds>,
-    pub(crate) liveness: Arc<Liveness>,
-    pub(crate) versions: Arc<VersionState>,
-    pub(crate) started_at: Instant,
-    view: Arc<ArcSwap<View>>,
+    pub(crate) handle: RaftHandle,
+    raft_status: watch::Receiver<RaftStatus>,
+    last_contact: LastContact,
+    metrics: Arc<RaftMetrics>,
+    saved_term: SavedTerm,
+    reads: Arc<ReadIndexService>,
+    versions: Arc<VersionUpgrader>,
+    ticker: Ticker,
     wal: Wal,
     group_commit: GroupCommit,
     checkpoints: Checkpoints,
@@ -140,9 +140,10 @@ impl Consensus {
                 liveness.clock.set_wall_clock(wall_clock);
             }
             let consensus = Self::assemble(parts, liveness, options).await?;
-            tokio::spawn(consensus.clone().keep_time());
-            tokio::spawn(consensus.clone().keep_version());
-            tokio::spawn(consensus.clone().pause_ticks_while_alone());
+            let handle = &consensus.handle;
+            tokio::spawn(clock_sync::run(handle.clone(), consensus.ticker));
+            tokio::spawn(consensus.versions.clone().run());
+            tokio::spawn(idle::pause_ticks_while_alone(handle.raft.clone(), handle.own));
             Ok(consensus)
         })
     }
@@ -188,22 +189,24 @@ impl Consensus {
         let (last_contact, term) = (LastContact::default(), saved_term.clone());
         let (standing, raft_status) =
             standing::follow(&raft, own, metrics.clone(), last_contact.clone(), term);
-        Ok(Self {
-            group_commit: GroupCommit::start(raft.clone(), options.batch_delay),
+        let handle = RaftHandle {
             raft,
             own,
             standing,
+            view,
+            liveness,
+        };
+        let reads = ReadIndexService::new(handle.clone(), saved_term.clone(), announced, read_links);
+        Ok(Self {
+            group_commit: GroupCommit::start(handle.raft.clone(), options.batch_delay),
+            versions: Arc::new(VersionUpgrader::new(handle.clone(), options.cluster_version_max)),
+            reads: Arc::new(reads),
+            ticker: Ticker::new(),
+            handle,
             raft_status,
             last_contact,
             metrics,
-            announced,
             saved_term,
-            read_links,
-            rounds: Arc::default(),
-            started_at: Instant::now(),
-            liveness,
-            versions: Arc::new(VersionState::new(options.cluster_version_max)),
-            view,
             wal,
             checkpoints,
             keeper,
@@ -221,6 +224,21 @@ impl Consensus {
         self.keeper.scheduler()
     }
 
+    /// An interval whose first tick is immediate, and whose later ones coincide with those of the other tasks.
+    pub fn ticks(&self, period: Duration) -> Interval {
+        self.ticker.ticks(period)
+    }
+
+    /// Sleeps until the next of those ticks, and so for at most `period`.
+    pub fn next_tick(&self, period: Duration) -> Sleep {
+        self.ticker.next_tick(period)
+    }
+
+    /// Sets the source of the time of day, in milliseconds since 1970, unless the start options had one. The first call counts.
+    pub fn set_wall_clock(&self, clock: fn() -> u64) {
+        self.handle.liveness.clock.set_wall_clock(Arc::new(clock));
+    }
+
     /// Bootstraps the cluster with these members as voters. Every initial member calls it with the same members. It does nothing
     /// where the log already has entries, and without members.
     ///
@@ -228,12 +246,12 @@ impl Consensus {
     /// [`Ended`] when consensus has ended.
     pub async fn found(&self, members: &[(MemberId, MemberInfo)]) -> Result<(), Ended> {
         // A member that joined a cluster bootstraps none.
-        if members.is_empty() || self.raft.is_initialized().await.map_err(ended)? {
+        if members.is_empty() || self.handle.raft.is_initialized().await.map_err(ended)? {
             return Ok(());
         }
         let members: BTreeMap<u64, MemberInfo> =
             members.iter().map(|(id, info)| (id.0, info.clone())).collect();
-        match self.raft.initialize(members).await {
+        match self.handle.raft.initialize(members).await {
             Ok(()) => Ok(()),
             // A leader has already replicated its entries to this member.
             Err(RaftError::APIError(_)) => Ok(()),
@@ -243,7 +261,7 @@ impl Consensus {
 
     /// Serves a connection that a peer opened, on any lane but `Founding` and `Forward`, which are the member's own.
     pub fn accept(&self, lane: Lane, from: MemberId, pipe: Pipe) {
-        let raft = self.raft.clone();
+        let raft = self.handle.raft.clone();
         match lane {
             Lane::Control => {
                 let consensus = self.clone();
@@ -254,7 +272,7 @@ impl Consensus {
                     vote_delay: self.vote_delay,
                     last_contact: self.last_contact.clone(),
                     saved_term: self.saved_term.clone(),
-                    liveness: self.liveness.clone(),
+                    liveness: self.handle.liveness.clone(),
                     version_max: self.versions.version_max,
                 };
                 drop(tokio::spawn(async move {
@@ -272,7 +290,8 @@ impl Consensus {
             }
             Lane::Append if *self.rejects_entries.borrow() => {}
             Lane::Append => {
-                let (liveness, rejects_entries) = (self.liveness.clone(), self.rejects_entries.subscribe());
+                let (liveness, rejects_entries) =
+                    (self.handle.liveness.clone(), self.rejects_entries.subscribe());
                 drop(tokio::spawn(inbound::serve_append(
                     raft,
                     liveness,
@@ -309,8 +328,8 @@ impl Consensus {
         term: Term,
         rejections: &Arc<dyn RejectionSink>,
     ) -> Result<(), Ended> {
-        self.wait_for_first_version(term).await;
-        if !self.liveness.syncs.has_capacity() && !self.wait_for_disk(term).await {
+        self.versions.wait_for_first_version(term).await;
+        if !self.handle.liveness.syncs.has_capacity() && !self.wait_for_disk(term).await {
             for proposal in proposals {
                 rejections.refused(proposal.ticket());
             }
@@ -335,39 +354,13 @@ impl Consensus {
         tokio::select! {
             biased;
             _ = standing.wait_for(|standing| !standing.leading || standing.term != term) => false,
-            () = self.liveness.syncs.wait_for_capacity() => true,
+            () = self.handle.liveness.syncs.wait_for_capacity() => true,
         }
-    }
-
-    /// Confirms without a message that this member leads now; none when only [`Consensus::read_index`] can. It relies on clocks:
-    /// those of two members must not differ in speed by a factor of two.
-    pub fn leader_lease(&self) -> Option<Leads> {
-        self.lease.leads()
-    }
-
-    /// Hands leadership to the best successor, and returns when this member does not lead any more. At once when it does
-    /// not lead or is the only voter.
-    ///
-    /// # Errors
-    /// [`Ended`] when consensus has ended.
-    pub async fn hand_over(&self, own: MemberId) -> Result<(), Ended> {
-        let mut standing = self.standing();
-        while standing.borrow_and_update().leading {
-            let Some(successor) = self.successor() else {
-                return Ok(());
-            };
-            tracing::info!(from = %own, to = %successor, "leadership transfer starting");
-            self.transfer_to(successor).await?;
-            if standing.changed().await.is_err() {
-                return Ok(());
-            }
-        }
-        Ok(())
     }
 
     /// The newest published view.
     pub fn view(&self) -> Arc<View> {
-        self.view.load_full()
+        self.handle.view()
     }
 
     /// A handle that loads the newest view at any time.
@@ -388,7 +381,7 @@ impl Consensus {
             );
             return Ok(());
         }
-        self.raft.trigger().snapshot().await.map_err(ended)
+        self.handle.raft.trigger().snapshot().await.map_err(ended)
     }
 
     /// Purges the log up to and including `upto`, but not beyond the newest checkpoint. A follower that still needs
@@ -404,7 +397,7 @@ impl Consensus {
         let Some(upto) = from_index(upto) else {
             return Ok(());
         };
-        self.raft.trigger().purge_log(upto).await.map_err(ended)
+        self.handle.raft.trigger().purge_log(upto).await.map_err(ended)
     }
 
     /// The last entry that no snapshot transfer from this member needs any more; none where there is no transfer.
@@ -422,9 +415,12 @@ impl Consensus {
     /// # Errors
     /// [`Ended`] when consensus has ended.
     pub async fn compact_slice(&self, revisions_max: usize) -> Result<bool, Ended> {
-        let slice = self.raft.with_state_machine(move |machine: &mut StateMachine| {
-            Box::pin(machine.compact_slice(revisions_max))
-        });
+        let slice = self
+            .handle
+            .raft
+            .with_state_machine(move |machine: &mut StateMachine| {
+                Box::pin(machine.compact_slice(revisions_max))
+            });
         slice.await.map_err(ended)
     }
 
@@ -454,8 +450,8 @@ impl Consensus {
         let pipe = dialled.map_err(|error| error.to_string())?;
         let position = self.view().applied().0;
         // After the dial, which takes time: the vote of a member that campaigns by now is not a leader's.
-        let vote = self.raft.metrics().borrow_watched().vote;
-        if !vote.committed || vote.leader_id.voted_for != self.own.0 {
+        let vote = self.handle.raft.metrics().borrow_watched().vote;
+        if !vote.committed || vote.leader_id.voted_for != self.handle.own.0 {
             return Err("this member is no longer the leader".to_owned());
         }
         let sent = outbound::send_snapshot(pipe, vote, &self.state).await;
@@ -467,9 +463,9 @@ impl Consensus {
     /// Returns when consensus has ended, by [`Consensus::shutdown`] or by an error, and why.
     pub async fn ended(&self) -> Ended {
         // The server metrics change less often than the full metrics, and their channel also closes when openraft stops.
-        let mut server_metrics = self.raft.server_metrics();
+        let mut server_metrics = self.handle.raft.server_metrics();
         while server_metrics.changed().await.is_ok() {}
-        match &self.raft.metrics().borrow_watched().running_state {
+        match &self.handle.raft.metrics().borrow_watched().running_state {
             Err(error) => ended(error),
             Ok(()) => ended("the member is shutting down"),
         }
@@ -478,7 +474,7 @@ impl Consensus {
     /// Stops consensus. After it returns, this member sends no vote, entry or response.
     pub async fn shutdown(&self) {
         self.saved_term.end();
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.handle.raft.shutdown().await {
             tracing::warn!(%error, "failed to shut down Raft cleanly");
         }
     }

@@ -1,0 +1,79 @@
+//! Confirms and transfers leadership.
+
+use super::Consensus;
+use crate::error::{Ended, ReadIndexError};
+use crate::leader_lease::Leads;
+use crate::{transfer, voters};
+use almadia_command::{LogIndex, MemberId, Term};
+
+impl Consensus {
+    /// Confirms that this member leads, and returns the index that a linearizable read must wait for until it is applied. It takes one
+    /// round trip to the nearest majority, and no disk write. Call it once for all reads that wait.
+    ///
+    /// # Errors
+    /// [`ReadIndexError`].
+    pub async fn read_index(&self) -> Result<LogIndex, ReadIndexError> {
+        self.read_index_for(self.handle.own, self.saved_term.get()).await
+    }
+
+    /// The same for a read on `member`, which had the [`saved_term`](Self::saved_term) `term` after the read began. If that is the
+    /// leader's term, the member counts for the majority: of three members, no other is queried.
+    ///
+    /// # Errors
+    /// [`ReadIndexError`].
+    pub async fn read_index_for(&self, member: MemberId, term: Term) -> Result<LogIndex, ReadIndexError> {
+        self.reads.read_index_for(member, term).await
+    }
+
+    /// Confirms without a message that this member leads now; none when only [`Consensus::read_index`] can. It relies on clocks:
+    /// those of two members must not differ in speed by a factor of two.
+    pub fn leader_lease(&self) -> Option<Leads> {
+        self.lease.leads()
+    }
+
+    /// Hands leadership to the best successor, and returns when this member does not lead any more. At once when it does
+    /// not lead or is the only voter.
+    ///
+    /// # Errors
+    /// [`Ended`] when consensus has ended.
+    pub async fn hand_over(&self, own: MemberId) -> Result<(), Ended> {
+        let mut standing = self.standing();
+        while standing.borrow_and_update().leading {
+            let Some(successor) = voters::successor(&self.handle) else {
+                return Ok(());
+            };
+            tracing::info!(from = %own, to = %successor, "leadership transfer starting");
+            self.transfer_to(successor).await?;
+            if standing.changed().await.is_err() {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks `to` to take leadership over. Nothing happens when this member does not lead. If `to` does not take over in
+    /// time, an election follows, which this member may win.
+    ///
+    /// # Errors
+    /// [`Ended`] when consensus has ended.
+    pub async fn transfer_to(&self, to: MemberId) -> Result<(), Ended> {
+        transfer::transfer_to(&self.handle, to).await
+    }
+
+    /// Waits until `to` has responded to a new heartbeat and has all entries that the log has now. A transfer to any other
+    /// member would stop all writes until an election. It also returns when `to` is removed or the term ends. The
+    /// caller sets the timeout.
+    pub async fn wait_for_successor(&self, to: MemberId) {
+        transfer::wait_for_successor(&self.handle, to).await;
+    }
+
+    /// Sends a heartbeat to each peer now, because writes wait for the responses.
+    pub async fn send_heartbeats(&self) {
+        self.handle.send_heartbeats().await;
+    }
+
+    /// Sets this member's priority for leadership. The default is 0, the lowest.
+    pub fn set_leader_priority(&self, priority: u32) {
+        self.handle.liveness.set_leader_priority(priority);
+    }
+}

@@ -1,0 +1,80 @@
+//! Reads and changes the membership.
+
+use super::Consensus;
+use crate::change::{self, AppliedMembership, ChangeError, MemberChange, MembershipView};
+use crate::membership::{self, ClusterMember};
+use crate::raft::to_position;
+use almadia_command::planted::{Bug, planted};
+use almadia_command::{Author, Cause, LogIndex, MemberId};
+use bytes::Bytes;
+
+impl Consensus {
+    /// The members by the newest membership entry.
+    pub fn members(&self) -> Vec<ClusterMember> {
+        self.handle.members()
+    }
+
+    /// The members as this member sees them now; only a leader knows their progress.
+    pub fn membership_view(&self) -> MembershipView {
+        change::membership_view(&self.handle)
+    }
+
+    /// Applies a change, if the membership is still the one that was `seen` and this member still leads in that term. Returns
+    /// the index of its entry, once it is committed and applied here.
+    ///
+    /// # Errors
+    /// [`ChangeError`].
+    pub async fn change_members(
+        &self,
+        seen: &MembershipView,
+        change: MemberChange,
+    ) -> Result<LogIndex, ChangeError> {
+        let author = Author::from(Cause::Cluster).encode_bytes();
+        self.change_members_by(author, seen, change).await
+    }
+
+    /// The same for a change that the journal attributes to an encoded [`Author`].
+    ///
+    /// # Errors
+    /// [`ChangeError`].
+    pub async fn change_members_by(
+        &self,
+        author: Bytes,
+        seen: &MembershipView,
+        change: MemberChange,
+    ) -> Result<LogIndex, ChangeError> {
+        let lock = &self.versions.changing;
+        change::propose(&self.handle, self.saved_term(), lock, author, seen, change).await
+    }
+
+    /// The members by the newest membership entry that is applied here; before there is one, by the newest in the log.
+    pub fn applied_members(&self) -> Vec<ClusterMember> {
+        let applied = self.applied_membership();
+        applied.map_or_else(|| self.handle.members(), |applied| applied.members)
+    }
+
+    /// The newest membership entry that is applied here, if there is one.
+    pub fn applied_membership(&self) -> Option<AppliedMembership> {
+        let stored = membership::decode_stored(self.handle.view().membership());
+        // The store has checked these bytes, and this release wrote them.
+        let stored = stored.expect("a membership that was applied can be read");
+        Some(AppliedMembership {
+            index: to_position(Some(stored.log_id().as_ref()?)).0,
+            is_joint: stored.membership().get_joint_config().len() > 1,
+            members: membership::list(stored.membership()),
+        })
+    }
+
+    /// Whether `id` votes by the membership that is applied here; during joint consensus, in both configurations.
+    pub fn is_full_voter(&self, id: MemberId) -> bool {
+        membership::decode_stored(self.handle.view().membership()).is_ok_and(|stored| {
+            let configs = stored.membership().get_joint_config();
+            !configs.is_empty() && configs.iter().all(|voters| voters.contains(&id.0))
+        })
+    }
+
+    /// Whether this member was removed, by the entries that are applied here.
+    pub fn is_removed(&self, id: MemberId) -> bool {
+        !planted(Bug::RemovedNotTold) && membership::lists_as_removed(self.handle.view().membership(), id)
+    }
+}

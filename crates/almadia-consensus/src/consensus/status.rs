@@ -1,0 +1,98 @@
+//! Reports this member's leader, log positions, health, clock and cluster version.
+
+use super::Consensus;
+use crate::clock::ClusterClock;
+use crate::cluster_version::ClusterVersionStatus;
+use crate::liveness::{Health, LeaderLossCause};
+use crate::metrics::{RaftMetrics, SnapshotsSent};
+use crate::raft_handle::Progress;
+use crate::standing::{RaftStatus, Standing};
+use almadia_command::{LogIndex, MemberId, Term};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+impl Consensus {
+    /// The leader; changes can be awaited.
+    pub fn standing(&self) -> watch::Receiver<Standing> {
+        self.handle.standing.clone()
+    }
+
+    /// Role, term, leader and membership for observers; changes can be awaited.
+    pub fn raft_status(&self) -> watch::Receiver<RaftStatus> {
+        self.raft_status.clone()
+    }
+
+    /// Snapshots sent to others; changes can be awaited.
+    pub fn snapshots_sent(&self) -> watch::Receiver<SnapshotsSent> {
+        self.metrics.sent.subscribe()
+    }
+
+    /// Whether there is proof of a leader: this member has had a message from one within two of the longest election
+    /// timeouts, or leads itself and a majority has responded to it within that time.
+    ///
+    /// [`Standing::leader`] proves nothing: it stays set on a follower after its
+    /// leader crashed with the rest of the majority, and on an isolated leader. Cheap.
+    pub fn has_leader(&self) -> bool {
+        // With a majority alive another leader would have sent a heartbeat by then.
+        let age_max = self.handle.election_max() * 2;
+        let standing = *self.handle.standing.borrow();
+        standing.leader.is_some()
+            && (self.last_contact.is_within(age_max)
+                || standing.leading && self.handle.is_quorum_active(age_max))
+    }
+
+    /// The highest term in which this member may have voted.
+    pub fn saved_term(&self) -> Term {
+        self.saved_term.get()
+    }
+
+    /// Positions in the log.
+    pub fn progress(&self) -> Progress {
+        self.handle.progress()
+    }
+
+    /// The last entry that each other member's log has, as this leader knows it; empty on other members.
+    pub fn replicated(&self) -> Vec<(MemberId, LogIndex)> {
+        self.handle.replicated()
+    }
+
+    /// Counts and times since the start.
+    pub fn metrics(&self) -> &Arc<RaftMetrics> {
+        &self.metrics
+    }
+
+    /// This member's health as of the last [`HealthMonitor::check`].
+    pub fn health(&self) -> Health {
+        self.handle.liveness.health()
+    }
+
+    /// Whether a peer has responded to this member lately. Only leaders and members without a leader send requests.
+    pub fn is_reachable(&self, peer: MemberId) -> bool {
+        // A leader without a majority pauses its heartbeats for two leases at a time.
+        self.handle
+            .liveness
+            .contacts
+            .is_reachable(peer.0, self.handle.liveness.lease * 3)
+    }
+
+    /// Why the leader of `term` was lost.
+    pub fn leader_loss_cause(&self, term: Term) -> LeaderLossCause {
+        self.handle.liveness.leader_loss_cause(term)
+    }
+
+    /// The clock for the times of log entries.
+    pub fn clock(&self) -> &ClusterClock {
+        self.handle.clock()
+    }
+
+    /// How far a peer's wall clock is at least ahead of this leader's; negative when it is behind.
+    pub fn clock_skew_ms(&self, peer: MemberId) -> Option<i64> {
+        let liveness = &self.handle.liveness;
+        liveness.contacts.heartbeat(peer.0, liveness.lease)?.clock_skew_ms
+    }
+
+    /// The cluster version, and what holds it back.
+    pub fn cluster_version_status(&self) -> ClusterVersionStatus {
+        self.versions.status()
+    }
+}

@@ -1,0 +1,84 @@
+//! Evaluates the health of the other voters from their heartbeat responses.
+
+use crate::liveness::{
+    HeartbeatResponse, PeerHealth, QuorumHealth, Resources, Voter, is_majority, majority_bound,
+};
+use crate::raft_handle::RaftHandle;
+use almadia_command::{LogIndex, MemberId, Term};
+use openraft::async_runtime::WatchReceiver;
+use std::time::Duration;
+
+/// The voter that should take over from this leader now: a healthy one if there is any, and then the most caught-up.
+/// Among those that have all committed entries, the priority decides.
+pub(crate) fn successor(handle: &RaftHandle) -> Option<MemberId> {
+    let (term, committed) = (handle.standing.borrow().term, handle.progress().committed);
+    let (responsive, quorum) = (responsive_voters(handle, term), handle.liveness.quorum());
+    let rank = |(id, matched): &(MemberId, LogIndex)| {
+        let voter = responsive.iter().find(|voter| voter.id == *id);
+        let healthy = voter.filter(|voter| quorum.is_some_and(|quorum| voter.is_healthy(quorum)));
+        let caught_up = healthy.filter(|_| *matched >= committed);
+        let priority = caught_up.map(|voter| voter.health.leader_priority);
+        (healthy.is_some(), priority, *matched)
+    };
+    other_voters(handle)
+        .into_iter()
+        .max_by_key(rank)
+        .map(|(id, _)| id)
+}
+
+/// The other voters with the last entry that each has persisted, as this leader knows them.
+fn other_voters(handle: &RaftHandle) -> Vec<(MemberId, LogIndex)> {
+    let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
+    let is_voter = |id: MemberId| membership.voter_ids().any(|voter| voter == id.0);
+    let mut replicated = handle.replicated();
+    replicated.retain(|(id, _)| *id != handle.own && is_voter(*id));
+    replicated
+}
+
+pub(crate) fn responsive_voters(handle: &RaftHandle, term: Term) -> Vec<Voter> {
+    let voter = |(id, matched): (MemberId, LogIndex)| {
+        let health = reported_health(&handle.last_heartbeat(id.0, term)?);
+        Some(Voter { id, health, matched })
+    };
+    other_voters(handle).into_iter().filter_map(voter).collect()
+}
+
+pub(crate) fn has_healthy_majority_of_peers(handle: &RaftHandle, term: Term) -> bool {
+    let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
+    is_majority(membership.membership().get_joint_config(), |id| {
+        let response = handle.last_heartbeat(id, term);
+        response.is_some_and(|response| !reported_health(&response).is_stalled)
+    })
+}
+
+/// Computes the health of a majority from the responses to this leader, if a majority responds.
+pub(crate) fn update_quorum_health(handle: &RaftHandle, term: Term, resources: Resources) {
+    let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
+    let voters = membership.membership().get_joint_config();
+    let own = PeerHealth {
+        lacks_capacity: resources.low_on_space || resources.low_on_memory,
+        ..handle.liveness.report()
+    };
+    let measured = |id| match id == handle.own.0 {
+        true => Some((own, Duration::ZERO)),
+        false => (handle.last_heartbeat(id, term)).map(|last| (reported_health(&last), last.round_trip())),
+    };
+    let sync_latency = majority_bound(voters, |id| Some(measured(id)?.0.sync_latency));
+    let round_trip = majority_bound(voters, |id| Some(measured(id)?.1));
+    let has_capacity = |(health, _): (PeerHealth, _)| !health.lacks_capacity && !health.is_stalled;
+    if let (Some(sync_latency), Some(round_trip)) = (sync_latency, round_trip) {
+        handle.liveness.set_quorum(QuorumHealth {
+            sync_latency,
+            round_trip,
+            has_capacity: is_majority(voters, |id| measured(id).is_some_and(has_capacity)),
+        });
+    }
+}
+
+/// A release that reports no health responds to a heartbeat only after its pending syncs, so its round trip includes them.
+fn reported_health(response: &HeartbeatResponse) -> PeerHealth {
+    response.health.unwrap_or(PeerHealth {
+        sync_latency: response.round_trip(),
+        ..PeerHealth::default()
+    })
+}
