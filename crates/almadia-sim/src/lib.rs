@@ -4,6 +4,9 @@
 //! [`clients`] use them; [`run`] combines these. [`history`] is what clients saw, as plain data; [`checks`] has one file for each
 //! promise.
 
+// The future of a simulated client contains those of the API layer, the member and openraft.
+#![recursion_limit = "256"]
+
 pub mod chance;
 pub mod checks;
 pub mod clients;
