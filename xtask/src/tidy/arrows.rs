@@ -150,6 +150,18 @@ const GRANTED: &[(&str, &[&str])] = &[
             "almadia-cli",
         ],
     ),
+    ("almadia-test-support", &[]),
+    (
+        "almadia-test-cluster",
+        &[
+            "almadia-command",
+            "almadia-disk",
+            "almadia-wal",
+            "almadia-store",
+            "almadia-consensus",
+            "almadia-member",
+        ],
+    ),
     ("xtask", &[]),
     // In patches/: it replaces a crate from the registry.
     ("base2histogram", &[]),
@@ -158,9 +170,15 @@ const GRANTED: &[(&str, &[&str])] = &[
 /// Crates that only the tests of a crate may import: disks and networks in memory.
 const GRANTED_TO_TESTS: &[(&str, &[&str])] = &[
     ("almadia-store", &["almadia-model"]),
+    ("almadia-member", &["almadia-test-cluster"]),
     (
         "almadia-etcd",
-        &["almadia-consensus", "almadia-disk", "almadia-wal"],
+        &[
+            "almadia-consensus",
+            "almadia-disk",
+            "almadia-wal",
+            "almadia-test-cluster",
+        ],
     ),
     ("almadia", &["almadia-model", "almadia-sim"]),
 ];
@@ -229,6 +247,9 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
             continue;
         };
         for dependency in dependencies(&manifest.text) {
+            if dependency.is_dev && dependency.name == "almadia-test-support" {
+                continue;
+            }
             let of_tests = GRANTED_TO_TESTS.iter().find(|(name, _)| *name == package);
             if dependency.is_dev && of_tests.is_some_and(|(_, more)| more.contains(&dependency.name)) {
                 continue;

@@ -19,10 +19,6 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use prost::Message;
 use std::fmt::Debug;
 
-#[expect(clippy::disallowed_methods, reason = "it goes on for a while, by the clock")]
-#[path = "../../../almadia-server/tests/decoders/mutate.rs"]
-mod mutate;
-
 const VOTE: WireVote = WireVote {
     term: 3,
     member: 7,
@@ -97,7 +93,7 @@ fn append_responses() -> Vec<Bytes> {
 fn append_lane() {
     let (data, _) = membership::encode(&membership());
     let valid = tagged(vec![batches(), append_responses(), vec![data]]);
-    mutate::fuzz("append lane", valid, |input| {
+    almadia_test_support::fuzz("append lane", valid, |input| {
         let Some((tag, frame)) = input.split_first() else {
             return false;
         };
@@ -237,7 +233,7 @@ where
 #[test]
 fn control_and_snapshot_lanes() {
     let valid = tagged(vec![control_requests(), control_responses(), parts(), receipts()]);
-    mutate::fuzz("control and snapshot lanes", valid, |input| {
+    almadia_test_support::fuzz("control and snapshot lanes", valid, |input| {
         let Some((tag, frame)) = input.split_first() else {
             return false;
         };

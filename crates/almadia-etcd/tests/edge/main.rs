@@ -15,11 +15,6 @@ mod maintenance;
 mod random;
 mod raw;
 mod services;
-#[path = "../../../almadia/tests/skipped/mod.rs"]
-mod skipped;
 mod spans;
 mod watch;
 mod wire;
-#[allow(dead_code, unused_imports, reason = "these tests use a part of it")]
-#[path = "../../../almadia-member/tests/member/world/mod.rs"]
-mod world;

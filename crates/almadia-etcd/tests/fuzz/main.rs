@@ -13,15 +13,9 @@ mod gateway;
 mod generate;
 #[path = "../edge/raw/mod.rs"]
 mod raw;
-#[path = "../../../almadia-member/tests/member/world/mod.rs"]
-#[allow(
-    dead_code,
-    unused_imports,
-    reason = "a world of one member needs little of it"
-)]
-mod world;
 
 use almadia_etcd::{Backend, Config, Edge};
+use almadia_test_cluster::TestCluster;
 use bytes::Bytes;
 use double::Double;
 use generate::{Chance, Method, Protocol};
@@ -31,7 +25,6 @@ use std::time::{Duration, Instant, SystemTime};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream;
-use world::World;
 
 /// Requests to one store; then a new one is created, so that its state does not only grow.
 const REQUESTS_PER_STORE: usize = 500;
@@ -134,7 +127,7 @@ fn fuzz(service: &str, behind: Behind) {
             match behind {
                 Behind::Double => attack.on(Double::new()).await,
                 Behind::Member => {
-                    let world = World::new(1);
+                    let world = TestCluster::new(1);
                     world.start_all().await;
                     world.leader().await;
                     let id = world.ids()[0];

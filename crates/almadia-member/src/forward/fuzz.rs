@@ -15,10 +15,6 @@ use bytes::Bytes;
 use prost::Message;
 use std::fmt::Debug;
 
-#[expect(clippy::disallowed_methods, reason = "it goes on for a while, by the clock")]
-#[path = "../../../almadia-server/tests/decoders/mutate.rs"]
-mod mutate;
-
 fn requests() -> Vec<Bytes> {
     let proposal = Proposal::new(MemberId(7), Ticket(1), b"command");
     let proposal = WireProposal {
@@ -111,7 +107,7 @@ fn forward_lane() {
             .map(move |frame| [&[tag], frame.as_ref()].concat())
     };
     let valid = towards(0, requests()).chain(towards(1, replies())).collect();
-    mutate::fuzz("forward lane", valid, |input| {
+    almadia_test_support::fuzz("forward lane", valid, |input| {
         let Some((tag, frame)) = input.split_first() else {
             return false;
         };

@@ -1,12 +1,12 @@
 //! Tests leadership and leases while the leader applies slowly or not at all.
 
 use crate::leases::keep_trying;
-use crate::world::{SyncTime, Tasks, World, get, put};
 use almadia_command::{
     DeleteRange, Kind, LeaseGrant, LeaseId, MemberId, Operation, OperationKind, Range, Txn,
 };
 use almadia_consensus::ApplyThread;
 use almadia_member::{HealthProblem, Member};
+use almadia_test_cluster::{SyncTime, TestCluster, TestStorage, get, put};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,11 @@ const SECOND: Duration = Duration::from_secs(1);
 const KEYS: u64 = 300;
 
 /// A cluster with [`KEYS`] keys, its leader, a follower, and the time for which the leader applies an entry that visits all keys.
-async fn start() -> (World, Member, Member, SyncTime) {
-    let (world, mut times) = (World::new(3), BTreeMap::<MemberId, SyncTime>::new());
+async fn start() -> (TestCluster, Member, Member, SyncTime) {
+    let (world, mut times) = (TestCluster::new(3), BTreeMap::<MemberId, SyncTime>::new());
     for id in world.ids() {
         let time = times.entry(id).or_default().clone();
-        let tasks = Tasks::with_apply_pace(Arc::new(move |cost, thread| {
+        let tasks = TestStorage::with_apply_pace(Arc::new(move |cost, thread| {
             let time = time.clone();
             Box::pin(async move {
                 if cost >= KEYS {

@@ -1,21 +1,21 @@
 //! Tests that concurrent writes share rounds of replication, and how long they wait for that.
 
-use crate::world::{World, put};
 use almadia_consensus::Lane;
 use almadia_member::Member;
+use almadia_test_cluster::{TestCluster, put};
 use futures_util::future::join_all;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-async fn cluster() -> (World, Vec<Member>) {
-    let world = World::new(3);
+async fn cluster() -> (TestCluster, Vec<Member>) {
+    let world = TestCluster::new(3);
     world.start_all().await;
     let members: Vec<_> = world.ids().into_iter().map(|id| world.member(id)).collect();
     for member in &members {
         write(member).await;
     }
-    world.write_down();
+    world.record_frames();
     (world, members)
 }
 
@@ -27,8 +27,8 @@ async fn write(member: &Member) -> Duration {
 }
 
 /// The appends with entries that each follower has received.
-fn rounds(world: &World) -> usize {
-    let frames = world.carried().into_iter();
+fn rounds(world: &TestCluster) -> usize {
+    let frames = world.recorded_frames().into_iter();
     frames
         .filter(|frame| frame.lane == Lane::Append && frame.bytes > 500)
         .count()

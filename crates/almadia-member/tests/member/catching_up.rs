@@ -1,10 +1,10 @@
 //! Tests snapshot transfers over a link that breaks and onto a nearly full volume.
 
-use crate::world::{World, drop_log, get};
 use almadia_command::{Compact, Kind, MemberId, Put};
 use almadia_consensus::Lane;
 use almadia_disk::Disk;
 use almadia_member::Member;
+use almadia_test_cluster::{TestCluster, drop_log, get};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -20,8 +20,8 @@ pub fn noise(mut state: u64) -> Vec<u8> {
 }
 
 /// The leader, and an isolated follower that has missed one large put to each of `keys`. The log no longer has them.
-async fn left_behind(keys: impl Iterator<Item = u64>) -> (World, Member, MemberId) {
-    let world = World::new(3);
+async fn left_behind(keys: impl Iterator<Item = u64>) -> (TestCluster, Member, MemberId) {
+    let world = TestCluster::new(3);
     world.start_all().await;
     let id = world.leader().await;
     let follower = world.ids().into_iter().find(|other| *other != id).unwrap();
@@ -36,12 +36,12 @@ async fn left_behind(keys: impl Iterator<Item = u64>) -> (World, Member, MemberI
         leader.propose(Kind::Put(put).into()).await.unwrap();
     }
     drop_log(&leader).await;
-    world.write_down();
+    world.record_frames();
     (world, leader, follower)
 }
 
-fn snapshot_bytes(world: &World) -> u64 {
-    let frames = world.carried().into_iter();
+fn snapshot_bytes(world: &TestCluster) -> u64 {
+    let frames = world.recorded_frames().into_iter();
     let frames = frames.filter(|frame| frame.lane == Lane::Snapshot);
     frames.map(|frame| frame.bytes as u64).sum()
 }

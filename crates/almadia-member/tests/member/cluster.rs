@@ -1,6 +1,6 @@
 //! Tests clusters of members in one process, below the sockets.
 
-use crate::world::{World, get, put};
+use almadia_test_cluster::{TestCluster, get, put};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 /// A value written through any member is read through any other (M1.1, M1.4).
 #[tokio::test(start_paused = true)]
 async fn any_member_takes_writes_and_reads() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let ids = world.ids();
     for (number, writer) in ids.iter().enumerate() {
@@ -33,7 +33,7 @@ async fn any_member_takes_writes_and_reads() {
 /// A task that waits for a member's end is not woken by the member's work, and learns of the end.
 #[tokio::test(start_paused = true)]
 async fn waiting_for_the_end_costs_nothing() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.ids()[0]);
     member.propose(put("k", "v")).await.expect("a put is carried out");
@@ -63,7 +63,7 @@ async fn waiting_for_the_end_costs_nothing() {
 /// A member alone is a cluster.
 #[tokio::test(start_paused = true)]
 async fn one_member_alone() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.ids()[0]);
     member.propose(put("k", "v")).await.expect("a put is carried out");
@@ -74,7 +74,7 @@ async fn one_member_alone() {
 /// M1.7).
 #[tokio::test(start_paused = true)]
 async fn writers_at_followers_do_not_notice_that_the_leader_died() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let followers: Vec<_> = world.ids().into_iter().filter(|id| *id != leader).collect();
@@ -113,7 +113,7 @@ async fn writers_at_followers_do_not_notice_that_the_leader_died() {
 /// Acknowledged writes survive when all members die at once and come back (M1.6).
 #[tokio::test(start_paused = true)]
 async fn nothing_acknowledged_is_lost_when_all_die() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     for number in 0..50 {
@@ -140,7 +140,7 @@ async fn nothing_acknowledged_is_lost_when_all_die() {
 /// B1.8: a leader that is cut off confirms no read and applies no write; reconnected, it follows and has all entries.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_serves_nothing_stale() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
     world
@@ -172,7 +172,7 @@ async fn a_leader_that_is_cut_off_serves_nothing_stale() {
 /// ones (before, they were dropped silently).
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_restarted_within_the_term_writes_at_once() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let follower = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -193,7 +193,7 @@ async fn a_follower_that_restarted_within_the_term_writes_at_once() {
 /// A follower that missed more than the leader kept gets a snapshot.
 #[tokio::test(start_paused = true)]
 async fn a_follower_far_behind_takes_a_snapshot() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let late = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -217,7 +217,7 @@ async fn a_follower_far_behind_takes_a_snapshot() {
 /// A graceful stop hands leadership over (M5.3).
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_stops_hands_over() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
     world

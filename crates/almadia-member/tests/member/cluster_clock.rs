@@ -1,11 +1,11 @@
 //! Tests the times and authors that whole clusters record, with wrong clocks.
 
 use crate::captured_log::CapturedLog;
-use crate::world::{Tasks, World, put};
 use almadia_command::{Author, Cause, Kind, LeaseGrant, MemberId, Put};
 use almadia_member::Member;
 use almadia_member::node::ForceNewCluster;
 use almadia_store::EventKind;
+use almadia_test_cluster::{TestCluster, TestStorage, put};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster in which each wall clock has an error that the test sets.
 struct Cluster {
-    world: World,
+    world: TestCluster,
     origin: Instant,
     errors_ms: Vec<Arc<AtomicI64>>,
 }
@@ -27,7 +27,7 @@ fn true_time_ms(origin: Instant) -> i64 {
 
 impl Cluster {
     async fn start(errors_ms: &[i64]) -> Self {
-        let (world, origin) = (World::new(errors_ms.len() as u64), Instant::now());
+        let (world, origin) = (TestCluster::new(errors_ms.len() as u64), Instant::now());
         let errors_ms: Vec<_> = errors_ms.iter().map(|ms| Arc::new(AtomicI64::new(*ms))).collect();
         for (id, error_ms) in world.ids().into_iter().zip(errors_ms.clone()) {
             let clock = move || (true_time_ms(origin) + error_ms.load(Ordering::Relaxed)) as u64;
@@ -185,7 +185,10 @@ async fn the_survivor_of_a_lost_quorum_keeps_the_version_and_the_times() {
     }
     let mut force = ForceNewCluster::default();
     force.is_set = true;
-    let member = world.try_start(survivor, Tasks::default(), &force).await.unwrap();
+    let member = world
+        .try_start(survivor, TestStorage::default(), &force)
+        .await
+        .unwrap();
     cluster.write_on_time(survivor).await;
     assert_eq!(member.view().cluster_version(), before.cluster_version());
     assert_eq!(
@@ -217,8 +220,8 @@ async fn steps_of_the_clocks_are_logged_and_affect_neither_leases_nor_elections(
     ids.iter().for_each(|id| cluster.set_error(*id, -YEAR_MS));
     sleep(29 * SECOND).await;
     log.expect_line(&["the cluster clock is ahead of the members' clocks"]);
-    assert!(crate::world::get(&leader, "leased").await.is_some());
+    assert!(almadia_test_cluster::get(&leader, "leased").await.is_some());
     sleep(2 * SECOND).await;
-    assert!(crate::world::get(&leader, "leased").await.is_none());
+    assert!(almadia_test_cluster::get(&leader, "leased").await.is_none());
     assert_eq!(leader.term(), term);
 }

@@ -1,30 +1,30 @@
 //! Tests when the cluster version is raised, and what it means for earlier releases.
 
-use crate::world::{World, put};
 use almadia_command::{ClusterVersion, DowngradeChange, Kind, MemberId};
 use almadia_consensus::Lane;
 use almadia_member::Member;
 use almadia_member::hello::{Hello, HelloRefusal, check};
+use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
 const A_WHILE: Duration = Duration::from_secs(5);
 
 /// Lets time pass, and returns the version and the leader's reason for not raising it.
-async fn settled(world: &World) -> (u32, String) {
+async fn settled(world: &TestCluster) -> (u32, String) {
     sleep(A_WHILE).await;
     let status = world.member(world.leader().await).cluster_version_status();
     (status.version.0, status.hold.unwrap_or_default())
 }
 
-async fn restart(world: &World, id: MemberId) -> Member {
+async fn restart(world: &TestCluster, id: MemberId) -> Member {
     world.crash(id).await;
     world.start(id).await
 }
 
 /// Three members, of which the returned one holds the version back.
-async fn held_back() -> (World, MemberId) {
-    let world = World::new(3);
+async fn held_back() -> (TestCluster, MemberId) {
+    let world = TestCluster::new(3);
     let holder = world.ids()[1];
     world.hold_version(holder);
     world.start_all().await;
@@ -36,7 +36,7 @@ async fn held_back() -> (World, MemberId) {
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_has_the_latest_version_before_its_first_write() {
     for (size, writer) in [(1, 0), (3, 0), (3, 1), (3, 2)] {
-        let world = World::new(size);
+        let world = TestCluster::new(size);
         world.set_round_trip(Duration::from_millis(40));
         world.start_all().await;
         let member = world.member(world.ids()[writer]);
@@ -50,7 +50,7 @@ async fn a_new_cluster_has_the_latest_version_before_its_first_write() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_down_holds_the_version_back_but_not_the_writes() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let ids = world.ids();
     let member = world.start(ids[0]).await;
     world.start(ids[1]).await;
@@ -100,7 +100,7 @@ async fn an_enabled_downgrade_holds_the_version_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_that_comes_too_late_changes_nothing() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     assert_eq!(settled(&world).await.0, 4);
     let late = world.ids()[0];
@@ -138,7 +138,7 @@ async fn the_handshake_rejects_an_earlier_release_once_the_version_is_raised() {
 async fn a_member_that_is_added_meanwhile_never_precedes_the_new_version_in_the_log() {
     let mut versions = Vec::new();
     for pause_ms in (0..600).step_by(25) {
-        let world = World::new(2);
+        let world = TestCluster::new(2);
         world.set_round_trip(Duration::from_millis(40));
         world.start_all().await;
         let member = world.member(world.leader().await);

@@ -1,9 +1,9 @@
 //! Tests consensus where answers do not show it: pre-votes, shared rounds, message sizes.
 
-use crate::world::{World, drop_log, get, put};
 use almadia_command::{Kind, LeaseGrant, MemberId};
 use almadia_consensus::Lane;
 use almadia_member::Settings;
+use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::time::Duration;
 
 /// Bytes of entries in one message to a follower, as in the log's storage.
@@ -12,7 +12,7 @@ const APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// Concurrent reads.
 const READS: usize = 1000;
 
-fn follower_of(world: &World, leader: MemberId) -> MemberId {
+fn follower_of(world: &TestCluster, leader: MemberId) -> MemberId {
     let mut ids = world.ids().into_iter();
     ids.find(|id| *id != leader).expect("there are three")
 }
@@ -21,7 +21,7 @@ fn follower_of(world: &World, leader: MemberId) -> MemberId {
 /// goes on in its old term.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_was_cut_off_unseats_no_leader() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let term = world.member(leader).standing().borrow().term;
@@ -53,7 +53,7 @@ async fn a_member_that_was_cut_off_unseats_no_leader() {
 /// A leader that ends is replaced when its lease is over, however often: the cluster waits for no election timeout, and no vote splits.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_ended_is_replaced_early() {
-    let world = World::new(5);
+    let world = TestCluster::new(5);
     world.start_all().await;
     let settings = Settings::default();
     let lease = Duration::from_millis(settings.election_max_ms);
@@ -77,7 +77,7 @@ async fn a_leader_that_ended_is_replaced_early() {
 /// Waiting reads share one confirmation: a thousand at once cost the frames of a few, on the leader and on a follower.
 #[tokio::test(start_paused = true)]
 async fn reads_at_once_share_their_rounds() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     world
@@ -88,7 +88,7 @@ async fn reads_at_once_share_their_rounds() {
     for asked in [leader, follower_of(&world, leader)] {
         let member = world.member(asked);
         member.read_barrier().await.expect("a read is confirmed");
-        world.write_down();
+        world.record_frames();
         let reads = (0..READS).map(|_| {
             let member = member.clone();
             tokio::spawn(async move { member.read_barrier().await })
@@ -98,7 +98,7 @@ async fn reads_at_once_share_their_rounds() {
                 .expect("it does not panic")
                 .expect("a read is confirmed");
         }
-        let carried = world.carried();
+        let carried = world.recorded_frames();
         // Heartbeats go on meanwhile, both ways.
         assert!(
             carried.len() <= 32,
@@ -116,14 +116,14 @@ async fn reads_at_once_share_their_rounds() {
     }
 }
 
-fn frame_is(frame: &crate::world::Carried, lane: Lane, from: MemberId) -> bool {
+fn frame_is(frame: &almadia_test_cluster::RecordedFrame, lane: Lane, from: MemberId) -> bool {
     (frame.lane, frame.from) == (lane, from)
 }
 
 /// Appends are limited by bytes: a follower that missed many large entries gets them in messages of at most the bound plus one entry.
 #[tokio::test(start_paused = true)]
 async fn what_a_lagging_member_gets_is_cut_by_bytes() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let away = follower_of(&world, leader);
@@ -138,7 +138,7 @@ async fn what_a_lagging_member_gets_is_cut_by_bytes() {
             .await
             .expect("two are a majority");
     }
-    world.write_down();
+    world.record_frames();
     world.isolate(away, false);
     let member = world.member(away);
     let limit = Duration::from_secs(30);
@@ -149,7 +149,7 @@ async fn what_a_lagging_member_gets_is_cut_by_bytes() {
         }
     };
     tokio::time::timeout(limit, applied).await.expect("it catches up");
-    let carried = world.carried();
+    let carried = world.recorded_frames();
     assert!(
         carried.iter().all(|frame| frame.lane != Lane::Snapshot),
         "from the log alone"
@@ -181,7 +181,7 @@ async fn what_a_lagging_member_gets_is_cut_by_bytes() {
 /// purged meanwhile: else one snapshot would follow the other for ever.
 #[tokio::test(start_paused = true)]
 async fn a_slow_snapshot_is_sent_once() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let late = follower_of(&world, leader);
@@ -226,7 +226,7 @@ async fn a_slow_snapshot_is_sent_once() {
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_with_many_leases_fits_its_frames() {
     const LEASES: i64 = 40_000;
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let late = follower_of(&world, leader);
@@ -242,13 +242,13 @@ async fn a_snapshot_with_many_leases_fits_its_frames() {
         futures_util::future::join_all(grants).await;
     }
     drop_log(&member).await;
-    world.write_down();
+    world.record_frames();
     let late = world.start(late).await;
     late.read_barrier().await.unwrap();
     assert_eq!(late.view().leases().len() as i64, LEASES);
     let snapshot = || {
         world
-            .carried()
+            .recorded_frames()
             .into_iter()
             .filter(|frame| frame.lane == Lane::Snapshot)
     };
@@ -263,7 +263,7 @@ async fn a_snapshot_with_many_leases_fits_its_frames() {
 /// M1.7: when the leader's machine is gone, a dial gets no answer; a follower that tries turns to the next leader as soon as there is one.
 #[tokio::test(start_paused = true)]
 async fn a_follower_does_not_wait_for_a_machine_that_is_gone() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
     let followers: Vec<MemberId> = world.ids().into_iter().filter(|id| *id != old).collect();

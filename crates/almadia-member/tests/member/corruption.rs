@@ -2,10 +2,10 @@
 //!
 //! It is found at the next compaction, serves no client, and gets the leader's state in place (known failures 1, 7; B5.3).
 
-use crate::world::{World, get, put};
 use almadia_command::{Command, Compact, Kind, LogIndex, MemberId};
 use almadia_disk::MemDisk;
 use almadia_store::disk::{Keeper, Options};
+use almadia_test_cluster::{TestCluster, get, put};
 use almadia_wal::{Recovered, Wal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ fn compact(revision: i64) -> Command {
 }
 
 /// Changes the state on a member's disk, with correct checksums: as if it had once applied another command than the others.
-fn tamper(world: &World, id: MemberId) {
+fn tamper(world: &TestCluster, id: MemberId) {
     let disk = Arc::new(world.disk(id).clone());
     let (mut keeper, mut store) = Keeper::open(disk, Options::deterministic()).unwrap();
     let (applied, term) = store.publish().applied();
@@ -28,7 +28,7 @@ fn tamper(world: &World, id: MemberId) {
     keeper.checkpoint(&store.publish()).unwrap();
 }
 
-async fn write(world: &World, id: MemberId, from: u32, to: u32) {
+async fn write(world: &TestCluster, id: MemberId, from: u32, to: u32) {
     for number in from..to {
         let command = put(&format!("key-{number}"), "right");
         world.member(id).propose(command).await.unwrap();
@@ -36,7 +36,7 @@ async fn write(world: &World, id: MemberId, from: u32, to: u32) {
 }
 
 /// Stops `victim` beyond its checkpoint, changes its state there and starts it again.
-async fn make_differ(world: &World, victim: MemberId, writer: MemberId) {
+async fn make_differ(world: &TestCluster, victim: MemberId, writer: MemberId) {
     write(world, writer, 0, 10).await;
     world.member(victim).read_barrier().await.unwrap();
     drop(world.member(victim).backup().await.unwrap()); // makes a checkpoint
@@ -49,14 +49,14 @@ async fn make_differ(world: &World, victim: MemberId, writer: MemberId) {
     world.member(victim).read_barrier().await.unwrap();
 }
 
-fn hash(world: &World, id: MemberId) -> (i64, u64) {
+fn hash(world: &TestCluster, id: MemberId) -> (i64, u64) {
     let view = world.member(id).view();
     (view.revision().0, view.hash_at(view.revision()).unwrap().get())
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_differs_is_set_right_while_others_write() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let victim = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -113,7 +113,7 @@ async fn a_follower_that_differs_is_set_right_while_others_write() {
 /// A member in quarantine answers no client from its state.
 #[tokio::test(start_paused = true)]
 async fn a_member_in_quarantine_serves_no_client() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let victim = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -147,7 +147,7 @@ fn held(disk: MemDisk) -> (Recovered, LogIndex) {
 /// both together reach as far as before.
 #[tokio::test(start_paused = true)]
 async fn log_and_vote_of_a_member_that_is_set_right_stay() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let victim = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -199,7 +199,7 @@ async fn log_and_vote_of_a_member_that_is_set_right_stay() {
 /// The streams of a member that differs end as soon as the difference is found, and not before; those of other members go on.
 #[tokio::test(start_paused = true)]
 async fn streams_hear_of_the_fence() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let victim = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -224,7 +224,7 @@ async fn streams_hear_of_the_fence() {
 /// clients' writes go on, and no alarm is raised.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_differs_hands_over_and_is_set_right() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let first = world.leader().await;
     let victim = world.ids().into_iter().find(|id| *id != first).unwrap();
@@ -270,7 +270,7 @@ async fn a_leader_that_differs_hands_over_and_is_set_right() {
 /// With two members the right state is unknown: the alarm is raised and changes are refused.
 #[tokio::test(start_paused = true)]
 async fn without_a_majority_the_alarm_is_raised() {
-    let world = World::new(2);
+    let world = TestCluster::new(2);
     world.start_all().await;
     let leader = world.leader().await;
     let victim = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -294,7 +294,7 @@ async fn without_a_majority_the_alarm_is_raised() {
 /// Members that agree are left alone, compaction after compaction.
 #[tokio::test(start_paused = true)]
 async fn members_that_agree_are_left_alone() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     for round in 0..4 {
@@ -316,7 +316,7 @@ async fn members_that_agree_are_left_alone() {
 /// as another member is back.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_the_majority_needs_is_not_stopped() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let mut others = world.ids().into_iter().filter(|id| *id != leader);

@@ -3,10 +3,10 @@
 //! The volumes are tiny, so that a few hundred writes fill them; time is virtual, so waiting costs nothing.
 
 use crate::captured_log::CapturedLog;
-use crate::world::{World, delete, get, put};
 use almadia_command::{Command, Compact, Kind};
 use almadia_disk::{Disk, MemDisk};
 use almadia_member::{Member, ProposeError};
+use almadia_test_cluster::{TestCluster, delete, get, put};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn accepted_within(member: &Member, command: Command, limit: Duration) {
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_refuses_puts_and_nothing_else() {
     for capacity in [40 * MIB, 100 * MIB] {
-        let world = World::new(1);
+        let world = TestCluster::new(1);
         let id = world.ids()[0];
         world.disk(id).set_capacity(capacity);
         let member = world.start(id).await;
@@ -84,7 +84,7 @@ async fn a_full_disk_refuses_puts_and_nothing_else() {
 /// Promise: a member survives even a volume that another program fills to the last byte.
 #[tokio::test(start_paused = true)]
 async fn a_volume_without_a_byte_left_does_not_stop_a_member() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     let id = world.ids()[0];
     let member = world.start(id).await;
     world.leader().await;
@@ -111,7 +111,7 @@ async fn a_volume_without_a_byte_left_does_not_stop_a_member() {
 /// Promise: deleting and compacting frees a volume on which the next checkpoint did not fit. No file is freed without a checkpoint.
 #[tokio::test(start_paused = true)]
 async fn writes_resume_although_the_deleted_keys_never_fitted_into_a_checkpoint() {
-    let (log, world) = (CapturedLog::start(), World::new(1));
+    let (log, world) = (CapturedLog::start(), TestCluster::new(1));
     let id = world.ids()[0];
     world.disk(id).set_capacity(200 * MIB);
     let member = world.start(id).await;
@@ -172,7 +172,7 @@ async fn writes_resume_although_the_deleted_keys_never_fitted_into_a_checkpoint(
 /// Promise: a small WAL volume does not limit the store, and either volume closes the gate when it is full.
 #[tokio::test(start_paused = true)]
 async fn a_separate_wal_volume_has_its_own_free_space() {
-    let (mut world, wal) = (World::new(1), MemDisk::new());
+    let (mut world, wal) = (TestCluster::new(1), MemDisk::new());
     let id = world.ids()[0];
     wal.set_capacity(32 * MIB);
     world.wal_disks.insert(id, wal.clone());
@@ -211,7 +211,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 /// not synced, refuses commands that store data, and catches up by itself once there is space. The world panics when a log's writer fails.
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_at_a_follower_stops_no_other_member() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let follower = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -278,7 +278,7 @@ async fn a_full_disk_at_a_follower_stops_no_other_member() {
 /// there is space.
 #[tokio::test(start_paused = true)]
 async fn a_follower_without_room_makes_no_majority() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let follower = world.ids().into_iter().find(|id| *id != leader).unwrap();

@@ -1,19 +1,19 @@
 //! Tests members with damage in records that they no longer have in memory.
 
-use crate::world::{Tasks, World, delete, put};
 use almadia_command::{Command, Compact, Kind, MemberId, Put, Range, Revision};
 use almadia_disk::Disk;
 use almadia_member::Member;
 use almadia_store::{Paging, Refusal};
+use almadia_test_cluster::{TestCluster, TestStorage, delete, put};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// Members that have evicted the key "old", and the leader, on which the block with it is damaged.
-async fn damaged(size: u64) -> (World, MemberId) {
-    let world = World::new(size);
+async fn damaged(size: u64) -> (TestCluster, MemberId) {
+    let world = TestCluster::new(size);
     for id in world.ids() {
-        world.start_with(id, Tasks::paged(Paging::eager(1))).await;
+        world.start_with(id, TestStorage::paged(Paging::eager(1))).await;
     }
     let leader = world.leader().await;
     world.member(leader).propose(put("old", "right")).await.unwrap();
@@ -93,12 +93,12 @@ async fn a_lone_member_ends_rather_than_skip_a_command() {
 }
 
 /// Members that have evicted a deletion at revision 3. Its block is damaged on the first `damaged_count` of them.
-async fn damaged_deletion(size: u64, damaged_count: usize) -> (World, Member) {
-    let (world, origin) = (World::new(size), tokio::time::Instant::now());
+async fn damaged_deletion(size: u64, damaged_count: usize) -> (TestCluster, Member) {
+    let (world, origin) = (TestCluster::new(size), tokio::time::Instant::now());
     for id in world.ids() {
         let clock = move || 1_800_000_000_000 + origin.elapsed().as_millis() as u64;
         world.set_wall_clock(id, Arc::new(clock));
-        world.start_with(id, Tasks::paged(Paging::eager(1))).await;
+        world.start_with(id, TestStorage::paged(Paging::eager(1))).await;
     }
     let leader = world.member(world.leader().await);
     sleep(Duration::from_secs(10)).await;

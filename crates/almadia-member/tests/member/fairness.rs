@@ -1,11 +1,11 @@
 //! Tests fair queueing, priorities, rates and the reserve on whole clusters.
 
-use crate::world::{World, delete, put};
 use almadia_command::{
     ClusterVersion, Command, Compact, Compare, CompareTarget, Control, ControlKind, Kind, LeaseGrant,
     MemberId, Operation, OperationKind, Priority, Quota, Range, Txn,
 };
 use almadia_member::{Applied, ClientId, Limits, Member, MemoryBudget, ProposeError, SubmitError};
+use almadia_test_cluster::{TestCluster, delete, put};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,7 @@ async fn write(member: &Member, command: Command) -> Result<(), SubmitError> {
 }
 
 /// The leader first.
-async fn members(world: &World) -> Vec<Member> {
+async fn members(world: &TestCluster) -> Vec<Member> {
     world.start_all().await;
     let leader = world.leader().await;
     let mut members: Vec<_> = world.ids().into_iter().map(|id| world.member(id)).collect();
@@ -84,7 +84,7 @@ fn update(puts: &[(&str, &str)]) -> Command {
 #[tokio::test(start_paused = true)]
 async fn a_small_write_passes_a_flood() {
     for (flooded, connections) in [(0, 2000), (1, 4)] {
-        let world = World::new(3);
+        let world = TestCluster::new(3);
         let members = members(&world).await;
         world.throttle(50_000);
         let (mut flood, large, started_at) = (
@@ -114,7 +114,7 @@ async fn a_small_write_passes_a_flood() {
 /// Promise: a full queue rejects the user that has filled it, and a rejected write is not applied.
 #[tokio::test(start_paused = true)]
 async fn an_overload_is_rejected_at_its_cause() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     let member = members(&world).await.remove(0);
     let before = member.view().revision().0;
     let write_as = |user, number| submit(&member, put("key", "v"), ClientId::new(user, number));
@@ -135,7 +135,7 @@ async fn an_overload_is_rejected_at_its_cause() {
 /// Promise: a rate holds for the cluster, however the clients are spread over the members, and only for its prefix.
 #[tokio::test(start_paused = true)]
 async fn a_rate_is_shared_by_all_members() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let members = members(&world).await;
     set_quota(&members[0], "slow/", |quota| quota.writes_per_second = Some(10)).await;
     let limited = SubmitError::RateLimited {
@@ -159,7 +159,7 @@ async fn a_rate_is_shared_by_all_members() {
     }
 }
 
-fn limit_memory(world: &World, ids: &[MemberId]) -> Arc<AtomicU64> {
+fn limit_memory(world: &TestCluster, ids: &[MemberId]) -> Arc<AtomicU64> {
     let used_mib = Arc::new(AtomicU64::new(0));
     for id in ids {
         let used_mib = used_mib.clone();
@@ -181,7 +181,7 @@ fn limit_memory(world: &World, ids: &[MemberId]) -> Arc<AtomicU64> {
 /// Promise: low priority is rejected first, then normal and growing writes, then high-priority overwrites. Deletes pass.
 #[tokio::test(start_paused = true)]
 async fn the_gate_closes_by_priority() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let used_mib = limit_memory(&world, &world.ids());
     let members = members(&world).await;
     set_priorities(&members[0]).await;
@@ -219,7 +219,7 @@ async fn the_gate_closes_by_priority() {
 /// Promise: renewals continue while overwrites fill the volume with history, and a compaction then makes space.
 #[tokio::test(start_paused = true)]
 async fn the_reserve_holds_against_overwrites() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.disk(world.ids()[0]).set_capacity(40 * MIB);
     let member = members(&world).await.remove(0);
     set_priorities(&member).await;

@@ -1,10 +1,10 @@
 //! Tests leadership, readiness and logging with sick disks and long round trips.
 
 use crate::captured_log::CapturedLog;
-use crate::world::{SyncTime, Tasks, World, get, put};
 use almadia_command::{MemberId, Term};
 use almadia_disk::Disk;
 use almadia_member::{HealthProblem, Member};
+use almadia_test_cluster::{SyncTime, TestCluster, TestStorage, get, put};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HUNG: Duration = Duration::from_secs(3600);
 
 struct Cluster {
-    world: World,
+    world: TestCluster,
     sync_times: BTreeMap<MemberId, SyncTime>,
     leader: MemberId,
     followers: Vec<MemberId>,
@@ -24,12 +24,12 @@ struct Cluster {
 
 impl Cluster {
     async fn start(size: u64, round_trip: Duration) -> Self {
-        let (world, mut sync_times) = (World::new(size), BTreeMap::new());
+        let (world, mut sync_times) = (TestCluster::new(size), BTreeMap::new());
         world.set_round_trip(round_trip);
         for id in world.ids() {
             let sync_time: &SyncTime = sync_times.entry(id).or_default();
             world
-                .start_with(id, Tasks::with_sync_time(sync_time.clone()))
+                .start_with(id, TestStorage::with_sync_time(sync_time.clone()))
                 .await;
         }
         let leader = world.leader().await;

@@ -2,9 +2,9 @@
 //!
 //! While a leader renews leases without asking, no other member leads; without its leader lease, it asks the others.
 
-use crate::world::World;
 use almadia_command::{Kind, LeaseGrant, LeaseId, LeaseRevoke, MemberId, Term};
 use almadia_member::Member;
+use almadia_test_cluster::TestCluster;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -21,8 +21,8 @@ async fn grant(member: &Member, id: i64, ttl: i64) {
 }
 
 /// A world of three with lease 7, and its leader and followers.
-async fn three() -> (World, MemberId, [MemberId; 2]) {
-    let world = World::new(3);
+async fn three() -> (TestCluster, MemberId, [MemberId; 2]) {
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let followers: Vec<MemberId> = world.ids().into_iter().filter(|id| *id != leader).collect();
@@ -31,7 +31,7 @@ async fn three() -> (World, MemberId, [MemberId; 2]) {
 }
 
 /// True while the member renews without asking. Then no member may lead a later term: that is the promise.
-fn renews(world: &World, id: MemberId, up: &[MemberId]) -> bool {
+fn renews(world: &TestCluster, id: MemberId, up: &[MemberId]) -> bool {
     let member = world.member(id);
     let Some(ttl) = member.renew_lease_at_once(LeaseId(7)) else {
         return false;
@@ -50,7 +50,7 @@ fn renews(world: &World, id: MemberId, up: &[MemberId]) -> bool {
 }
 
 /// Checks each millisecond; returns how often each of these renewed without asking.
-async fn watch(world: &World, up: &[MemberId], time: Duration) -> Vec<u32> {
+async fn watch(world: &TestCluster, up: &[MemberId], time: Duration) -> Vec<u32> {
     let mut counts = vec![0; up.len()];
     let end = Instant::now() + time;
     while Instant::now() < end {
@@ -171,7 +171,7 @@ async fn a_cluster_that_restarts_elects_within_a_second_or_so() {
             begun.elapsed()
         );
     }
-    let alone = World::new(1);
+    let alone = TestCluster::new(1);
     let id = alone.ids()[0];
     alone.start(id).await;
     alone.leader().await;

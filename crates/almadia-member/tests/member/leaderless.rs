@@ -1,6 +1,6 @@
 //! Tests when streams that require a leader end, on members in virtual time (B0.13).
 
-use crate::world::{World, put};
+use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -9,7 +9,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 /// No stream ends while there is a leader, also over a change of leader.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_with_a_leader_ends_nothing() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
     let others: Vec<_> = world.ids().into_iter().filter(|id| *id != old).collect();
@@ -30,7 +30,7 @@ async fn a_cluster_with_a_leader_ends_nothing() {
 /// A follower that is cut off ends them after a while, and so does a leader without followers.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_cut_off_knows_no_leader() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let follower = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -52,7 +52,7 @@ async fn a_member_that_is_cut_off_knows_no_leader() {
 /// A member reports a leader only with proof: after the loss of the majority, leader and followers stop reporting one.
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_had_by_proof() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let all = world.ids();
@@ -100,7 +100,7 @@ async fn a_leader_is_had_by_proof() {
 
 #[tokio::test(start_paused = true)]
 async fn a_single_member_leads_itself() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     let alone = world.leader().await;
     tokio::time::sleep(Duration::from_secs(60)).await;

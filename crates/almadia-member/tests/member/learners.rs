@@ -1,15 +1,15 @@
 //! Tests what learners serve, and that they count towards no quorum.
 
 use crate::membership::{add, join};
-use crate::world::{World, drop_log, get, put};
 use almadia_command::MemberId;
 use almadia_member::Member;
+use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// Three voters and a learner. Returns the leader, the followers and the learner.
-async fn cluster() -> (World, Member, Vec<MemberId>, Member) {
-    let mut world = World::new(3);
+async fn cluster() -> (TestCluster, Member, Vec<MemberId>, Member) {
+    let mut world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.member(world.leader().await);
     let followers = world.ids().into_iter().filter(|id| *id != leader.id()).collect();

@@ -2,12 +2,12 @@
 //!
 //! They guard the promises B3.3, B3.4, B3.6, B3.7 and B0.16, and known failures 19, 20 and 21 of other systems.
 
-use crate::world::{World, get};
 use almadia_command::{
     Command, Kind, LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRemaining, LeaseRevoke, MemberId, Put,
 };
 use almadia_member::Member;
 use almadia_store::Refusal;
+use almadia_test_cluster::{TestCluster, get};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -35,8 +35,8 @@ async fn put_on(member: &Member, key: &str, lease: i64) {
     carry_out(member, Kind::Put(put)).await;
 }
 
-async fn three() -> (World, MemberId, Vec<MemberId>) {
-    let world = World::new(3);
+async fn three() -> (TestCluster, MemberId, Vec<MemberId>) {
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let followers = world.ids().into_iter().filter(|id| *id != leader).collect();
@@ -378,7 +378,7 @@ pub fn keep_trying(member: Member) -> JoinSet<()> {
 }
 
 /// Cuts all links, so that no member can be elected meanwhile.
-async fn outage(world: &World, length: Duration) {
+async fn outage(world: &TestCluster, length: Duration) {
     world.ids().into_iter().for_each(|id| world.isolate(id, true));
     tokio::time::sleep(length).await;
     world.ids().into_iter().for_each(|id| world.isolate(id, false));

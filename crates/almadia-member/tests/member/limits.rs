@@ -2,9 +2,9 @@
 //!
 //! Commands that store data are refused before anything breaks, the others go on, and free space is all it takes to recover.
 
-use crate::world::{World, delete, get, put};
 use almadia_command::{Command, Compact, Kind, LeaseGrant, MemberId, Operation, OperationKind, Txn};
 use almadia_member::{COMMAND_BYTES_MAX, Limits, Member, MemoryBudget, ProposeError};
+use almadia_test_cluster::{TestCluster, delete, get, put};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn grant() -> Command {
 /// B1.16: a physical compaction is answered when all dropped revisions are gone, another one before.
 #[tokio::test(start_paused = true)]
 async fn a_physical_compaction_is_answered_when_it_is_done() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.leader().await);
     for physical in [false, true] {
@@ -44,7 +44,7 @@ async fn a_physical_compaction_is_answered_when_it_is_done() {
 /// members.
 #[tokio::test(start_paused = true)]
 async fn a_command_that_fits_no_frame_is_refused() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let follower = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -62,7 +62,7 @@ async fn a_command_that_fits_no_frame_is_refused() {
 /// No member could decode it from the log.
 #[tokio::test(start_paused = true)]
 async fn a_transaction_that_is_nested_too_deeply_is_refused() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.leader().await);
     for is_in_success in [true, false] {
@@ -126,7 +126,7 @@ async fn accepted(member: &Member, command: Command) {
         .expect("accepted again by itself");
 }
 
-async fn led_by_the_first(world: &World) -> (MemberId, Member) {
+async fn led_by_the_first(world: &TestCluster) -> (MemberId, Member) {
     let id = world.ids()[0];
     let member = world.start(id).await;
     world.leader().await;
@@ -136,7 +136,7 @@ async fn led_by_the_first(world: &World) -> (MemberId, Member) {
 /// Promise (B1.20): the quota counts live data, closes and opens the gate by itself, and is off by default.
 #[tokio::test(start_paused = true)]
 async fn a_quota_counts_what_lives() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.limit(
         world.ids()[0],
         Limits {
@@ -184,7 +184,7 @@ async fn a_quota_counts_what_lives() {
 /// Promise: history counts as in use until it is compacted; what is not in use is free when a defragmentation returns.
 #[tokio::test(start_paused = true)]
 async fn a_defragmentation_frees_what_is_not_in_use() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     let (_, member) = led_by_the_first(&world).await;
     // Too little of it becomes garbage for the background to rewrite the segment.
     for number in 0..1000 {
@@ -222,7 +222,7 @@ async fn a_defragmentation_frees_what_is_not_in_use() {
 /// accepted again as soon as there is memory.
 #[tokio::test(start_paused = true)]
 async fn full_memory_refuses_writes_until_there_is_room() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     let used = Arc::new(AtomicU64::new(50 * MIB));
     let tell = used.clone();
     world.limit(

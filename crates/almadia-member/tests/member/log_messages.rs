@@ -1,8 +1,8 @@
 //! Tests the log messages that docs/operating/failure-modes.md lists, and those of a stop.
 
 use crate::captured_log::CapturedLog;
-use crate::world::{World, put};
 use almadia_member::{HealthProblem, Limits, MemoryBudget};
+use almadia_test_cluster::{TestCluster, put};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
 async fn a_clean_stop_logs_no_problem() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.leader().await);
     member.propose(put("k", "v")).await.unwrap();
@@ -33,7 +33,7 @@ async fn a_clean_stop_logs_no_problem() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_low_on_memory_hands_over_and_stays_ready() {
     const BUDGET_BYTES: u64 = 100 << 20;
-    let (world, full_member) = (World::new(3), Arc::new(AtomicU64::new(0)));
+    let (world, full_member) = (TestCluster::new(3), Arc::new(AtomicU64::new(0)));
     world.set_round_trip(SECOND / 10);
     for id in world.ids() {
         let full_member = full_member.clone();
@@ -71,7 +71,7 @@ async fn a_leader_that_is_low_on_memory_hands_over_and_stays_ready() {
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_reports_a_peer_that_returns() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let follower = world.ids().into_iter().find(|id| *id != leader).unwrap();

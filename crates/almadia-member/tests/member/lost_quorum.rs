@@ -1,11 +1,11 @@
 //! Tests what the survivor of a lost quorum keeps in snapshots and forced clusters.
 
-use crate::world::{Tasks, World, delete, get, put};
 use almadia_command::{ClusterId, MemberId, Range};
 use almadia_disk::{Loss, MemDisk};
 use almadia_member::Member;
 use almadia_member::identity::Identity;
 use almadia_member::node::ForceNewCluster;
+use almadia_test_cluster::{TestCluster, TestStorage, delete, get, put};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -18,19 +18,22 @@ struct Survivor {
 
 impl Survivor {
     /// What a kill at this moment leaves.
-    fn of(world: &World, id: MemberId) -> Self {
+    fn of(world: &TestCluster, id: MemberId) -> Self {
         let disk = world.disk(id).copy();
         Self { id, disk }
     }
 
-    fn world(&self, earlier: &World) -> World {
+    fn world(&self, earlier: &TestCluster) -> TestCluster {
         earlier.on_disks([(self.id, self.disk.clone())].into())
     }
 
     /// Starts the member alone.
-    async fn start(&self, earlier: &World, force: &ForceNewCluster) -> (World, Member) {
+    async fn start(&self, earlier: &TestCluster, force: &ForceNewCluster) -> (TestCluster, Member) {
         let world = self.world(earlier);
-        let member = world.try_start(self.id, Tasks::default(), force).await.unwrap();
+        let member = world
+            .try_start(self.id, TestStorage::default(), force)
+            .await
+            .unwrap();
         (world, member)
     }
 
@@ -64,8 +67,8 @@ fn keys(member: &Member) -> Vec<String> {
 }
 
 /// Three members, of which the leader has an entry that it cannot commit.
-async fn lost_quorum() -> (World, MemberId) {
-    let world = World::new(3);
+async fn lost_quorum() -> (TestCluster, MemberId) {
+    let world = TestCluster::new(3);
     world.start_all().await;
     let id = world.leader().await;
     let leader = world.member(id);
@@ -87,7 +90,7 @@ async fn assert_is_alone(member: &Member, keys_wanted: &[&str]) {
 }
 
 /// Adds a second voter to a cluster of one.
-async fn grow(world: &mut World, member: &Member) {
+async fn grow(world: &mut TestCluster, member: &Member) {
     let added = member.add_member(vec!["http://new:2380".to_owned()], false).await;
     let id = added.unwrap().member;
     world.admit(id);
@@ -112,7 +115,7 @@ async fn a_restarted_survivor_has_what_it_had_served_and_nothing_uncommitted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_confirmed_snapshot_has_every_acknowledged_write() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.slow_down(almadia_consensus::Lane::Append, Duration::from_millis(100));
     world.start_all().await;
     let leader = world.leader().await;
@@ -138,7 +141,7 @@ async fn a_forced_cluster_has_the_whole_log_and_a_new_id() {
 
 #[tokio::test(start_paused = true)]
 async fn a_learner_can_be_the_survivor() {
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.start_all().await;
     let first = world.member(world.leader().await);
     let urls = vec!["http://learner:2380".to_owned()];
@@ -185,11 +188,12 @@ async fn the_request_acts_once() {
 /// New members often get the survivor's command line.
 #[tokio::test(start_paused = true)]
 async fn the_flag_on_an_empty_directory_does_not_act_later() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let (id, disk) = (world.ids()[0], MemDisk::new());
-    let options = almadia_member::node::NodeOptions::new(crate::world::GROUP, format!("m{id}"));
+    let options = almadia_member::node::NodeOptions::new(almadia_test_cluster::GROUP, format!("m{id}"));
     let shared = std::sync::Arc::new(disk.clone());
-    almadia_member::node::Node::open_with(options, shared, crate::world::random(), &flag(true)).unwrap();
+    almadia_member::node::Node::open_with(options, shared, almadia_test_cluster::random(), &flag(true))
+        .unwrap();
     // As if it had joined.
     let joined = Identity::load(world.disk(id)).unwrap().unwrap();
     joined.save(&disk).unwrap();
@@ -199,13 +203,13 @@ async fn the_flag_on_an_empty_directory_does_not_act_later() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_without_data_is_refused_and_unchanged() {
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     let id = MemberId(99);
     world.admit(id);
     let before = Identity::load(world.disk(id)).unwrap();
     for _ in 0..2 {
         let error = world
-            .try_start(id, Tasks::default(), &flag(true))
+            .try_start(id, TestStorage::default(), &flag(true))
             .await
             .unwrap_err();
         assert!(error.to_string().contains("never received data"), "{error}");

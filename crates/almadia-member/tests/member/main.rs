@@ -37,4 +37,3 @@ mod scrubbing;
 mod stopping;
 mod transfer;
 mod watching;
-mod world;

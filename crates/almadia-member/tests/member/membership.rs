@@ -2,10 +2,10 @@
 //!
 //! Rows B4.1 to B4.7 and B5.6 of SURFACE.md, in clusters in one process.
 
-use crate::world::{World, get, put};
 use almadia_command::MemberId;
 use almadia_member::bootstrap::{Admission, Admittance, Ask};
 use almadia_member::{Changed, ClusterMember, Member, MemberChangeError, MembershipRefusal, MoveLeaderError};
+use almadia_test_cluster::{TestCluster, get, put};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,7 @@ pub async fn add(member: &Member, number: u64, is_learner: bool) -> Changed {
 }
 
 /// Has an empty disk admitted and started.
-pub async fn join(world: &mut World, through: &Member, added: MemberId, number: u64) -> Member {
+pub async fn join(world: &mut TestCluster, through: &Member, added: MemberId, number: u64) -> Member {
     let instance = MemberId(number + 7_000_000);
     let admitted = through.admit(ask(instance, number)).await;
     assert_eq!(
@@ -58,8 +58,8 @@ pub async fn join(world: &mut World, through: &Member, added: MemberId, number: 
     world.start(added).await
 }
 
-async fn of_three() -> (World, Member, Vec<MemberId>) {
-    let world = World::new(3);
+async fn of_three() -> (TestCluster, Member, Vec<MemberId>) {
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let followers = world.ids().into_iter().filter(|id| *id != leader).collect();
@@ -108,7 +108,7 @@ async fn a_learner_comes_gets_its_vote_and_goes() {
 /// up: from then on the two members need each other.
 #[tokio::test(start_paused = true)]
 async fn a_voter_votes_when_it_has_caught_up() {
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.start_all().await;
     let first = world.member(world.leader().await);
     let added = add(&first, 1, false).await;
@@ -244,7 +244,7 @@ impl Dice {
 
 /// A cluster with random membership changes.
 struct Churn {
-    world: World,
+    world: TestCluster,
     dice: Dice,
     /// The running members.
     up: BTreeSet<MemberId>,
@@ -256,7 +256,7 @@ struct Churn {
 
 impl Churn {
     async fn new(seed: u64) -> Self {
-        let world = World::new(3);
+        let world = TestCluster::new(3);
         world.start_all().await;
         let up: BTreeSet<MemberId> = world.ids().into_iter().collect();
         Self {

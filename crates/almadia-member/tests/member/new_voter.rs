@@ -1,17 +1,17 @@
 //! Tests when a member that was added as a voter begins to count.
 
 use crate::membership::{add, join};
-use crate::world::{World, put};
 use almadia_command::MemberId;
 use almadia_member::Member;
+use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The two voters that remain while a third is replaced. Returns the leader and the follower.
-async fn two_voters() -> (World, Member, MemberId) {
-    let world = World::new(2);
+async fn two_voters() -> (TestCluster, Member, MemberId) {
+    let world = TestCluster::new(2);
     // Joint consensus then lasts longer than the pause between two checks for the vote.
     world.set_round_trip(Duration::from_millis(100));
     world.start_all().await;

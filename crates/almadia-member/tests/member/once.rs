@@ -2,7 +2,7 @@
 //!
 //! The leader is back before any other member is elected.
 
-use crate::world::{World, put};
+use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
 /// The leader dies this many steps after the request at most; the steps include every moment from "the leader has not received it" to "all
@@ -24,7 +24,7 @@ fn a_leader_that_dies_and_is_back_at_once_does_nothing_twice() {
 }
 
 async fn leader_gone_after(steps: u32) {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let asked = world.ids().into_iter().find(|id| *id != leader).unwrap();

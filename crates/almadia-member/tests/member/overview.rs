@@ -2,10 +2,10 @@
 //!
 //! The console shows these reports.
 
-use crate::world::{World, put};
 use almadia_command::MemberId;
 use almadia_member::event_log::Isolation;
 use almadia_member::overview::{ClusterMonitor, EventKind, MemberObservation};
+use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
 fn of(seen: &[MemberObservation], id: MemberId) -> &MemberObservation {
@@ -36,7 +36,7 @@ async fn look_until(
 /// Any member reports all of them: roles, terms, the progress of each log, and the terms of its last entries.
 #[tokio::test(start_paused = true)]
 async fn a_follower_shows_all_members() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let follower = *world.ids().iter().find(|id| **id != leader).unwrap();
@@ -76,7 +76,7 @@ async fn a_follower_shows_all_members() {
 /// reported once.
 #[tokio::test(start_paused = true)]
 async fn a_change_of_leader_is_seen_and_told() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
     let watcher = *world.ids().iter().find(|id| **id != old).unwrap();
@@ -131,7 +131,7 @@ async fn a_change_of_leader_is_seen_and_told() {
 /// isolated from a single peer names that peer.
 #[tokio::test(start_paused = true)]
 async fn an_isolation_is_told() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let [one, other] = world
@@ -180,7 +180,7 @@ async fn an_isolation_is_told() {
 /// A member that restarts reports the events of its new run from the beginning.
 #[tokio::test(start_paused = true)]
 async fn a_new_life_is_told_from_its_beginning() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let [one, other] = world

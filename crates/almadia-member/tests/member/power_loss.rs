@@ -4,11 +4,11 @@
 //! leave it, unsynced bytes dropped, and the member is started on that. A write that was acknowledged when `n` syncs
 //! had been made must be found on every image from the `n`-th on.
 
-use crate::world::{World, get, put};
 use almadia_command::{Command, Compact, Kind, MemberId, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
 use almadia_member::Member;
 use almadia_store::disk::Keeper;
+use almadia_test_cluster::{TestCluster, get, put};
 use almadia_wal::Wal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ struct Acknowledged {
 }
 
 /// Writes, compacts and makes checkpoints, and notes which writes were acknowledged when.
-async fn run(world: &World, writes: usize) -> Vec<Acknowledged> {
+async fn run(world: &TestCluster, writes: usize) -> Vec<Acknowledged> {
     for id in world.ids() {
         world.disk(id).start_recording();
     }
@@ -67,7 +67,7 @@ async fn run(world: &World, writes: usize) -> Vec<Acknowledged> {
     acknowledged
 }
 
-async fn check(world: &World, expected: &[&Acknowledged], moment: &str) {
+async fn check(world: &TestCluster, expected: &[&Acknowledged], moment: &str) {
     world.start_all().await;
     let member = world.member(world.leader().await);
     for write in expected {
@@ -93,7 +93,7 @@ async fn check(world: &World, expected: &[&Acknowledged], moment: &str) {
 /// One member: a power loss right after every single sync (etcd#14370 lost writes here).
 #[tokio::test(start_paused = true)]
 async fn one_member_loses_power_after_every_sync() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     let acknowledged = run(&world, 48).await;
     let id = world.ids()[0];
     let recording = world.disk(id).recording().expect("it was started");
@@ -120,7 +120,7 @@ async fn one_member_loses_power_after_every_sync() {
 /// Three members lose power at the same moment: right after each acknowledged write.
 #[tokio::test(start_paused = true)]
 async fn three_members_lose_power_at_once() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let acknowledged = run(&world, 48).await;
     for last in 0..acknowledged.len() {
         let image =
@@ -135,7 +135,7 @@ async fn three_members_lose_power_at_once() {
 /// at which its log knows its beginning, the log is empty: it must not count as a lost log.
 #[tokio::test(start_paused = true)]
 async fn a_new_member_loses_power_while_it_takes_the_state() {
-    let mut world = World::new(3);
+    let mut world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.member(world.leader().await);
     for number in 0..20 {

@@ -2,11 +2,11 @@
 //!
 //! It has all the data, accepts new members, and has new ids.
 
-use crate::world::{World, get, put};
 use almadia_command::{GroupId, MemberId};
 use almadia_disk::{Disk, MemDisk};
 use almadia_member::restoring::{Restored, RestoringError, Wishes, restore};
 use almadia_store::disk::Archive;
+use almadia_test_cluster::{TestCluster, get, put};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ fn wishes(token: u8, name: &str) -> Wishes<'static> {
     }
 }
 
-async fn backup_of(world: &World, id: MemberId) -> Vec<u8> {
+async fn backup_of(world: &TestCluster, id: MemberId) -> Vec<u8> {
     let backup = world.member(id).backup().await.unwrap();
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < backup.bytes() {
@@ -54,7 +54,7 @@ fn restored(bytes: &[u8], token: u8, name: &str) -> (MemDisk, Restored) {
 /// B5.2: writes before the backup are in the new cluster, later ones are not, and revisions go on above all that were ever seen.
 #[tokio::test(start_paused = true)]
 async fn b5_2_a_backup_becomes_a_cluster() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let ids = world.ids();
     for number in 0..50 {
@@ -115,7 +115,7 @@ async fn b5_2_a_backup_becomes_a_cluster() {
 /// Another token is another cluster, with other ids.
 #[tokio::test(start_paused = true)]
 async fn a_token_makes_the_cluster() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     world.member(world.ids()[0]).propose(put("k", "v")).await.unwrap();
     let bytes = backup_of(&world, world.ids()[0]).await;
@@ -128,7 +128,7 @@ async fn a_token_makes_the_cluster() {
 /// Invalid settings and a directory in use are refused, and an interrupted restore leaves no member.
 #[tokio::test(start_paused = true)]
 async fn what_cannot_be_restored_is_refused() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.start_all().await;
     world.member(world.ids()[0]).propose(put("k", "v")).await.unwrap();
     let bytes = backup_of(&world, world.ids()[0]).await;

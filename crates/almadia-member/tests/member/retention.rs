@@ -1,10 +1,10 @@
 //! Tests that neither a sick follower nor a long term keeps the leader's disk space.
 
 use crate::catching_up::{VALUE_BYTES, noise};
-use crate::world::{SyncTime, Tasks, World, drop_log, get};
 use almadia_command::{Compact, DeleteRange, Kind, Put};
 use almadia_consensus::Lane;
 use almadia_member::Member;
+use almadia_test_cluster::{SyncTime, TestCluster, TestStorage, drop_log, get};
 use bytes::Bytes;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -41,7 +41,7 @@ enum Sickness {
 
 /// No put fails while five times the volume is written, and the follower catches up afterwards.
 async fn outlasts(sickness: Sickness) {
-    let (world, sync_time) = (World::new(3), SyncTime::default());
+    let (world, sync_time) = (TestCluster::new(3), SyncTime::default());
     let [sick, one, other] = world.ids()[..] else {
         unreachable!()
     };
@@ -51,7 +51,7 @@ async fn outlasts(sickness: Sickness) {
     }
     let leader = world.member(world.leader().await);
     let follower = world
-        .start_with(sick, Tasks::with_sync_time(sync_time.clone()))
+        .start_with(sick, TestStorage::with_sync_time(sync_time.clone()))
         .await;
     get(&follower, "0").await;
     match sickness {
@@ -110,7 +110,7 @@ async fn puts_outlast_a_paused_follower() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_releases_the_state_of_its_election() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     let member = world.start(world.ids()[0]).await;
     write(&member, 0).await;
     let held = member.view();

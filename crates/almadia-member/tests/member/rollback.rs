@@ -1,14 +1,14 @@
 //! Tests a follower that restarts from an older copy of its disk.
 
-use crate::world::{World, drop_log, get, put};
 use almadia_command::MemberId;
 use almadia_consensus::Lane;
+use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// The leader; a stopped follower that has acknowledged and lost the key `lost`; and a stopped one that never had it.
-async fn roll_back(drops_log: bool) -> (World, [MemberId; 3]) {
-    let mut world = World::new(3);
+async fn roll_back(drops_log: bool) -> (TestCluster, [MemberId; 3]) {
+    let mut world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.member(world.leader().await);
     let followers: Vec<_> = world.ids().into_iter().filter(|id| *id != leader.id()).collect();

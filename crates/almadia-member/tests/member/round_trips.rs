@@ -1,9 +1,9 @@
 //! Tests how many round trips a request takes, and which members a read needs.
 
-use crate::world::{World, put};
 use almadia_command::MemberId;
 use almadia_consensus::{Lane, Pipe};
 use almadia_member::Member;
+use almadia_test_cluster::{TestCluster, put};
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 
 /// A running cluster, its leader, and the others.
-async fn cluster(size: u64, round_trip: Duration) -> (World, MemberId, Vec<MemberId>) {
-    let world = World::new(size);
+async fn cluster(size: u64, round_trip: Duration) -> (TestCluster, MemberId, Vec<MemberId>) {
+    let world = TestCluster::new(size);
     world.set_round_trip(round_trip);
     world.start_all().await;
     let leader = world.leader().await;

@@ -3,10 +3,10 @@
 //! A running member finds the damage within a round of scrubbing and repairs it from memory. A start never serves damaged data, but goes
 //! back to the previous manifest and the log.
 
-use crate::world::{World, drop_log, get, put};
 use almadia_command::MemberId;
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{Keeper, KeeperError, Options};
+use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn damages(disk: &MemDisk) -> usize {
 }
 
 /// Three members with two checkpoints on `victim` and some log after them.
-async fn with_checkpoints(world: &World) -> (MemberId, MemberId) {
+async fn with_checkpoints(world: &TestCluster) -> (MemberId, MemberId) {
     world.start_all().await;
     let leader = world.leader().await;
     let victim = world.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -48,7 +48,7 @@ async fn with_checkpoints(world: &World) -> (MemberId, MemberId) {
     (leader, victim)
 }
 
-async fn check_content(world: &World, id: MemberId) {
+async fn check_content(world: &TestCluster, id: MemberId) {
     for round in 0..3 {
         for number in 0..50 {
             let value = get(&world.member(id), &format!("key-{round}-{number}")).await;
@@ -61,7 +61,7 @@ async fn check_content(world: &World, id: MemberId) {
 /// never served, and a later start finds whole files.
 #[tokio::test(start_paused = true)]
 async fn rot_at_rest_is_mended_while_the_member_serves() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let (leader, victim) = with_checkpoints(&world).await;
     let disk = world.disk(victim);
     let before = segments(disk);
@@ -92,7 +92,7 @@ async fn rot_at_rest_is_mended_while_the_member_serves() {
 /// Promise: a start with a damaged segment goes back to the previous manifest and the log, and serves correct data.
 #[tokio::test(start_paused = true)]
 async fn a_start_does_not_serve_rot() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let (_, victim) = with_checkpoints(&world).await;
     let disk = world.disk(victim);
     let newest = segments(disk).last().unwrap().clone();
@@ -107,7 +107,7 @@ async fn a_start_does_not_serve_rot() {
 /// Promise: when both manifests need the damaged segment, a start reports that and serves nothing.
 #[tokio::test(start_paused = true)]
 async fn a_start_without_a_whole_manifest_is_refused() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let (_, victim) = with_checkpoints(&world).await;
     let disk = world.disk(victim);
     let oldest = segments(disk).first().unwrap().clone();
@@ -127,7 +127,7 @@ async fn a_start_without_a_whole_manifest_is_refused() {
 /// next attempt is whole.
 #[tokio::test(start_paused = true)]
 async fn rot_is_not_handed_on() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     let (leader, late) = with_checkpoints(&world).await;
     drop_log(&world.member(leader)).await;
     for flipped in 0..2 {
@@ -151,7 +151,7 @@ async fn rot_is_not_handed_on() {
     }
 }
 
-async fn read_all(world: &World, id: MemberId) -> Result<u64, String> {
+async fn read_all(world: &TestCluster, id: MemberId) -> Result<u64, String> {
     let backup = world.member(id).backup().await?;
     let mut offset = 0;
     while offset < backup.bytes() {

@@ -3,20 +3,20 @@
 //! "Stopping" and "no leader" promise that the command was not applied, so that a client may try again; every other case is "no outcome in
 //! time".
 
-use crate::world::{World, get, put};
 use almadia_command::MemberId;
 use almadia_member::{MemberChangeError, ProposeError, ReadError};
+use almadia_test_cluster::{TestCluster, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
-fn others(world: &World, than: MemberId) -> Vec<MemberId> {
+fn others(world: &TestCluster, than: MemberId) -> Vec<MemberId> {
     world.ids().into_iter().filter(|id| *id != than).collect()
 }
 
 /// The command is in the leader's log when the leader ends, and may still be committed: here it is.
 #[tokio::test(start_paused = true)]
 async fn b9_7_what_stands_in_a_log_is_not_said_to_be_refused() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let member = world.member(leader);
@@ -50,7 +50,7 @@ async fn b9_7_what_stands_in_a_log_is_not_said_to_be_refused() {
 /// refused, and no member applies them. It may have tried some: its log names a leader, which is not there.
 #[tokio::test(start_paused = true)]
 async fn b9_7_what_was_never_proposed_is_refused() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     world.leader().await;
     for id in world.ids() {
@@ -99,7 +99,7 @@ fn b9_7_no_leader_is_said_of_what_was_not_done() {
 
 /// True when the change was made and its answer lost.
 async fn leader_gone_after(steps: u32) -> bool {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let [asked, other] = others(&world, leader)[..] else {
@@ -138,7 +138,7 @@ async fn leader_gone_after(steps: u32) -> bool {
 /// when the member ends is refused, not answered from the old state. Found by the simulator: seed 125 with 320 s of virtual time.
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_what_was_shown_before_is_refused() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     world.leader().await;
     for id in world.ids() {

@@ -1,13 +1,13 @@
 //! Tests leadership transfers whose successor does not take over.
 
-use crate::world::{World, put};
 use almadia_member::MoveLeaderError;
+use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
 async fn a_transfer_to_a_dead_member_causes_no_election() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.member(world.leader().await);
     let term = leader.propose(put("k", "v")).await.unwrap().term;
@@ -21,7 +21,7 @@ async fn a_transfer_to_a_dead_member_causes_no_election() {
 #[tokio::test(start_paused = true)]
 async fn a_transfer_beside_the_removal_of_its_successor_does_not_stop_writes() {
     for delay_ms in (0..24).step_by(2) {
-        let world = World::new(2);
+        let world = TestCluster::new(2);
         world.set_round_trip(Duration::from_millis(2));
         world.start_all().await;
         sleep(Duration::from_secs(3)).await;
@@ -41,7 +41,7 @@ async fn a_transfer_beside_the_removal_of_its_successor_does_not_stop_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_steps_down_at_the_deadline_if_no_voter_can_campaign() {
-    let world = World::new(2);
+    let world = TestCluster::new(2);
     world.start_all().await;
     let leader = world.member(world.leader().await);
     let term = leader.propose(put("k", "v")).await.unwrap().term;

@@ -1,9 +1,9 @@
 //! Tests watches on every member, over changes of leader and snapshots.
 
-use crate::world::{World, put};
 use almadia_command::{Compact, Kind, LogIndex, MemberId, Revision};
 use almadia_member::Member;
 use almadia_store::watch::{KeyRange, Told, Watch, Watches};
+use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
 /// A watcher of everything from the beginning, and its events.
@@ -71,7 +71,7 @@ async fn write(member: &Member, count: usize) -> i64 {
     revision
 }
 
-fn others(world: &World, one: MemberId) -> Vec<MemberId> {
+fn others(world: &TestCluster, one: MemberId) -> Vec<MemberId> {
     world.ids().into_iter().filter(|id| *id != one).collect()
 }
 
@@ -79,7 +79,7 @@ fn others(world: &World, one: MemberId) -> Vec<MemberId> {
 /// one comes back.
 #[tokio::test(start_paused = true)]
 async fn a_change_of_leader_loses_and_repeats_nothing() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
     let mut followers: Vec<Follower> = world
@@ -117,7 +117,7 @@ async fn purge_beyond(member: &Member, index: LogIndex) {
 
 /// A member is cut off while the others purge their logs: it gets a snapshot, not entries.
 async fn after_a_snapshot(compact: bool) -> (Follower, i64) {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let late = others(&world, leader)[0];
@@ -170,7 +170,7 @@ async fn a_snapshot_beyond_a_compaction_ends_the_watch() {
 /// Row 17: a watch from a future revision, on a member that lags, gets no earlier event.
 #[tokio::test(start_paused = true)]
 async fn a_future_revision_is_waited_for_on_every_member() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let mut watching = Vec::new();

@@ -8,7 +8,6 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
 mod corpus;
-mod mutate;
 
 use almadia_command::{Command, Proposal};
 use almadia_disk::{Disk, DiskFile, MemDisk};
@@ -20,10 +19,10 @@ use almadia_server::target_size::{size_after, size_of};
 use almadia_server::url::ClientUrl;
 use almadia_store::View;
 use almadia_store::disk::{Archive, Keeper, Options, SnapshotSink};
+use almadia_test_support::fuzz;
 use almadia_wal::Wal;
 use bytes::Bytes;
 use crc32c::crc32c;
-use mutate::fuzz;
 use std::sync::Arc;
 
 #[test]

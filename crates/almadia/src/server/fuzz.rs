@@ -4,9 +4,6 @@
 
 use super::tests::load_file;
 
-#[path = "../../../almadia-server/tests/decoders/mutate.rs"]
-mod mutate;
-
 const FILES: &[&str] = &[
     "name: m0\nheartbeat-interval: 100\npre-vote: true\nlog-outputs: [stderr, stdout]\n",
     "client-transport-security:\n  cert-file: /c\n  key-file: /k\npeer-transport-security:\n  allowed-cn: [m0, m1]\n  client-cert-auth: true\n  trusted-ca-file: /t\n  \
@@ -18,7 +15,7 @@ const FILES: &[&str] = &[
 #[test]
 fn config_file() {
     let valid = FILES.iter().map(|file| file.as_bytes().to_vec()).collect();
-    mutate::fuzz("config file", valid, |bytes| match load_file(bytes) {
+    almadia_test_support::fuzz("config file", valid, |bytes| match load_file(bytes) {
         Ok(_) => true,
         Err(error) => {
             let error = error.to_string();

@@ -5,7 +5,7 @@
 use std::process::{Child, Command, Stdio};
 
 use crate::fake::{Fake, Mood, almadia, outcome, unused_address};
-use crate::skipped::skipped;
+use almadia_test_support::skipped;
 
 fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))

@@ -6,5 +6,3 @@ mod buckets;
 mod commands;
 mod fake;
 mod services;
-#[path = "../skipped/mod.rs"]
-mod skipped;

@@ -4,7 +4,7 @@
 //! its path.
 
 use crate::deployment::{Deployment, STABLE_LEADER, succeeded};
-use crate::skipped::skipped;
+use almadia_test_support::skipped;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 

@@ -1,7 +1,7 @@
 //! Tests which members belong, under which address: M1.10, M1.12, M1.13, and lost disks.
 
 use crate::deployment::{Deployment, PROGRAM, refused};
-use crate::skipped::skipped;
+use almadia_test_support::skipped;
 use std::process::Command;
 
 /// A member's command line with one flag changed.

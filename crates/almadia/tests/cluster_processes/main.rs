@@ -32,8 +32,6 @@ mod recovery;
 mod revocation;
 mod serving;
 mod sets;
-#[path = "../skipped/mod.rs"]
-mod skipped;
 mod steady;
 mod tls;
 mod unattended;

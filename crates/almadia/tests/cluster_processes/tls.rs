@@ -4,7 +4,6 @@
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, succeeded};
 use crate::revocation::health;
-use crate::skipped::skipped;
 use crate::steady::Steady;
 use almadia_client::cluster::{Cluster, Repeat, request};
 use almadia_client::global::{Global, Output as Format};
@@ -14,6 +13,7 @@ use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_server::tls::certificate::{Facts, read_chain};
 use almadia_server::tls::issue::{self, Issued, Purpose, Wish};
 use almadia_server::tls::{ClientFiles, Connector, Trust};
+use almadia_test_support::skipped;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};

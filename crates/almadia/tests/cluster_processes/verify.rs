@@ -4,7 +4,7 @@
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, almadia_at, succeeded};
 use crate::sets::Set;
-use crate::skipped::skipped;
+use almadia_test_support::skipped;
 use serde_json::Value;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

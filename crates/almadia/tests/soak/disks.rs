@@ -4,12 +4,12 @@
 //! output says so.
 
 use crate::deployment::{Deployment, PATIENCE};
-use crate::skipped::skipped;
 use crate::soak::{Load, Soak, seconds};
 use crate::workload::Chance;
 use almadia::demo::client::MemberClient;
 use almadia_etcd::proto::etcdserverpb::PutRequest;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
+use almadia_test_support::skipped;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

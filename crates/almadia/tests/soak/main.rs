@@ -15,8 +15,6 @@ mod disks;
 mod faults;
 mod links;
 mod recorder;
-#[path = "../skipped/mod.rs"]
-mod skipped;
 mod soak;
 mod watchers;
 mod workload;

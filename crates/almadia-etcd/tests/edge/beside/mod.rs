@@ -129,7 +129,7 @@ fn free_port() -> u16 {
 pub fn etcd_or_skip(test: &str) -> Option<String> {
     let program = std::env::var("ALMADIA_ETCD_BIN").ok();
     if program.is_none() {
-        crate::skipped::skipped(
+        almadia_test_support::skipped(
             test,
             "ALMADIA_ETCD_BIN does not name an etcd program to compare with",
         );

@@ -5,10 +5,10 @@
 mod pods;
 mod replicas;
 
-use crate::world::{get, put};
 use almadia_disk::MemDisk;
 use almadia_member::identity::Identity;
 use almadia_member::node::Ending;
+use almadia_test_cluster::{get, put};
 use pods::Pods;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,6 @@
 //! Each has a name, a volume and an address, and is started, killed, wiped, cut off and started twice as Kubernetes may do it.
 //! Bootstrap, admission and consensus are the product's own; only sockets, disks and time are not.
 
-use crate::world::{GROUP, Tasks, put, random};
 use almadia_command::ClusterId;
 use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_disk::MemDisk;
@@ -12,6 +11,7 @@ use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::identity::Identity;
 use almadia_member::naming::Naming;
 use almadia_member::node::{Ending, Joining, Node, NodeOptions, PeerAcceptor, PeerIdentity, Random};
+use almadia_test_cluster::{GROUP, TestStorage, put, random};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -384,7 +384,7 @@ async fn live(
     mut has_clients: watch::Receiver<bool>,
 ) {
     let node = joining
-        .start(Box::new(target_size), Box::new(Tasks::default()))
+        .start(Box::new(target_size), Box::new(TestStorage::default()))
         .await;
     let node = node.expect("its disk is good");
     let member = node.member().clone();

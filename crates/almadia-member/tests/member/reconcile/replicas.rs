@@ -2,13 +2,13 @@
 
 use super::A_WHILE;
 use super::pods::{Pods, REPLICA, Run};
-use crate::world::{get, put};
 use almadia_command::MemberId;
 use almadia_member::Member;
 use almadia_member::bootstrap::{Admission, Admittance, Ask};
 use almadia_member::identity::Identity;
 use almadia_member::membership::MembershipRefusal;
 use almadia_member::node::Ending;
+use almadia_test_cluster::{get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 

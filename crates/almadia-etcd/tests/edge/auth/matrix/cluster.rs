@@ -2,13 +2,13 @@
 
 use super::routes::{Level, rpc};
 use super::transport::send;
-use crate::world::World;
 use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthEnable, Command, Kind, LeaseGrant, MemberId, Permission, Put,
     RoleGrantPermission, RoleName, UserAdd, UserChangePassword, UserRole,
 };
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::{Edge, Member};
+use almadia_test_cluster::TestCluster;
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 pub struct Cluster {
-    pub world: World,
+    pub world: TestCluster,
     pub leader: Member,
     pub follower: MemberId,
 }
@@ -32,7 +32,7 @@ pub struct Tokens {
 impl Cluster {
     /// Authentication is still disabled.
     pub async fn start() -> Self {
-        let world = World::new(3);
+        let world = TestCluster::new(3);
         world.start_all().await;
         let leader = world.member(world.leader().await);
         let follower = world.ids().into_iter().find(|id| *id != leader.id()).unwrap();
@@ -112,7 +112,7 @@ impl Cluster {
     pub async fn stall_catching_up(&self) {
         self.world
             .slow_down(almadia_consensus::Lane::Snapshot, Duration::from_secs(3600));
-        crate::world::drop_log(&self.leader).await;
+        almadia_test_cluster::drop_log(&self.leader).await;
     }
 
     pub fn edge(&self, id: MemberId) -> Edge<Member> {

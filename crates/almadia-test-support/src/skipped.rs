@@ -1,7 +1,6 @@
 //! Reports that a test was skipped.
 //!
-//! Each test program that can skip one includes this file. The harness hides the output of a test that passes, so this writes past
-//! it.
+//! The test harness hides the output of a passing test, so the report bypasses its capture.
 
 use std::fmt::Display;
 use std::io::Write;

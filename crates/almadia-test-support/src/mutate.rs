@@ -1,5 +1,6 @@
 //! Mutates valid inputs for a while, without knowing their format.
 
+use crate::TestRng;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -23,17 +24,6 @@ const EDGES: &[u64] = &[
     u64::MAX,
 ];
 
-struct Chance(u64);
-
-impl Chance {
-    fn below(&mut self, below: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        ((self.0 >> 11) % below.max(1) as u64) as usize
-    }
-}
-
 fn number_from(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
@@ -44,13 +34,13 @@ pub fn fuzz(name: &str, valid: Vec<Vec<u8>>, mut decode: impl FnMut(&[u8]) -> bo
         assert!(decode(input), "{name}: a valid input is refused: {input:02x?}");
     }
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64) | 1;
+    let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64);
     let end = Instant::now() + Duration::from_secs(number_from("ALMADIA_FUZZ_SECONDS").unwrap_or(1));
-    let mut chance = Chance(seed);
+    let mut rng = TestRng::new(seed);
     let mut pool = valid;
     let (mut inputs, mut accepted) = (0_u64, 0_u64);
     while Instant::now() < end {
-        let input = mutated(&pool, &mut chance);
+        let input = mutated(&pool, &mut rng);
         let mut is_accepted = false;
         let ended = catch_unwind(AssertUnwindSafe(|| is_accepted = decode(&input)));
         if let Err(panic) = ended {
@@ -63,7 +53,7 @@ pub fn fuzz(name: &str, valid: Vec<Vec<u8>>, mut decode: impl FnMut(&[u8]) -> bo
             if pool.len() < POOL_MAX {
                 pool.push(input);
             } else {
-                let place = chance.below(pool.len());
+                let place = rng.index(pool.len());
                 pool[place] = input;
             }
         }
@@ -73,40 +63,40 @@ pub fn fuzz(name: &str, valid: Vec<Vec<u8>>, mut decode: impl FnMut(&[u8]) -> bo
     println!("fuzz {name}: {inputs} inputs, {accepted} accepted");
 }
 
-fn mutated(pool: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
-    let mut input = pool[chance.below(pool.len())].clone();
-    for _ in 0..=chance.below(MUTATIONS_MAX as usize) {
-        mutate(&mut input, pool, chance);
+fn mutated(pool: &[Vec<u8>], rng: &mut TestRng) -> Vec<u8> {
+    let mut input = pool[rng.index(pool.len())].clone();
+    for _ in 0..=rng.index(MUTATIONS_MAX as usize) {
+        mutate(&mut input, pool, rng);
     }
     input.truncate(BYTES_MAX);
     input
 }
 
-fn mutate(input: &mut Vec<u8>, pool: &[Vec<u8>], chance: &mut Chance) {
-    let at = chance.below(input.len());
-    match chance.below(9) {
-        0 | 1 if !input.is_empty() => input[at] ^= 1 << chance.below(8),
-        2 if !input.is_empty() => input[at] = chance.below(256) as u8,
-        3 => input.insert(at, chance.below(256) as u8),
+fn mutate(input: &mut Vec<u8>, pool: &[Vec<u8>], rng: &mut TestRng) {
+    let at = rng.index(input.len());
+    match rng.index(9) {
+        0 | 1 if !input.is_empty() => input[at] ^= 1 << rng.index(8),
+        2 if !input.is_empty() => input[at] = rng.index(256) as u8,
+        3 => input.insert(at, rng.index(256) as u8),
         4 if !input.is_empty() => {
-            let end = at + chance.below(input.len() - at + 1).min(16);
+            let end = at + rng.index(input.len() - at + 1).min(16);
             input.drain(at..end);
         }
         5 => {
             let copied = input[at..].to_vec();
-            let to = chance.below(input.len());
+            let to = rng.index(input.len());
             input.splice(to..to, copied.into_iter().take(64));
         }
         6 => {
-            let edge = EDGES[chance.below(EDGES.len())].to_le_bytes();
-            let width = [1, 2, 4, 8][chance.below(4)];
+            let edge = EDGES[rng.index(EDGES.len())].to_le_bytes();
+            let width = [1, 2, 4, 8][rng.index(4)];
             for (place, byte) in input.iter_mut().skip(at).zip(&edge[..width]) {
                 *place = *byte;
             }
         }
         7 => {
-            let other = &pool[chance.below(pool.len())];
-            let from = chance.below(other.len());
+            let other = &pool[rng.index(pool.len())];
+            let from = rng.index(other.len());
             input.truncate(at);
             input.extend_from_slice(&other[from.min(other.len())..]);
         }

@@ -17,10 +17,12 @@ use tokio::time::{Instant, sleep};
 pub struct SyncTime(Arc<AtomicU64>);
 
 impl SyncTime {
+    /// Sets the duration of a sync.
     pub fn set(&self, time: Duration) {
         self.0.store(time.as_millis() as u64, Ordering::Relaxed);
     }
 
+    /// Waits for the duration of one sync.
     pub async fn pass(&self) {
         let started_at = Instant::now();
         while started_at.elapsed() < Duration::from_millis(self.0.load(Ordering::Relaxed)) {
@@ -31,7 +33,7 @@ impl SyncTime {
 
 /// The log's task ends with this, as with a process.
 #[derive(Default)]
-pub struct Tasks {
+pub struct TestStorage {
     paging: Option<Arc<Paging>>,
     sync_time: SyncTime,
     apply_pace: Option<ApplyPace>,
@@ -39,7 +41,8 @@ pub struct Tasks {
     log_is_closed: Arc<AtomicBool>,
 }
 
-impl Tasks {
+impl TestStorage {
+    /// Creates a driver with slow WAL syncs.
     pub fn with_sync_time(sync_time: SyncTime) -> Self {
         Self {
             sync_time,
@@ -47,6 +50,7 @@ impl Tasks {
         }
     }
 
+    /// Creates a driver that delays applying entries.
     pub fn with_apply_pace(pace: ApplyPace) -> Self {
         Self {
             apply_pace: Some(pace),
@@ -54,6 +58,7 @@ impl Tasks {
         }
     }
 
+    /// Creates a driver with a memory budget for the store.
     pub fn paged(paging: Arc<Paging>) -> Self {
         Self {
             paging: Some(paging),
@@ -62,7 +67,7 @@ impl Tasks {
     }
 }
 
-impl StorageDriver for Tasks {
+impl StorageDriver for TestStorage {
     fn paging(&self) -> Option<Arc<Paging>> {
         self.paging.clone()
     }

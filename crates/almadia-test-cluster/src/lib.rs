@@ -2,10 +2,11 @@
 //!
 //! Everything runs on one thread with tokio's paused clock, so a test's seconds take no time and a busy machine changes
 //! nothing. The log's writer and the keeper are tasks here, not threads.
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
-mod tasks;
+mod storage;
 
-pub use tasks::{SyncTime, Tasks};
+pub use storage::{SyncTime, TestStorage};
 
 use almadia_command::{ClusterId, ClusterVersion, Command, DeleteRange, GroupId, Kind, MemberId, Put, Range};
 use almadia_consensus::{DialError, Dialing, FRAME_BYTES_MAX, Lane, PeerAddress, PeerNetwork, Pipe};
@@ -36,7 +37,7 @@ pub struct Links {
     /// Where members are reached that do not take any address.
     addresses: BTreeMap<MemberId, String>,
     /// The frames that went over the pipes, when a test records them.
-    carried: Option<Vec<Carried>>,
+    carried: Option<Vec<RecordedFrame>>,
     /// Each frame of this lane takes so long.
     slow: Option<(Lane, Duration)>,
     /// The bandwidth of each pipe, if it is limited.
@@ -61,10 +62,14 @@ const DIAL_MAX: Duration = Duration::from_secs(5);
 
 /// A frame that went from one member to another.
 #[derive(Clone, Copy, Debug)]
-pub struct Carried {
+pub struct RecordedFrame {
+    /// The lane of the connection.
     pub lane: Lane,
+    /// The sender.
     pub from: MemberId,
+    /// The receiver.
     pub to: MemberId,
+    /// The size of the frame.
     pub bytes: usize,
 }
 
@@ -120,7 +125,7 @@ impl PeerNetwork for Wire {
                         let pause = {
                             let mut seen = seen.lock().unwrap();
                             if let Some(carried) = &mut seen.carried {
-                                carried.push(Carried {
+                                carried.push(RecordedFrame {
                                     lane,
                                     from,
                                     to,
@@ -170,7 +175,7 @@ fn delayed(mut frames: mpsc::Receiver<Bytes>, delay: Duration) -> mpsc::Receiver
 }
 
 /// A cluster in one process.
-pub struct World {
+pub struct TestCluster {
     links: Shared,
     disks: BTreeMap<MemberId, MemDisk>,
     /// For members with `--wal-dir`.
@@ -184,7 +189,7 @@ pub struct World {
     identities: Mutex<BTreeMap<MemberId, PeerIdentity>>,
 }
 
-impl World {
+impl TestCluster {
     /// A world with this many members, none of them started.
     pub fn new(size: u64) -> Self {
         let ids: Vec<MemberId> = (1..=size).map(|number| MemberId(number * 11)).collect();
@@ -295,10 +300,11 @@ impl World {
 
     /// Starts a member on whatever its disk holds.
     pub async fn start(&self, id: MemberId) -> Member {
-        self.start_with(id, Tasks::default()).await
+        self.start_with(id, TestStorage::default()).await
     }
 
-    pub async fn start_with(&self, id: MemberId, tasks: Tasks) -> Member {
+    /// Starts a member with the given storage driver.
+    pub async fn start_with(&self, id: MemberId, tasks: TestStorage) -> Member {
         let force = ForceNewCluster::default();
         let started = self.try_start(id, tasks, &force);
         started.await.unwrap()
@@ -308,7 +314,7 @@ impl World {
     pub async fn try_start(
         &self,
         id: MemberId,
-        tasks: Tasks,
+        tasks: TestStorage,
         force: &ForceNewCluster,
     ) -> Result<Member, NodeError> {
         let options = NodeOptions {
@@ -437,12 +443,12 @@ impl World {
     }
 
     /// From now on frames are written down.
-    pub fn write_down(&self) {
+    pub fn record_frames(&self) {
         self.links.lock().unwrap().carried = Some(Vec::new());
     }
 
     /// The traffic recorded so far.
-    pub fn carried(&self) -> Vec<Carried> {
+    pub fn recorded_frames(&self) -> Vec<RecordedFrame> {
         self.links.lock().unwrap().carried.clone().unwrap_or_default()
     }
 
