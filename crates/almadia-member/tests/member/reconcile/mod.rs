@@ -2,14 +2,12 @@
 //!
 //! The sets bootstrap, join, grow, shrink and heal by themselves (C1, C2, C3, C14, C16, C17, C30).
 
-mod pods;
 mod replicas;
 
 use almadia_disk::MemDisk;
 use almadia_member::identity::Identity;
 use almadia_member::node::Ending;
-use almadia_test_cluster::{get, put};
-use pods::Pods;
+use almadia_test_cluster::{Pods, get, put};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,14 +1,13 @@
 //! Tests how read replicas join and leave a self-managed cluster.
 
 use super::A_WHILE;
-use super::pods::{Pods, REPLICA, Run};
 use almadia_command::MemberId;
 use almadia_member::Member;
 use almadia_member::bootstrap::{Admission, Admittance, Ask};
 use almadia_member::identity::Identity;
 use almadia_member::membership::MembershipRefusal;
 use almadia_member::node::Ending;
-use almadia_test_cluster::{get, put};
+use almadia_test_cluster::{Pods, ProcessId, REPLICA, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -18,7 +17,7 @@ async fn serving(pods: &Pods, pod: u32) -> Member {
     pods.member(pod).unwrap()
 }
 
-async fn start(pods: &mut Pods, pod: u32) -> (Run, Member) {
+async fn start(pods: &mut Pods, pod: u32) -> (ProcessId, Member) {
     (pods.start(pod), serving(pods, pod).await)
 }
 

@@ -3,15 +3,16 @@
 //! Each has a name, a volume and an address, and is started, killed, wiped, cut off and started twice as Kubernetes may do it.
 //! Bootstrap, admission and consensus are the product's own; only sockets, disks and time are not.
 
+use crate::network::{Network, ProcessId, Route};
+use crate::{GROUP, TestStorage, put, random};
 use almadia_command::ClusterId;
-use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_consensus::{Lane, PeerAddress};
 use almadia_disk::MemDisk;
 use almadia_member::Member;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::identity::Identity;
 use almadia_member::naming::Naming;
 use almadia_member::node::{Ending, Joining, Node, NodeOptions, PeerAcceptor, PeerIdentity, Random};
-use almadia_test_cluster::{GROUP, TestStorage, put, random};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -20,25 +21,21 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// The limit of every wait, in simulated time.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The pod with the number `REPLICA + n` is read replica `n`.
 pub const REPLICA: u32 = 100;
 
-/// Counts processes: a pod that is started again is another one.
-pub type Run = u64;
-
 #[derive(Default)]
-struct Net {
-    runs: BTreeMap<Run, Running>,
+struct ProcessTable {
+    runs: BTreeMap<ProcessId, PodProcess>,
     /// Which process a name leads to.
-    dns: BTreeMap<String, Run>,
-    cut: BTreeSet<Run>,
-    pumps: Vec<(Run, Run, JoinHandle<()>)>,
-    next: Run,
+    dns: BTreeMap<String, ProcessId>,
+    cut: BTreeSet<ProcessId>,
+    next: ProcessId,
 }
 
-struct Running {
+struct PodProcess {
     ordinal: u32,
     identity: PeerIdentity,
     acceptor: PeerAcceptor,
@@ -48,35 +45,15 @@ struct Running {
     ending: Option<Ending>,
 }
 
-type Shared = Arc<Mutex<Net>>;
+type Shared = Arc<Mutex<ProcessTable>>;
 
-fn look(net: &Shared) -> MutexGuard<'_, Net> {
-    net.lock().unwrap()
+fn lock(table: &Shared) -> MutexGuard<'_, ProcessTable> {
+    table.lock().unwrap()
 }
 
-struct Wire {
-    run: Run,
-    net: Shared,
-}
-
-impl PeerNetwork for Wire {
-    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing {
-        let (run, net) = (self.run, self.net.clone());
-        Box::pin(async move { connect(&net, run, &to, lane).ok_or_else(|| unreachable(&to)) })
-    }
-}
-
-fn unreachable(to: &PeerAddress) -> DialError {
-    DialError::Unreachable {
-        name: to.name.clone(),
-        url: to.urls.join(","),
-        reason: "nobody there".to_owned(),
-    }
-}
-
-/// Decides the handshake and returns a pipe that can be cut.
-fn connect(net: &Shared, run: Run, to: &PeerAddress, lane: Lane) -> Option<Pipe> {
-    let mut shared = look(net);
+/// Resolves the URL of a peer and performs the handshake.
+fn route(table: &Shared, run: ProcessId, to: &PeerAddress, lane: Lane) -> Option<Route> {
+    let shared = lock(table);
     let target = *to.urls.iter().find_map(|url| shared.dns.get(url))?;
     if shared.cut.contains(&run) || shared.cut.contains(&target) {
         return None;
@@ -85,29 +62,18 @@ fn connect(net: &Shared, run: Run, to: &PeerAddress, lane: Lane) -> Option<Pipe>
     let there = shared.runs.get(&target).filter(|there| there.ending.is_none())?;
     there.identity.shake_hands(&own, to, lane).ok()?;
     let acceptor = there.acceptor.clone();
-    let (near, near_end) = Pipe::pair();
-    let (far, far_end) = Pipe::pair();
-    for (one, other, mut receive, send) in [
-        (run, target, near_end.receive, far.send),
-        (target, run, far.receive, near_end.send),
-    ] {
-        let pump = tokio::spawn(async move {
-            while let Some(frame) = receive.recv().await {
-                if send.send(frame).await.is_err() {
-                    return;
-                }
-            }
-        });
-        shared.pumps.push((one, other, pump));
-    }
-    drop(shared);
-    acceptor.accept(lane, own.member(), far_end);
-    Some(near)
+    Some(Route {
+        from: (run, own.member()),
+        to: (target, there.identity.member()),
+        accept: Box::new(move |pipe| acceptor.accept(lane, own.member(), pipe)),
+    })
 }
 
 /// The pods of one set.
 pub struct Pods {
-    net: Shared,
+    table: Shared,
+    network: Network,
+    /// The volume of each pod, by ordinal.
     pub disks: BTreeMap<u32, MemDisk>,
     naming: Naming,
     founders: u32,
@@ -122,7 +88,8 @@ impl Pods {
     /// A set with this many bootstrap members; none has been started.
     pub fn new(founders: u32) -> Self {
         Self {
-            net: Shared::default(),
+            table: Shared::default(),
+            network: Network::default(),
             disks: BTreeMap::new(),
             naming: Naming::new("m-0", "http://m-%d.pods:2380").unwrap(),
             founders,
@@ -154,13 +121,13 @@ impl Pods {
     }
 
     /// Starts a pod on its volume, under its name.
-    pub fn start(&mut self, ordinal: u32) -> Run {
+    pub fn start(&mut self, ordinal: u32) -> ProcessId {
         let disk = self.disks.entry(ordinal).or_default().clone();
         self.start_on(ordinal, disk).expect("its volume is its own")
     }
 
     /// Starts a pod with some volume.
-    pub fn start_on(&mut self, ordinal: u32, disk: MemDisk) -> Result<Run, String> {
+    pub fn start_on(&mut self, ordinal: u32, disk: MemDisk) -> Result<ProcessId, String> {
         let (own, target_size) = match ordinal.checked_sub(REPLICA) {
             Some(ordinal) => (replica_peer(ordinal), &self.replica_count),
             None => (self.naming.peer(ordinal), &self.target_size),
@@ -181,21 +148,21 @@ impl Pods {
             ..NodeOptions::new(GROUP, own.name)
         };
         let run = {
-            let mut net = look(&self.net);
-            net.next += 1;
-            net.next
+            let mut table = lock(&self.table);
+            table.next += 1;
+            table.next
         };
         let opened = Node::open(options, Arc::new(disk), self.random.clone());
         let opened = opened.map_err(|error| error.to_string())?;
         let opened = opened.with_read_replica(ordinal >= REPLICA);
         let identity = opened.peer_identity().clone();
-        let net = self.net.clone();
-        let joining = opened.connect(Arc::new(Wire { run, net }));
+        let table = self.table.clone();
+        let joining = opened.connect(self.network.dialer(move |to, lane| route(&table, run, to, lane)));
         let joining = joining.map_err(|error| error.to_string())?;
         let acceptor = joining.acceptor().clone();
         let clients = self.has_clients.subscribe();
-        let live = live(joining, run, self.net.clone(), target_size.subscribe(), clients);
-        let running = Running {
+        let live = live(joining, run, self.table.clone(), target_size.subscribe(), clients);
+        let running = PodProcess {
             ordinal,
             identity,
             acceptor,
@@ -203,17 +170,18 @@ impl Pods {
             serving: None,
             ending: None,
         };
-        let mut net = look(&self.net);
-        net.runs.insert(run, running);
-        net.dns.insert(own.peer_urls[0].clone(), run);
+        let mut table = lock(&self.table);
+        table.runs.insert(run, running);
+        table.dns.insert(own.peer_urls[0].clone(), run);
         Ok(run)
     }
 
     /// Ends all processes of a pod at once.
     pub async fn kill(&self, ordinal: u32) {
-        let runs: Vec<Run> = {
-            let net = look(&self.net);
-            net.runs
+        let runs: Vec<ProcessId> = {
+            let table = lock(&self.table);
+            table
+                .runs
                 .iter()
                 .filter(|(_, one)| one.ordinal == ordinal)
                 .map(|(run, _)| *run)
@@ -225,9 +193,9 @@ impl Pods {
     }
 
     /// Ends a process at once.
-    pub async fn end(&self, run: Run) {
-        let running = look(&self.net).runs.remove(&run);
-        self.break_pumps(run);
+    pub async fn end(&self, run: ProcessId) {
+        let running = lock(&self.table).runs.remove(&run);
+        self.network.disconnect(|process, _| process == run);
         let Some(running) = running else { return };
         if let Some((member, _)) = running.serving {
             member.abandon().await;
@@ -241,12 +209,12 @@ impl Pods {
     }
 
     /// Cuts a process off, or heals it.
-    pub fn isolate(&self, run: Run, cut: bool) {
+    pub fn isolate(&self, run: ProcessId, cut: bool) {
         if cut {
-            look(&self.net).cut.insert(run);
-            self.break_pumps(run);
+            lock(&self.table).cut.insert(run);
+            self.network.disconnect(|process, _| process == run);
         } else {
-            look(&self.net).cut.remove(&run);
+            lock(&self.table).cut.remove(&run);
         }
     }
 
@@ -256,12 +224,12 @@ impl Pods {
     }
 
     /// The reason why a process has ended by itself.
-    pub fn ending(&self, run: Run) -> Option<Ending> {
-        look(&self.net).runs.get(&run)?.ending.clone()
+    pub fn ending(&self, run: ProcessId) -> Option<Ending> {
+        lock(&self.table).runs.get(&run)?.ending.clone()
     }
 
     /// Waits until a process ends by itself.
-    pub async fn end_of(&self, run: Run) -> Ending {
+    pub async fn end_of(&self, run: ProcessId) -> Ending {
         self.until("it has ended", |pods| pods.ending(run).is_some())
             .await;
         self.ending(run).expect("there is no way back")
@@ -274,15 +242,15 @@ impl Pods {
 
     /// The same, and whether it takes no more calls.
     pub fn serving(&self, ordinal: u32) -> Option<(Member, watch::Receiver<bool>)> {
-        let net = look(&self.net);
-        let mut runs = net.runs.values().rev();
+        let table = lock(&self.table);
+        let mut runs = table.runs.values().rev();
         runs.find(|one| one.ordinal == ordinal)?.serving.clone()
     }
 
     /// The leader, as all members see it that run and are not cut off.
     pub fn leader(&self) -> Option<Member> {
-        let net = look(&self.net);
-        let up = net.runs.iter().filter(|(run, _)| !net.cut.contains(run));
+        let table = lock(&self.table);
+        let up = table.runs.iter().filter(|(run, _)| !table.cut.contains(run));
         let serving = up.filter_map(|(_, one)| one.serving.clone());
         let members: Vec<Member> = serving.map(|(member, _)| member).collect();
         let newest = members
@@ -335,7 +303,7 @@ impl Pods {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        if timeout(PATIENCE, so).await.is_err() {
+        if timeout(WAIT_MAX, so).await.is_err() {
             let members = self.leader().map(|leader| leader.members());
             panic!("waited in vain: {what}; the leader has {members:#?}");
         }
@@ -353,18 +321,7 @@ impl Pods {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(PATIENCE, acknowledged).await.expect("the majority is up");
-    }
-
-    fn break_pumps(&self, run: Run) {
-        let mut net = look(&self.net);
-        net.pumps.retain(|(one, other, pump)| {
-            let is_hit = *one == run || *other == run;
-            if is_hit {
-                pump.abort();
-            }
-            !is_hit && !pump.is_finished()
-        });
+        timeout(WAIT_MAX, acknowledged).await.expect("the majority is up");
     }
 }
 
@@ -378,8 +335,8 @@ fn replica_peer(ordinal: u32) -> InitialPeer {
 /// Runs a pod's process. No signal asks it to stop.
 async fn live(
     joining: Joining,
-    run: Run,
-    net: Shared,
+    run: ProcessId,
+    table: Shared,
     target_size: watch::Receiver<Option<u32>>,
     mut has_clients: watch::Receiver<bool>,
 ) {
@@ -389,7 +346,7 @@ async fn live(
     let node = node.expect("its disk is good");
     let member = node.member().clone();
     let note = |serving, ending| {
-        if let Some(running) = look(&net).runs.get_mut(&run) {
+        if let Some(running) = lock(&table).runs.get_mut(&run) {
             (running.serving, running.ending) = (serving, ending);
         }
     };
