@@ -5,6 +5,7 @@
 
 use almadia_sim::checks::{LeaseBounds, Promise, check_all};
 use almadia_sim::history::*;
+use almadia_test_support::TestRng;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -15,23 +16,15 @@ const LASTING_US_MAX: u64 = 60;
 
 /// A cluster without a fault, with randomness from a seed.
 struct World {
-    state: u64,
+    rng: TestRng,
     keys: BTreeMap<Bytes, KeyValue>,
     revision: Revision,
     history: History,
 }
 
 impl World {
-    fn chance(&mut self, below: u64) -> u64 {
-        self.state = self
-            .state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.state >> 33) % below
-    }
-
     fn key(&mut self) -> Bytes {
-        format!("k{:02}", self.chance(KEYS)).into()
+        format!("k{:02}", self.rng.below(KEYS)).into()
     }
 
     /// Makes a revision of one change.
@@ -100,7 +93,7 @@ impl World {
     }
 
     fn read(&mut self) -> (Request, Response) {
-        let (request, kvs) = match self.chance(10) {
+        let (request, kvs) = match self.rng.below(10) {
             0 => {
                 let found = self.keys.range(Bytes::from("k1")..Bytes::from("k2"));
                 (range_of("k1", "k2"), found.map(|(_, kv)| kv.clone()).collect())
@@ -120,15 +113,15 @@ impl World {
     }
 
     fn step(&mut self, number: u64) {
-        let (request, response) = match self.chance(20) {
+        let (request, response) = match self.rng.below(20) {
             0..=8 => self.put(number),
             9 => self.delete(),
             _ => self.read(),
         };
         let moment = 1000 + number * 10;
-        let (before, after) = (self.chance(LASTING_US_MAX), self.chance(LASTING_US_MAX));
+        let (before, after) = (self.rng.below(LASTING_US_MAX), self.rng.below(LASTING_US_MAX));
         let revision = self.revision;
-        let outcome = match self.chance(50) {
+        let outcome = match self.rng.below(50) {
             0 => Outcome::Unknown,
             _ => Outcome::Done(Answer { revision, response }),
         };
@@ -146,7 +139,7 @@ impl World {
 #[test]
 fn a_million_calls_are_checked() {
     let mut world = World {
-        state: 7,
+        rng: TestRng::new(7),
         keys: BTreeMap::new(),
         revision: 1,
         history: History::default(),

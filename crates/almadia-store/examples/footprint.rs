@@ -2,47 +2,20 @@
 //!
 //! `cargo run --release -p almadia-store --example footprint [keys] [value bytes]`. CPU time is this thread's, from Linux' `/proc`; keys
 //! come in random order. Not a test: the result depends on the machine.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a measurement reads the kernel's counters from /proc"
-)]
+
+mod common;
 
 use almadia_command::{Command, Compact, Kind, LogIndex, Put, Range, SortOrder, SortTarget, Term};
 use almadia_store::{Store, View};
 use bytes::Bytes;
+use common::{cpu_ns, key, resident_bytes};
 use std::hint::black_box;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const BATCH: usize = 64;
 const READS: u64 = 200_000;
 
-/// Nanoseconds of CPU that this thread has used.
-fn cpu_ns() -> u64 {
-    let stat =
-        std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux tells a thread's CPU time");
-    stat.split(' ')
-        .next()
-        .and_then(|ns| ns.parse().ok())
-        .expect("the first number is nanoseconds")
-}
-
 fn resident_mib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").expect("Linux tells the resident size");
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
-        .expect("the resident size is listed");
-    line.trim()
-        .trim_end_matches(" kB")
-        .parse::<u64>()
-        .expect("it is a number")
-        / 1024
-}
-
-fn key(number: u64) -> Bytes {
-    format!("/registry/pods/namespace-{:05}/pod-{number:010x}", number / 500).into()
+    resident_bytes() >> 20
 }
 
 /// A permutation of `0..count`: keys that are written one after the other are far apart in the tree.

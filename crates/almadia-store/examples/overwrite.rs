@@ -5,19 +5,16 @@
 //!
 //! `cargo run --release -p almadia-store --example overwrite [keys] [puts] [batch]`. CPU time is this thread's, from Linux' `/proc`. Not a
 //! test: the result depends on the machine.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a measurement reads the kernel's counters from /proc"
-)]
+
+mod common;
 
 use almadia_command::{Command, Compact, Kind, LogIndex, Put, Range, Term};
 use almadia_store::{Store, View};
+use almadia_test_support::TestRng;
 use bytes::Bytes;
+use common::{cpu_ns, key, resident_bytes};
 use std::hint::black_box;
 use std::sync::Arc;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const VALUE_BYTES: usize = 256;
 /// Puts that are prepared at a time, so that neither their time nor much of their memory is counted.
@@ -26,45 +23,6 @@ const MADE: usize = 8192;
 const READABLE: i64 = 10_000;
 /// Revisions in one slice of compaction; one slice follows each batch.
 const SLICE: usize = 500;
-
-/// Nanoseconds of CPU that this thread has used.
-fn cpu_ns() -> u64 {
-    let stat =
-        std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux tells a thread's CPU time");
-    stat.split(' ')
-        .next()
-        .and_then(|ns| ns.parse().ok())
-        .expect("the first number is nanoseconds")
-}
-
-fn resident_bytes() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").expect("Linux tells the resident size");
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
-        .expect("the resident size is listed");
-    line.trim()
-        .trim_end_matches(" kB")
-        .parse::<u64>()
-        .expect("it is a number")
-        * 1024
-}
-
-fn key(number: u64) -> Bytes {
-    format!("/registry/pods/namespace-{:05}/pod-{number:010x}", number / 500).into()
-}
-
-/// The same numbers at each run (splitmix64).
-struct Chance(u64);
-
-impl Chance {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-}
 
 struct Bench {
     store: Store,
@@ -140,9 +98,9 @@ impl Bench {
     }
 
     /// Reads 500 keys from random positions, at a revision (0: the current one).
-    fn ranges(&self, chance: &mut Chance, keys: u64, revision: i64) -> u64 {
+    fn ranges(&self, rng: &mut TestRng, keys: u64, revision: i64) -> u64 {
         let times = if revision == 0 { 2000 } else { 10 };
-        let starts: Vec<Bytes> = (0..times).map(|_| key(chance.below(keys))).collect();
+        let starts: Vec<Bytes> = (0..times).map(|_| key(rng.below(keys))).collect();
         let start = cpu_ns();
         for key in starts {
             let range = Range {
@@ -159,9 +117,9 @@ impl Bench {
         (cpu_ns() - start) / times
     }
 
-    fn gets(&self, chance: &mut Chance, keys: u64, revision: i64) -> u64 {
+    fn gets(&self, rng: &mut TestRng, keys: u64, revision: i64) -> u64 {
         const TIMES: u64 = 200_000;
-        let keys: Vec<Bytes> = (0..TIMES).map(|_| key(chance.below(keys))).collect();
+        let keys: Vec<Bytes> = (0..TIMES).map(|_| key(rng.below(keys))).collect();
         let start = cpu_ns();
         for key in keys {
             let range = Range {
@@ -177,15 +135,15 @@ impl Bench {
     }
 }
 
-fn reads(bench: &Bench, chance: &mut Chance, keys: u64, old: i64) {
+fn reads(bench: &Bench, rng: &mut TestRng, keys: u64, old: i64) {
     for (what, revision) in [("now", 0), ("old", old)] {
         println!(
             "  get, {what:3}                        {:>9} ns",
-            bench.gets(chance, keys, revision)
+            bench.gets(rng, keys, revision)
         );
         println!(
             "  range of 500, {what:3}               {:>9} ns",
-            bench.ranges(chance, keys, revision)
+            bench.ranges(rng, keys, revision)
         );
     }
 }
@@ -204,13 +162,13 @@ fn main() {
         batch: arguments.next().unwrap_or(64) as usize,
         value: Bytes::from(vec![b'v'; VALUE_BYTES]),
     };
-    let mut chance = Chance(1);
+    let mut rng = TestRng::new(1);
     let before = resident_bytes();
     let memory = || resident_bytes().saturating_sub(before) / 1024;
 
     let mut order: Vec<u64> = (0..keys).collect();
     for at in 1..order.len() {
-        order.swap(at, chance.below(at as u64 + 1) as usize);
+        order.swap(at, rng.below(at as u64 + 1) as usize);
     }
     let spent = bench.put_all(order.into_iter(), false);
     println!("{keys} keys, batches of {}", bench.batch);
@@ -219,16 +177,16 @@ fn main() {
         "  memory                           {:>9} B a key",
         memory() * 1024 / keys
     );
-    reads(&bench, &mut chance, keys, 0);
+    reads(&bench, &mut rng, keys, 0);
 
     let loaded = bench.store.revision().0;
-    let spent = bench.put_all((0..puts).map(|_| chance.below(keys)), false);
+    let spent = bench.put_all((0..puts).map(|_| rng.below(keys)), false);
     println!("put over a key, no compaction      {:>9} ns", spent.puts / puts);
     println!(
         "  memory                           {:>9} B a version",
         memory() * 1024 / (keys + puts)
     );
-    reads(&bench, &mut chance, keys, loaded);
+    reads(&bench, &mut rng, keys, loaded);
 
     let start = cpu_ns();
     bench.compact(bench.store.revision().0);
@@ -244,7 +202,7 @@ fn main() {
         memory() * 1024 / keys
     );
 
-    let spent = bench.put_all((0..puts).map(|_| chance.below(keys)), true);
+    let spent = bench.put_all((0..puts).map(|_| rng.below(keys)), true);
     println!("put over a key, compaction behind  {:>9} ns", spent.puts / puts);
     println!(
         "  compaction, for each put         {:>9} ns",
@@ -254,5 +212,5 @@ fn main() {
         "  memory                           {:>9} B a key",
         memory() * 1024 / keys
     );
-    reads(&bench, &mut chance, keys, bench.store.revision().0 - READABLE / 2);
+    reads(&bench, &mut rng, keys, bench.store.revision().0 - READABLE / 2);
 }

@@ -15,6 +15,7 @@ use almadia_command::{Command, Kind, LogIndex, Operation, OperationKind, Put, Te
 use almadia_disk::{Disk, RealDisk};
 use almadia_store::Store;
 use almadia_store::disk::{Keeper, Options};
+use almadia_test_support::TestRng;
 use bytes::Bytes;
 
 type Failure = Box<dyn std::error::Error>;
@@ -95,13 +96,8 @@ fn key_of(key: u64) -> Bytes {
 
 /// Half of the value compresses and half does not, as with Kubernetes' objects.
 fn value_of(seed: u64, len: usize) -> Bytes {
-    let mut state = seed;
-    let byte = |at: usize| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        if at % 16 < 8 { b'a' } else { (state >> 56) as u8 }
-    };
+    let mut rng = TestRng::new(seed);
+    let byte = |at: usize| if at % 16 < 8 { b'a' } else { rng.next_u64() as u8 };
     (0..len).map(byte).collect()
 }
 

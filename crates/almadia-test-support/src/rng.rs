@@ -34,4 +34,10 @@ impl TestRng {
         self.0.fill_bytes(&mut bytes);
         bytes
     }
+
+    /// Returns `len` printable ASCII characters that LZ4 cannot compress.
+    pub fn text(&mut self, len: usize) -> String {
+        let printable = |byte: u8| char::from(b'!' + byte % 90);
+        self.bytes(len).into_iter().map(printable).collect()
+    }
 }

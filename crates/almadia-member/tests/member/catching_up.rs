@@ -5,18 +5,15 @@ use almadia_consensus::Lane;
 use almadia_disk::Disk;
 use almadia_member::Member;
 use almadia_test_cluster::{TestCluster, drop_log, get};
+use almadia_test_support::TestRng;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 pub const VALUE_BYTES: u64 = 256 * 1024;
 
 /// Bytes that do not compress.
-pub fn noise(mut state: u64) -> Vec<u8> {
-    let word = |_| {
-        state = (state ^ state >> 29).wrapping_mul(6_364_136_223_846_793_005) ^ 1;
-        state.to_le_bytes()
-    };
-    (0..VALUE_BYTES / 8).flat_map(word).collect()
+pub fn noise(seed: u64) -> Vec<u8> {
+    TestRng::new(seed).bytes(VALUE_BYTES as usize)
 }
 
 /// The leader, and an isolated follower that has missed one large put to each of `keys`. The log no longer has them.

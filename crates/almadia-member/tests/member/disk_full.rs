@@ -7,6 +7,7 @@ use almadia_command::{Command, Compact, Kind};
 use almadia_disk::{Disk, MemDisk};
 use almadia_member::{Member, ProposeError};
 use almadia_test_cluster::{TestCluster, delete, get, put};
+use almadia_test_support::TestRng;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -14,14 +15,7 @@ const MIB: u64 = 1024 * 1024;
 
 /// Text that does not compress: segments are compressed, and the volume must get full.
 fn noise(seed: u64, bytes: usize) -> String {
-    let mut state = seed;
-    let mut next = || {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        char::from(b'!' + (state >> 57) as u8 % 90)
-    };
-    (0..bytes).map(|_| next()).collect()
+    TestRng::new(seed).text(bytes)
 }
 
 /// Puts values of 64 KiB until one is refused; returns the number of accepted ones.

@@ -6,6 +6,7 @@ use almadia_command::{
 };
 use almadia_member::{Applied, ClientId, Limits, Member, MemoryBudget, ProposeError, SubmitError};
 use almadia_test_cluster::{TestCluster, delete, put};
+use almadia_test_support::TestRng;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -224,15 +225,11 @@ async fn the_reserve_holds_against_overwrites() {
     let member = members(&world).await.remove(0);
     set_priorities(&member).await;
     // Segments are compressed, so the value must not compress.
-    let mut state = 1_u64;
-    let mut noise = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        char::from(b'!' + (state >> 57) as u8 % 90)
-    };
+    let mut rng = TestRng::new(1);
     let mut rejected_in_a_row = 0;
     while rejected_in_a_row < 100 {
         let bytes = if rejected_in_a_row == 0 { 64 * 1024 } else { 1024 };
-        let value: String = (0..bytes).map(|_| noise()).collect();
+        let value = rng.text(bytes);
         let result = write(&member, put("normal", &value)).await;
         assert!(result.is_ok() || result == NO_SPACE, "{result:?}");
         rejected_in_a_row = if result.is_ok() { 0 } else { rejected_in_a_row + 1 };

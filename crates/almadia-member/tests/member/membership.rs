@@ -6,6 +6,7 @@ use almadia_command::MemberId;
 use almadia_member::bootstrap::{Admission, Admittance, Ask};
 use almadia_member::{Changed, ClusterMember, Member, MemberChangeError, MembershipRefusal, MoveLeaderError};
 use almadia_test_cluster::{TestCluster, get, put};
+use almadia_test_support::TestRng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -230,22 +231,10 @@ async fn leadership_is_moved() {
     );
 }
 
-/// Numbers that look random and are the same in each run.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from(self.0 % bound as u64).unwrap()
-    }
-}
-
 /// A cluster with random membership changes.
 struct Churn {
     world: TestCluster,
-    dice: Dice,
+    rng: TestRng,
     /// The running members.
     up: BTreeSet<MemberId>,
     /// All members that ever belonged, and whether a later list lacked them.
@@ -260,7 +249,7 @@ impl Churn {
         world.start_all().await;
         let up: BTreeSet<MemberId> = world.ids().into_iter().collect();
         Self {
-            dice: Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
+            rng: TestRng::new(seed),
             ever: up.iter().map(|id| (*id, false)).collect(),
             up,
             world,
@@ -270,7 +259,7 @@ impl Churn {
     }
 
     fn any_up(&mut self) -> Member {
-        let number = self.dice.below(self.up.len());
+        let number = self.rng.index(self.up.len());
         self.world.member(*self.up.iter().nth(number).unwrap())
     }
 
@@ -280,13 +269,13 @@ impl Churn {
         let known = members
             .len()
             .checked_sub(1)
-            .map(|last| members[self.dice.below(last + 1)].id);
+            .map(|last| members[self.rng.index(last + 1)].id);
         known.unwrap_or(through.id())
     }
 
     async fn step(&mut self) {
         let through = self.any_up();
-        match self.dice.below(9) {
+        match self.rng.index(9) {
             0 | 1 => self.add(&through).await,
             2 => {
                 let id = self.any_listed(&through);
@@ -313,7 +302,7 @@ impl Churn {
     }
 
     async fn add(&mut self, through: &Member) {
-        let (is_learner, starts) = (self.dice.below(2) == 0, self.dice.below(4) > 0);
+        let (is_learner, starts) = (self.rng.index(2) == 0, self.rng.index(4) > 0);
         self.next_url += 1;
         let number = self.next_url;
         let Ok(added) = through.add_member(url(number), is_learner).await else {
@@ -347,7 +336,7 @@ impl Churn {
     async fn crash_and_start(&mut self, victim: &Member) {
         let id = victim.id();
         self.world.crash(id).await;
-        sleep(Duration::from_millis(self.dice.below(1500) as u64)).await;
+        sleep(Duration::from_millis(self.rng.below(1500))).await;
         self.world.start(id).await;
     }
 

@@ -9,6 +9,7 @@ use almadia_command::{
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{Keeper, KeeperError, Options};
 use almadia_store::{Record, Store, View};
+use almadia_test_support::TestRng;
 use bytes::Bytes;
 
 /// The term of every entry.
@@ -29,14 +30,7 @@ pub fn small() -> Options {
 
 /// Bytes that do not compress.
 pub fn noise(seed: u64, len: usize) -> Vec<u8> {
-    let mut state = seed;
-    let byte = |_| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (state >> 56) as u8
-    };
-    (0..len).map(byte).collect()
+    TestRng::new(seed).bytes(len)
 }
 
 /// One put.
