@@ -11,6 +11,8 @@ mod compaction;
 mod durable;
 mod execute;
 mod explain;
+#[cfg(test)]
+mod large_history_tests;
 mod leases;
 mod linear;
 mod locks;

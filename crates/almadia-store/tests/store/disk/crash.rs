@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::common::{Member, State, delete, noise, open, put, small, state_of};
+use crate::disk::common::{Member, State, delete, noise, open, put, small, state_of};
 use almadia_disk::{Loss, MemDisk};
 use almadia_store::disk::SnapshotSink;
 use proptest::prelude::*;
@@ -133,7 +133,7 @@ impl Work {
         while member.log.len() < found.applied.0.0 as usize {
             member
                 .log
-                .push(crate::common::Entry::Membership(Default::default()));
+                .push(crate::disk::common::Entry::Membership(Default::default()));
         }
         member.apply(put("later", b"on"));
         let expected = member.checkpoint().unwrap();

@@ -1,6 +1,6 @@
 //! Tests that disk space is freed: few files, at most about twice the live bytes.
 
-use crate::common::{Member, delete, delete_all, noise, put, small};
+use crate::disk::common::{Member, delete, delete_all, noise, put, small};
 use almadia_command::Revision;
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::Options;

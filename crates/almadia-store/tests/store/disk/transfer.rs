@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::common::{Member, State, noise, open, put, small, state_of};
+use crate::disk::common::{Member, State, noise, open, put, small, state_of};
 use almadia_disk::{Disk, Failure, Fault, Operation};
 use almadia_store::disk::{KeeperError, SnapshotSink, SnapshotSource};
 
@@ -200,7 +200,7 @@ fn an_older_snapshot_is_refused() {
 #[test]
 fn a_snapshot_outlives_its_segments() {
     let (mut member, source, sent) = sender();
-    member.apply(crate::common::delete_all());
+    member.apply(crate::disk::common::delete_all());
     member.compact(member.state_revision());
     member.checkpoint().unwrap();
     member.collect_garbage();
@@ -235,7 +235,7 @@ fn a_snapshot_works_without_hard_links() {
     drop(member.keeper.snapshot(&view).unwrap());
     let source = member.keeper.snapshot(&view).unwrap();
     assert!(member.disk.list("snap-out").unwrap().is_empty());
-    member.apply(crate::common::delete_all());
+    member.apply(crate::disk::common::delete_all());
     member.compact(member.state_revision());
     member.checkpoint().unwrap();
     member.collect_garbage();

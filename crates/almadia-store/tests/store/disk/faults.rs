@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::common::{Member, State, delete, delete_all, noise, open, put, small, state_of};
+use crate::disk::common::{Member, State, delete, delete_all, noise, open, put, small, state_of};
 use almadia_disk::{Disk, Failure, Fault, Loss, MemDisk, Operation};
 use almadia_store::disk::{KeeperError, Options, SnapshotSink};
 
@@ -270,14 +270,14 @@ fn the_reserve_is_for_the_manifest() {
     let mut member = Member::on(disk.clone(), options);
     for _ in 0..3 {
         let index = member.keeper.checkpointed().0.next();
-        member.store.note_applied(index, crate::common::TERM);
+        member.store.note_applied(index, crate::disk::common::TERM);
         let view = member.view();
         member.keeper.checkpoint(&view).unwrap();
     }
     assert!(disk.contents("reserve").is_none());
     disk.remove("filler").unwrap();
     let index = member.keeper.checkpointed().0.next();
-    member.store.note_applied(index, crate::common::TERM);
+    member.store.note_applied(index, crate::disk::common::TERM);
     let view = member.view();
     member.keeper.checkpoint(&view).unwrap();
     assert_eq!(

@@ -1,6 +1,6 @@
 //! Tests backups: the state comes back, also as a new cluster, and damage is detected.
 
-use crate::common::{Member, compact, delete, noise, open, put, small, state_of};
+use crate::disk::common::{Member, compact, delete, noise, open, put, small, state_of};
 use almadia_command::{LogIndex, Revision, Term};
 use almadia_disk::MemDisk;
 use almadia_store::disk::{Archive, ArchiveSource, Beginning, KeeperError};

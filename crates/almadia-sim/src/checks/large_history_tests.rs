@@ -3,8 +3,8 @@
 //! The check takes seconds: it finds nothing in the correct history, and finds the one wrong answer in the middle.
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
-use almadia_sim::checks::{LeaseBounds, Promise, check_all};
-use almadia_sim::history::*;
+use crate::checks::{LeaseBounds, Promise, check_all};
+use crate::history::*;
 use almadia_test_support::TestRng;
 use bytes::Bytes;
 use std::collections::BTreeMap;

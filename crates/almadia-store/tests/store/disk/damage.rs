@@ -2,7 +2,7 @@
 //!
 //! Damage never leads to wrong data.
 
-use crate::common::{Member, State, compact, delete, open, put, small, state_of};
+use crate::disk::common::{Member, State, compact, delete, open, put, small, state_of};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{KeeperError, Scrubbed};
 

@@ -1,6 +1,6 @@
 //! Tests that this release reads the segment and the manifest of released versions.
 
-use crate::common::{Entry, Member, TERM, delete, open, put, small, state_of};
+use crate::disk::common::{Entry, Member, TERM, delete, open, put, small, state_of};
 use almadia_command::{
     AlarmChange, AlarmKind, Author, ClusterVersion, Command, Control, ControlKind, Kind, LogIndex, Revision,
 };

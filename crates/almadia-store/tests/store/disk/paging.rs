@@ -1,6 +1,6 @@
 //! Tests that a store stays within its budget, and what its reads cost then.
 
-use crate::common::{TERM, compact, delete, delete_all, noise, put};
+use crate::disk::common::{TERM, compact, delete, delete_all, noise, put};
 use almadia_command::{Command, Kind, LeaseGrant, LeaseRevoke, LogIndex, Put, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{Keeper, Options};

@@ -1,6 +1,6 @@
 //! Tests the cluster version, provenance and the journal, in memory and in files.
 
-use crate::common::{TERM, compact, delete, noise, open, put, put_together, small};
+use crate::disk::common::{TERM, compact, delete, noise, open, put, put_together, small};
 use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthEnable, Author, Cause, ClusterVersion, Command, Control,
     ControlKind, Entry, Kind, LeaseGrant, LeaseRevoke, LogIndex, MemberId, MembershipAnnouncement,

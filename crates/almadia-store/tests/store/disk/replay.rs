@@ -1,7 +1,7 @@
 //! Tests restores of a backup with later changes, and that bad input is rejected.
 
-use crate::common::{delete, noise, open, put, small};
-use crate::history::{Dated, add_user, al, grant, put_leased, quota};
+use crate::disk::common::{delete, noise, open, put, small};
+use crate::disk::history::{Dated, add_user, al, grant, put_leased, quota};
 use almadia_command::{LeaseId, LogIndex, Revision, Term};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{Archive, Beginning, KeeperError, ReplayTarget, Replayed};

@@ -3,7 +3,7 @@
 //! After any order of writes, compactions, checkpoints, rewrites and restarts, a restart finds exactly the last checkpoint, and the log
 //! after it leads to the same store.
 
-use crate::common::{
+use crate::disk::common::{
     Entry, Member, State, compact, delete, delete_all, noise, open, put, put_together, small, state_of,
 };
 use almadia_disk::Disk;
