@@ -67,6 +67,7 @@ impl Links {
 }
 
 impl Network {
+    /// Locks the state of the network.
     pub fn links(&self) -> MutexGuard<'_, Links> {
         self.0.lock().unwrap()
     }

@@ -19,6 +19,7 @@ pub fn cpu_ns() -> u64 {
         .expect("the first number is nanoseconds")
 }
 
+/// Returns the resident set size of this process.
 pub fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux tells the resident size");
     let line = status
@@ -32,6 +33,7 @@ pub fn resident_bytes() -> u64 {
         * 1024
 }
 
+/// Returns the key of a Kubernetes pod.
 pub fn key(number: u64) -> Bytes {
     format!("/registry/pods/namespace-{:05}/pod-{number:010x}", number / 500).into()
 }
