@@ -1,6 +1,6 @@
-// Command certificates writes certificates of all kinds, and what Go makes of them, for crates/almadia-server/src/tls/chain_tests.rs:
+// Command certificates writes certificates of all kinds, and what Go makes of them, for crates/almadia-net/src/tls/chain_tests.rs:
 //
-//	go run scripts/certificates/main.go > crates/almadia-server/src/tls/certificates.txt
+//	go run scripts/certificates/main.go > crates/almadia-net/src/tls/certificates.txt
 package main
 
 import (

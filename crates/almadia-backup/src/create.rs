@@ -2,6 +2,11 @@
 
 use std::num::NonZeroUsize;
 
+use almadia_archive::Deletion;
+use almadia_archive::archive::{self, Catalog};
+use almadia_archive::cannot_use;
+use almadia_archive::encryption::{Recipients, SUFFIX};
+use almadia_archive::place::{self, Place};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, tell_line};
@@ -9,12 +14,7 @@ use almadia_client::snapshot::WriteBehind;
 use almadia_client::snapshot::save;
 use serde_json::json;
 
-use crate::archive::{self, Catalog};
-use crate::bucket::Deletion;
-use crate::cannot_use;
 use crate::download::DownloadArguments;
-use crate::encryption::{Recipients, SUFFIX};
-use crate::place::{self, Place};
 
 pub(crate) async fn run(
     place: &Place,

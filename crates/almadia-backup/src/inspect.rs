@@ -1,16 +1,15 @@
 //! Lists and verifies the contents of a location: `almadia backup list` and `verify`.
 
+use almadia_archive::archive::{Archive, Interval, Transition};
+use almadia_archive::cannot_use;
+use almadia_archive::encryption::IdentityArguments;
+use almadia_archive::place::Place;
+use almadia_archive::point::format_time;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, table, tell_line};
 use almadia_client::snapshot::status;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::archive::{Archive, Interval, Transition};
-use crate::cannot_use;
-use crate::encryption::IdentityArguments;
-use crate::place::Place;
-use crate::point::format_time;
 
 const INTERVAL_TITLES: [&str; 8] = [
     "TIMELINE",

@@ -2,26 +2,20 @@
 //!
 //! It deletes an old backup only after a new one is stored whole, and never a file that it has not named.
 
-mod archive;
-mod bucket;
 mod create;
 mod download;
-mod encryption;
 mod follow;
-mod history;
 mod inspect;
-mod kube;
-mod place;
-mod point;
+mod released;
 mod restore;
-mod source;
-mod undo;
 
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use almadia_archive::encryption::{IdentityArguments, RecipientArguments};
+use almadia_archive::place::Place;
 use almadia_client::cluster::{Cluster, Repeat};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
@@ -32,16 +26,12 @@ use almadia_client::output::{Report, tell_line};
 use almadia_proto::almadia_v1::ReportBackupRequest;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use download::DownloadArguments;
-use encryption::{IdentityArguments, RecipientArguments};
-use place::Place;
 use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 
-pub use history::HistoryArguments;
-pub use kube::KubeArguments;
-pub use source::command::{run_history, run_kube, run_undo};
-pub use undo::UndoArguments;
+#[doc(hidden)]
+pub use released::*;
 
 /// The arguments of `almadia backup`.
 #[derive(Debug, clap::Args)]
@@ -195,15 +185,4 @@ async fn report(cluster: &Cluster, task: Task, has_failed: bool) {
             "almadia: failed to report the result to the cluster, so its backup metrics are not updated: {error}"
         ));
     }
-}
-
-fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
-    move |error| CommandError::failed(format!("cannot access {}: {error}", path.display()))
-}
-
-/// Makes a rename in it survive a power loss.
-fn sync_directory(path: &Path) -> Result<(), CommandError> {
-    std::fs::File::open(path)
-        .and_then(|directory| directory.sync_all())
-        .map_err(cannot_use(path))
 }

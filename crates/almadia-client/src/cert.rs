@@ -5,8 +5,8 @@
 use crate::error::{CommandError, EXIT_OK};
 use crate::global::Output;
 use crate::output::Report;
-use almadia_server::tls::certificate::{Facts, read_chain};
-use almadia_server::tls::issue::{self, IssueError, Issued, Purpose, Wish};
+use almadia_net::tls::certificate::{Facts, read_chain};
+use almadia_net::tls::issue::{self, IssueError, Issued, Purpose, Wish};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

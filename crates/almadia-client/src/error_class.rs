@@ -118,7 +118,6 @@ pub fn is_refusal(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use almadia_etcd::Fault;
     use almadia_proto::etcdserverpb::PutRequest;
     use almadia_proto::etcdserverpb::kv_client::KvClient;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -184,34 +183,6 @@ mod tests {
         ];
         for (code, message, expected) in cases {
             assert_eq!(classify(&Status::new(code, message)), expected, "{message}");
-        }
-    }
-
-    /// Promise: when a member rejects a call, with any of etcd's errors, the client never reports an unknown outcome.
-    #[test]
-    fn every_refusal_is_known_as_one() {
-        for fault in Fault::ALL {
-            let is_undecided = matches!(fault, Fault::TimedOut | Fault::Stopped);
-            for status in [fault.into(), fault.without_code()] {
-                assert_eq!(
-                    classify(&status) == ErrorClass::Unknown,
-                    is_undecided,
-                    "{status:?}"
-                );
-            }
-        }
-        // etcd's errors without a specific code.
-        for message in [
-            "bcrypt: password length exceeds 72 bytes",
-            "auth: user not found",
-            "mutex: Locked by another session",
-            "lock: session expired",
-        ] {
-            assert_eq!(
-                classify(&Status::unknown(message)),
-                ErrorClass::Refused,
-                "{message}"
-            );
         }
     }
 

@@ -100,7 +100,7 @@ const PASSWORD_FILE: &str = "ALMADIA_PASSWORD_FILE";
 fn read_password(path: &std::path::Path) -> Result<String, CommandError> {
     let unusable = |reason| CommandError::usage(format!("{PASSWORD_FILE}: {reason}"));
     let content = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
-    almadia_etcd::password_in(&content)
+    almadia_proto::password::password_in(&content)
         .map(str::to_owned)
         .map_err(unusable)
 }

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
+use almadia_net::url::Url;
 use almadia_proto::etcdserverpb::Member;
-use almadia_server::url::Url;
 
 use super::members::is_started;
 

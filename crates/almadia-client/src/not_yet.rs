@@ -5,7 +5,7 @@
 use std::io;
 use std::time::Duration;
 
-use almadia_server::NOT_YET;
+use almadia_identity::NOT_YET;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;

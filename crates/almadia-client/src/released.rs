@@ -5,8 +5,7 @@ pub mod etcd_directory {
     use crate::error::CommandError;
     use crate::snapshot::unpack_progress;
     use almadia_command::GroupId;
-    use almadia_server::chance::Chance;
-    use almadia_server::data_dir;
+    use almadia_data_dir::rng::Chance;
     use almadia_snapshot::etcd_directory::{self, ImportError};
     pub use almadia_snapshot::etcd_directory::{Imported, is_in_use};
     use std::path::Path;
@@ -20,7 +19,7 @@ pub mod etcd_directory {
         wal_dir: Option<&Path>,
         group: GroupId,
     ) -> Result<Option<Imported>, CommandError> {
-        if !data_dir::needs_import(directory) {
+        if !almadia_data_dir::needs_import(directory) {
             return Ok(None);
         }
         let mut chance =
@@ -28,7 +27,7 @@ pub mod etcd_directory {
         let random = move || chance.draw();
         let imported =
             etcd_directory::import(directory, wal_dir, group, random, unpack_progress(), |write| {
-                data_dir::import(directory, write)
+                almadia_data_dir::import(directory, write)
             });
         imported.map(Some).map_err(CommandError::failed)
     }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use almadia_server::tls::{ClientFiles, Connector, Trust};
+use almadia_net::tls::{ClientFiles, Connector, Trust};
 
 use super::error::CommandError;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use almadia_identity::NOT_YET;
 use almadia_proto::almadia_v1::ClusterResponse;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{Member, StatusRequest, StatusResponse};
-use almadia_server::NOT_YET;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use almadia_server::tls::{ClientFiles, Connector, Trust, wording};
+use almadia_net::tls::{ClientFiles, Connector, Trust, wording};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};

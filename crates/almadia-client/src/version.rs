@@ -12,8 +12,8 @@ pub fn run() -> Report {
 
 /// The versions; etcd's output forms name them those of `program`.
 pub(crate) fn report(program: &str) -> Report {
-    let (own, api) = (env!("CARGO_PKG_VERSION"), almadia_etcd::Config::default().version);
-    let short = api.rsplit_once('.').map_or(api.as_str(), |(short, _)| short);
+    let (own, api) = (env!("CARGO_PKG_VERSION"), almadia_proto::API_VERSION);
+    let short = api.rsplit_once('.').map_or(api, |(short, _)| short);
     Report::new(
         format!("almadia version: {own}\nAPI version: {short}\n"),
         json!({ "version": own, "api_version": short }),

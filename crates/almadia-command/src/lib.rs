@@ -13,6 +13,7 @@ mod entry;
 mod ids;
 mod import;
 mod lease;
+pub mod membership;
 pub mod planted;
 mod proposal;
 

@@ -5,10 +5,10 @@
 //! voters decide together.
 
 use crate::error::Ended;
-use crate::member_info::MemberInfo;
 use crate::membership::{self, ClusterMember};
 use crate::raft::{CommittedLeader, RaftMembership, RaftStoredMembership, Types, to_index, to_position};
 use crate::raft_handle::RaftHandle;
+use almadia_command::membership::MemberInfo;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterVersion, ControlKind, LogIndex, MemberId, MembershipAnnouncement, Term};
 use bytes::Bytes;

@@ -72,7 +72,6 @@ mod keeper;
 mod leader_lease;
 mod liveness;
 mod log_storage;
-mod member_info;
 mod membership;
 mod membership_journal;
 mod metrics;
@@ -97,6 +96,7 @@ mod transfer;
 mod voters;
 mod wire;
 
+pub use almadia_command::membership::{BOOTSTRAP_POSITION, MemberInfo, bootstrap_membership};
 pub use applier::{AppliedBatch, ApplyPace, ApplySink, ApplyThread, OwnOutcome};
 pub use background::{BackgroundJob, BackgroundScheduler, Foreground, Urgency, WorkSlice};
 pub use batch_delay::BatchDelay;
@@ -109,11 +109,7 @@ pub use health_monitor::HealthMonitor;
 pub use keeper::{KeeperGone, KeeperHandle, NewestView};
 pub use leader_lease::Leads;
 pub use liveness::{Health, HealthProblem, LeaderLossCause, Resources};
-pub use member_info::MemberInfo;
-pub use membership::{
-    BOOTSTRAP_POSITION, BadMembership, ClusterMember, MembershipEntry, bootstrap_membership,
-    read_membership_entry,
-};
+pub use membership::{BadMembership, ClusterMember, MembershipEntry, read_membership_entry};
 pub use metrics::{CommandMetrics, IndexTimeline, PeerMetrics, RaftMetrics, SnapshotsSent};
 pub use network::{
     DialError, Dialing, FRAME_BYTES_MAX, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe,

@@ -2,8 +2,8 @@
 //!
 //! The membership entry in the log is the one source of truth for members, their names and addresses: there is no second table.
 
-use crate::member_info::MemberInfo;
 use crate::raft::{RaftMembership, RaftStoredMembership, from_position, to_position};
+use almadia_command::membership::{MemberInfo, WireMember, WireMembership, WireStored, WireVoters};
 use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use prost::Message;
@@ -25,43 +25,6 @@ pub struct ClusterMember {
 /// Removed ids that are remembered; beyond it the oldest are forgotten. No id is drawn twice, forgotten or not: the memory
 /// is there to tell removed members what happened to them.
 const REMOVED_MAX: usize = 4096;
-
-#[derive(Clone, PartialEq, Message)]
-struct WireMember {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(message, optional, tag = "2")]
-    info: Option<MemberInfo>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct WireVoters {
-    #[prost(uint64, repeated, tag = "1")]
-    ids: Vec<u64>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct WireMembership {
-    /// One set, or two during joint consensus.
-    #[prost(message, repeated, tag = "1")]
-    voters: Vec<WireVoters>,
-    #[prost(message, repeated, tag = "2")]
-    members: Vec<WireMember>,
-}
-
-/// A membership with the position of its entry, as manifests carry it.
-#[derive(Clone, PartialEq, Message)]
-struct WireStored {
-    #[prost(uint64, tag = "1")]
-    index: u64,
-    #[prost(uint64, tag = "2")]
-    term: u64,
-    #[prost(message, optional, tag = "3")]
-    membership: Option<WireMembership>,
-    /// Removed members, the oldest first.
-    #[prost(fixed64, repeated, tag = "4")]
-    removed: Vec<u64>,
-}
 
 /// Bytes that are no membership.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -168,22 +131,6 @@ pub fn encode_stored(stored: &RaftStoredMembership, before: &Bytes) -> Bytes {
     .into()
 }
 
-/// Where the log of a cluster begins that was restored from a backup: as if bootstrap had written the membership there.
-pub const BOOTSTRAP_POSITION: (LogIndex, Term) = (LogIndex(1), Term(0));
-
-/// The membership of these voters at [`BOOTSTRAP_POSITION`], as a store keeps it.
-///
-/// # Panics
-/// Without any member.
-pub fn bootstrap_membership(members: &[(MemberId, MemberInfo)]) -> Bytes {
-    let voters: BTreeSet<u64> = members.iter().map(|(id, _)| id.0).collect();
-    let nodes: BTreeMap<u64, MemberInfo> = members.iter().map(|(id, info)| (id.0, info.clone())).collect();
-    let membership = RaftMembership::new(vec![voters], nodes).expect("every voter is a member");
-    let (index, term) = BOOTSTRAP_POSITION;
-    let stored = RaftStoredMembership::new(from_position(index, term), membership);
-    encode_stored(&stored, &Bytes::new())
-}
-
 /// Whether these bytes, as the store carries them, name a member that was removed.
 pub fn lists_as_removed(bytes: &Bytes, id: MemberId) -> bool {
     WireStored::decode(bytes.clone()).is_ok_and(|stored| stored.removed.contains(&id.0))
@@ -283,6 +230,16 @@ mod tests {
         let bytes = (1..=many).fold(Bytes::new(), |before, id| encode_stored(&alone(id), &before));
         assert!(!lists_as_removed(&bytes, MemberId(9)) && lists_as_removed(&bytes, MemberId(10)));
         assert!(lists_as_removed(&bytes, MemberId(many - 1)) && !lists_as_removed(&bytes, MemberId(many)));
+    }
+
+    #[test]
+    fn a_restore_writes_the_same_bytes_as_a_bootstrap() {
+        let members = [2, 1].map(|id| (MemberId(id), MemberInfo::default()));
+        let nodes = BTreeMap::from(members.clone().map(|(id, info)| (id.0, info)));
+        let membership = RaftMembership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
+        let stored = RaftStoredMembership::new(from_position(LogIndex(1), Term(0)), membership);
+        let restored = almadia_command::membership::bootstrap_membership(&members);
+        assert_eq!(restored, encode_stored(&stored, &Bytes::new()));
     }
 
     #[test]

@@ -54,7 +54,7 @@ fn name(member: &ClusterMember) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member_info::MemberInfo;
+    use almadia_command::membership::MemberInfo;
 
     #[test]
     fn each_step_of_a_member_has_one_line() {

@@ -3,7 +3,7 @@
 //! openraft counts entries from 0 (the first membership), we count from 1: [`to_index`] and [`from_index`] are the only places
 //! that know.
 
-use crate::member_info::MemberInfo;
+use almadia_command::membership::MemberInfo;
 use almadia_command::{LogIndex, MemberId, Proposal, Term, Ticket};
 use openraft::EntryPayload;
 use openraft::errors::ClientWriteError;

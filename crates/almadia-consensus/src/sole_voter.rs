@@ -2,9 +2,9 @@
 //!
 //! This is outside Raft's rules: it is safe only if the member never talks to its former peers again, which the caller must ensure.
 
-use crate::member_info::MemberInfo;
 use crate::membership;
 use crate::raft::RaftMembership;
+use almadia_command::membership::MemberInfo;
 use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
 use almadia_store::View;

@@ -64,7 +64,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            version: "3.7.1".to_owned(),
+            version: almadia_proto::API_VERSION.to_owned(),
             storage_version: "3.7.0".to_owned(),
             request_bytes_max: 1536 * 1024,
             txn_operations_max: 128,

@@ -1,7 +1,7 @@
 //! Serves etcd's v3 API: translates its gRPC services into commands and reads of one member.
 //!
-//! This is the only crate that knows etcd's services, codes and texts. It keeps no state beyond a request or a stream
-//! and decides nothing about the data: form is checked here, content where the command is applied.
+//! This is the only crate that knows etcd's services, codes and texts. It keeps only local state, such as the login
+//! throttle, the compactor and the console's history. It validates the form of a request; the store checks its content.
 //!
 //! A request's way: [`serve`] (connections) → [`Edge`] (router) → `transport` (bytes to message) → [`check`] (form) →
 //! [`translate`] (message to command) → [`Backend`] (the member) → `encode` (outcome to bytes). Errors are in
@@ -33,7 +33,8 @@ mod usage;
 
 pub use almadia_member::{ClientId, SubmitError};
 pub use almadia_metrics::{IntoNumber, Labels, Source};
-pub use auth::{AuthConfig, Jwt, JwtError, RootPassword, TokenKind, password_in};
+pub use almadia_proto::password::password_in;
+pub use auth::{AuthConfig, Jwt, JwtError, RootPassword, TokenKind};
 pub use backend::{
     Applied, Backend, ClusterBackend, ClusterMember, ClusterMonitor, CutOff, EventKind, FaultSwitch, Health,
     HealthProblem, Identity, LeaderRequestError, LeaseBackend, Looking, MaintenanceBackend, Member,

@@ -1,55 +1,15 @@
-//! Defines the Kubernetes quota preset, and applies it to a cluster without quotas.
+//! Applies a quota preset to a cluster without quotas.
 
 use crate::messages::translate;
-use crate::proto::almadia_v1::{Priority, Quota};
+use crate::proto::almadia_v1::Quota;
 use almadia_command::{Actor, ClusterVersion, Control, ControlKind, Entry, QuotaList};
 use almadia_member::{ClientId, Member};
 use almadia_proto::message;
+pub use almadia_proto::quota_preset::{KUBERNETES_PREFIX, kubernetes, named};
 use std::time::Duration;
-
-/// The default of the API server's `--etcd-prefix`.
-pub const KUBERNETES_PREFIX: &str = "/registry";
-
-/// About half a million events, which expire after an hour by default.
-const EVENT_BYTES_MAX: u64 = 512 << 20;
 
 /// Between two checks whether this member can apply the initial quotas.
 const PAUSE: Duration = Duration::from_millis(200);
-
-/// The preset with this name, for its default prefix.
-///
-/// # Errors
-/// Says which names exist.
-pub fn named(name: &str) -> Result<Vec<Quota>, &'static str> {
-    match name.trim() {
-        "kubernetes" => Ok(kubernetes(KUBERNETES_PREFIX)),
-        _ => Err("expected kubernetes"),
-    }
-}
-
-/// The quotas for an API server with this `--etcd-prefix`. As there, slashes around the prefix make no difference.
-pub fn kubernetes(etcd_prefix: &str) -> Vec<Quota> {
-    let segments = etcd_prefix.split('/').filter(|segment| !segment.is_empty());
-    let root: String = segments.flat_map(|segment| ["/", segment]).collect();
-    let quota = |prefix: String, priority: Priority, bytes| {
-        message!(Quota {
-            prefix: prefix.into(),
-            priority: Some(priority.into()),
-            bytes,
-        })
-    };
-    vec![
-        quota(format!("{root}/events/"), Priority::Low, Some(EVENT_BYTES_MAX)),
-        // Node heartbeats, leader elections and the identities of API servers.
-        quota(format!("{root}/leases/"), Priority::High, None),
-        // The endpoints of the "kubernetes" Service.
-        quota(format!("{root}/masterleases/"), Priority::High, None),
-        // Nodes, whose status is the other heartbeat.
-        quota(format!("{root}/minions/"), Priority::High, None),
-        // The API server writes this key, without its prefix, before each compaction.
-        quota("compact_rev_key".to_owned(), Priority::High, None),
-    ]
-}
 
 /// Returns once a quota has ever been set. Until then the leader proposes `quotas`, all in one log entry.
 pub async fn apply_initial(member: Member, quotas: Vec<Quota>) {
@@ -66,19 +26,5 @@ pub async fn apply_initial(member: Member, quotas: Vec<Quota>) {
             }
         }
         tokio::time::sleep(PAUSE).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_prefix_is_normalized_as_by_the_api_server() {
-        for prefix in ["registry", "/registry/", "//registry"] {
-            assert_eq!(kubernetes(prefix), kubernetes(KUBERNETES_PREFIX));
-        }
-        assert_eq!(kubernetes("/t/a")[1].prefix, "/t/a/leases/");
-        assert_eq!(kubernetes("/")[1].prefix, "/leases/");
     }
 }

@@ -18,8 +18,9 @@ mod service;
 mod state;
 mod voting;
 
+pub use almadia_identity::{FOUNDING_FILE, InitialState};
 pub use ballot::{Acceptor, Ballot, Choice, Proposer};
-pub use keeping::{FOUNDING_FILE, KeepingError};
+pub use keeping::KeepingError;
 pub use message::{Accepted, Admitted, Answer, Ask, Found, FoundAck, Frame, FrameError, Prepare, Promise};
 pub use rules::{Heard, Situation, Step, WaitReason, decide};
 pub use service::{
@@ -28,27 +29,6 @@ pub use service::{
 pub use state::{Asking, BootstrapState, OfferRefusal};
 pub use voting::Learned;
 
-use crate::identity::Identity;
-use almadia_command::MemberId;
-use almadia_consensus::MemberInfo;
-
-impl Identity {
-    /// The first members of its cluster as its log knows them. A member that was silent during the bootstrap can claim its id.
-    pub fn founders(&self) -> Vec<(MemberId, MemberInfo)> {
-        let members = self.initial.iter().map(|member| {
-            let info = MemberInfo {
-                name: member.name.clone(),
-                peer_urls: member.peer_urls.clone(),
-                client_urls: member.client_urls.clone(),
-                voter_to_be: member.is_awaited,
-                ..MemberInfo::default()
-            };
-            (member.id, info)
-        });
-        members.collect()
-    }
-}
-
 /// One member of `--initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialPeer {
@@ -56,15 +36,6 @@ pub struct InitialPeer {
     pub name: String,
     /// The URLs where other members reach it.
     pub peer_urls: Vec<String>,
-}
-
-/// The value of `--initial-cluster-state`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InitialState {
-    /// With an empty directory, the member may take part in bootstrapping a cluster.
-    New,
-    /// With an empty directory, the member never bootstraps a cluster: it waits for admission.
-    Existing,
 }
 
 #[cfg(test)]

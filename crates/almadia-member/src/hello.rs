@@ -10,6 +10,7 @@ pub use process::PeerProcess;
 
 use almadia_command::{ClusterId, ClusterVersion, GroupId, MemberId};
 use almadia_consensus::Lane;
+pub use almadia_identity::NAME_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The version of the peer protocol that this release speaks. All versions have the same messages. Log entries
@@ -21,9 +22,6 @@ pub const PROTOCOL_VERSION_MIN: u16 = 1;
 
 /// Size of a hello or refusal frame at most: this is all that is read into memory from an unknown sender.
 pub const HELLO_BYTES_MAX: usize = 2048;
-
-/// Length of a member's name at most (a DNS name has 253 bytes).
-pub const NAME_BYTES_MAX: usize = 255;
 
 /// Length of a refusal's reason at most; longer ones are cut.
 const REASON_BYTES_MAX: usize = 1024;

@@ -18,6 +18,7 @@ use crate::reads::ReadQueue;
 use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, Command, Entry, Kind, LogIndex, MemberId, OperationKind, Term, Txn};
 use almadia_consensus::{BackgroundScheduler, ClusterMember, Consensus, FRAME_BYTES_MAX, Lane, Pipe};
+use almadia_identity::Phase;
 use almadia_store::{Outcome, Refusal, View, WatchHub};
 use std::fmt;
 use std::sync::Arc;
@@ -453,5 +454,20 @@ impl Member {
     /// point.
     pub async fn end_file_work(&self) {
         self.inner.storage.keeper().end().await;
+    }
+
+    /// This member's phase, once it belongs to a cluster and runs.
+    pub fn phase(&self) -> Phase {
+        if self.inner.membership.is_removed() {
+            Phase::Removed
+        } else if self.is_stopping() && self.is_surplus() {
+            Phase::Leaving
+        } else if self.is_stopping() {
+            Phase::Stopping
+        } else if self.is_learner() {
+            Phase::Learner
+        } else {
+            Phase::Member
+        }
     }
 }

@@ -4,9 +4,7 @@
 //! same name are two members. No name is resolved here.
 
 use crate::bootstrap::InitialPeer;
-
-/// Members of a set at most: every one more makes writes slower and none safer.
-pub const MEMBERS_MAX: u32 = 9;
+pub use almadia_identity::MEMBERS_MAX;
 
 /// The ordinal's place in a pattern.
 const PLACE: &str = "%d";

@@ -19,7 +19,6 @@ pub use peer_identity::PeerIdentity;
 pub use storage::{LogEnd, StorageDriver};
 
 use crate::bootstrap::{BootstrapError, BootstrapOptions, BootstrapService, InitialPeer, InitialState};
-use crate::identity::{Identity, IdentityError};
 use crate::limits::Limits;
 use crate::maintenance::CHECKPOINT_BYTES;
 use crate::member::Member;
@@ -32,6 +31,7 @@ use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_consensus::{BatchDelay, Ended, PeerNetwork, Settings, StartOptions, WallClock};
 use almadia_disk::{Disk, DiskError};
+use almadia_identity::{Identity, IdentityError};
 use almadia_store::disk::KeeperError;
 use almadia_wal::WalError;
 use force_new_cluster::Recovery;

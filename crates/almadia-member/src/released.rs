@@ -11,6 +11,18 @@ pub use crate::RequestMetrics as Tally;
 pub use crate::vitals::{Files, Vitals};
 pub use almadia_consensus::{Counted, Durations, PeerTally};
 
+/// Now in `almadia_identity`.
+pub mod identity {
+    pub use almadia_identity::{IDENT_FILE, Identity, IdentityError, InitialMember};
+}
+
+/// Now `almadia_identity::restore`.
+pub mod restoring {
+    pub use almadia_identity::restore::{
+        Restored, RestoringError, Wishes, restore, restore_with, write_first_state,
+    };
+}
+
 /// Now `event_log`.
 pub mod chronicle {
     pub use crate::event_log::{

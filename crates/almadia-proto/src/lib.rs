@@ -1,9 +1,11 @@
 //! Contains the messages, clients and servers of etcd's v3 API, generated from `proto/`.
 //!
-//! Bytes fields have the type `bytes::Bytes`. This crate has no behaviour and depends on no other crate of the
+//! Bytes fields have the type `bytes::Bytes`. This crate does no I/O and depends on no other crate of the
 //! workspace, so a client can use it without the server.
 
 pub mod descriptors;
+pub mod password;
+pub mod quota_preset;
 mod secrets;
 
 /// Builds a `#[non_exhaustive]` message from some of its fields; the others have their default values.
@@ -19,6 +21,9 @@ macro_rules! message {
     (@value $field:ident) => { $field };
     (@value $field:ident : $value:expr) => { $value };
 }
+
+/// The etcd release whose API Almadia implements.
+pub const API_VERSION: &str = "3.7.1";
 
 /// Metadata of a request for a snapshot: the client will call `ReportBackup`.
 pub const BACKUP_JOB: &str = "almadia-backup-job";

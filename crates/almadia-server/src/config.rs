@@ -4,28 +4,28 @@
 //! already is looked up, because less is asked of its settings then. Every error names the etcd
 //! flag that is wrong, because that is what the operator has typed.
 
-mod group;
 mod ordinals;
 mod urls;
 
 #[doc(hidden)]
 pub use crate::released::WishedSource;
-pub use crate::url::split_urls as parse_urls;
-pub use group::{GroupError, group_from_token, parse_group};
+pub use almadia_identity::{GroupError, group_from_token, parse_group};
+pub use almadia_net::url::split_urls as parse_urls;
 pub use ordinals::{ApiObject, Ordinals, OrdinalsError, TargetSizeSource};
 pub(crate) use urls::OwnUrls;
 
 use crate::first_start;
-use crate::tls::{PEER_CERTIFICATE_FLAGS, TlsSettings};
-use crate::url::{GivenUrl, UrlError, split_urls, trimmed};
 use almadia_command::{ClusterVersion, GroupId};
 pub use almadia_consensus::BatchDelay;
 use almadia_consensus::Settings;
+use almadia_identity::MEMBERS_MAX;
+use almadia_identity::NAME_BYTES_MAX;
 use almadia_member::ChangeRules;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
-use almadia_member::hello::NAME_BYTES_MAX;
-use almadia_member::naming::MEMBERS_MAX;
 use almadia_member::node::ForceNewCluster;
+use almadia_net::initial_cluster::{self, InitialClusterError};
+use almadia_net::tls::{PEER_CERTIFICATE_FLAGS, TlsSettings};
+use almadia_net::url::{GivenUrl, UrlError};
 use std::path::PathBuf;
 use std::time::Duration;
 use urls::FlagUrls;
@@ -382,7 +382,7 @@ impl ServerConfig {
             check_name(&peer.name)?;
             let peer = FlagUrls::parse("initial-cluster", &peer.peer_urls)?;
             peer.check_not_empty()?;
-            for GivenUrl { text, url } in &peer.urls {
+            for GivenUrl { text, url, .. } in &peer.urls {
                 if seen.contains(url) {
                     return Err(ConfigError::SharedUrl { url: text.clone() });
                 }
@@ -422,33 +422,19 @@ impl ServerConfig {
     }
 }
 
-/// Reads `name=url,name=url`; a name that comes several times has several URLs. In order of first appearance. Blanks around names and
-/// URLs do not count.
+/// Parses `--initial-cluster` with [`initial_cluster::parse`].
 ///
 /// # Errors
 /// [`ConfigError::InitialEntry`] or [`ConfigError::Missing`].
 pub fn parse_initial_cluster(text: &str) -> Result<Vec<InitialPeer>, ConfigError> {
-    let mut peers: Vec<InitialPeer> = Vec::new();
-    for entry in split_urls(text) {
-        let Some((name, url)) = entry.split_once('=') else {
-            return Err(ConfigError::InitialEntry { entry });
-        };
-        let (name, url) = (name.trim(), trimmed(url));
-        match peers.iter_mut().find(|peer| peer.name == name) {
-            Some(peer) if peer.peer_urls.contains(&url) => {}
-            Some(peer) => peer.peer_urls.push(url),
-            None => peers.push(InitialPeer {
-                name: name.to_owned(),
-                peer_urls: vec![url],
-            }),
-        }
-    }
-    if peers.is_empty() {
-        return Err(ConfigError::Missing {
+    let peers = initial_cluster::parse(text).map_err(|error| match error {
+        InitialClusterError::Entry(entry) => ConfigError::InitialEntry { entry },
+        _ => ConfigError::Missing {
             flag: "initial-cluster",
-        });
-    }
-    Ok(peers)
+        },
+    })?;
+    let peer = |(name, peer_urls)| InitialPeer { name, peer_urls };
+    Ok(peers.into_iter().map(peer).collect())
 }
 
 fn check_name(name: &str) -> Result<(), ConfigError> {

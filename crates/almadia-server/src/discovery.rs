@@ -9,8 +9,8 @@ mod tests;
 
 use crate::config::{CheckedConfig, ConfigError, ServerConfig};
 use crate::first_start;
-use crate::url::Url;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
+use almadia_net::url::Url;
 use dns::Resolver;
 use std::net::{SocketAddr, ToSocketAddrs};
 use tracing::{info, warn};

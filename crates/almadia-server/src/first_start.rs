@@ -4,11 +4,10 @@
 //! and moved. Nothing here changes the data directory.
 
 use crate::config::ServerConfig;
-use crate::data_dir;
-use crate::url::Url;
+use almadia_identity::Identity;
 use almadia_member::Member;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
-use almadia_member::identity::Identity;
+use almadia_net::url::Url;
 use std::collections::BTreeSet;
 use tracing::warn;
 
@@ -33,12 +32,16 @@ pub(crate) fn is_over(config: &ServerConfig) -> bool {
     if names_say_who_belongs(config) {
         return false;
     }
-    data_dir::needs_import(&config.data_dir) || identity(config).is_some()
+    almadia_data_dir::needs_import(&config.data_dir) || identity(config).is_some()
 }
 
 /// The identity that the member will start with, if it belongs to a cluster.
 pub(crate) fn identity(config: &ServerConfig) -> Option<Identity> {
-    let bytes = std::fs::read(data_dir::identity_file(&config.data_dir, config.initial_state)?).ok()?;
+    let bytes = std::fs::read(almadia_data_dir::identity_file(
+        &config.data_dir,
+        config.initial_state,
+    )?)
+    .ok()?;
     Identity::read(&bytes).ok().filter(Identity::is_founded)
 }
 

@@ -6,8 +6,8 @@
 pub(crate) mod stub;
 
 use crate::config::ApiObject;
-use crate::tls::{ClientFiles, Connector, Trust};
-use crate::url::Url;
+use almadia_net::tls::{ClientFiles, Connector, Trust};
+use almadia_net::url::Url;
 use bytes::Buf;
 use http_body::Body;
 use hyper::body::Incoming;

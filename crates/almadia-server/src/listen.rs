@@ -8,7 +8,7 @@ mod tests;
 
 use crate::peers::{RESOLVE_MAX, Resolve, SystemResolver};
 use crate::transport::Socket;
-use crate::url::{ClientUrl, GivenUrl, Url, UrlError};
+use almadia_net::url::{ClientUrl, GivenUrl, Url, UrlError};
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -126,7 +126,7 @@ pub(crate) fn parse(urls: &[String]) -> Result<Vec<GivenUrl>, ListenError> {
 pub(crate) async fn bind(urls: &[GivenUrl]) -> Result<Vec<Listening>, ListenError> {
     let mut listeners: Vec<Listening> = Vec::new();
     let mut places: Vec<(&ClientUrl, Range<usize>)> = Vec::new();
-    for GivenUrl { text, url } in urls {
+    for GivenUrl { text, url, .. } in urls {
         if let Some((_, bound)) = places.iter().find(|(known, _)| is_same_place(known, url)) {
             for listener in &mut listeners[bound.clone()] {
                 listener.speaks = listener.speaks.and(Speaks::new(url.is_tls()));

@@ -1,9 +1,9 @@
 //! Measures syncs of the log, traffic with peers, and how long certificates are valid.
 
 use crate::config::ServerConfig;
-use crate::tls::{auto, certificate};
 use almadia_command::MemberId;
 use almadia_metrics::{Counter, Gauge, Histogram, MetricsWriter, metrics};
+use almadia_net::tls::{auto, certificate};
 use almadia_wal::{GroupStats, Observer};
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -266,7 +266,7 @@ impl Observer for LogTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::issue;
+    use almadia_net::tls::issue;
 
     #[test]
     fn a_peer_is_gone_with_its_last_connection() {

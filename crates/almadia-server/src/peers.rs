@@ -21,8 +21,8 @@ pub use resolver::{Resolve, Resolving, SystemResolver};
 
 use crate::metrics::Traffic;
 use almadia_command::MemberId;
+use almadia_identity::Identity;
 use almadia_member::hello::PeerProcess;
-use almadia_member::identity::Identity;
 use almadia_member::node::PeerIdentity;
 use duplicates::ProcessTable;
 use reverse::ReverseConnections;

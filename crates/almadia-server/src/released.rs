@@ -4,6 +4,22 @@ pub use crate::config::TargetSizeSource as WishedSource;
 pub use crate::peers::{LocalPeer as Who, PeerIsolation as Cut};
 pub use crate::target_size as wished;
 pub use crate::target_size::TargetSizeWatch as WishedSize;
+pub use almadia_data_dir::rng as chance;
+pub use almadia_identity::NOT_YET;
+pub use almadia_net::url;
+
+/// Now `almadia_data_dir`.
+pub mod data_dir {
+    pub use almadia_data_dir::{import, needs_import, restore};
+}
+
+/// Now `almadia_net::tls`.
+pub mod tls {
+    pub use almadia_net::tls::{
+        Acceptor, CipherSuite, ClientFiles, Connector, FileError, HandshakeFailure, Handshaken, NotConnected,
+        Scope, TlsError, TlsFiles, TlsSettings, Trust, Version, certificate, issue, server_name, wording,
+    };
+}
 
 use crate::clients::ClientListener;
 use crate::config::{ConfigError, OwnUrls, ServerConfig};

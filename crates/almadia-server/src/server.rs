@@ -5,10 +5,8 @@
 
 mod storage;
 
-use crate::chance::Chance;
 use crate::clients::{ClientListener, Entrance};
 use crate::config::{CheckedConfig, ConfigError, OwnUrls, ServerConfig};
-use crate::data_dir::{self, Marker, WalDirectory};
 use crate::first_start;
 use crate::leader_label;
 use crate::listen::ListenError;
@@ -18,12 +16,14 @@ use crate::peers::{Accept, Accepted, LocalPeer, PeerDialer, PeerListener};
 use crate::signals::Stop;
 use crate::starting::{ServeFromStart, Started, Starting, StartupState};
 use crate::target_size::TargetSizeWatch;
-use crate::tls::{Acceptor, Certificates, TlsError};
+use almadia_data_dir::rng::Chance;
+use almadia_data_dir::{Marker, WalDirectory};
 use almadia_disk::{Disk, DiskError, RealDisk};
+use almadia_identity::IdentityError;
 use almadia_member::bootstrap::BootstrapError;
-use almadia_member::identity::IdentityError;
 use almadia_member::node::{Ending, Node, NodeError, NodeOptions, Random};
 use almadia_member::{Limits, Member};
+use almadia_net::tls::{Acceptor, Certificates, TlsError};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -193,7 +193,7 @@ async fn run_until_stopped(
         what: "signal handlers",
         cause,
     })?;
-    let certificates = Certificates::open(config, urls)?;
+    let certificates = crate::tls::open_certificates(config, urls)?;
     let clients = listen_for_clients(urls, config.client_connections_max, &certificates).await?;
     let (state, (start, started)) = (StartupState::default(), oneshot::channel());
     let (close, closing) = Stop::by_hand();
@@ -285,7 +285,7 @@ impl Server {
     /// [`ServerError`].
     pub async fn start(config: &ServerConfig, peers: &Handle) -> Result<Self, ServerError> {
         let urls = OwnUrls::parse(config)?;
-        let certificates = Certificates::open(config, &urls)?;
+        let certificates = crate::tls::open_certificates(config, &urls)?;
         let checked = CheckedConfig::new(config.clone(), urls);
         Self::start_with(&checked, peers, peers, certificates, &StartupState::default()).await
     }
@@ -300,7 +300,7 @@ impl Server {
         let CheckedConfig { config, urls, .. } = checked;
         let random = random()?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&config.data_dir)?);
-        data_dir::prepare(&config.data_dir, config.initial_state)?;
+        almadia_data_dir::prepare(&config.data_dir, config.initial_state)?;
         let wal_dir = WalDirectory::open(&config.data_dir, &disk, checked.wal_dir.as_deref())?;
         let disk = wal_dir.as_ref().map_or(disk, WalDirectory::disk);
         let budgets = memory::Budgets::follow(config.memory_bytes_max);

@@ -6,14 +6,12 @@ use crate::clients::ClientListener;
 use crate::metrics::ServerMetrics;
 use crate::peers::LocalPeer;
 use crate::signals::Stop;
+use almadia_identity::NOT_YET;
 use almadia_member::bootstrap::BootstrapService;
 use almadia_member::{Member, Phase};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
-
-/// Every reason begins so; `almadia status` recognizes it.
-pub const NOT_YET: &str = "this member does not serve yet: ";
 
 /// A server that starts, for the program that serves its clients.
 pub struct Starting {

@@ -10,7 +10,7 @@ pub use crate::released::WishedSize;
 pub use statefulset::{size_after, size_of};
 
 use crate::config::{Ordinals, ServerConfig, TargetSizeSource};
-use almadia_member::naming::MEMBERS_MAX;
+use almadia_identity::MEMBERS_MAX;
 use almadia_member::node::TargetSize;
 use std::pin::Pin;
 use std::time::Duration;

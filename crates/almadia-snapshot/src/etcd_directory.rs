@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use almadia_command::{ClusterId, GroupId, Revision};
 use almadia_disk::Disk;
-use almadia_member::identity::Identity;
-use almadia_member::restoring::{RestoringError, write_first_state};
+use almadia_identity::Identity;
+use almadia_identity::restore::{RestoringError, write_first_state};
 use almadia_store::View;
 use almadia_store::disk::Options;
 

@@ -102,11 +102,11 @@ Examples:
     /// Manage backups in a directory or an S3 bucket.
     Backup(almadia_backup::BackupArguments),
     /// Show the changes to keys, with their time and author.
-    History(Box<almadia_backup::HistoryArguments>),
+    History(Box<almadia_undo::HistoryArguments>),
     /// Return keys or a Kubernetes namespace to an earlier state.
-    Undo(Box<almadia_backup::UndoArguments>),
+    Undo(Box<almadia_undo::UndoArguments>),
     /// Inspect and recover Kubernetes objects by kind and name.
-    Kube(Box<almadia_backup::KubeArguments>),
+    Kube(Box<almadia_undo::KubeArguments>),
     /// Benchmark an Almadia or etcd cluster, or compare two clusters.
     Bench(Box<almadia_bench::BenchCommand>),
     /// Generate and inspect TLS certificates.
@@ -168,9 +168,9 @@ fn run(program: Program) -> ExitCode {
         Command::Usage(command) => {
             almadia_client::finish(usage_commands::run(&command, &program.global, Box::new(log_in)))
         }
-        Command::History(arguments) => almadia_backup::run_history(&arguments, &program.global, log_in),
-        Command::Undo(arguments) => almadia_backup::run_undo(&arguments, &program.global, log_in),
-        Command::Kube(arguments) => almadia_backup::run_kube(&arguments, &program.global, log_in),
+        Command::History(arguments) => almadia_undo::run_history(&arguments, &program.global, log_in),
+        Command::Undo(arguments) => almadia_undo::run_undo(&arguments, &program.global, log_in),
+        Command::Kube(arguments) => almadia_undo::run_kube(&arguments, &program.global, log_in),
         Command::Bench(command) => command.run(&program.global, &program.login),
         Command::Backup(arguments) => almadia_backup::run(&arguments, &program.global, &program.login),
         Command::RenewSecrets(arguments) => almadia_client::finish(renew_secrets::run(arguments)),

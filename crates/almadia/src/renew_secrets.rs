@@ -5,7 +5,7 @@ use std::time::Duration;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::foreground::Foreground;
 use almadia_client::output::print;
-use almadia_server::tls::issue::{Purpose, Wish};
+use almadia_net::tls::issue::{Purpose, Wish};
 use almadia_server::tls::secrets;
 
 /// The arguments of `almadia renew-secrets`.

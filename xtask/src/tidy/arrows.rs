@@ -6,227 +6,90 @@ use super::Problem;
 use super::checkout::Checkout;
 use super::text::is_word;
 
-/// The crates that each crate may import. Every crate must be in this list.
-const GRANTED: &[(&str, &[&str])] = &[
-    ("almadia-command", &[]),
-    ("almadia-model", &["almadia-command"]),
-    ("almadia-disk", &[]),
-    ("almadia-metrics", &[]),
-    ("almadia-pacing", &[]),
-    ("almadia-wal", &["almadia-command", "almadia-disk"]),
-    ("almadia-store", &["almadia-command", "almadia-disk"]),
-    (
-        "almadia-consensus",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-metrics",
-            "almadia-pacing",
-            "almadia-wal",
-            "almadia-store",
-        ],
-    ),
-    (
-        "almadia-member",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-metrics",
-            "almadia-pacing",
-            "almadia-wal",
-            "almadia-store",
-            "almadia-consensus",
-        ],
-    ),
-    ("almadia-pem", &[]),
-    ("almadia-proto", &[]),
-    (
-        "almadia-snapshot",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-metrics",
-            "almadia-store",
-            "almadia-member",
-            "almadia-proto",
-        ],
-    ),
-    (
-        "almadia-server",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-wal",
-            "almadia-store",
-            "almadia-consensus",
-            "almadia-member",
-            "almadia-metrics",
-            "almadia-pacing",
-            "almadia-pem",
-        ],
-    ),
-    (
-        "almadia-etcd",
-        &[
-            "almadia-command",
-            "almadia-store",
-            "almadia-member",
-            "almadia-metrics",
-            "almadia-pacing",
-            "almadia-pem",
-            "almadia-proto",
-            "almadia-snapshot",
-        ],
-    ),
-    (
-        "almadia-sim",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-wal",
-            "almadia-store",
-            "almadia-consensus",
-            "almadia-member",
-            "almadia-etcd",
-            "almadia-model",
-        ],
-    ),
-    (
-        "almadia-client",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-store",
-            "almadia-member",
-            "almadia-metrics",
-            "almadia-pacing",
-            "almadia-snapshot",
-            "almadia-server",
-            "almadia-proto",
-            "almadia-etcd",
-        ],
-    ),
-    ("almadia-kube", &[]),
-    (
-        "almadia-backup",
-        &[
-            "almadia-kube",
-            "almadia-command",
-            "almadia-disk",
-            "almadia-store",
-            "almadia-member",
-            "almadia-proto",
-            "almadia-metrics",
-            "almadia-pacing",
-            "almadia-client",
-        ],
-    ),
-    ("almadia-testbed", &["almadia-proto", "almadia-client"]),
-    ("almadia-cli", &["almadia-client", "almadia-testbed"]),
-    (
-        "almadia-bench",
-        &[
-            "almadia-server",
-            "almadia-proto",
-            "almadia-client",
-            "almadia-testbed",
-        ],
-    ),
+/// A crate and the crates that it may import, without the prefix `almadia-`.
+type Row = (&'static str, &'static str);
+
+/// The protocol and the file formats.
+const SHARED: &[Row] = &[
+    ("test-support", ""),
+    ("command", ""),
+    ("model", "command"),
+    ("disk", ""),
+    ("metrics", ""),
+    ("pacing", ""),
+    ("wal", "command disk"),
+    ("store", "command disk"),
+    ("identity", "command disk metrics wal store"),
+    ("data-dir", "disk identity"),
+    ("pem", ""),
+    ("net", "disk pem"),
+    ("proto", ""),
+    ("snapshot", "command disk metrics store identity proto"),
+];
+
+/// The code that runs inside a member. It never imports [`TOOLS`].
+#[rustfmt::skip]
+const SERVER: &[Row] = &[
+    ("consensus", "command disk metrics pacing wal store"),
+    ("member", "command disk metrics pacing wal store identity consensus"),
+    ("server", "command disk metrics pacing wal store identity data-dir pem net consensus member"),
+    ("etcd", "command metrics pacing store pem proto snapshot member"),
+    ("test-cluster", "command disk wal store identity consensus member"),
+    ("sim", "command model disk wal store identity consensus member etcd"),
+];
+
+/// The client commands. They never import [`SERVER`], so a change of the server does not rebuild them.
+#[rustfmt::skip]
+const TOOLS: &[Row] = &[
+    ("client", "command disk metrics pacing store identity data-dir net proto snapshot"),
+    ("kube", ""),
+    ("archive", "command disk store proto client"),
+    ("undo", "proto client kube archive"),
+    ("backup", "command disk metrics pacing store identity proto client archive undo"),
+    ("testbed", "proto client"),
+    ("cli", "client testbed"),
+    ("bench", "net proto client testbed"),
+];
+
+/// The programs, and the replacements in patches/.
+const OTHERS: &[Row] = &[
     (
         "almadia",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-member",
-            "almadia-metrics",
-            "almadia-pacing",
-            "almadia-snapshot",
-            "almadia-server",
-            "almadia-etcd",
-            "almadia-client",
-            "almadia-bench",
-            "almadia-backup",
-            "almadia-testbed",
-            "almadia-cli",
-        ],
+        "command disk metrics pacing identity data-dir net snapshot member server etcd \
+         client undo backup testbed cli bench",
     ),
-    ("almadia-test-support", &[]),
-    (
-        "almadia-test-cluster",
-        &[
-            "almadia-command",
-            "almadia-disk",
-            "almadia-wal",
-            "almadia-store",
-            "almadia-consensus",
-            "almadia-member",
-        ],
-    ),
-    ("xtask", &[]),
-    // In patches/: it replaces a crate from the registry.
-    ("base2histogram", &[]),
+    ("xtask", ""),
+    ("base2histogram", ""),
 ];
 
 /// Crates that only the tests of a crate may import: disks and networks in memory.
-const GRANTED_TO_TESTS: &[(&str, &[&str])] = &[
-    ("almadia-store", &["almadia-model"]),
-    ("almadia-member", &["almadia-test-cluster"]),
-    (
-        "almadia-etcd",
-        &[
-            "almadia-consensus",
-            "almadia-disk",
-            "almadia-wal",
-            "almadia-test-cluster",
-        ],
-    ),
-    ("almadia", &["almadia-model", "almadia-sim"]),
+const GRANTED_TO_TESTS: &[Row] = &[
+    ("store", "model"),
+    ("member", "test-cluster"),
+    ("etcd", "consensus disk wal test-cluster"),
+    ("almadia", "model sim"),
 ];
 
 /// Libraries that only some crates may import, with the reason.
-const RESERVED: &[(&str, &[&str], &str)] = &[
+const RESERVED: &[(&str, &str, &str)] = &[
     (
         "openraft",
-        &["almadia-consensus"],
+        "consensus",
         "only almadia-consensus names openraft, so that it can be replaced",
     ),
     (
         "tonic",
-        &[
-            "almadia-proto",
-            "almadia-etcd",
-            "almadia-sim",
-            "almadia-client",
-            "almadia-backup",
-            "almadia-testbed",
-            "almadia",
-        ],
+        "proto etcd sim client undo backup testbed almadia",
         "only the API layer and its clients use gRPC",
     ),
     (
         "clap",
-        &[
-            "almadia-client",
-            "almadia-bench",
-            "almadia-backup",
-            "almadia-testbed",
-            "almadia-cli",
-            "almadia",
-        ],
+        "client archive undo backup testbed cli bench almadia",
         "only the command-line crates parse flags",
     ),
     (
         "rustix",
-        &[
-            "almadia-disk",
-            "almadia-snapshot",
-            "almadia-server",
-            "almadia-client",
-            "almadia-backup",
-            "almadia-bench",
-            "almadia-testbed",
-            "almadia",
-        ],
+        "disk snapshot server client backup testbed bench almadia",
         "crates that the simulator runs make no system calls",
     ),
 ];
@@ -240,7 +103,7 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
         if package == "workspace-hack" {
             continue;
         }
-        let Some((_, granted)) = GRANTED.iter().find(|(name, _)| *name == package) else {
+        let Some(granted) = row(&[SHARED, SERVER, TOOLS, OTHERS].concat(), package) else {
             let message =
                 format!("add a row for {package} in xtask/src/tidy/arrows.rs and in ARCHITECTURE.md");
             problems.push(Problem::new(&manifest.path, 1, message));
@@ -250,12 +113,11 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
             if dependency.is_dev && dependency.name == "almadia-test-support" {
                 continue;
             }
-            let of_tests = GRANTED_TO_TESTS.iter().find(|(name, _)| *name == package);
-            if dependency.is_dev && of_tests.is_some_and(|(_, more)| more.contains(&dependency.name)) {
-                continue;
-            }
-            if let Some(reason) = refusal(package, granted, dependency.name) {
-                problems.push(Problem::new(&manifest.path, dependency.line, reason));
+            let of_tests = row(GRANTED_TO_TESTS, package).filter(|_| dependency.is_dev);
+            let granted = format!("{granted} {}", of_tests.unwrap_or_default());
+            if let Some(reason) = refusal(package, &granted, dependency.name) {
+                let message = format!("{package} may not import {}: {reason}", dependency.name);
+                problems.push(Problem::new(&manifest.path, dependency.line, message));
             }
         }
     }
@@ -263,16 +125,27 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
 }
 
 /// Why a package may not import this dependency, if so.
-fn refusal(package: &str, granted: &[&str], dependency: &str) -> Option<String> {
-    if dependency.starts_with("almadia") && !granted.contains(&dependency) {
-        return Some(format!(
-            "{package} may not import {dependency}: a crate may depend only on the crates below it (xtask/src/tidy/arrows.rs)"
-        ));
+fn refusal(package: &str, granted: &str, dependency: &str) -> Option<&'static str> {
+    if !dependency.starts_with("almadia") {
+        let (_, users, reason) = RESERVED.iter().find(|(name, ..)| *name == dependency)?;
+        return (!lists(users, package)).then_some(*reason);
     }
-    let (_, _, reason) = RESERVED
-        .iter()
-        .find(|(name, users, _)| *name == dependency && !users.contains(&package))?;
-    Some(format!("{package} may not import {dependency}: {reason}"))
+    let enters = |wing| row(wing, dependency).is_some() && row(wing, package).is_none();
+    if package != "almadia" && (enters(SERVER) || enters(TOOLS)) {
+        return Some("the server and the tools are independent; move the common code to a shared crate");
+    }
+    (!lists(granted, dependency))
+        .then_some("a crate may depend only on the crates below it (xtask/src/tidy/arrows.rs)")
+}
+
+fn row(table: &[Row], package: &str) -> Option<&'static str> {
+    let (_, granted) = table.iter().find(|(name, _)| lists(name, package))?;
+    Some(granted)
+}
+
+fn lists(names: &str, package: &str) -> bool {
+    let short = package.strip_prefix("almadia-").unwrap_or(package);
+    names.split_whitespace().any(|name| name == short)
 }
 
 /// One line of a dependency table.
@@ -367,6 +240,13 @@ mod tests {
     }
 
     #[test]
+    fn a_row_cannot_connect_the_server_and_the_tools() {
+        assert!(refusal("almadia-client", "member", "almadia-member").is_some());
+        assert!(refusal("almadia-snapshot", "member", "almadia-member").is_some());
+        assert!(refusal("almadia-etcd", "client", "almadia-client").is_some());
+    }
+
+    #[test]
     fn a_crate_needs_a_row() {
         assert_eq!(complaints("crates/almadia-extra/Cargo.toml", "[package]\n"), [1]);
         assert_eq!(complaints("xtask/Cargo.toml", "[package]\n"), []);
@@ -398,9 +278,10 @@ mod tests {
 
     #[test]
     fn every_row_grants_only_rows_above_it_in_the_table() {
-        for (position, (name, granted)) in GRANTED.iter().enumerate() {
-            for other in *granted {
-                let below = GRANTED[..position].iter().any(|(earlier, _)| earlier == other);
+        let rows = [SHARED, SERVER, TOOLS, OTHERS].concat();
+        for (position, (name, granted)) in rows.iter().enumerate() {
+            for other in granted.split_whitespace() {
+                let below = row(&rows[..position], other).is_some();
                 assert!(below, "{name} is granted {other}, which is not below it");
             }
         }

@@ -32,6 +32,7 @@ const SEEDED: &[(&str, bool)] = &[
     ("almadia-pacing", true),
     ("almadia-wal", true),
     ("almadia-store", true),
+    ("almadia-identity", true),
     ("almadia-consensus", true),
     ("almadia-member", true),
 ];

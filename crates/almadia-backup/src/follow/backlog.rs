@@ -2,10 +2,9 @@
 
 use std::collections::VecDeque;
 
+use almadia_archive::archive::{Mark, placeholder};
 use almadia_proto::almadia_v1::{ChangesResponse, EventKind, HistoryPosition, JournalEvent};
 use almadia_proto::message;
-
-use crate::archive::{Mark, placeholder};
 
 /// Further events go into the next part of a response, so that any number of placeholders takes bounded memory.
 const PART_EVENTS_MAX: usize = 4096;
@@ -79,7 +78,7 @@ impl EventBacklog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archive::{Position, is_placeholder};
+    use almadia_archive::archive::{Position, is_placeholder};
     use almadia_proto::almadia_v1::RevisionChanges;
 
     fn backlog(journal: &[(u64, i64, EventKind)]) -> Option<EventBacklog> {

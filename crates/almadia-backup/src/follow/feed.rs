@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use almadia_archive::archive::{Mark, Records, Witness, is_placeholder};
 use almadia_client::error::CommandError;
 use almadia_pacing::Backoff;
 use almadia_proto::almadia_v1::{ChangesResponse, EventKind, HistoryPosition};
@@ -14,7 +15,6 @@ use super::backlog::EventBacklog;
 use super::monitor::Operation;
 use super::source::{SourceError, advance};
 use super::{Job, Progress, RETRY_PAUSE};
-use crate::archive::{Mark, Records, Witness, is_placeholder};
 
 /// When this much waits for the writer, the feed stops reading. The cluster keeps the changes until it compacts them.
 const QUEUE_BYTES_MAX: usize = 12 << 20;
@@ -222,7 +222,7 @@ fn cut_at_import(response: &mut ChangesResponse, start: Mark) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archive::{Position, encode_chunk};
+    use almadia_archive::archive::{Position, encode_chunk};
     use almadia_proto::almadia_v1::{JournalEvent, KeyChange, RevisionChanges};
     use almadia_proto::mvccpb::KeyValue;
     use std::ops::Range;

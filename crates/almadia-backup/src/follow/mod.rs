@@ -19,6 +19,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use almadia_archive::archive::{self, Chunk};
+use almadia_archive::encryption::{RecipientArguments, Recipients};
+use almadia_archive::place::Place;
+use almadia_archive::point::{Target, format_time, parse_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::interrupt::Interrupt;
@@ -33,11 +37,7 @@ use self::monitor::Monitor;
 use self::source::Source;
 use self::timeline::Ended;
 use self::writer::Writer;
-use crate::archive::{self, Chunk};
 use crate::download::DownloadArguments;
-use crate::encryption::{RecipientArguments, Recipients};
-use crate::place::Place;
-use crate::point::{Target, format_time, parse_time};
 
 /// The pause before a failed operation is repeated. The job never gives up.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

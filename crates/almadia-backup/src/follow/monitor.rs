@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use almadia_archive::archive::{Chunk, Snapshot};
 use almadia_client::error::CommandError;
 use almadia_metrics::{Counter, Family, Gauge, MetricsWriter, metrics};
 use futures_util::{StreamExt, stream};
@@ -15,7 +16,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::RETRY_PAUSE;
-use crate::archive::{Chunk, Snapshot};
 
 /// A failure that persists is logged again after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);

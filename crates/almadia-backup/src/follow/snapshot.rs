@@ -3,6 +3,8 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use almadia_archive::archive::{Mark, Position, Snapshot};
+use almadia_archive::cannot_use;
 use almadia_client::error::CommandError;
 use almadia_client::snapshot::WriteBehind;
 use almadia_client::snapshot::save;
@@ -10,8 +12,6 @@ use almadia_store::disk;
 use tokio::time::timeout;
 
 use super::{Job, Progress, source};
-use crate::archive::{Mark, Position, Snapshot};
-use crate::cannot_use;
 
 /// A member writes a checkpoint before it sends the first byte.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);

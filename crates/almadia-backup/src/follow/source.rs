@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use almadia_archive::archive::{Mark, Position, Witness};
 use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::without_origin;
@@ -16,8 +17,6 @@ use almadia_proto::message;
 use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Code, Streaming};
-
-use crate::archive::{Mark, Position, Witness};
 
 /// The longest wait for a member's first response while there are other members to try, whatever `--timeout` is.
 const ATTEMPT_MAX: Duration = Duration::from_millis(2500);

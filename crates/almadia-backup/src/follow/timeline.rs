@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use almadia_archive::archive::{Catalog, Chunk, Mark, Point, Scope, Target, Timeline, Witness};
 use almadia_client::error::CommandError;
 use almadia_command::ClusterVersion;
 use almadia_proto::almadia_v1::RevisionAtResponse;
@@ -12,7 +13,6 @@ use tonic::Code;
 use super::monitor::Operation;
 use super::source::SourceError;
 use super::{Job, Progress, RETRY_PAUSE, writer};
-use crate::archive::{Catalog, Chunk, Mark, Point, Scope, Target, Timeline, Witness};
 
 /// The codes by which an object store rejects the bucket's name or the credentials.
 const STORE_REFUSALS: [&str; 4] = [

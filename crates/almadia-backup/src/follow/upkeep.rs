@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use almadia_archive::Deletion;
+use almadia_archive::archive::{Catalog, Chunk, Snapshot, expired};
 use almadia_client::error::CommandError;
 use almadia_pacing::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::monitor::Operation;
 use super::{Job, Progress, RETRY_PAUSE, snapshot};
-use crate::archive::{Catalog, Chunk, Snapshot, expired};
-use crate::bucket::Deletion;
 
 /// The longest interval between two listings.
 const ROUND_MAX: Duration = Duration::from_secs(30);

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use almadia_archive::archive::{Chunk, Mark, Records, encode_chunk};
 use almadia_client::error::CommandError;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::feed::{Batch, Queue};
 use super::monitor::Operation;
 use super::{Job, Progress, RETRY_PAUSE};
-use crate::archive::{Chunk, Mark, Records, encode_chunk};
 
 /// The interval between two chunks while there are changes. Together with the upload, it bounds the loss in a disaster.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);

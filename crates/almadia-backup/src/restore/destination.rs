@@ -5,9 +5,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use almadia_archive::{cannot_use, sync_directory};
 use almadia_client::error::CommandError;
-
-use crate::{cannot_use, sync_directory};
 
 /// The directory to replace: the target if `directory` is a symbolic link. A mount point is rejected now, rather than after the
 /// whole backup has been written to the file system of its parent.

@@ -11,20 +11,19 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use almadia_archive::archive::{self, Archive, Point, Scope, Target};
+use almadia_archive::cannot_use;
+use almadia_archive::encryption::IdentityArguments;
+use almadia_archive::place::{self, Place};
+use almadia_archive::point::PointArguments;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, tell};
 use almadia_client::snapshot::restore::{self, RestoreArguments};
-use almadia_member::Phase;
-use almadia_member::identity::{IDENT_FILE, Identity};
-use almadia_member::naming::MEMBERS_MAX;
+use almadia_identity::MEMBERS_MAX;
+use almadia_identity::Phase;
+use almadia_identity::{IDENT_FILE, Identity};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-
-use crate::archive::{self, Archive, Point, Scope, Target};
-use crate::cannot_use;
-use crate::encryption::IdentityArguments;
-use crate::place::{self, Place};
-use crate::point::PointArguments;
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(500);

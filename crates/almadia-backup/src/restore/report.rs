@@ -1,13 +1,14 @@
 //! Tells which cluster a restore has made, and what the restored state leaves out.
 
+use almadia_archive::archive::{
+    ASSUMED_TTL_SECONDS, Archive, Item, Point, Query, Restored, Timeline, Walked, Window,
+};
+use almadia_archive::point::format_time;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, escaped, tell_line, without_controls};
-use almadia_member::identity::{Identity, InitialMember};
+use almadia_identity::{Identity, InitialMember};
 use almadia_proto::almadia_v1::{EventKind, JournalEvent};
 use serde_json::{Value, json};
-
-use crate::archive::{ASSUMED_TTL_SECONDS, Archive, Item, Point, Query, Restored, Timeline, Walked, Window};
-use crate::point::format_time;
 
 /// Further changes to access control are only counted.
 const LISTED_CHANGES_MAX: usize = 20;

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-use almadia_server::tls::{server_name, wording};
+use almadia_net::tls::{server_name, wording};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio_rustls::rustls;
 

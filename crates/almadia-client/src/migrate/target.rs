@@ -1,12 +1,12 @@
 //! Sends records to the new cluster in batches of whole revisions.
 
 use almadia_command::{ImportBatch, ImportedAuth, ImportedLease, ImportedRecord};
+use almadia_data_dir::rng::Chance;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{ImportRequest, ImportResponse};
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use almadia_proto::mvccpb::KeyValue;
-use almadia_server::chance::Chance;
 use almadia_snapshot::etcd::cut_over_alarm;
 use almadia_store::{Alarm, Record};
 use bytes::Bytes;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use almadia_etcd::quota_preset::{self, KUBERNETES_PREFIX};
 use almadia_proto::almadia_v1::Quota;
 use almadia_proto::message;
+use almadia_proto::quota_preset::{self, KUBERNETES_PREFIX};
 use almadia_store::QuotaTable;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;

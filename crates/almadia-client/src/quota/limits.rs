@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_preset_keeps_a_raised_limit() {
-        let preset = almadia_etcd::quota_preset::kubernetes("/registry").remove(0);
+        let preset = almadia_proto::quota_preset::kubernetes("/registry").remove(0);
         let raised = almadia_proto::message!(Quota { bytes: Some(4 << 30) });
         let quota = Limits::of(&preset).fill_in(raised);
         assert_eq!(

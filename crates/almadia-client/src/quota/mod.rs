@@ -11,10 +11,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use almadia_etcd::quota_preset::{self, KUBERNETES_PREFIX};
 use almadia_proto::almadia_v1::quotas_client::QuotasClient;
 use almadia_proto::almadia_v1::{Quota, QuotaDeleteRequest, QuotaListRequest, QuotaSetRequest, QuotaStatus};
 use almadia_proto::message;
+use almadia_proto::quota_preset::{self, KUBERNETES_PREFIX};
 use bytes::Bytes;
 use tonic::Code;
 

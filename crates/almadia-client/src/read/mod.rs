@@ -6,7 +6,7 @@
 mod duration;
 mod number;
 
-pub use almadia_server::url::{ClientUrl, Url, UrlError, split_urls};
+pub use almadia_net::url::{ClientUrl, Url, UrlError, split_urls};
 pub use duration::{duration, nanoseconds};
 pub use number::{signed, size, whole};
 

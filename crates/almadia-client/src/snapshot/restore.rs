@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use almadia_command::Revision;
+use almadia_data_dir::rng::Chance;
 use almadia_disk::Disk;
-use almadia_member::identity::Identity;
-use almadia_member::restoring::{RestoringError, Wishes, restore_with};
-use almadia_server::chance::Chance;
-use almadia_server::config::{group_from_token, parse_group, parse_initial_cluster};
-use almadia_server::data_dir;
+use almadia_identity::Identity;
+use almadia_identity::restore::{RestoringError, Wishes, restore_with};
+use almadia_identity::{group_from_token, parse_group};
+use almadia_net::initial_cluster;
 use almadia_snapshot::{SnapshotFile, raise_open_files_limit, short_digest};
 use almadia_store::disk::{Beginning, KeeperError, Options};
 use almadia_store::{Store, View};
@@ -173,7 +173,7 @@ fn write_directory(
     };
     let is_new = std::fs::symlink_metadata(&arguments.data_dir)
         .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
-    let restored = data_dir::restore(&arguments.data_dir, |disk| {
+    let restored = almadia_data_dir::restore(&arguments.data_dir, |disk| {
         restore_with(disk, revision, wishes, |beginning| unpack(disk, beginning))
     });
     if is_new && matches!(restored, Err(RestoringError::Backup(_))) {
@@ -221,13 +221,7 @@ fn members_of(arguments: &RestoreArguments) -> Result<Vec<(String, Vec<String>)>
     let (name, given) = (&arguments.name, arguments.initial_advertise_peer_urls.as_deref());
     let urls = split_urls(given.unwrap_or("http://localhost:2380"));
     let alone: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
-    let parse = |list: &str| -> Result<Vec<(String, Vec<String>)>, CommandError> {
-        let peers = parse_initial_cluster(list).map_err(CommandError::usage)?;
-        Ok(peers
-            .into_iter()
-            .map(|peer| (peer.name, peer.peer_urls))
-            .collect())
-    };
+    let parse = |list: &str| initial_cluster::parse(list).map_err(CommandError::usage);
     let Some(list) = &arguments.initial_cluster else {
         return parse(&alone.join(","));
     };

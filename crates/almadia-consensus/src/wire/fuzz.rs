@@ -9,9 +9,9 @@ use super::control::{
 };
 use super::snapshot::{Chunk, FileOffset, FrameKind, Receipt, ReceiptKind, SnapshotFrame, SnapshotHeader};
 use super::{BadFrame, WirePosition, WireVote, control, snapshot};
-use crate::member_info::MemberInfo;
 use crate::membership;
 use crate::raft::{Payload, RaftEntry, RaftMembership, from_position, from_vote};
+use almadia_command::membership::MemberInfo;
 use almadia_command::{LogIndex, MemberId, Proposal, Term, Ticket};
 use bytes::Bytes;
 use openraft::EntryPayload;

@@ -8,7 +8,7 @@ mod password;
 mod root;
 mod token;
 
-pub use root::{RootPassword, password_in};
+pub use root::RootPassword;
 pub use token::{Jwt, JwtError, TokenKind};
 
 use crate::metrics::Bounds;

@@ -6,6 +6,7 @@ use crate::error::ApiError;
 use crate::metrics::Bounds;
 use crate::slow::request_trace;
 use almadia_metrics::Gauge;
+use almadia_proto::password::PASSWORD_BYTES_MAX;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,6 @@ const WAITING_MAX: usize = 256;
 /// A password check waits in the queue for up to this many request timeouts. etcd has no limit; in this time one
 /// processor works through a full queue, and a client that cancels frees its place.
 const TURNS: u32 = 8;
-
-/// bcrypt ignores bytes beyond this. Longer passwords are rejected when they are set, as in etcd, and truncated when
-/// they are checked.
-pub(super) const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Hashes that clients supplied may have this cost, or that of our own hashes: a higher one would keep a processor busy
 /// for minutes per login (at cost 31 for days).

@@ -1,11 +1,11 @@
 //! Creates the user root and enables access control before a member serves its first client.
 
 use super::draw_secret;
-use super::password::PASSWORD_BYTES_MAX;
 use crate::backend::Backend;
 use almadia_command::{
     AuthChange, AuthChangeKind, AuthEnable, Command, Kind, UserAdd, UserChangePassword, UserRole,
 };
+use almadia_proto::password::password_in;
 use almadia_store::View;
 use bytes::Bytes;
 use std::time::Duration;
@@ -17,21 +17,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct RootPassword {
     hash: Bytes,
     enable: AuthEnable,
-}
-
-/// The password in a file's content, without a byte order mark and the line's end.
-///
-/// # Errors
-/// The reason, which never contains the password.
-pub fn password_in(content: &[u8]) -> Result<&str, String> {
-    let text = str::from_utf8(content).map_err(|_| "the password is not valid UTF-8")?;
-    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains(['\n', '\0']) {
-        return Err(format!(
-            "the password must be a single line of 1 to {PASSWORD_BYTES_MAX} bytes"
-        ));
-    }
-    Ok(password)
 }
 
 impl RootPassword {

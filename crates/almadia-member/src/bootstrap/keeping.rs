@@ -5,10 +5,9 @@
 use super::ballot::Acceptor;
 use super::message::AcceptorBytes;
 use almadia_disk::{Disk, DiskError};
+use almadia_identity::FOUNDING_FILE;
 use prost::Message;
 
-/// The file's name in the data directory.
-pub const FOUNDING_FILE: &str = "FOUNDING";
 const BOOTSTRAP_TEMPORARY: &str = "FOUNDING.new";
 
 const MAGIC: [u8; 8] = *b"ALMFOUND";

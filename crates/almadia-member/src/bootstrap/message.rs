@@ -5,8 +5,8 @@
 //! newer release can add fields; decoding never panics.
 
 use super::ballot::{Acceptor, Ballot};
-use crate::identity::{InitialMember, InitialMemberBytes};
 use almadia_command::{ClusterId, MemberId};
+use almadia_identity::{InitialMember, InitialMemberBytes};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeMap;

@@ -7,9 +7,9 @@ use super::ballot::Acceptor;
 use super::message::{Admitted, Answer, Ask, Found};
 use super::rules::{Heard, Situation, Step, WaitReason, decide, silent};
 use super::{InitialPeer, InitialState};
-use crate::identity::{Identity, InitialMember};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterId, MemberId};
+use almadia_identity::{Identity, InitialMember};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One member's knowledge. Only the identity and the promises outlive the process.

@@ -6,8 +6,8 @@ mod schedules;
 mod world;
 
 use crate::bootstrap::{Answer, Ask, BootstrapState, Found, InitialPeer, InitialState, Step, WaitReason};
-use crate::identity::Identity;
 use almadia_command::{ClusterId, GroupId, MemberId};
+use almadia_identity::Identity;
 
 /// Names sort as their numbers.
 fn name(member: usize) -> String {

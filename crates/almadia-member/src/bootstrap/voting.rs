@@ -8,8 +8,8 @@ use super::ballot::{Acceptor, Ballot, Proposer};
 use super::message::{Accepted, Ask, Found, Prepare, Promise};
 use super::rules::Heard;
 use super::state::BootstrapState;
-use crate::identity::{Identity, InitialMember};
 use almadia_command::{ClusterId, MemberId};
+use almadia_identity::{Identity, InitialMember};
 
 /// The result for this member of a cluster that a majority has accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@
 //! 4. The file is renamed to `FORCED`, which means "the flag was set at the last start". It is removed by a start without the flag.
 
 use super::{NodeError, NodeOptions};
-use crate::identity::{Identity, draw_id};
 use almadia_command::ClusterId;
 use almadia_consensus::{MemberInfo, SoleVoter};
 use almadia_disk::{Disk, DiskError};
+use almadia_identity::{Identity, draw_id};
 use almadia_store::View;
 use almadia_wal::{Wal, Writer};
 use std::fmt;

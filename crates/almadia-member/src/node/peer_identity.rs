@@ -1,9 +1,9 @@
 //! Introduces a member to its peers in the first frame of every connection.
 
 use crate::hello::{Hello, HelloRefusal, PROTOCOL_VERSION, admit, check, protocol_version_min};
-use crate::identity::Identity;
 use almadia_command::{ClusterId, ClusterVersion, GroupId, MemberId};
 use almadia_consensus::{Lane, PeerAddress};
+use almadia_identity::Identity;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -3,9 +3,9 @@
 //! Clients that are slow or wrong keep no other client out.
 
 use super::*;
-use crate::tls::issue::Purpose;
-use crate::tls::tests::Office;
-use crate::tls::{ClientFiles, Connector, Scope, Trust};
+use almadia_net::tls::issue::Purpose;
+use almadia_net::tls::testing::Office;
+use almadia_net::tls::{ClientFiles, Connector, Scope, Trust};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 

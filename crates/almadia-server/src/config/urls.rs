@@ -4,8 +4,8 @@
 //! parsed when they are dialed.
 
 use super::{ConfigError, ServerConfig};
-use crate::tls::{CLIENT_CERTIFICATE_FLAGS, PEER_CERTIFICATE_FLAGS, TlsFiles, TlsSettings};
-use crate::url::{GivenUrl, Url};
+use almadia_net::tls::{CLIENT_CERTIFICATE_FLAGS, PEER_CERTIFICATE_FLAGS, TlsFiles, TlsSettings};
+use almadia_net::url::{GivenUrl, Url};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 

@@ -2,7 +2,7 @@
 //!
 //! It asks over UDP, and again over TCP if the response is truncated. Nothing is cached.
 
-use crate::chance::Chance;
+use almadia_data_dir::rng::Chance;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use std::error::Error;

@@ -3,9 +3,9 @@
 //! For the tests of the modules that send requests to it.
 
 use crate::config::ApiObject;
-use crate::tls::issue::Purpose;
-use crate::tls::tests::Office;
-use crate::tls::{Acceptor, Scope, TlsFiles};
+use almadia_net::tls::issue::Purpose;
+use almadia_net::tls::testing::Office;
+use almadia_net::tls::{Acceptor, Scope, TlsFiles};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;

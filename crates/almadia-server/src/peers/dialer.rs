@@ -13,13 +13,13 @@ use super::reverse::Route;
 use super::socket::{Address, PeerStream};
 use super::{CONNECT_MAX, HANDSHAKE_MAX, LocalPeer, RESOLVE_MAX, handshake, pump};
 use crate::log_throttle::SharedLogThrottle;
-use crate::tls::Connector;
 use crate::transport::Socket;
-use crate::url::ClientUrl;
 use almadia_command::MemberId;
 use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::hello::Hello;
+use almadia_net::tls::Connector;
+use almadia_net::url::ClientUrl;
 use std::sync::Arc;
 use tokio::time::timeout;
 

@@ -10,11 +10,11 @@ use super::{CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake
 use crate::handshakes::Handshakes;
 use crate::listen::{self, ListenError, Listening, Speaks};
 use crate::log_throttle::SharedLogThrottle;
-use crate::tls::{Acceptor, HandshakeFailure, PEER_CERTIFICATE_FLAGS};
 use crate::transport::Socket;
-use crate::url::GivenUrl;
 use almadia_command::MemberId;
 use almadia_consensus::{Lane, Pipe};
+use almadia_net::tls::{Acceptor, HandshakeFailure, PEER_CERTIFICATE_FLAGS};
+use almadia_net::url::GivenUrl;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;

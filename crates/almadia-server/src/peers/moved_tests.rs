@@ -2,11 +2,11 @@
 
 use super::tests::{Listening, identity, listen, listen_with};
 use super::*;
-use crate::tls::issue::Purpose;
-use crate::tls::tests::Office;
-use crate::tls::{Acceptor, Connector, Scope, TlsFiles};
 use almadia_consensus::{Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::bootstrap::InitialPeer;
+use almadia_net::tls::issue::Purpose;
+use almadia_net::tls::testing::Office;
+use almadia_net::tls::{Acceptor, Connector, Scope, TlsFiles};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

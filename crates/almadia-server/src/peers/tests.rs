@@ -41,7 +41,7 @@ pub(super) async fn listen(identity: Identity) -> Listening {
 pub(super) async fn listen_with(
     identity: Identity,
     scheme: &str,
-    tls: Option<Arc<crate::tls::Acceptor>>,
+    tls: Option<Arc<almadia_net::tls::Acceptor>>,
 ) -> Listening {
     listen_at(&format!("{scheme}://127.0.0.1:0"), identity, tls).await
 }
@@ -50,7 +50,7 @@ pub(super) async fn listen_with(
 pub(super) async fn listen_at(
     url: &str,
     identity: Identity,
-    tls: Option<Arc<crate::tls::Acceptor>>,
+    tls: Option<Arc<almadia_net::tls::Acceptor>>,
 ) -> Listening {
     let who = LocalPeer::new(&identity);
     let listener = PeerListener::bind(&[url.to_owned()], who.clone(), tls)

@@ -2,10 +2,10 @@
 
 use super::tests::{Listening, identity, listen_with};
 use super::*;
-use crate::tls::issue::Purpose;
-use crate::tls::tests::Office;
-use crate::tls::{Acceptor, Connector, Scope, TlsFiles};
 use almadia_consensus::{DialError, FRAME_BYTES_MAX, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_net::tls::issue::Purpose;
+use almadia_net::tls::testing::Office;
+use almadia_net::tls::{Acceptor, Connector, Scope, TlsFiles};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

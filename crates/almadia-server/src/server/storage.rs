@@ -1,12 +1,12 @@
 //! Drives log and store on their own threads, and explains repairs of a data directory.
 
 use super::ServerError;
-use crate::data_dir::recorded_wal_dir;
 use crate::metrics::{LogTimer, LogTimes};
 use almadia_consensus::KeeperHandle;
+use almadia_data_dir::recorded_wal_dir;
 use almadia_disk::DiskError;
+use almadia_identity::IdentityError;
 use almadia_member::bootstrap::BootstrapError;
-use almadia_member::identity::IdentityError;
 use almadia_member::node::{LogEnd, StorageDriver};
 use almadia_store::Paging;
 use almadia_store::disk::{Keeper, KeeperError};

@@ -4,7 +4,7 @@
 //! unreadable file changes nothing.
 
 use super::tell_if_new;
-use almadia_member::naming::MEMBERS_MAX;
+use almadia_identity::MEMBERS_MAX;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;

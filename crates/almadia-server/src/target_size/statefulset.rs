@@ -6,7 +6,7 @@
 use super::tell_if_new;
 use crate::config::ApiObject as Source;
 use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
-use almadia_member::naming::MEMBERS_MAX;
+use almadia_identity::MEMBERS_MAX;
 use almadia_pacing::Backoff;
 use serde_json::Value;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 //!
 //! The Secrets must exist, so that a Role can name them: `create` cannot be limited to a name.
 
-use super::certificate::{Facts, now};
-use super::issue::{self, IssueError, Issued, Wish};
 use crate::config::ApiObject;
 use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
+use almadia_net::tls::certificate::{Facts, now};
+use almadia_net::tls::issue::{self, IssueError, Issued, Wish};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -16,12 +16,12 @@ use almadia_etcd::{AuthConfig, AutoCompaction, Limits, TokenKind};
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::ForceNewCluster;
 use almadia_member::{COMMAND_BYTES_MAX, ChangeRules};
+use almadia_net::url::Url;
 use almadia_server::config::{
     BatchDelay, CheckedConfig, ELECTION_MS_MAX, ServerConfig, group_from_token, parse_group,
     parse_initial_cluster,
 };
 use almadia_server::discovery::SrvDiscovery;
-use almadia_server::url::Url;
 use std::path::PathBuf;
 use std::time::Duration;
 

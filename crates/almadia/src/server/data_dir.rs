@@ -2,10 +2,9 @@
 
 use super::ConfigError;
 use almadia_client::snapshot::unpack_progress;
-use almadia_member::identity::IDENT_FILE;
-use almadia_server::chance::Chance;
+use almadia_data_dir::rng::Chance;
+use almadia_identity::IDENT_FILE;
 use almadia_server::config::ServerConfig;
-use almadia_server::data_dir;
 use almadia_snapshot::etcd_directory::{self, ImportError, Imported};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -42,7 +41,7 @@ pub(super) fn default_path(name: &str, warnings: &mut Vec<String>) -> Result<Pat
 
 /// Imports etcd's files, if the data directory has any.
 pub(super) fn import_from_etcd(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<(), ImportError> {
-    if !data_dir::needs_import(&config.data_dir) {
+    if !almadia_data_dir::needs_import(&config.data_dir) {
         return Ok(());
     }
     // The allocator keeps freed pages for the thread that allocated them until that thread ends, and other threads load the store.
@@ -75,7 +74,7 @@ fn import(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<Imported, Imp
     let mut chance = Chance::open().map_err(|error| ImportError::new(root, error))?;
     let random = move || chance.draw();
     etcd_directory::import(root, wal_dir, config.group, random, unpack_progress(), |write| {
-        data_dir::import(root, write)
+        almadia_data_dir::import(root, write)
     })
 }
 

@@ -89,7 +89,7 @@ pub async fn tell_of_cuts(member: Member, mut cuts: watch::Receiver<PeerIsolatio
 mod tests {
     use super::*;
     use almadia_command::{ClusterId, GroupId, MemberId};
-    use almadia_member::identity::Identity;
+    use almadia_identity::Identity;
 
     fn switch() -> Switch {
         Switch::new(LocalPeer::new(&Identity {

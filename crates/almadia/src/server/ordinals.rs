@@ -6,9 +6,9 @@ use super::values::Values;
 use super::{ConfigError, read_replica};
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::naming::{MEMBERS_MAX, Naming, before_ordinal, set_of_replica};
+use almadia_net::tls::TlsSettings;
+use almadia_net::url::{ClientUrl, Url};
 use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};
-use almadia_server::tls::TlsSettings;
-use almadia_server::url::{ClientUrl, Url};
 
 const PEER_PORT: u16 = 2380;
 const CLIENT_PORT: u16 = 2379;
@@ -219,7 +219,7 @@ mod tests {
     use super::super::Settings;
     use super::super::tests::load_all;
     use super::*;
-    use almadia_member::bootstrap::InitialState;
+    use almadia_identity::InitialState;
 
     const POD: &[(&str, &str)] = &[
         ("POD_NAME", "almadia-1"),

@@ -2,7 +2,7 @@
 
 use super::values::Values;
 use super::{ConfigError, Flags, LogFormat, Settings, with_two_dashes};
-use almadia_member::bootstrap::InitialState;
+use almadia_identity::InitialState;
 use clap::{Args, FromArgMatches};
 use std::time::Duration;
 

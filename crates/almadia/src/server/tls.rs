@@ -5,7 +5,7 @@
 use super::ConfigError;
 use super::values::Values;
 use almadia_client::read;
-use almadia_server::tls::{CipherSuite, Scope, TlsFiles, TlsSettings, Version};
+use almadia_net::tls::{CipherSuite, Scope, TlsFiles, TlsSettings, Version};
 use std::path::PathBuf;
 
 /// A self-signed certificate is valid for at most this many years.

@@ -117,8 +117,6 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for AuthorityFilter<IO> {
 }
 
 #[cfg(test)]
-mod cost;
-#[cfg(test)]
 mod test_client;
 #[cfg(test)]
 mod tests;

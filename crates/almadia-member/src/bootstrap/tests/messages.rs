@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bootstrap::{Accepted, Admitted, Ballot, FoundAck, Frame, FrameError, Prepare, Promise};
-use crate::identity::InitialMember;
+use almadia_identity::InitialMember;
 use proptest::prelude::*;
 
 fn found(is_awaited: bool) -> Found {

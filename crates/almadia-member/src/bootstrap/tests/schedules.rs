@@ -1,7 +1,7 @@
 //! Tests random schedules of the small world, and known rare ones.
 
 use super::world::{Event, Manner, Mistake, World};
-use crate::identity::Identity;
+use almadia_identity::Identity;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 

@@ -7,10 +7,10 @@
 use super::{PeerDialer, lane_of};
 use crate::peers::handshake::{self, Purpose};
 use crate::peers::{Accept, Accepted, CONNECT_MAX};
-use crate::url::ClientUrl;
 use almadia_command::MemberId;
 use almadia_consensus::{DialError, Lane, Pipe};
 use almadia_member::hello::Hello;
+use almadia_net::url::ClientUrl;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::task::JoinSet;

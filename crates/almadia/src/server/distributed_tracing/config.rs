@@ -2,7 +2,7 @@
 
 use crate::server::ConfigError;
 use crate::server::values::Values;
-use almadia_server::url::Url;
+use almadia_net::url::Url;
 
 /// The sampling rate at which every request is traced.
 pub(super) const MILLION: u32 = 1_000_000;

@@ -1,0 +1,285 @@
+//! Derives chains, restorable intervals and missing chunks from the names of an archive's objects.
+//!
+//! Chunks may overlap in any way: a merged chunk covers smaller ones, and two jobs cut the same history differently.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::fmt;
+
+use almadia_client::error::CommandError;
+
+use super::name::{Chunk, Mark, NAME_PREFIX, Position, Snapshot, Timeline};
+use crate::place::Place;
+use crate::point::format_point;
+
+/// The objects of an archive, each kind sorted by timeline and then by position.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Catalog {
+    /// The snapshots of all timelines.
+    pub snapshots: Vec<Snapshot>,
+    /// The chunks of all timelines.
+    pub chunks: Vec<Chunk>,
+}
+
+/// A state of a cluster: after a revision and a journal event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The timeline that contains the point.
+    pub timeline: Timeline,
+    /// The last revision.
+    pub revision: i64,
+    /// The last journal event.
+    pub sequence: u64,
+    /// The cluster time.
+    pub time_ms: u64,
+}
+
+/// Every point from `first` to `last` can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Interval {
+    /// The oldest restorable point.
+    pub first: Point,
+    /// The newest restorable point.
+    pub last: Point,
+    /// The size of its snapshots and of one chain of chunks.
+    pub bytes: u64,
+}
+
+/// Changes of a timeline that no chunk has. Displays as the cause of an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Hole {
+    /// The last point before the missing changes.
+    pub after: Point,
+    /// The start of the next object.
+    pub until: Point,
+}
+
+impl Catalog {
+    /// Lists the folder of an archive.
+    pub async fn load(folder: &Place) -> Result<Self, CommandError> {
+        Ok(Self::of(folder.files(NAME_PREFIX).await?))
+    }
+
+    /// From names and sizes. Other names are ignored.
+    pub fn of(files: impl IntoIterator<Item = (String, u64)>) -> Self {
+        let mut catalog = Self::default();
+        for (name, bytes) in files {
+            catalog.chunks.extend(Chunk::parse(&name, bytes));
+            catalog.snapshots.extend(Snapshot::parse(&name, bytes));
+        }
+        catalog.snapshots.sort_unstable();
+        let chunks = &mut catalog.chunks;
+        chunks.sort_unstable_by_key(|chunk| (chunk.timeline, chunk.start, Reverse(chunk.end), *chunk));
+        catalog
+    }
+
+    /// Forgets the objects with these names.
+    pub(super) fn remove(&mut self, is_removed: impl Fn(&str) -> bool) {
+        self.snapshots.retain(|snapshot| !is_removed(&snapshot.name()));
+        self.chunks.retain(|chunk| !is_removed(&chunk.name()));
+    }
+
+    /// All timelines that have an object.
+    pub fn timelines(&self) -> BTreeSet<Timeline> {
+        let of_chunks = self.chunks.iter().map(|chunk| chunk.timeline);
+        let of_snapshots = self.snapshots.iter().map(|snapshot| snapshot.timeline);
+        of_chunks.chain(of_snapshots).collect()
+    }
+
+    pub(crate) fn chunks_of(&self, timeline: Timeline) -> &[Chunk] {
+        let start = self.chunks.partition_point(|chunk| chunk.timeline < timeline);
+        &self.chunks[start..self.chunks.partition_point(|chunk| chunk.timeline <= timeline)]
+    }
+
+    /// The snapshots of one timeline.
+    pub fn snapshots_of(&self, timeline: Timeline) -> &[Snapshot] {
+        let start = self.snapshots.partition_point(|one| one.timeline < timeline);
+        &self.snapshots[start..self.snapshots.partition_point(|one| one.timeline <= timeline)]
+    }
+
+    /// The chunk that ends last.
+    pub fn head(&self, timeline: Timeline) -> Option<Chunk> {
+        let chunks = self.chunks_of(timeline).iter();
+        chunks.max_by_key(|chunk| chunk.end).copied()
+    }
+
+    /// The start and the end of a timeline's chunks, whether or not they are restorable.
+    pub(super) fn extent(&self, timeline: Timeline) -> Option<(Point, Point)> {
+        let (start, end) = (self.chunks_of(timeline).first()?.start, self.head(timeline)?.end);
+        Some((Point::at(timeline, start), Point::at(timeline, end)))
+    }
+
+    /// The timeline that was written last.
+    pub fn newest_timeline(&self) -> Option<Timeline> {
+        self.timelines()
+            .into_iter()
+            .max_by_key(|timeline| self.recency(*timeline))
+    }
+
+    /// The retention clock of the archive.
+    pub fn clock_ms(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.clock_ms).max().unwrap_or(0)
+    }
+
+    /// Orders timelines by when they were last written. Cluster time would not do: a restore can set it back.
+    pub fn recency(&self, timeline: Timeline) -> (u64, u32) {
+        let clocks = self.chunks_of(timeline).iter().map(|chunk| chunk.clock_ms);
+        let of_snapshots = self.snapshots_of(timeline).iter().map(|one| one.clock_ms);
+        (clocks.chain(of_snapshots).max().unwrap_or(0), timeline.number)
+    }
+
+    /// The fewest chunks that lead from `from` as far as possible, in order.
+    pub fn chain(&self, timeline: Timeline, from: Mark) -> Vec<Chunk> {
+        let mut chunks = self.chunks_of(timeline).iter().peekable();
+        let (mut chain, mut reached) = (Vec::new(), from);
+        loop {
+            let linked =
+                std::iter::from_fn(|| chunks.next_if(|chunk| chunk.start.position <= reached.position));
+            let Some(next) = linked
+                .max_by_key(|chunk| chunk.end)
+                .filter(|chunk| chunk.end > reached)
+            else {
+                return chain;
+            };
+            reached = next.end;
+            chain.push(*next);
+        }
+    }
+
+    /// The chunks with all changes after `from` up to `to`; `None` if one is missing.
+    pub fn path(&self, timeline: Timeline, from: Position, to: Position) -> Option<Vec<Chunk>> {
+        if from >= to {
+            return Some(Vec::new());
+        }
+        let from = Mark {
+            position: from,
+            time_ms: u64::MAX,
+        };
+        let mut chain = self.chain(timeline, from);
+        chain.truncate(chain.iter().position(|chunk| chunk.end.position >= to)? + 1);
+        Some(chain)
+    }
+
+    /// The newest snapshot from which `to` can be restored.
+    pub fn base(&self, timeline: Timeline, to: Position) -> Option<Snapshot> {
+        let mut snapshots = self.snapshots_of(timeline).iter();
+        let snapshot = snapshots.rfind(|snapshot| snapshot.mark.position <= to)?;
+        self.path(timeline, snapshot.mark.position, to).map(|_| *snapshot)
+    }
+
+    /// The restorable intervals, by timeline and then oldest first.
+    pub fn intervals(&self) -> Vec<Interval> {
+        let continued = self.timelines().into_iter().filter_map(|timeline| {
+            let start = self.predecessor(timeline)?;
+            self.route(start).map(|_| (timeline, start.mark(), 0))
+        });
+        let snapshots = self
+            .snapshots
+            .iter()
+            .map(|one| (one.timeline, one.mark, one.bytes));
+        let mut intervals: Vec<Interval> = Vec::new();
+        for (timeline, mark, bytes) in continued.chain(snapshots).collect::<BTreeSet<_>>() {
+            match intervals.last_mut() {
+                Some(known) if known.last.timeline == timeline && mark.position <= known.last.position() => {
+                    known.bytes += bytes;
+                }
+                _ => {
+                    let chain = self.chain(timeline, mark);
+                    intervals.push(Interval {
+                        first: Point::at(timeline, mark),
+                        last: Point::at(timeline, chain.last().map_or(mark, |chunk| chunk.end)),
+                        bytes: bytes + chain.iter().map(|chunk| chunk.bytes).sum::<u64>(),
+                    });
+                }
+            }
+        }
+        intervals
+    }
+
+    /// The holes after the first restorable point of each timeline. Chunks before it are not needed.
+    pub fn holes(&self) -> Vec<Hole> {
+        let (mut holes, mut firsts) = (Vec::new(), self.intervals());
+        firsts.dedup_by_key(|interval| interval.first.timeline);
+        for Interval { first, .. } in firsts {
+            let (timeline, mut reached) = (first.timeline, first.mark());
+            let snapshots = self.snapshots_of(timeline).iter().map(|one| (one.mark, one.mark));
+            let chunks = self.chunks_of(timeline).iter().map(|one| (one.start, one.end));
+            for (start, end) in chunks.chain(snapshots).collect::<BTreeSet<_>>() {
+                if start.position > reached.position {
+                    holes.push(Hole {
+                        after: Point::at(timeline, reached),
+                        until: Point::at(timeline, start),
+                    });
+                }
+                reached = reached.max(end);
+            }
+        }
+        holes
+    }
+
+    /// The chunks whose changes are all in one other chunk. That chunk is never among them, nor is an empty chunk that
+    /// marks the end of its timeline.
+    pub fn covered(&self) -> Vec<Chunk> {
+        let mut covered = Vec::new();
+        for chunks in self.chunks.chunk_by(|a, b| a.timeline == b.timeline) {
+            let (last, mut reached) = (chunks.iter().map(|chunk| chunk.end).max(), None);
+            for chunk in chunks {
+                if Some(chunk.end) <= reached && Some(chunk.start) != last {
+                    covered.push(*chunk);
+                }
+                reached = reached.max(Some(chunk.end));
+            }
+        }
+        covered
+    }
+}
+
+impl Point {
+    /// The last complete state at a mark.
+    pub fn at(timeline: Timeline, mark: Mark) -> Self {
+        Self {
+            timeline,
+            revision: mark.position.revision,
+            sequence: mark.position.sequence,
+            // Inside a revision, the mark has that revision's time.
+            time_ms: mark.time_ms.saturating_sub(u64::from(mark.position.sub > 0)),
+        }
+    }
+
+    /// The position within the timeline.
+    pub fn position(self) -> Position {
+        Position::new(self.revision, self.sequence)
+    }
+
+    /// The same state in another timeline of its branch.
+    pub(super) fn on(self, timeline: Timeline) -> Self {
+        Self { timeline, ..self }
+    }
+
+    /// The position with its time.
+    pub fn mark(self) -> Mark {
+        Mark {
+            position: self.position(),
+            time_ms: self.time_ms,
+        }
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format_point(self.revision, self.time_ms))
+    }
+}
+
+impl fmt::Display for Hole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { after, until } = self;
+        let number = after.timeline.number;
+        write!(
+            f,
+            "a chunk of timeline {number} is missing, with the changes between {after} and {until}"
+        )
+    }
+}

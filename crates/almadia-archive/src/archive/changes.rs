@@ -1,0 +1,156 @@
+//! Streams the changes between two points of a timeline, in bounded memory.
+
+use std::collections::VecDeque;
+
+use almadia_client::error::CommandError;
+use almadia_proto::almadia_v1::{JournalEvent, RevisionChanges};
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::Archive;
+use super::catalog::Point;
+use super::chunk::ChunkReader;
+use super::format::{Change, Content, Query};
+use super::name::{Chunk, Position};
+use super::object::ReadError;
+
+/// The number of chunks whose indexes are fetched at the same time.
+const PREFETCH_CHUNKS_MAX: usize = 32;
+
+/// The blocks of a chunk are prefetched with its index if they are no larger; otherwise only when they are needed.
+const PREFETCH_BYTES_MAX: u64 = 256 << 10;
+
+/// A revision with more changes is returned in parts.
+const PART_CHANGES_MAX: usize = 1024;
+
+/// A revision, or a part of it, or a journal event.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Item {
+    /// Changes of keys.
+    Revision(RevisionChanges),
+    /// An event of the journal.
+    Event(JournalEvent),
+}
+
+/// The selected changes between two points, in the order in which they were applied.
+pub struct Changes<'a> {
+    archive: &'a Archive,
+    query: &'a Query,
+    to: Point,
+    /// Everything up to here has been returned, or is in `changes` and `events`.
+    reached: Position,
+    /// The chunks after those in `prefetched`.
+    path: VecDeque<Chunk>,
+    prefetched: VecDeque<(Chunk, Result<Prefetched<'a>, ReadError>)>,
+    changes: VecDeque<(Bytes, Change)>,
+    events: VecDeque<JournalEvent>,
+}
+
+enum Prefetched<'a> {
+    Index(Box<ChunkReader<'a>>),
+    Content(Content),
+}
+
+impl Archive {
+    /// The changes after `from` up to `to`, which are points of one timeline.
+    pub fn changes<'a>(&'a self, from: Point, to: Point, query: &'a Query) -> Changes<'a> {
+        Changes {
+            archive: self,
+            query,
+            to,
+            reached: from.position(),
+            path: VecDeque::new(),
+            prefetched: VecDeque::new(),
+            changes: VecDeque::new(),
+            events: VecDeque::new(),
+        }
+    }
+}
+
+impl Changes<'_> {
+    /// The next item; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Item>, CommandError> {
+        while self.changes.is_empty() && self.events.is_empty() && self.read_chunk().await? {}
+        let next_revision = self.changes.front().map(|(_, change)| change.revision);
+        let is_next = |event: &mut JournalEvent| next_revision.is_none_or(|next| event.revision < next);
+        if let Some(event) = self.events.pop_front_if(is_next) {
+            return Ok(Some(Item::Event(event)));
+        }
+        let Some((_, first)) = self.changes.front() else {
+            return Ok(None);
+        };
+        let mut part = first.to_revision();
+        let revision = part.revision;
+        let is_same = |(_, change): &(Bytes, Change)| change.revision == revision;
+        let changes = std::iter::from_fn(|| self.changes.pop_front_if(|next| is_same(next)));
+        let changes = changes.take(PART_CHANGES_MAX);
+        part.changes
+            .extend(changes.map(|(key, change)| change.into_key_change(key)));
+        // The revision may continue in the next chunk.
+        while self.changes.is_empty() && self.reached.revision < revision && self.read_chunk().await? {}
+        part.is_partial = self.changes.front().is_some_and(is_same);
+        Ok(Some(Item::Revision(part)))
+    }
+
+    /// Reads the next chunk, or plans again if that fails. Returns false at the end.
+    async fn read_chunk(&mut self) -> Result<bool, CommandError> {
+        if self.reached >= self.to.position() {
+            return Ok(false);
+        }
+        if self.prefetched.is_empty() {
+            self.prefetch().await?;
+        }
+        let (chunk, prefetched) = self.prefetched.pop_front().expect("the path leads to the end");
+        let content = match prefetched {
+            Ok(Prefetched::Index(reader)) => reader.read(self.query).await,
+            Ok(Prefetched::Content(content)) => Ok(content),
+            Err(error) => Err(error),
+        };
+        match content {
+            Ok(content) => self.accept(content, chunk.end.position),
+            Err(error) => {
+                self.archive.discard(chunk.name(), error).await?;
+                self.path.clear();
+                self.prefetched.clear();
+            }
+        }
+        Ok(true)
+    }
+
+    async fn prefetch(&mut self) -> Result<(), CommandError> {
+        let (archive, query, to) = (self.archive, self.query, self.to);
+        if self.path.is_empty() {
+            let path = archive.catalog().path(to.timeline, self.reached, to.position());
+            self.path = path.ok_or_else(|| archive.lost(to))?.into();
+        }
+        let fetch = |chunk| async move {
+            let reader = ChunkReader::open(archive, chunk).await?;
+            if reader.raw_bytes(query) > PREFETCH_BYTES_MAX {
+                return Ok(Prefetched::Index(Box::new(reader)));
+            }
+            reader.read(query).await.map(Prefetched::Content)
+        };
+        let count = self.path.len().min(PREFETCH_CHUNKS_MAX);
+        let chunks = Vec::from_iter(self.path.drain(..count));
+        let outcomes = join_all(chunks.iter().copied().map(fetch)).await;
+        self.prefetched.extend(chunks.into_iter().zip(outcomes));
+        Ok(())
+    }
+
+    /// Keeps the records that are after those of earlier chunks, and not after the end.
+    fn accept(&mut self, mut content: Content, end: Position) {
+        let (from, to) = (self.reached, self.to);
+        let is_wanted =
+            |change: &Change| from.precedes(change.revision, change.sub) && change.revision <= to.revision;
+        content.changes.retain(|(_, change)| is_wanted(change));
+        self.changes = content.changes.into();
+        let (events, sequences) = (content.events.into_iter(), from.sequence + 1..=to.sequence);
+        self.events
+            .extend(events.filter(|event| sequences.contains(&event.sequence)));
+        // One job's placeholders are at earlier revisions than the events that another job has archived.
+        self.reached = Position {
+            sequence: end.sequence.max(from.sequence),
+            ..end
+        };
+    }
+}

@@ -1,0 +1,421 @@
+//! Encodes and decodes a chunk: an index, then compressed blocks of records in key order.
+//!
+//! ```text
+//! magic 8, format version u32, index length u32, index CRC u32, index, block, block, ...
+//! ```
+//!
+//! A journal event is a record with an empty key, so the events of a chunk come first. Decoding never panics, whatever
+//! the bytes. `docs/internals/archive.md` describes the format.
+
+use std::ops::Range;
+
+use almadia_client::key_range::{KeyRange, prefix_range};
+use almadia_proto::almadia_v1::{Author, JournalEvent, KeyChange, RevisionChanges};
+use almadia_proto::message;
+use almadia_proto::mvccpb::KeyValue;
+use bytes::{Buf, Bytes};
+use prost::Message;
+use prost::encoding::{decode_varint, encode_varint};
+
+const MAGIC: &[u8; 8] = b"ALMA-chg";
+const FORMAT_VERSION: u32 = 1;
+
+/// The bytes before the index.
+pub(super) const PRELUDE_BYTES: u64 = 20;
+
+/// A block is closed once its records exceed this size.
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// The index has only this much of a block's first and last key. Longer keys make queries read more blocks.
+const INDEX_KEY_BYTES_MAX: usize = 256;
+
+/// The memory that sorting a record takes.
+const SORT_BYTES_PER_RECORD: usize = 48;
+
+/// LZ4 cannot compress more, so a larger declared size is damage, and is not allocated.
+const COMPRESSION_RATIO_MAX: usize = 256;
+
+/// The changes and events that a reader wants.
+#[derive(Clone, Debug, Default)]
+pub struct Query {
+    /// The keys. Without a range, no key is selected.
+    pub ranges: Vec<KeyRange>,
+    /// Whether to include journal events.
+    pub events: bool,
+}
+
+/// Encoded records in the order of the changes.
+#[derive(Default)]
+pub struct Records {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+/// A put or a deletion, without its key.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Change {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(uint32, tag = "2")]
+    pub sub: u32,
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
+    /// An encoded [`Author`]; empty if unknown.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub author: Bytes,
+    #[prost(int64, tag = "5")]
+    create_revision: i64,
+    /// 0 for a deletion.
+    #[prost(int64, tag = "6")]
+    version: i64,
+    #[prost(int64, tag = "7")]
+    lease: i64,
+    #[prost(bytes = "bytes", tag = "8")]
+    value: Bytes,
+}
+
+/// Describes a chunk and its blocks.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Index {
+    /// The object's name, which detects a renamed or swapped object.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub excluded: Vec<Bytes>,
+    #[prost(message, repeated, tag = "3")]
+    blocks: Vec<Block>,
+    /// No snapshot led to the chunk when it was stored. This tells a snapshot that was never taken from a lost one.
+    #[prost(bool, tag = "4")]
+    pub awaits_snapshot: bool,
+}
+
+/// Describes one block. Blocks follow each other without space between them.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Block {
+    #[prost(bytes = "bytes", tag = "1")]
+    first_key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    last_key: Bytes,
+    #[prost(uint32, tag = "3")]
+    stored_bytes: u32,
+    #[prost(uint32, tag = "4")]
+    pub raw_bytes: u32,
+    #[prost(fixed32, tag = "5")]
+    crc: u32,
+}
+
+/// The selected records of a chunk.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Content {
+    /// With their keys.
+    pub changes: Vec<(Bytes, Change)>,
+    pub events: Vec<JournalEvent>,
+}
+
+impl Query {
+    /// All keys and all events.
+    pub(crate) fn everything() -> Self {
+        Self {
+            ranges: vec![prefix_range(b"")],
+            events: true,
+        }
+    }
+
+    /// All events and no key.
+    pub fn events() -> Self {
+        Self {
+            ranges: Vec::new(),
+            events: true,
+        }
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        if key.is_empty() {
+            return self.events;
+        }
+        let contains = |range: &KeyRange| range.key[..] <= *key && is_before_end(key, range);
+        self.ranges.iter().any(contains)
+    }
+
+    /// Truncation keeps the order of keys, so this never misses a block.
+    pub(super) fn overlaps(&self, block: &Block) -> bool {
+        let overlaps = |range: &KeyRange| {
+            *truncated(&range.key) <= block.last_key[..] && is_before_end(&block.first_key, range)
+        };
+        (self.events && block.first_key.is_empty()) || self.ranges.iter().any(overlaps)
+    }
+}
+
+fn is_before_end(key: &[u8], range: &KeyRange) -> bool {
+    match &range.end[..] {
+        [] => *key <= range.key[..],
+        [0] => true,
+        end => key < end,
+    }
+}
+
+fn truncated(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(INDEX_KEY_BYTES_MAX)]
+}
+
+impl Records {
+    /// Appends the changes of a revision.
+    pub fn push_revision(&mut self, revision: RevisionChanges) {
+        let author = revision.author.map(|author| author.encode_to_vec());
+        let mut record = Change {
+            revision: revision.revision,
+            time_ms: revision.time_ms,
+            author: author.unwrap_or_default().into(),
+            ..Change::default()
+        };
+        for change in revision.changes {
+            let Some(pair) = change.kv else { continue };
+            (record.sub, record.create_revision) = (change.sub, pair.create_revision);
+            (record.version, record.lease, record.value) = (pair.version, pair.lease, pair.value);
+            self.push(&pair.key, &record);
+        }
+    }
+
+    /// Appends a journal event.
+    pub fn push_event(&mut self, event: &JournalEvent) {
+        self.push(b"", event);
+    }
+
+    /// Whether nothing was appended.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Frees unused capacity, and returns the memory that the records take until they are in a chunk.
+    pub fn shrink(&mut self) -> usize {
+        self.bytes.shrink_to_fit();
+        size_of::<Self>() + self.bytes.len() + self.count * SORT_BYTES_PER_RECORD
+    }
+
+    fn push(&mut self, key: &[u8], body: &impl Message) {
+        put_field(&mut self.bytes, key);
+        body.encode_length_delimited(&mut self.bytes)
+            .expect("a vector grows");
+        self.count += 1;
+    }
+}
+
+/// Encodes the chunk with this name from consecutive records.
+pub fn encode(name: &str, excluded: &[Bytes], awaits_snapshot: bool, records: &[Records]) -> Vec<Bytes> {
+    let mut sorted = Vec::with_capacity(records.iter().map(|records| records.count).sum());
+    for records in records {
+        let mut rest = &records.bytes[..];
+        sorted.extend(std::iter::from_fn(|| take_record(&mut rest)));
+    }
+    // Stable, so the changes of one key stay in order.
+    sorted.sort_by_key(|(key, _)| *key);
+    let mut index = Index {
+        name: name.to_owned(),
+        excluded: excluded.to_vec(),
+        blocks: Vec::new(),
+        awaits_snapshot,
+    };
+    let (mut parts, mut raw, mut first) = (Vec::new(), Vec::new(), 0);
+    for (at, (key, body)) in sorted.iter().enumerate() {
+        put_field(&mut raw, key);
+        put_field(&mut raw, body);
+        if raw.len() >= BLOCK_BYTES || at + 1 == sorted.len() {
+            let stored = compress(&raw);
+            index.blocks.push(Block {
+                first_key: Bytes::copy_from_slice(truncated(sorted[first].0)),
+                last_key: Bytes::copy_from_slice(truncated(key)),
+                stored_bytes: length(&stored),
+                raw_bytes: length(&raw),
+                crc: crc32c::crc32c(&stored),
+            });
+            parts.push(stored);
+            raw.clear();
+            first = at + 1;
+        }
+    }
+    let stored = compress(&index.encode_to_vec());
+    let prelude = [FORMAT_VERSION, length(&stored), crc32c::crc32c(&stored)].map(u32::to_le_bytes);
+    parts.insert(
+        0,
+        [&MAGIC[..], prelude.as_flattened(), &stored[..]].concat().into(),
+    );
+    parts
+}
+
+impl Index {
+    /// The length of the prelude and the index, from the first [`PRELUDE_BYTES`] of a chunk.
+    pub(super) fn end(prelude: &[u8]) -> Result<u64, String> {
+        let fields = prelude.strip_prefix(MAGIC).filter(|fields| fields.len() >= 12);
+        let mut fields = fields.ok_or("it does not begin like a chunk")?;
+        match fields.get_u32_le() {
+            FORMAT_VERSION => Ok(PRELUDE_BYTES + u64::from(fields.get_u32_le())),
+            version => Err(format!(
+                "it has format version {version}, but this release reads only version {FORMAT_VERSION}"
+            )),
+        }
+    }
+
+    /// Decodes the prelude and the index.
+    pub(super) fn read(front: &[u8]) -> Result<Self, String> {
+        Self::end(front)?;
+        let mut rest = &front[PRELUDE_BYTES as usize - 4..];
+        let crc = rest.get_u32_le();
+        Self::decode(decompress(rest, crc)?).map_err(|error| error.to_string())
+    }
+
+    /// Each block with its place in the chunk. `start` is the end of the index.
+    pub(super) fn blocks(&self, start: u64) -> impl Iterator<Item = (&Block, Range<u64>)> {
+        self.blocks.iter().scan(start, |offset, block| {
+            let start = *offset;
+            *offset += u64::from(block.stored_bytes);
+            Some((block, start..*offset))
+        })
+    }
+}
+
+impl Content {
+    /// Verifies a block, and adds those of its records that the query selects.
+    pub(super) fn add_block(&mut self, block: &Block, stored: &[u8], query: &Query) -> Result<(), String> {
+        let raw = decompress(stored, block.crc)?;
+        let mut rest = &raw[..];
+        while !rest.is_empty() {
+            let (key, body) = take_record(&mut rest).ok_or("a record is truncated")?;
+            if !query.contains(key) {
+                continue;
+            }
+            let (key, body) = (raw.slice_ref(key), raw.slice_ref(body));
+            let decoded = if key.is_empty() {
+                JournalEvent::decode(body).map(|event| self.events.push(event))
+            } else {
+                Change::decode(body).map(|change| self.changes.push((key, change)))
+            };
+            decoded.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+}
+
+impl Change {
+    /// The change's revision, without changes.
+    pub(super) fn to_revision(&self) -> RevisionChanges {
+        let author = Some(&self.author[..]).filter(|author| !author.is_empty());
+        message!(RevisionChanges {
+            revision: self.revision,
+            time_ms: self.time_ms,
+            author: author.and_then(|author| Author::decode(author).ok()),
+        })
+    }
+
+    pub(super) fn into_key_change(self, key: Bytes) -> KeyChange {
+        message!(KeyChange {
+            sub: self.sub,
+            value_size: self.value.len() as u64,
+            kv: Some(KeyValue {
+                key,
+                create_revision: self.create_revision,
+                mod_revision: self.revision,
+                version: self.version,
+                value: self.value,
+                lease: self.lease,
+            }),
+        })
+    }
+}
+
+fn put_field(out: &mut Vec<u8>, field: &[u8]) {
+    encode_varint(field.len() as u64, out);
+    out.extend_from_slice(field);
+}
+
+/// The key and the body of the next record.
+fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let mut take_field = || {
+        let len = usize::try_from(decode_varint(&mut *rest).ok()?).ok()?;
+        rest.split_off(..len)
+    };
+    Some((take_field()?, take_field()?))
+}
+
+fn length(bytes: &[u8]) -> u32 {
+    u32::try_from(bytes.len()).expect("a record is at most one gRPC message")
+}
+
+fn compress(raw: &[u8]) -> Bytes {
+    // A copy, because the library allocates for the worst case.
+    Bytes::copy_from_slice(&lz4_flex::block::compress_prepend_size(raw))
+}
+
+fn decompress(stored: &[u8], crc: u32) -> Result<Bytes, String> {
+    if crc32c::crc32c(stored) != crc {
+        return Err("a checksum does not match".to_owned());
+    }
+    let raw_bytes = stored
+        .first_chunk()
+        .map(|size| u32::from_le_bytes(*size) as usize);
+    if raw_bytes.is_none_or(|bytes| bytes / COMPRESSION_RATIO_MAX > stored.len()) {
+        return Err("a block has an invalid size".to_owned());
+    }
+    let raw = lz4_flex::block::decompress_size_prepended(stored);
+    raw.map(Bytes::from).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn one_put() -> Records {
+        let change = Change {
+            revision: 7,
+            time_ms: 9,
+            version: 1,
+            value: "v".into(),
+            ..Change::default()
+        };
+        let mut revision = change.to_revision();
+        revision.changes.push(change.into_key_change("k".into()));
+        let mut records = Records::default();
+        records.push_revision(revision);
+        records
+    }
+
+    #[test]
+    fn a_chunk_has_golden_bytes() {
+        let parts = encode("n", &["x".into()], false, &[one_put()]);
+        let block = b"\x0c\0\0\0\xc0\x01k\x09\x08\x07\x18\x09\x30\x01\x42\x01v";
+        assert_eq!(parts[1], block[..]);
+        let index = [
+            &b"\x0a\x01n\x12\x01x\x1a\x0f\x0a\x01k\x12\x01k\x18\x11\x20\x0c\x2d"[..],
+            &crc32c::crc32c(block).to_le_bytes(),
+        ];
+        let (prelude, stored) = parts[0].split_at(PRELUDE_BYTES as usize);
+        assert_eq!(&prelude[..12], b"ALMA-chg\x01\0\0\0");
+        assert_eq!(Index::end(prelude), Ok(parts[0].len() as u64));
+        let crc = (&prelude[16..]).get_u32_le();
+        assert_eq!(decompress(stored, crc).unwrap(), index.concat());
+    }
+
+    proptest! {
+        /// Promise: bytes with a valid checksum, which a faulty writer could produce, never cause a panic.
+        #[test]
+        fn any_bytes_are_decoded_or_rejected(
+            noise in prop::collection::vec(any::<u8>(), 0..40),
+            kept in 0..=12_usize,
+            is_compressed: bool,
+        ) {
+            let raw = [&one_put().bytes[..kept], &noise].concat();
+            let stored = if is_compressed { compress(&raw) } else { noise.into() };
+            let crc = crc32c::crc32c(&stored);
+            let mut content = Content::default();
+            let outcome = content.add_block(&Block { crc, ..Block::default() }, &stored, &Query::everything());
+            if is_compressed && kept == 12 {
+                prop_assert_eq!(content.changes[0].1.to_revision().revision, 7, "{:?}", outcome);
+            }
+            let prelude = [FORMAT_VERSION, length(&stored), crc].map(u32::to_le_bytes);
+            let front = [&MAGIC[..], prelude.as_flattened(), &stored[..]].concat();
+            let blocks = Index::read(&front).map_or(0, |index| index.blocks(0).count());
+            prop_assert!(blocks <= raw.len() * COMPRESSION_RATIO_MAX);
+            prop_assert!(Index::read(&front[..kept]).is_err());
+        }
+    }
+}

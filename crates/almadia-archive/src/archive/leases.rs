@@ -1,0 +1,117 @@
+//! Marks the lease events that the cluster's journal dropped, and restores a state without them.
+//!
+//! The journal keeps about 10,000 grants, revocations and compactions, whatever history of keys the cluster has. The
+//! revisions suffice to restore the keys: each put names its lease, and a revocation's deletions are a revision.
+
+use std::collections::{BTreeSet, HashMap};
+
+use almadia_command::LeaseGrant;
+use almadia_proto::almadia_v1::{EventKind, JournalEvent, RevisionChanges};
+use almadia_proto::message;
+use almadia_store::View;
+use bytes::Bytes;
+use prost::Message;
+
+/// The TTL of a restored lease whose grant was dropped. A shorter one would delete keys before their clients are back.
+pub const ASSUMED_TTL_SECONDS: i64 = 3600;
+
+/// Turns a journal with dropped events into one that the store can replay: numbered without gaps, and consistent.
+///
+/// A lease whose revocation was dropped stays, without keys, until it expires.
+pub(super) struct LeaseRepair {
+    sequence: u64,
+    granted: BTreeSet<i64>,
+    /// The existing keys whose lease is unknown. The restored store holds all of them in memory too.
+    orphans: HashMap<Bytes, i64>,
+}
+
+/// The fields of an event's payload that concern leases. The cluster version fixes their encoding.
+#[derive(Clone, PartialEq, Message)]
+struct LeasePayload {
+    #[prost(uint64, tag = "1")]
+    sequence: u64,
+    #[prost(int64, tag = "2")]
+    revision: i64,
+    #[prost(message, optional, tag = "8")]
+    grant: Option<LeaseGrant>,
+    #[prost(sfixed64, optional, tag = "9")]
+    revoke: Option<i64>,
+}
+
+/// Stands for a dropped event. It has no payload, so an earlier release refuses to replay it.
+pub fn placeholder(sequence: u64, revision: i64, time_ms: u64) -> JournalEvent {
+    message!(JournalEvent {
+        sequence,
+        revision,
+        time_ms,
+        kind: EventKind::Lease as i32,
+        description: "not archived".to_owned(),
+    })
+}
+
+/// Whether the event was created by [`placeholder`].
+pub fn is_placeholder(event: &JournalEvent) -> bool {
+    event.kind() == EventKind::Lease && event.payload.is_empty()
+}
+
+impl LeaseRepair {
+    /// Continues the tables of a snapshot.
+    pub(super) fn after(tables: &View) -> Self {
+        Self {
+            sequence: tables.journal().last_sequence(),
+            granted: tables.leases().iter().map(|(id, _)| id.0).collect(),
+            orphans: HashMap::new(),
+        }
+    }
+
+    pub(super) fn note_revision(&mut self, revision: &RevisionChanges) {
+        for pair in revision.changes.iter().filter_map(|change| change.kv.as_ref()) {
+            if pair.lease == 0 || self.granted.contains(&pair.lease) {
+                self.orphans.remove(&pair.key);
+            } else {
+                self.orphans.insert(Bytes::copy_from_slice(&pair.key), pair.lease);
+            }
+        }
+    }
+
+    /// The payloads to replay in place of an event.
+    pub(super) fn repair(&mut self, event: &JournalEvent) -> Vec<Bytes> {
+        // The store reports a malformed payload.
+        let LeasePayload { grant, revoke, .. } = LeasePayload::decode(&event.payload[..]).unwrap_or_default();
+        if is_placeholder(event) || revoke.is_some_and(|id| !self.granted.remove(&id)) {
+            return Vec::new();
+        }
+        let reused = grant.map(|grant| grant.id).filter(|id| !self.granted.insert(*id));
+        let revocation = reused.map(|id| self.next_payload(event.revision, None, Some(id)));
+        // In protobuf, the last occurrence of a field wins.
+        let renumbered = [
+            event.payload.clone(),
+            self.next_payload(event.revision, None, None),
+        ]
+        .concat();
+        revocation.into_iter().chain([renumbered.into()]).collect()
+    }
+
+    /// The grants of the unknown leases that have keys at the last revision.
+    pub(super) fn finish(mut self, revision: i64) -> Vec<Bytes> {
+        let unknown = &BTreeSet::from_iter(self.orphans.values().copied()) - &self.granted;
+        let grants = unknown.into_iter().map(|id| LeaseGrant {
+            id,
+            ttl: ASSUMED_TTL_SECONDS,
+        });
+        grants
+            .map(|grant| self.next_payload(revision, Some(grant), None))
+            .collect()
+    }
+
+    fn next_payload(&mut self, revision: i64, grant: Option<LeaseGrant>, revoke: Option<i64>) -> Bytes {
+        self.sequence += 1;
+        let payload = LeasePayload {
+            sequence: self.sequence,
+            revision,
+            grant,
+            revoke,
+        };
+        payload.encode_to_vec().into()
+    }
+}

@@ -1,0 +1,261 @@
+//! Reads the archive that `almadia backup follow` writes: snapshots, and chunks of changes between them.
+//!
+//! The archive may change while it is read. An object that has vanished or is damaged is replaced by others that have
+//! the same changes; if there are none, the error names the cause and the nearest restorable point.
+
+mod catalog;
+mod changes;
+mod chunk;
+mod format;
+mod leases;
+mod name;
+mod object;
+mod replay;
+mod resolve;
+mod retention;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod timelines;
+mod verify;
+mod walk;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use almadia_client::error::CommandError;
+use bytes::Bytes;
+
+pub use self::catalog::{Catalog, Interval, Point};
+pub use self::changes::Item;
+use self::chunk::ChunkReader;
+pub use self::format::{Query, Records, encode as encode_chunk};
+pub use self::leases::{ASSUMED_TTL_SECONDS, is_placeholder, placeholder};
+pub use self::name::{Chunk, Mark, Position, Snapshot, Timeline, Witness};
+use self::object::ReadError;
+pub use self::replay::Restored;
+pub use self::resolve::{Scope, Target};
+pub use self::retention::expired;
+use self::timelines::Route;
+pub use self::timelines::Transition;
+pub use self::walk::{Walked, Window};
+use crate::encryption::{Identities, IdentityArguments};
+use crate::place::Place;
+
+/// The folder of a backup location that has the archive. `backup create --keep` never looks into it.
+pub const FOLDER: &str = "archive";
+
+/// An archive that is open for reading. Displays as its backup location.
+pub struct Archive {
+    location: String,
+    folder: Place,
+    identities: Identities,
+    /// Without the objects in `unusable`.
+    catalog: RefCell<Rc<Catalog>>,
+    /// The objects that could not be read, by name; for a damaged one, the description of its damage.
+    unusable: RefCell<BTreeMap<String, Option<String>>>,
+}
+
+impl Archive {
+    /// Opens the archive of a backup location.
+    pub async fn open(
+        location: &Path,
+        identity: &IdentityArguments,
+        retry_for: Duration,
+    ) -> Result<Self, CommandError> {
+        let place = Place::open(location, retry_for)?;
+        Self::find(&place, identity).await?.ok_or_else(|| absent(&place))
+    }
+
+    /// The same; `None` if the location has no archive.
+    pub async fn find(place: &Place, identity: &IdentityArguments) -> Result<Option<Self>, CommandError> {
+        let (folder, identities) = (place.subfolder(FOLDER), identity.load()?);
+        let mut catalog = Catalog::load(&folder).await?;
+        // A listing is not atomic: it can miss both a merged chunk and the chunks that it replaces.
+        if !catalog.holes().is_empty() {
+            catalog = Catalog::load(&folder).await?;
+        }
+        Ok((!catalog.timelines().is_empty()).then(|| Self {
+            location: place.to_string(),
+            folder,
+            identities,
+            catalog: RefCell::new(Rc::new(catalog)),
+            unusable: RefCell::default(),
+        }))
+    }
+
+    /// The objects that are not known to be unusable.
+    pub fn catalog(&self) -> Rc<Catalog> {
+        Rc::clone(&self.catalog.borrow())
+    }
+
+    /// The restorable intervals, oldest first.
+    pub fn intervals(&self) -> Vec<Interval> {
+        self.catalog().intervals()
+    }
+
+    /// Fails unless the archive is of this cluster, or of one that shares its origin through a restore.
+    pub fn check_cluster(&self, cluster_id: u64, lineage: u64) -> Result<(), CommandError> {
+        let timelines = self.catalog().timelines();
+        let is_related = |timeline: &Timeline| timeline.is_related(cluster_id, lineage);
+        match timelines.last() {
+            Some(other) if !timelines.iter().any(is_related) => Err(self.error_near(
+                Target::Newest,
+                Scope::default(),
+                format!(
+                    "{self} is the archive of another cluster ({:016x}, not {cluster_id:016x})",
+                    other.cluster_id
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if a chunk is missing anywhere.
+    fn check_complete(&self) -> Result<(), CommandError> {
+        match self.catalog().holes().first() {
+            Some(hole) => Err(self.error_at(hole.after, format!("{self}: {hole}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The prefixes that a timeline leaves out. Without a readable chunk there are none: a snapshot has all keys.
+    pub async fn excluded(&self, timeline: Timeline) -> Result<Vec<Bytes>, CommandError> {
+        loop {
+            let Some(chunk) = self.catalog().head(timeline) else {
+                return Ok(Vec::new());
+            };
+            match ChunkReader::open(self, chunk).await {
+                Ok(reader) => return Ok(reader.excluded()),
+                Err(error) => self.discard(chunk.name(), error).await?,
+            }
+        }
+    }
+
+    /// The prefixes whose state at a point is unknown.
+    pub async fn excluded_at(&self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+        self.excluded_on(&self.route(point)?).await
+    }
+
+    async fn excluded_on(&self, route: &Route) -> Result<Vec<Bytes>, CommandError> {
+        let mut excluded = Vec::new();
+        for (_, to) in &route.legs {
+            excluded.extend(self.excluded(to.timeline).await?);
+        }
+        excluded.sort_unstable();
+        excluded.dedup_by(|later, earlier| later.starts_with(earlier));
+        Ok(excluded)
+    }
+
+    fn route(&self, point: Point) -> Result<Route, CommandError> {
+        self.catalog().route(point).ok_or_else(|| self.lost(point))
+    }
+
+    /// Whether the private key of a timeline is missing.
+    async fn is_locked(&self, timeline: Timeline) -> bool {
+        match self.catalog().head(timeline).filter(|_| timeline.is_encrypted) {
+            Some(head) => matches!(ChunkReader::open(self, head).await, Err(ReadError::Locked(_))),
+            None => false,
+        }
+    }
+
+    /// The descriptions of the damaged objects that were found so far.
+    pub fn damages(&self) -> Vec<String> {
+        self.unusable.borrow().values().flatten().cloned().collect()
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.damages().pop()
+    }
+
+    /// Removes an unreadable object from the catalog, so that the caller can plan again without it.
+    async fn discard(&self, name: String, error: ReadError) -> Result<(), CommandError> {
+        let (damage, mut catalog) = match error {
+            ReadError::Failed(error) => return Err(error),
+            ReadError::Locked(why) => {
+                return Err(self.error_near(Target::Newest, Scope::default(), format!("{self} {why}")));
+            }
+            ReadError::Missing => (None, Catalog::load(&self.folder).await?),
+            ReadError::Damaged(why) => {
+                let kind = if name.contains(".chunk") {
+                    "chunk"
+                } else {
+                    "snapshot"
+                };
+                let damage = format!("the {kind} {}/{name} is damaged: {why}", self.folder);
+                (Some(damage), Catalog::clone(&self.catalog()))
+            }
+        };
+        let mut unusable = self.unusable.borrow_mut();
+        unusable.insert(name, damage);
+        catalog.remove(|name| unusable.contains_key(name));
+        self.catalog.replace(Rc::new(catalog));
+        Ok(())
+    }
+
+    /// Discards the snapshot from which a point was being read, and returns the error of that attempt.
+    async fn abandon(&self, base: Snapshot, point: Point, error: ReadError) -> CommandError {
+        self.discard(base.name(), error)
+            .await
+            .err()
+            .unwrap_or_else(|| self.lost(point))
+    }
+
+    /// Whether an object was discarded since then.
+    fn has_changed_since(&self, catalog: &Rc<Catalog>) -> bool {
+        !Rc::ptr_eq(catalog, &self.catalog())
+    }
+
+    /// Repeats a failed attempt if it has discarded an object, because other objects may have the same content.
+    async fn around_damage<T>(
+        &self,
+        mut attempt: impl AsyncFnMut() -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        loop {
+            let catalog = self.catalog();
+            match attempt().await {
+                Err(_) if self.has_changed_since(&catalog) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// The error for a point that was restorable before an object was discarded.
+    fn lost(&self, point: Point) -> CommandError {
+        let holes = self.catalog().holes();
+        let is_before =
+            |after: Point| after.timeline == point.timeline && after.position() < point.position();
+        let cause = self
+            .damage()
+            .unwrap_or_else(|| match holes.iter().rfind(|hole| is_before(hole.after)) {
+                Some(hole) => format!("{self}: {hole}"),
+                None => format!("{self}: an object that {point} needs is missing"),
+            });
+        self.error_at(point, cause)
+    }
+
+    fn error_at(&self, point: Point, cause: String) -> CommandError {
+        let scope = Scope {
+            timeline: Some(point.timeline.number),
+            cluster_id: None,
+        };
+        self.error_near(Target::Revision(point.revision), scope, cause)
+    }
+}
+
+impl fmt::Display for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.location)
+    }
+}
+
+/// The error for a location without an archive.
+pub fn absent(place: &Place) -> CommandError {
+    CommandError::failed(format!(
+        "no archive found at {place}; specify the location that 'almadia backup follow' writes to"
+    ))
+}

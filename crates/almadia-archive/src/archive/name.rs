@@ -1,0 +1,230 @@
+//! Encodes in each object's name which part of which history the object holds.
+//!
+//! Resuming, pruning and listing read only names, so they need no private key. A name never reveals a key or a value.
+//!
+//! ```text
+//! TIMELINE_START_END_WITNESS_CLOCK.chunk[.age]
+//! TIMELINE_MARK_WRITTEN_CLOCK.db[.age]
+//! ```
+
+use std::fmt;
+
+use crate::encryption::SUFFIX;
+
+/// The beginning of every name.
+pub(crate) const NAME_PREFIX: &str = "t";
+
+/// Revisions, sequences and times in a name are below this, so that arithmetic on them cannot overflow.
+const NUMBER_LIMIT: u64 = 1 << 62;
+
+/// One uninterrupted history of one cluster, archived with the same settings.
+///
+/// Jobs that start at the same time derive the same timeline, so they need no coordination.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Timeline {
+    /// Counts the timelines of an archive from 1.
+    pub number: u32,
+    /// The archived cluster.
+    pub cluster_id: u64,
+    /// The same for a cluster and for all clusters that were restored from it.
+    pub lineage: u64,
+    /// A checksum of the excluded prefixes and the recipients.
+    pub settings: u32,
+    /// Whether its objects are encrypted with age.
+    pub is_encrypted: bool,
+}
+
+/// A place between two changes. Along a timeline, later positions compare as greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// The last complete revision.
+    pub revision: i64,
+    /// The last journal event.
+    pub sequence: u64,
+    /// Inside a revision that is split across chunks: the first change of `revision + 1` that is still to come.
+    pub sub: u32,
+}
+
+/// A position, and a cluster time at which it was current.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark {
+    /// The position within the timeline.
+    pub position: Position,
+    /// The cluster time.
+    pub time_ms: u64,
+}
+
+/// Identifies the last archived revision or event. A cluster whose history has diverged cannot reproduce it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Witness {
+    /// The revision, or for an event the revision after it.
+    pub revision: i64,
+    /// The cluster time of that revision or event.
+    pub time_ms: u64,
+}
+
+/// An object with the changes after `start`, up to `end`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Chunk {
+    /// The timeline that contains the chunk.
+    pub timeline: Timeline,
+    /// Exclusive.
+    pub start: Mark,
+    /// Inclusive.
+    pub end: Mark,
+    /// The last revision or event up to `end`.
+    pub witness: Witness,
+    /// The retention clock at `end`: the cluster time that the archive has covered so far, without jumps.
+    pub clock_ms: u64,
+    /// The size of the object; not part of the name.
+    pub bytes: u64,
+}
+
+/// An object with a snapshot, in the format of `almadia snapshot save`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Snapshot {
+    /// The timeline that contains the snapshot.
+    pub timeline: Timeline,
+    /// The position and time of its state.
+    pub mark: Mark,
+    /// When its revision was written; 0 if unknown. It tells equal revision numbers of two timelines apart.
+    pub written_ms: u64,
+    /// As [`Chunk::clock_ms`].
+    pub clock_ms: u64,
+    /// The size of the object; not part of the name.
+    pub bytes: u64,
+}
+
+impl Chunk {
+    /// The object name, which encodes all fields except the size.
+    pub fn name(&self) -> String {
+        let Witness { revision, time_ms } = self.witness;
+        let fields = format!(
+            "{}_{}_{revision}-{time_ms}_{}",
+            self.start, self.end, self.clock_ms
+        );
+        self.timeline.name(&fields, "chunk")
+    }
+
+    /// `None` unless [`Chunk::name`] gives exactly this name.
+    pub fn parse(name: &str, bytes: u64) -> Option<Self> {
+        let (timeline, mut fields) = Fields::after_timeline(name)?;
+        let chunk = Self {
+            timeline,
+            start: fields.mark()?,
+            end: fields.mark()?,
+            witness: Witness {
+                revision: fields.decimal()?,
+                time_ms: fields.decimal()?,
+            },
+            clock_ms: fields.decimal()?,
+            bytes,
+        };
+        (chunk.start <= chunk.end && chunk.name() == name).then_some(chunk)
+    }
+}
+
+impl Snapshot {
+    /// The object name, which encodes all fields except the size.
+    pub fn name(&self) -> String {
+        let fields = format!("{}_{}_{}", self.mark, self.written_ms, self.clock_ms);
+        self.timeline.name(&fields, "db")
+    }
+
+    /// `None` unless [`Snapshot::name`] gives exactly this name.
+    pub fn parse(name: &str, bytes: u64) -> Option<Self> {
+        let (timeline, mut fields) = Fields::after_timeline(name)?;
+        let snapshot = Self {
+            timeline,
+            mark: fields.mark()?,
+            written_ms: fields.decimal()?,
+            clock_ms: fields.decimal()?,
+            bytes,
+        };
+        (snapshot.name() == name).then_some(snapshot)
+    }
+}
+
+impl Timeline {
+    /// Whether it is of this cluster, or of one that shares its origin through a restore.
+    pub fn is_related(self, cluster_id: u64, lineage: u64) -> bool {
+        self.cluster_id == cluster_id || (lineage != 0 && self.lineage == lineage)
+    }
+
+    fn name(self, fields: &str, extension: &str) -> String {
+        let suffix = if self.is_encrypted { SUFFIX } else { "" };
+        format!(
+            "{NAME_PREFIX}{:04}-{:016x}-{:x}-{:08x}_{fields}.{extension}{suffix}",
+            self.number, self.cluster_id, self.lineage, self.settings
+        )
+    }
+}
+
+impl Position {
+    /// The position after this revision and this journal event.
+    pub fn new(revision: i64, sequence: u64) -> Self {
+        Self {
+            revision,
+            sequence,
+            sub: 0,
+        }
+    }
+
+    /// The last revision of which any change is before the position.
+    pub fn last_started(self) -> i64 {
+        self.revision + i64::from(self.sub > 0)
+    }
+
+    /// Whether the change with this revision and sub comes after the position.
+    pub fn precedes(self, revision: i64, sub: u32) -> bool {
+        (revision, sub) >= (self.revision + 1, self.sub)
+    }
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { position, time_ms } = self;
+        write!(
+            f,
+            "{:012}-{}-{}-{time_ms}",
+            position.revision, position.sequence, position.sub
+        )
+    }
+}
+
+/// The numbers of a name.
+struct Fields<'a>(std::str::Split<'a, [char; 3]>);
+
+impl<'a> Fields<'a> {
+    fn after_timeline(name: &'a str) -> Option<(Timeline, Self)> {
+        let mut fields = Self(name.strip_prefix(NAME_PREFIX)?.split(['-', '_', '.']));
+        let timeline = Timeline {
+            number: fields.decimal()?,
+            cluster_id: fields.hexadecimal()?,
+            lineage: fields.hexadecimal()?,
+            settings: fields.hexadecimal()?.try_into().ok()?,
+            is_encrypted: name.ends_with(SUFFIX),
+        };
+        Some((timeline, fields))
+    }
+
+    fn mark(&mut self) -> Option<Mark> {
+        Some(Mark {
+            position: Position {
+                revision: self.decimal()?,
+                sequence: self.decimal()?,
+                sub: self.decimal()?,
+            },
+            time_ms: self.decimal()?,
+        })
+    }
+
+    fn decimal<N: TryFrom<u64>>(&mut self) -> Option<N> {
+        let number = self.0.next()?.parse::<u64>().ok();
+        number.filter(|number| *number < NUMBER_LIMIT)?.try_into().ok()
+    }
+
+    fn hexadecimal(&mut self) -> Option<u64> {
+        u64::from_str_radix(self.0.next()?, 16).ok()
+    }
+}

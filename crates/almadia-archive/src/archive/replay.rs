@@ -1,0 +1,248 @@
+//! Restores a point of an archive: a snapshot, and the changes after it.
+//!
+//! The store writes the data directory on a thread of its own, while this task fetches the chunks.
+
+use std::path::Path;
+
+use almadia_client::error::CommandError;
+use almadia_client::snapshot::restore::{self, RestoreArguments};
+use almadia_command::Revision;
+use almadia_proto::almadia_v1::RevisionChanges;
+use almadia_store::disk::{self, KeeperError, Options, ReplayTarget, Replayed};
+use almadia_store::{Paging, Provenance, Record, View};
+use bytes::Bytes;
+use prost::Message;
+use serde_json::Value;
+use tokio::sync::mpsc;
+
+use super::Archive;
+use super::catalog::Point;
+use super::changes::Item;
+use super::format::Query;
+use super::leases::{LeaseRepair, is_placeholder};
+use super::name::Snapshot;
+use super::object::ReadError;
+use super::snapshot::VerifyingReader;
+use super::timelines::Route;
+use crate::cannot_use;
+
+/// Changes are passed to the store's thread in batches of this size. The task waits while one batch is queued.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The values that the store keeps in memory.
+const VALUES_BYTES_MAX: u64 = 8 << 20;
+
+/// Changes for the store; `None` after the last ones.
+type Batch = Option<Vec<Replayed>>;
+
+/// What a restored state lacks.
+#[non_exhaustive]
+pub struct Restored {
+    /// The prefixes that were not archived.
+    pub excluded: Vec<Bytes>,
+    /// The lease events between the snapshot and the point that were not archived.
+    pub dropped_events: u64,
+}
+
+impl Archive {
+    /// Writes the data directory of `arguments`, which must be inside `scratch`. Returns the JSON of `snapshot restore`.
+    pub async fn restore(
+        &self,
+        point: Point,
+        arguments: &RestoreArguments,
+        scratch: &Path,
+    ) -> Result<(Value, Restored), CommandError> {
+        self.around_damage(async || {
+            let directory = &arguments.data_dir;
+            if directory.exists() {
+                std::fs::remove_dir_all(directory).map_err(cannot_use(directory))?;
+            }
+            let (route, restored) = self.plan_restore(point).await?;
+            match self.replay(&route, point, &restored, arguments, scratch).await {
+                Ok(json) => Ok((json, restored)),
+                Err(error) => Err(self.abandon(route.base, point, error).await),
+            }
+        })
+        .await
+    }
+
+    async fn plan_restore(&self, point: Point) -> Result<(Route, Restored), CommandError> {
+        let mut route = self
+            .catalog()
+            .stable_route(point)
+            .ok_or_else(|| self.lost(point))?;
+        let mut dropped_events = self.count_dropped_events(&route).await?;
+        let shortest = self.route(point)?;
+        if dropped_events > 0 && shortest.base.mark.position == point.position() {
+            (route, dropped_events) = (shortest, 0);
+        }
+        let excluded = self.excluded_on(&route).await?;
+        Ok((
+            route,
+            Restored {
+                excluded,
+                dropped_events,
+            },
+        ))
+    }
+
+    async fn count_dropped_events(&self, route: &Route) -> Result<u64, CommandError> {
+        let (query, mut count) = (Query::events(), 0);
+        for (from, to) in route.legs.iter().filter(|(from, to)| from.sequence < to.sequence) {
+            count += to.sequence - from.sequence;
+            let mut events = self.changes(*from, *to, &query);
+            while let Some(Item::Event(event)) = events.next().await? {
+                count -= u64::from(!is_placeholder(&event));
+            }
+        }
+        Ok(count)
+    }
+
+    async fn replay(
+        &self,
+        route: &Route,
+        point: Point,
+        restored: &Restored,
+        arguments: &RestoreArguments,
+        scratch: &Path,
+    ) -> Result<Value, ReadError> {
+        let snapshot = self.open_snapshot(route.base, scratch).await?;
+        let tables = snapshot.tables().map_err(ReadError::damaged)?;
+        let repair = (restored.dropped_events > 0).then(|| LeaseRepair::after(&tables));
+        let name = format!(
+            "{} {}",
+            state_name(point, route.base, &tables, restored),
+            arguments.bump_revision
+        );
+        let target = ReplayTarget::new(Revision(point.revision), restored.excluded.clone());
+        let ((tx, rx), arguments) = (mpsc::channel(1), arguments.clone());
+        let writing = tokio::task::spawn_blocking(move || write(&arguments, &name, snapshot, &target, rx));
+        let sent = self.send_changes(route, point, repair, tx).await;
+        let written = writing.await.map_err(CommandError::failed)?;
+        sent.map_err(ReadError::Failed).and(written)
+    }
+
+    /// Also succeeds if the store has stopped receiving: it reports its own error.
+    async fn send_changes(
+        &self,
+        route: &Route,
+        point: Point,
+        mut repair: Option<LeaseRepair>,
+        tx: mpsc::Sender<Batch>,
+    ) -> Result<(), CommandError> {
+        let (query, mut batch, mut bytes) = (Query::everything(), Vec::new(), 0);
+        for (from, to) in &route.legs {
+            let mut changes = self.changes(*from, *to, &query);
+            while let Some(item) = changes.next().await? {
+                bytes += size_of::<Replayed>() + add_item(&mut batch, item, repair.as_mut())?;
+                if bytes >= BATCH_BYTES {
+                    bytes = 0;
+                    if tx.send(Some(std::mem::take(&mut batch))).await.is_err() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        let grants = repair
+            .into_iter()
+            .flat_map(|repair| repair.finish(point.revision));
+        batch.extend(grants.map(Replayed::Event));
+        for last in [Some(batch), None] {
+            let _ = tx.send(last).await;
+        }
+        Ok(())
+    }
+}
+
+/// What the IDs derive from, besides the revision and the flags. Members compare hashes of their states, so the name
+/// includes the snapshot exactly where that leaves a trace in the state.
+fn state_name(point: Point, base: Snapshot, tables: &View, restored: &Restored) -> String {
+    let (timeline, start) = (point.timeline, base.mark.position);
+    let mut name = format!(
+        "{} {} {} {} {}",
+        timeline.number, timeline.cluster_id, timeline.lineage, timeline.settings, point.sequence
+    );
+    // The snapshot's hash of the history includes the changes of excluded keys.
+    if !restored.excluded.is_empty() {
+        name += &format!(" excluded after {} {}", base.timeline.number, start.revision);
+    }
+    if restored.dropped_events > 0 {
+        name += &format!(" dropped {} after {}", restored.dropped_events, start.sequence);
+    }
+    // Only a replayed change clears alarms and renews leases.
+    let has_aged_lease = tables.leases().iter().any(|(_, lease)| lease.remaining_ms != 0);
+    if start == point.position() && (has_aged_lease || tables.alarms().raised().next().is_some()) {
+        name += &base.name();
+    }
+    name
+}
+
+/// Returns the size of the item.
+fn add_item(
+    batch: &mut Vec<Replayed>,
+    item: Item,
+    repair: Option<&mut LeaseRepair>,
+) -> Result<usize, CommandError> {
+    match item {
+        Item::Revision(revision) => {
+            if let Some(repair) = repair {
+                repair.note_revision(&revision);
+            }
+            let bytes = revision.encoded_len();
+            batch.push(replayed(revision)?);
+            Ok(bytes)
+        }
+        Item::Event(event) => {
+            match repair {
+                Some(repair) => batch.extend(repair.repair(&event).into_iter().map(Replayed::Event)),
+                None => batch.push(Replayed::Event(Bytes::copy_from_slice(&event.payload))),
+            }
+            Ok(event.payload.len())
+        }
+    }
+}
+
+fn replayed(revision: RevisionChanges) -> Result<Replayed, CommandError> {
+    let author = revision.author.map(|author| author.encode_to_vec());
+    let provenance = Provenance::new(revision.time_ms, author.unwrap_or_default().into());
+    let changes = revision.changes.into_iter();
+    let records = changes.map(|change| Record::decode(change.sub, &change.kv?.encode_to_vec()));
+    let records = records.collect::<Option<_>>().ok_or_else(|| {
+        CommandError::failed(format!(
+            "the archive has an invalid change at revision {}",
+            revision.revision
+        ))
+    })?;
+    Ok(Replayed::Revision(provenance, records))
+}
+
+fn write(
+    arguments: &RestoreArguments,
+    state_name: &str,
+    snapshot: disk::Archive<VerifyingReader>,
+    target: &ReplayTarget,
+    mut rx: mpsc::Receiver<Batch>,
+) -> Result<Value, ReadError> {
+    let batches = std::iter::from_fn(|| match rx.blocking_recv() {
+        Some(batch) => Some(batch?.into_iter().map(Ok).collect()),
+        None => Some(vec![Err("the restore was interrupted")]),
+    });
+    let mut damage = None;
+    let report = restore::run_with(arguments, target.revision, state_name, |disk, beginning| {
+        let snapshot = snapshot.paged(Paging::eager(VALUES_BYTES_MAX));
+        let store = snapshot.replay(
+            disk,
+            Options::default(),
+            Some(beginning),
+            target,
+            batches.flatten(),
+        );
+        if let Err(error @ KeeperError::Damaged(_)) = &store {
+            damage = Some(ReadError::damaged(error));
+        }
+        store
+    });
+    report
+        .map(|report| report.json)
+        .map_err(|error| damage.unwrap_or(ReadError::Failed(error)))
+}

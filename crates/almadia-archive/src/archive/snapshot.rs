@@ -1,0 +1,134 @@
+//! Streams a snapshot of an archive. Its plain text is never written to a file.
+
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
+use std::path::Path;
+
+use almadia_client::error::CommandError;
+use almadia_client::key_range::KeyRange;
+use almadia_proto::mvccpb::KeyValue;
+use almadia_store::disk;
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use prost::Message;
+
+use super::Archive;
+use super::catalog::Point;
+use super::changes::Item;
+use super::format::Query;
+use super::name::Snapshot;
+use super::object::ReadError;
+use super::timelines::Route;
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A snapshot without the SHA-256 at its end, which is verified when the reader arrives there.
+pub(super) struct VerifyingReader {
+    content: Take<Box<dyn Read + Send>>,
+    /// `None` once it was compared.
+    digest: Option<Context>,
+}
+
+impl Archive {
+    /// Passes the versions of these keys up to a point to `visit`, oldest first. The last version of a key is its state
+    /// at the point; a deletion has version 0. After damage, the versions start again from an older snapshot.
+    pub async fn visit_versions(
+        &self,
+        at: Point,
+        ranges: &[KeyRange],
+        visit: &mut dyn FnMut(KeyValue) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let query = Query {
+            ranges: ranges.to_vec(),
+            events: false,
+        };
+        let excluded = self.excluded_at(at).await?;
+        self.around_damage(async || {
+            let route = self.route(at)?;
+            // The caller would take outdated versions of further excluded keys for their state.
+            if route.legs.len() > 1 && self.excluded_on(&route).await? != excluded {
+                return Err(self.lost(at));
+            }
+            match self.visit_route(&route, &query, visit).await {
+                Ok(()) => Ok(()),
+                Err(error) => Err(self.abandon(route.base, at, error).await),
+            }
+        })
+        .await
+    }
+
+    async fn visit_route(
+        &self,
+        route: &Route,
+        query: &Query,
+        visit: &mut dyn FnMut(KeyValue) -> Result<(), CommandError>,
+    ) -> Result<(), ReadError> {
+        for record in self
+            .open_snapshot(route.base, &std::env::temp_dir())
+            .await?
+            .records()
+        {
+            let record = record.map_err(ReadError::damaged)?;
+            if query.contains(record.key()) {
+                visit(KeyValue::decode(record.encoded()).map_err(ReadError::damaged)?)?;
+            }
+        }
+        for (from, to) in &route.legs {
+            let mut changes = self.changes(*from, *to, query);
+            while let Some(item) = changes.next().await? {
+                if let Item::Revision(revision) = item {
+                    let mut pairs = revision.changes.into_iter().filter_map(|change| change.kv);
+                    pairs.try_for_each(&mut *visit)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A snapshot in a bucket is downloaded to `scratch` first.
+    pub(super) async fn open_snapshot(
+        &self,
+        snapshot: Snapshot,
+        scratch: &Path,
+    ) -> Result<disk::Archive<VerifyingReader>, ReadError> {
+        let file = self.folder.open_file(&snapshot.name(), scratch).await?;
+        let file = BufReader::with_capacity(BUFFER_BYTES, file.ok_or(ReadError::Missing)?);
+        let reader = if snapshot.timeline.is_encrypted {
+            VerifyingReader::new(self.identities.decrypt(file)?)
+        } else {
+            VerifyingReader::new(file)
+        };
+        let opened = disk::Archive::open(reader.map_err(ReadError::damaged)?).map_err(ReadError::damaged)?;
+        if opened.revision().get() != snapshot.mark.position.revision {
+            return Err(ReadError::damaged("it has the content of another snapshot"));
+        }
+        Ok(opened)
+    }
+}
+
+impl VerifyingReader {
+    fn new(mut file: impl Read + Seek + Send + 'static) -> io::Result<Self> {
+        let bytes = file.seek(SeekFrom::End(0))?;
+        file.rewind()?;
+        let file: Box<dyn Read + Send> = Box::new(file);
+        Ok(Self {
+            content: file.take(bytes.saturating_sub(SHA256_OUTPUT_LEN as u64)),
+            digest: Some(Context::new(&SHA256)),
+        })
+    }
+}
+
+impl Read for VerifyingReader {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.content.read(out)?;
+        if let Some(digest) = &mut self.digest {
+            digest.update(&out[..count]);
+        }
+        if let Some(digest) = self.digest.take_if(|_| self.content.limit() == 0) {
+            let mut expected = [0; SHA256_OUTPUT_LEN];
+            self.content.get_mut().read_exact(&mut expected)?;
+            if digest.finish().as_ref() != expected {
+                return Err(io::Error::other("the SHA-256 does not match"));
+            }
+        }
+        Ok(count)
+    }
+}

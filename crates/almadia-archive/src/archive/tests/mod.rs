@@ -1,0 +1,228 @@
+//! Writes archives of generated histories, and compares what the reader returns with those histories.
+
+mod chains;
+mod reading;
+mod restoring;
+mod walking;
+
+use std::path::PathBuf;
+
+use almadia_proto::almadia_v1::{Author, JournalEvent, KeyChange, RevisionChanges};
+use almadia_proto::message;
+use almadia_proto::mvccpb::KeyValue;
+use tempfile::TempDir;
+
+use super::*;
+use crate::encryption::{RecipientArguments, tests::key_pair};
+
+/// The time of revision 1.
+const START_MS: u64 = 1_772_357_400_000;
+
+/// A seeded generator (SplitMix64).
+struct Rng(u64);
+
+impl Rng {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) as usize % limit
+    }
+}
+
+/// One event or one change, and the mark after it. The first step is the start, and has no item.
+struct Step {
+    item: Option<Item>,
+    mark: Mark,
+}
+
+/// A history in which a chunk can end after any step, also inside a revision.
+fn history(rng: &mut Rng, steps_count: usize, value_bytes: usize) -> Vec<Step> {
+    let mut mark = Mark {
+        position: Position::new(1, 0),
+        time_ms: START_MS,
+    };
+    let mut steps = vec![Step { item: None, mark }];
+    while steps.len() < steps_count || mark.position.sub > 0 {
+        let Position {
+            revision,
+            sequence,
+            sub,
+        } = mark.position;
+        mark.time_ms += if sub == 0 { rng.below(3) as u64 * 10 } else { 0 };
+        let item = if sub == 0 && rng.below(5) == 0 {
+            mark.position.sequence += 1;
+            Item::Event(message!(JournalEvent {
+                sequence: sequence + 1,
+                revision,
+                time_ms: mark.time_ms,
+            }))
+        } else {
+            mark.position = match rng.below(3) {
+                0 => Position {
+                    sub: sub + 1,
+                    ..mark.position
+                },
+                _ => Position::new(revision + 1, sequence),
+            };
+            Item::Revision(change(rng, revision + 1, sub, mark.time_ms, value_bytes))
+        };
+        steps.push(Step {
+            item: Some(item),
+            mark,
+        });
+    }
+    steps
+}
+
+/// Some keys differ only after the part that the index has.
+fn key(number: usize) -> Bytes {
+    format!("/{}{}/{number}", number % 4, "long".repeat(number % 2 * 80)).into()
+}
+
+fn change(rng: &mut Rng, revision: i64, sub: u32, time_ms: u64, value_bytes: usize) -> RevisionChanges {
+    let pair = KeyValue {
+        key: key(rng.below(20)),
+        mod_revision: revision,
+        version: rng.below(3) as i64,
+        value: (0..value_bytes).map(|_| rng.below(256) as u8).collect(),
+        ..KeyValue::default()
+    };
+    let change = message!(KeyChange {
+        sub,
+        value_size: value_bytes as u64,
+        kv: Some(pair),
+    });
+    message!(RevisionChanges {
+        revision,
+        time_ms,
+        author: Some(message!(Author {
+            user: format!("user{}", revision % 3)
+        })),
+        changes: vec![change],
+    })
+}
+
+/// A backup location in a temporary directory.
+struct Location {
+    root: TempDir,
+    excluded: Vec<Bytes>,
+    awaits_snapshot: bool,
+    timeline: Timeline,
+    keys: (RecipientArguments, IdentityArguments),
+}
+
+impl Location {
+    fn new(is_encrypted: bool) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join(FOLDER)).unwrap();
+        Self {
+            timeline: Timeline {
+                number: 1,
+                cluster_id: 0xa,
+                lineage: 7,
+                settings: 0,
+                is_encrypted,
+            },
+            keys: if is_encrypted {
+                key_pair(root.path())
+            } else {
+                Default::default()
+            },
+            root,
+            excluded: vec!["/skipped/".into()],
+            awaits_snapshot: false,
+        }
+    }
+
+    /// Starts the next timeline.
+    fn change_settings(&mut self, excluded: &[&'static str]) {
+        self.timeline.number += 1;
+        self.timeline.settings += 1;
+        self.excluded = excluded.iter().map(|prefix| Bytes::from(*prefix)).collect();
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(FOLDER).join(name)
+    }
+
+    /// Stores the changes after the first of these steps.
+    fn put_chunk(&self, steps: &[Step]) -> PathBuf {
+        let chunk = Chunk {
+            timeline: self.timeline,
+            start: steps[0].mark,
+            end: steps[steps.len() - 1].mark,
+            ..Chunk::default()
+        };
+        let mut records = Records::default();
+        for item in steps[1..].iter().filter_map(|step| step.item.clone()) {
+            match item {
+                Item::Revision(revision) => records.push_revision(revision),
+                Item::Event(event) => records.push_event(&event),
+            }
+        }
+        let parts = encode_chunk(&chunk.name(), &self.excluded, self.awaits_snapshot, &[records]);
+        let parts = self.keys.0.load().unwrap().encrypt_parts(parts).unwrap();
+        std::fs::write(self.path(&chunk.name()), parts.concat()).unwrap();
+        self.path(&chunk.name())
+    }
+
+    /// Stores the whole history in chunks of random lengths, as one job would.
+    fn put_chunks(&self, rng: &mut Rng, steps: &[Step], length_max: usize) {
+        let mut start = 0;
+        while start + 1 < steps.len() {
+            let end = (start + 1 + rng.below(length_max)).min(steps.len() - 1);
+            self.put_chunk(&steps[start..=end]);
+            start = end;
+        }
+    }
+
+    /// Only its name is used.
+    fn put_snapshot(&self, mark: Mark) -> PathBuf {
+        let snapshot = Snapshot {
+            timeline: self.timeline,
+            mark,
+            written_ms: mark.time_ms,
+            ..Snapshot::default()
+        };
+        std::fs::write(self.path(&snapshot.name()), "").unwrap();
+        self.path(&snapshot.name())
+    }
+
+    async fn open(&self) -> Archive {
+        Archive::open(self.root.path(), &self.keys.1, Duration::ZERO)
+            .await
+            .unwrap()
+    }
+}
+
+/// The items between two steps, with one change in each.
+async fn read(archive: &Archive, from: &Step, to: &Step, query: &Query) -> Result<Vec<Item>, CommandError> {
+    let timeline = archive.catalog().snapshots[0].timeline;
+    let mut changes = archive.changes(
+        Point::at(timeline, from.mark),
+        Point::at(timeline, to.mark),
+        query,
+    );
+    let (mut items, mut unfinished) = (Vec::new(), None);
+    while let Some(item) = changes.next().await? {
+        let Item::Revision(mut revision) = item else {
+            assert_eq!(unfinished, None);
+            items.push(item);
+            continue;
+        };
+        assert!(unfinished.is_none_or(|number| number == revision.revision));
+        unfinished = std::mem::take(&mut revision.is_partial).then_some(revision.revision);
+        for change in std::mem::take(&mut revision.changes) {
+            let mut one = revision.clone();
+            one.changes.push(change);
+            items.push(Item::Revision(one));
+        }
+    }
+    assert_eq!(unfinished, None);
+    Ok(items)
+}
+
+fn items(steps: &[Step]) -> Vec<Item> {
+    steps[1..].iter().filter_map(|step| step.item.clone()).collect()
+}

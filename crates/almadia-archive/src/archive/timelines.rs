@@ -1,0 +1,137 @@
+//! Derives from names how timelines relate, and which objects lead to a point.
+
+use super::catalog::{Catalog, Interval, Point};
+use super::name::{Chunk, Snapshot, Timeline};
+
+/// How an interval follows the intervals before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transition {
+    /// No interval precedes this one.
+    First,
+    /// The same history, archived with other excluded prefixes or recipients.
+    Settings,
+    /// Changes are missing before this interval.
+    Gap,
+    /// The cluster has kept its ID, but repeats revision numbers.
+    Rollback,
+    /// Another cluster of the same lineage.
+    Restore,
+    /// The previous interval belongs to another cluster.
+    OtherCluster,
+}
+
+/// A snapshot, and the changes that lead from it to a point.
+#[derive(Debug)]
+pub(super) struct Route {
+    pub base: Snapshot,
+    /// For each timeline on the way, the points between which its changes are needed.
+    pub legs: Vec<(Point, Point)>,
+}
+
+impl Catalog {
+    /// The point of an earlier timeline from which this one continues with other settings.
+    pub(super) fn predecessor(&self, timeline: Timeline) -> Option<Point> {
+        let start = self.chunks_of(timeline).first()?.start;
+        let has_start = |chunk: &&Chunk| {
+            chunk.timeline.number < timeline.number
+                && chunk.timeline.differs_in_settings(timeline)
+                && (chunk.start.position..=chunk.end.position).contains(&start.position)
+                && (chunk.start.time_ms..=chunk.end.time_ms).contains(&start.time_ms)
+        };
+        let chunk = self.chunks.iter().rfind(has_start)?;
+        (start.position.sub == 0).then(|| Point::at(chunk.timeline, start))
+    }
+
+    /// The shortest route to a point. Before the first snapshot of a timeline, it begins in the predecessor.
+    pub(super) fn route(&self, to: Point) -> Option<Route> {
+        if let Some(base) = self.base(to.timeline, to.position()) {
+            return Some(Route::direct(base, to));
+        }
+        let start = self
+            .predecessor(to.timeline)
+            .filter(|start| start.position() <= to.position())?;
+        self.path(to.timeline, start.position(), to.position())?;
+        let mut route = self.route(start)?;
+        route.legs.push((start.on(to.timeline), to));
+        Some(route)
+    }
+
+    /// A route that stays the same while the job adds snapshots of a cluster that is idle at the point.
+    pub(super) fn stable_route(&self, to: Point) -> Option<Route> {
+        let (snapshots, position) = (self.snapshots_of(to.timeline), to.position());
+        let (earlier, later) =
+            snapshots.split_at(snapshots.partition_point(|one| one.mark.position < position));
+        let before = earlier
+            .last()
+            .filter(|one| self.path(to.timeline, one.mark.position, position).is_some());
+        match before.or(later.first().filter(|one| one.mark.position == position)) {
+            Some(base) => Some(Route::direct(*base, to)),
+            None => self.route(to),
+        }
+    }
+}
+
+impl Route {
+    fn direct(base: Snapshot, to: Point) -> Self {
+        let legs = vec![(Point::at(base.timeline, base.mark), to)];
+        Self { base, legs }
+    }
+}
+
+impl Timeline {
+    /// Whether both are of one cluster, but have different excluded prefixes or recipients.
+    pub fn differs_in_settings(self, other: Self) -> bool {
+        (self.cluster_id, self.lineage) == (other.cluster_id, other.lineage)
+            && self.settings != other.settings
+    }
+}
+
+impl Interval {
+    /// Whether jobs with different settings have archived a common point. Equal positions alone do not show that: a
+    /// cluster that was rolled back repeats them at later times.
+    pub(super) fn meets(&self, other: &Self) -> bool {
+        let reaches =
+            |last: Point, first: Point| last.position() >= first.position() && last.time_ms >= first.time_ms;
+        self.first.timeline.differs_in_settings(other.first.timeline)
+            && reaches(self.last, other.first)
+            && reaches(other.last, self.first)
+    }
+}
+
+impl Transition {
+    /// The transition to each interval. The intervals are in the order of [`Catalog::intervals`].
+    pub fn of_each(intervals: &[Interval]) -> Vec<Self> {
+        let mut branch_start = 0;
+        let transition = |(at, interval)| {
+            let transition = Self::after(&intervals[branch_start..at], interval);
+            if transition.starts_branch() {
+                branch_start = at;
+            }
+            transition
+        };
+        intervals.iter().enumerate().map(transition).collect()
+    }
+
+    /// Within a branch, a position means the same state in all timelines.
+    pub(super) fn starts_branch(self) -> bool {
+        !matches!(self, Self::Settings | Self::Gap)
+    }
+
+    fn after(branch: &[Interval], next: &Interval) -> Self {
+        let timeline = next.first.timeline;
+        let is_repeated = |earlier: &Interval| {
+            earlier.last.position() > next.first.position()
+                && (earlier.first.timeline.settings == timeline.settings
+                    || earlier.first.time_ms <= next.last.time_ms)
+        };
+        match branch.last().map(|before| before.last.timeline) {
+            None => Self::First,
+            Some(before) if before.lineage != timeline.lineage => Self::OtherCluster,
+            Some(before) if before.cluster_id != timeline.cluster_id => Self::Restore,
+            Some(before) if before == timeline => Self::Gap,
+            _ if branch.iter().any(|earlier| earlier.meets(next)) => Self::Settings,
+            _ if branch.iter().any(is_repeated) => Self::Rollback,
+            _ => Self::Gap,
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Reads every object of an archive, and checks that none is missing.
+
+use std::collections::BTreeSet;
+
+use almadia_client::error::CommandError;
+
+use super::Archive;
+use super::catalog::Point;
+use super::chunk::ChunkReader;
+use super::format::Query;
+use super::name::{Chunk, Snapshot, Timeline};
+use super::object::ReadError;
+use super::resolve::{Scope, Target};
+
+impl Archive {
+    /// Returns the number of verified objects, and warnings. The error describes the first fault.
+    pub async fn verify(&self) -> Result<(usize, Vec<String>), CommandError> {
+        let mut awaiting = BTreeSet::new();
+        let (mut verified, mut first_damaged) = (BTreeSet::new(), None);
+        // If chunks vanish meanwhile, the listing is repeated, and the second pass finds those that replaced them.
+        for _ in 0..2 {
+            // The newest first, because a running job replaces them soon.
+            for chunk in self.catalog().chunks.iter().rev() {
+                if verified.contains(&chunk.name()) {
+                    continue;
+                }
+                let outcome = self.verify_chunk(*chunk, &mut awaiting).await;
+                if self.note(chunk.name(), outcome, &mut verified).await? {
+                    first_damaged = Some(Point::at(chunk.timeline, chunk.start));
+                }
+            }
+        }
+        for snapshot in &self.catalog().snapshots {
+            let outcome = self.verify_snapshot(*snapshot).await;
+            if self.note(snapshot.name(), outcome, &mut verified).await? {
+                first_damaged.get_or_insert(Point::at(snapshot.timeline, snapshot.mark));
+            }
+        }
+        self.check_verified(first_damaged)?;
+        Ok((verified.len(), self.check_snapshots(&awaiting)?))
+    }
+
+    /// Adds the chunk to `awaiting` if it was stored before a snapshot.
+    async fn verify_chunk(&self, chunk: Chunk, awaiting: &mut BTreeSet<Chunk>) -> Result<(), ReadError> {
+        let reader = ChunkReader::open(self, chunk).await?;
+        awaiting.extend(reader.awaits_snapshot().then_some(chunk));
+        reader.read(&Query::everything()).await.map(drop)
+    }
+
+    async fn verify_snapshot(&self, snapshot: Snapshot) -> Result<(), ReadError> {
+        let snapshot = self.open_snapshot(snapshot, &std::env::temp_dir()).await?;
+        snapshot.inspect(None).map(drop).map_err(ReadError::damaged)
+    }
+
+    /// Returns whether the object is damaged.
+    async fn note(
+        &self,
+        name: String,
+        outcome: Result<(), ReadError>,
+        verified: &mut BTreeSet<String>,
+    ) -> Result<bool, CommandError> {
+        let is_damaged = matches!(outcome, Err(ReadError::Damaged(_)));
+        match outcome {
+            Ok(()) => drop(verified.insert(name)),
+            Err(error) => self.discard(name, error).await?,
+        }
+        Ok(is_damaged)
+    }
+
+    fn check_verified(&self, first_damaged: Option<Point>) -> Result<(), CommandError> {
+        if let [damage, others @ ..] = &self.damages()[..] {
+            let cause = match others.len() {
+                0 => damage.clone(),
+                count => format!("{damage} ({count} more objects are damaged)"),
+            };
+            return Err(match first_damaged {
+                Some(point) => self.error_at(point, cause),
+                None => self.error_near(Target::Newest, Scope::default(), cause),
+            });
+        }
+        self.check_complete()?;
+        match self.unfinished() {
+            Some(cause) => Err(self.error_near(Target::Newest, Scope::default(), cause)),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if a lost snapshot has made a whole timeline unrestorable. What a stopped job also leaves is only a warning.
+    fn check_snapshots(&self, awaiting: &BTreeSet<Chunk>) -> Result<Vec<String>, CommandError> {
+        let (catalog, mut warnings) = (self.catalog(), Vec::new());
+        for timeline in catalog.timelines() {
+            let (number, chunks) = (timeline.number, catalog.chunks_of(timeline).iter());
+            let once_restorable = chunks
+                .filter(|chunk| !awaiting.contains(chunk))
+                .map(|chunk| chunk.end)
+                .min();
+            match (once_restorable, catalog.snapshots_of(timeline).first()) {
+            (Some(end), None) => {
+                let cause = format!(
+                    "{self}: the snapshot of timeline {number} is missing; copy it back, or delete the \
+                         timeline's objects (t{number:04}-*)"
+                );
+                return Err(self.error_at(Point::at(timeline, end), cause));
+            }
+            (Some(end), Some(first)) if end.position < first.mark.position => warnings.push(format!(
+                "{self}: the snapshot for the changes of timeline {number} before {} is missing, or has expired",
+                Point::at(timeline, first.mark)
+            )),
+            _ => warnings.extend(self.incompleteness(timeline)),
+        }
+        }
+        Ok(warnings)
+    }
+
+    /// Describes the newest timeline if it has no snapshot, or no chunk.
+    pub fn unfinished(&self) -> Option<String> {
+        self.incompleteness(self.catalog().newest_timeline()?)
+    }
+
+    /// The same for any timeline.
+    pub fn incompleteness(&self, timeline: Timeline) -> Option<String> {
+        let (catalog, number) = (self.catalog(), timeline.number);
+        match (catalog.snapshots_of(timeline), catalog.chunks_of(timeline)) {
+            ([], _) => Some(format!(
+                "{self}: the snapshot of timeline {number} is missing, or is not finished yet"
+            )),
+            (_, []) => Some(format!("{self}: every chunk of timeline {number} is missing")),
+            _ => None,
+        }
+    }
+}

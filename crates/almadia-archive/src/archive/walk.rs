@@ -1,0 +1,302 @@
+//! Streams the changes of all timelines, each change once, and names the missing parts.
+//!
+//! Like a restore, a walk continues at the next snapshot after damage, and fails only if the newest changes are lost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+
+use almadia_client::error::CommandError;
+
+use super::Archive;
+use super::catalog::{Catalog, Hole, Interval, Point};
+use super::changes::{Changes, Item};
+use super::format::Query;
+use super::name::Timeline;
+use super::resolve::{Scope, Target};
+use super::timelines::Transition;
+use crate::key_range::overlaps;
+
+/// The wanted part of the history. A walk may return more.
+#[derive(Clone, Debug)]
+pub struct Window {
+    /// The bounds on the revision.
+    pub revisions: RangeInclusive<i64>,
+    /// The bounds on the cluster time.
+    pub times_ms: RangeInclusive<u64>,
+}
+
+/// An element of a walk.
+#[derive(Debug)]
+pub enum Walked {
+    /// The next items follow this point without a gap.
+    Start(Point),
+    /// A revision or an event.
+    Item(Item),
+    /// Says where a history begins.
+    Branch(String),
+    /// Says which changes cannot be read.
+    Missing(String),
+}
+
+/// A reader of several timelines.
+pub struct Walk<'a> {
+    archive: &'a Archive,
+    query: &'a Query,
+    window: Window,
+    /// The catalog before any damage was found.
+    listed: Rc<Catalog>,
+    /// The catalog from which the current span was chosen.
+    planned: Rc<Catalog>,
+    newest: Option<Timeline>,
+    /// The current branch and the later ones. Where timelines overlap, the one with the lowest rank is read.
+    branches: VecDeque<(Option<String>, BTreeMap<Timeline, usize>)>,
+    /// The current branch has been read up to here.
+    reached: Option<Point>,
+    /// The changes after `reached`, and the point at which to continue after them.
+    reading: Option<(Changes<'a>, Point)>,
+    pending: VecDeque<Walked>,
+}
+
+impl Archive {
+    /// The selected changes of the wanted timelines, oldest first.
+    pub async fn walk<'a>(
+        &'a self,
+        is_wanted: impl Fn(Timeline) -> bool,
+        window: Window,
+        query: &'a Query,
+    ) -> Result<Walk<'a>, CommandError> {
+        let (listed, mut intervals) = (self.catalog(), self.intervals());
+        intervals.retain(|interval| is_wanted(interval.first.timeline));
+        if intervals.is_empty() {
+            return Err(self.outside(Target::Newest, Scope::default()));
+        }
+        let mut branches = VecDeque::new();
+        for (interval, transition) in intervals.iter().zip(Transition::of_each(&intervals)) {
+            if transition.starts_branch() {
+                branches.push_back((window.branch_notice(transition, interval.first), BTreeMap::new()));
+            }
+            let timeline = interval.first.timeline;
+            let (_, ranks) = branches.back_mut().expect("the first interval starts a branch");
+            let rank = ranks.entry(timeline).or_insert(0);
+            if intervals.iter().any(|other| other.meets(interval)) {
+                *rank = self.rank(timeline, query).await?;
+            }
+        }
+        let restorable = intervals.iter().map(|interval| interval.first.timeline);
+        let is_missed = |timeline: &Timeline| {
+            is_wanted(*timeline)
+                && !restorable.clone().any(|other| other == *timeline)
+                && listed
+                    .extent(*timeline)
+                    .is_some_and(|(first, last)| window.overlaps(first, last))
+        };
+        let missed = listed.timelines().into_iter().filter(is_missed);
+        Ok(Walk {
+            pending: missed
+                .filter_map(|timeline| self.incompleteness(timeline))
+                .map(Walked::Missing)
+                .collect(),
+            newest: restorable.max_by_key(|timeline| listed.recency(*timeline)),
+            planned: self.catalog(),
+            archive: self,
+            query,
+            window,
+            listed,
+            branches,
+            reached: None,
+            reading: None,
+        })
+    }
+
+    /// The less of the query a timeline can answer, the higher its rank.
+    async fn rank(&self, timeline: Timeline, query: &Query) -> Result<usize, CommandError> {
+        if self.is_locked(timeline).await {
+            return Ok(usize::MAX);
+        }
+        let excluded = self.excluded(timeline).await?.into_iter();
+        Ok(excluded
+            .filter(|prefix| query.ranges.iter().any(|range| overlaps(range, prefix)))
+            .count())
+    }
+}
+
+impl Walk<'_> {
+    /// The next element; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Walked>, CommandError> {
+        while self.pending.is_empty() && !self.branches.is_empty() {
+            if self.reading.is_none() {
+                self.planned = self.archive.catalog();
+            }
+            if let Err(error) = self.advance().await {
+                // Without the discarded objects, other timelines or a later snapshot may lead on.
+                if !self.archive.has_changed_since(&self.planned) {
+                    return Err(error);
+                }
+                self.reading = None;
+            }
+        }
+        Ok(self.pending.pop_front())
+    }
+
+    async fn advance(&mut self) -> Result<(), CommandError> {
+        let (Some((changes, end)), Some(reached)) = (&mut self.reading, &mut self.reached) else {
+            return self.open_span().await;
+        };
+        let Some(item) = changes.next().await? else {
+            *reached = *end;
+            self.reading = None;
+            return Ok(());
+        };
+        match &item {
+            Item::Revision(part) if part.is_partial => {}
+            Item::Revision(part) => (reached.revision, reached.time_ms) = (part.revision, part.time_ms),
+            Item::Event(event) => (reached.revision, reached.sequence) = (event.revision, event.sequence),
+        }
+        self.pending.push_back(Walked::Item(item));
+        Ok(())
+    }
+
+    async fn open_span(&mut self) -> Result<(), CommandError> {
+        self.pending.extend(self.branches[0].0.take().map(Walked::Branch));
+        let Some((first, last)) = next_span(&self.archive.intervals(), &self.branches[0].1, self.reached)
+        else {
+            return self.close_branch();
+        };
+        if let Some(before) = self.reached.replace(first) {
+            self.pending
+                .extend(self.missing(before, first).map(Walked::Missing));
+        }
+        if !self.window.overlaps(first, last) {
+            self.reached = Some(last);
+            return Ok(());
+        }
+        let (from, to) = self.narrow(first, last).await?;
+        self.pending.push_back(Walked::Start(from));
+        self.reached = Some(from);
+        self.reading = Some((self.archive.changes(from, to, self.query), last));
+        Ok(())
+    }
+
+    fn close_branch(&mut self) -> Result<(), CommandError> {
+        let (_, ranks) = self.branches.pop_front().expect("a branch is being read");
+        let extents = ranks.keys().filter_map(|timeline| self.listed.extent(*timeline));
+        let reached = self.reached.take();
+        if let Some((first, end)) = extents.max_by_key(|(_, end)| end.position())
+            && let Some(notice) = self.missing(reached.unwrap_or(first), end)
+        {
+            if self.newest.is_some_and(|newest| ranks.contains_key(&newest)) {
+                return Err(self.archive.lost(end));
+            }
+            self.pending.push_back(Walked::Missing(notice));
+        }
+        Ok(())
+    }
+
+    /// Describes the changes between two points, which cannot be read, if any of them are wanted.
+    fn missing(&self, after: Point, until: Point) -> Option<String> {
+        let is_wanted = self.window.overlaps(after, until) && self.window.begins_before(until);
+        (is_wanted && after.position() < until.position()).then(|| match self.archive.damage() {
+            _ if after.timeline != until.timeline => format!("the archive has a gap from {after} to {until}"),
+            Some(damage) => format!("the archive has a gap from {after} to {until}: {damage}"),
+            None => Hole { after, until }.to_string(),
+        })
+    }
+
+    /// The part of a span that the window needs: after the first point, up to the second.
+    async fn narrow(&self, first: Point, last: Point) -> Result<(Point, Point), CommandError> {
+        let scope = Scope {
+            timeline: Some(first.timeline.number),
+            cluster_id: Some(first.timeline.cluster_id),
+        };
+        let resolve = async |target| {
+            let point = self.archive.resolve(target, scope).await?.on(first.timeline);
+            let point = std::cmp::max_by_key(first, point, |point| point.position());
+            Ok::<_, CommandError>(std::cmp::min_by_key(point, last, |point| point.position()))
+        };
+        let (mut from, mut to, Window { revisions, times_ms }) = (first, last, &self.window);
+        if *times_ms.start() > from.time_ms {
+            from = resolve(Target::Time(times_ms.start() - 1)).await?;
+        }
+        if *times_ms.end() < to.time_ms {
+            to = resolve(Target::Time(*times_ms.end())).await?;
+        }
+        if (from.revision + 2..=to.revision).contains(revisions.start()) {
+            from = resolve(Target::Revision(revisions.start() - 1)).await?;
+        }
+        // Events that follow the last revision carry its number, and are wanted too.
+        if (from.revision..to.revision - 1).contains(revisions.end()) {
+            to = resolve(Target::Revision(revisions.end() + 1)).await?;
+        }
+        Ok((from, to))
+    }
+}
+
+impl Window {
+    /// Everything from this time on.
+    pub fn since(time_ms: u64) -> Self {
+        Self {
+            revisions: 0..=i64::MAX,
+            times_ms: time_ms..=u64::MAX,
+        }
+    }
+
+    /// Whether the point is after the window.
+    pub fn ends_before(&self, point: Point) -> bool {
+        *self.times_ms.end() < point.time_ms || *self.revisions.end() < point.revision
+    }
+
+    fn begins_before(&self, point: Point) -> bool {
+        *self.times_ms.start() < point.time_ms.max(1) && *self.revisions.start() <= point.revision
+    }
+
+    fn overlaps(&self, first: Point, last: Point) -> bool {
+        !self.ends_before(first)
+            && *self.times_ms.start() <= last.time_ms
+            && *self.revisions.start() <= last.revision
+    }
+
+    fn branch_notice(&self, transition: Transition, first: Point) -> Option<String> {
+        let what = match transition {
+            Transition::First => {
+                return (first.revision > 1 && self.begins_before(first))
+                    .then(|| format!("the archive begins after {first}"));
+            }
+            Transition::Rollback => {
+                "repeats revision numbers, as after a rollback of the cluster's disks".to_owned()
+            }
+            _ => format!("is of another cluster ({:x})", first.timeline.cluster_id),
+        };
+        let number = first.timeline.number;
+        (*self.times_ms.start() < first.time_ms)
+            .then(|| format!("timeline {number} of the archive begins at {first}, and {what}"))
+    }
+}
+
+/// The first restorable stretch of one timeline after `reached`. It ends where a timeline of lower rank begins.
+fn next_span(
+    intervals: &[Interval],
+    ranks: &BTreeMap<Timeline, usize>,
+    reached: Option<Point>,
+) -> Option<(Point, Point)> {
+    let rests = intervals.iter().filter_map(|&Interval { first, last, .. }| {
+        let rank = ranks.get(&first.timeline)?;
+        match reached {
+            Some(reached) if reached.position() >= last.position() => None,
+            Some(reached) if reached.position() > first.position() => {
+                Some((rank, reached.on(first.timeline), last))
+            }
+            _ => Some((rank, first, last)),
+        }
+    });
+    let (rank, first, last) = rests
+        .clone()
+        .min_by_key(|(rank, first, _)| (first.position(), **rank))?;
+    let better = rests
+        .filter(|(other, ..)| *other < rank)
+        .map(|(_, start, _)| start.on(first.timeline));
+    let end = std::iter::once(last)
+        .chain(better)
+        .min_by_key(|end| end.position())?;
+    Some((first, end))
+}

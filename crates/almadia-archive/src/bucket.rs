@@ -1,0 +1,324 @@
+//! Moves files to and from one folder of an S3 bucket, in bounded memory.
+
+mod settings;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fmt;
+use std::fs::File;
+use std::io::{Read, Seek, Write};
+use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use almadia_client::error::CommandError;
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path as Key;
+use object_store::{GetResult, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig};
+
+use crate::cannot_use;
+
+const PART_BYTES_MIN: u64 = 16 << 20;
+
+/// S3's limit for one upload.
+const PARTS_MAX: u64 = 10_000;
+
+/// In lower case, the words by which a store demands a checksum, as it does for a bucket with Object Lock.
+const CHECKSUM_DEMANDS: [&str; 3] = ["content-md5", "contentmd5", "x-amz-checksum"];
+
+/// In lower case, the words by which a store or the library rejects a conditional write.
+const CONDITION_REFUSALS: [&str; 4] = [
+    "notimplemented",
+    "not implemented",
+    "not yet implemented",
+    "if-none-match",
+];
+
+/// In lower case, the words by which a store refuses to delete a locked object.
+const LOCK_REFUSALS: [&str; 6] = [
+    "object lock",
+    "objectlock",
+    "retention",
+    "legal hold",
+    "worm protected",
+    "immutable",
+];
+
+/// The outcome of deleting a backup.
+pub enum Deletion {
+    /// The object is gone.
+    Deleted,
+    /// The bucket retains it for now; the text is the store's reason.
+    Locked(String),
+}
+
+/// An S3 client and a path in its bucket.
+pub struct Bucket {
+    store: AmazonS3,
+    settings: Box<AmazonS3Builder>,
+    name: String,
+    folder: Key,
+    /// How the store has accepted [`Bucket::put`] so far.
+    put_style: RefCell<PutStyle>,
+}
+
+#[derive(Clone)]
+struct PutStyle {
+    store: AmazonS3,
+    has_checksums: bool,
+    is_conditional: bool,
+}
+
+impl Bucket {
+    /// Opens `BUCKET/FOLDER` with the settings of the environment.
+    pub(crate) fn open(place: &str, retry_for: Duration) -> Result<Self, CommandError> {
+        let mut parts = place.split('/').filter(|part| !part.is_empty());
+        let is_name = |name: &&str| {
+            name.bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        };
+        let name = parts.next().filter(is_name).ok_or_else(|| {
+            CommandError::usage(
+                "invalid bucket name: expected s3://BUCKET/FOLDER; set the endpoint and credentials \
+                 in the AWS_* environment variables",
+            )
+        })?;
+        let folder = Key::parse(Vec::from_iter(parts).join("/")).map_err(CommandError::usage)?;
+        let retry = RetryConfig {
+            retry_timeout: retry_for,
+            max_retries: 1000,
+            ..RetryConfig::default()
+        };
+        let settings = settings::for_bucket(name)?.with_retry(retry);
+        let store = settings.clone().build().map_err(CommandError::usage)?;
+        Ok(Self {
+            put_style: RefCell::new(PutStyle {
+                store: store.clone(),
+                has_checksums: settings.get_config_value(&Setting::Checksum).is_some(),
+                is_conditional: true,
+            }),
+            store,
+            settings: Box::new(settings),
+            name: name.to_owned(),
+            folder,
+        })
+    }
+
+    pub(crate) fn subfolder(&self, name: &str) -> Self {
+        Self {
+            store: self.store.clone(),
+            settings: self.settings.clone(),
+            name: self.name.clone(),
+            folder: self.key(name),
+            put_style: self.put_style.clone(),
+        }
+    }
+
+    /// The files of the folder whose names begin with `prefix`, with their bytes. The library fails a whole listing at a key that
+    /// is no path, such as `FOLDER//old.db`, so the store must not list other programs' objects.
+    pub(crate) async fn list(&self, prefix: &str) -> Result<BTreeMap<String, u64>, CommandError> {
+        let (prefix, mut files, mut page_token) = (self.key(prefix), BTreeMap::new(), None);
+        loop {
+            let options = PaginatedListOptions {
+                delimiter: Some("/".into()),
+                page_token,
+                ..PaginatedListOptions::default()
+            };
+            let page = self.store.list_paginated(Some(prefix.as_ref()), options).await;
+            let page = page.map_err(self.cannot("list"))?;
+            let objects = page.result.objects.iter();
+            files.extend(
+                objects.filter_map(|object| Some((object.location.filename()?.to_owned(), object.size))),
+            );
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(files);
+            }
+        }
+    }
+
+    /// Sends checksums only when the store demands them: some stores reject S3's checksum headers.
+    pub(crate) async fn upload(&self, path: &Path, name: &str) -> Result<(), CommandError> {
+        let has_checksums = self.settings.get_config_value(&Setting::Checksum).is_some();
+        match self.upload_with(&self.store, path, name).await {
+            Err(error) if !has_checksums && mentions(&error.to_string(), &CHECKSUM_DEMANDS) => {
+                self.upload_with(&self.with_checksums()?, path, name).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Stores an object with one request. Where the store supports that, an existing object is never replaced.
+    pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), CommandError> {
+        let (key, payload) = (self.key(name), PutPayload::from_iter(parts));
+        loop {
+            let mut style = self.put_style.borrow().clone();
+            let mode = if style.is_conditional {
+                PutMode::Create
+            } else {
+                PutMode::Overwrite
+            };
+            let Err(error) = style.store.put_opts(&key, payload.clone(), mode.into()).await else {
+                return Ok(());
+            };
+            // The library reports every conflict this way, also one with a write that may still fail.
+            if matches!(error, object_store::Error::AlreadyExists { .. })
+                && self.list(name).await?.contains_key(name)
+            {
+                return Ok(());
+            }
+            if style.is_conditional && mentions(&error.to_string(), &CONDITION_REFUSALS) {
+                style.is_conditional = false;
+            } else if !style.has_checksums && mentions(&error.to_string(), &CHECKSUM_DEMANDS) {
+                (style.store, style.has_checksums) = (self.with_checksums()?, true);
+            } else {
+                return Err(self.cannot("write to")(error));
+            }
+            self.put_style.replace(style);
+        }
+    }
+
+    fn with_checksums(&self) -> Result<AmazonS3, CommandError> {
+        let settings = self.settings.clone().with_checksum_algorithm(Checksum::SHA256);
+        settings.build().map_err(CommandError::usage)
+    }
+
+    async fn upload_with(&self, store: &AmazonS3, path: &Path, name: &str) -> Result<(), CommandError> {
+        let file = File::open(path).map_err(cannot_use(path))?;
+        let bytes = file.metadata().map_err(cannot_use(path))?.len();
+        let part_bytes = bytes.div_ceil(PARTS_MAX).max(PART_BYTES_MIN);
+        let cannot = self.cannot("write to");
+        let mut upload = store.put_multipart(&self.key(name)).await.map_err(&cannot)?;
+        let outcome = async {
+            for _ in 0..bytes.div_ceil(part_bytes) {
+                let mut part = Vec::with_capacity(part_bytes as usize);
+                (&file)
+                    .take(part_bytes)
+                    .read_to_end(&mut part)
+                    .map_err(cannot_use(path))?;
+                upload.put_part(part.into()).await.map_err(&cannot)?;
+            }
+            upload.complete().await.map(drop).map_err(&cannot)
+        }
+        .await;
+        if outcome.is_err() {
+            // Parts take room until then. Only the first error matters.
+            let _ = upload.abort().await;
+        }
+        outcome
+    }
+
+    /// Downloads a file of the folder, or the object that the folder's own name stands for. `None` if there is none.
+    pub(crate) async fn download(
+        &self,
+        name: Option<&str>,
+        directory: &Path,
+    ) -> Result<Option<PathBuf>, CommandError> {
+        let key = name.map_or(self.folder.clone(), |name| self.key(name));
+        let Some(path) = key.filename().map(|name| directory.join(name)) else {
+            return Ok(None);
+        };
+        let Some(object) = self.if_found(self.store.get(&key).await)? else {
+            return Ok(None);
+        };
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(cannot_use(&path))?;
+        self.copy(object, &mut file, &path).await?;
+        Ok(Some(path))
+    }
+
+    /// Downloads a file into one without a name, which disappears with the process however that ends.
+    pub(crate) async fn download_unnamed(
+        &self,
+        name: &str,
+        directory: &Path,
+    ) -> Result<Option<File>, CommandError> {
+        let mut file = tempfile::tempfile_in(directory).map_err(cannot_use(directory))?;
+        let Some(object) = self.if_found(self.store.get(&self.key(name)).await)? else {
+            return Ok(None);
+        };
+        self.copy(object, &mut file, directory).await?;
+        file.rewind().map_err(cannot_use(directory))?;
+        Ok(Some(file))
+    }
+
+    /// `None` if there is no such file.
+    pub(crate) async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, CommandError> {
+        self.if_found(self.store.get_range(&self.key(name), range).await)
+    }
+
+    /// `path` is for errors.
+    async fn copy(&self, object: GetResult, file: &mut File, path: &Path) -> Result<(), CommandError> {
+        let mut pieces = object.into_stream();
+        while let Some(piece) = pieces.try_next().await.map_err(self.cannot("read"))? {
+            file.write_all(&piece).map_err(cannot_use(path))?;
+        }
+        Ok(())
+    }
+
+    fn if_found<T>(&self, outcome: object_store::Result<T>) -> Result<Option<T>, CommandError> {
+        match outcome {
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            outcome => outcome.map(Some).map_err(self.cannot("read")),
+        }
+    }
+
+    pub(crate) async fn delete(&self, name: &str) -> Result<Deletion, CommandError> {
+        match self.store.delete(&self.key(name)).await {
+            // Some stores answer a repeated request with 404.
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(Deletion::Deleted),
+            Err(error) => match reason(&error) {
+                // The store's message may repeat the object's path, which may have any of those words.
+                why if mentions(
+                    &why.replace(&format!("{}/{}", self.name, self.key(name)), ""),
+                    &LOCK_REFUSALS,
+                ) =>
+                {
+                    Ok(Deletion::Locked(why))
+                }
+                _ => Err(self.cannot("delete old backups in")(error)),
+            },
+        }
+    }
+
+    fn key(&self, name: &str) -> Key {
+        self.folder.clone().join(name)
+    }
+
+    fn cannot(&self, verb: &'static str) -> impl Fn(object_store::Error) -> CommandError {
+        move |error| CommandError::failed(format!("cannot {verb} {self}: {}", reason(&error)))
+    }
+}
+
+impl fmt::Display for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(format!("s3://{}/{}", self.name, self.folder).trim_end_matches('/'))
+    }
+}
+
+fn mentions(message: &str, words: &[&str]) -> bool {
+    let message = message.to_ascii_lowercase();
+    words.iter().any(|word| message.contains(word))
+}
+
+/// The store's code and message, or the root cause. The rest of its answer may repeat the request's token.
+fn reason(error: &(dyn Error + 'static)) -> String {
+    let text = std::iter::successors(Some(error), |&error| error.source())
+        .last()
+        .unwrap_or(error)
+        .to_string();
+    let element = |name| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    match element("Code") {
+        Some(code) => format!("{code}: {}", element("Message").unwrap_or_default()),
+        None => text.lines().next().unwrap_or_default().to_owned(),
+    }
+}

@@ -1,0 +1,28 @@
+//! Accesses backup locations, and encodes and reads the continuous archive.
+//!
+//! `almadia-backup` writes archives and restores from them, and `almadia-undo` reads history from them.
+
+pub mod archive;
+mod bucket;
+pub mod encryption;
+pub mod key_range;
+pub mod place;
+pub mod point;
+
+use std::path::Path;
+
+use almadia_client::error::CommandError;
+
+pub use bucket::Deletion;
+
+/// Converts an I/O error on `path` to a command error.
+pub fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
+    move |error| CommandError::failed(format!("cannot access {}: {error}", path.display()))
+}
+
+/// Makes a rename in it survive a power loss.
+pub fn sync_directory(path: &Path) -> Result<(), CommandError> {
+    std::fs::File::open(path)
+        .and_then(|directory| directory.sync_all())
+        .map_err(cannot_use(path))
+}

@@ -1,0 +1,228 @@
+//! Guards a data directory against etcd's procedures, and replaces its data atomically.
+//!
+//! etcd keeps everything in the subdirectory `member`, so its tools and runbooks check, remove and swap that path. Almadia keeps a
+//! regular file there, the marker. It holds an id that is also in the name of a second file, so that a removed or swapped marker is
+//! noticed. `docs/decisions/0018-the-member-file.md` has the reasons. This crate never reads the log, the store or etcd's files.
+
+mod listing;
+pub mod rng;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod wal_dir;
+
+pub use wal_dir::{WalDirectory, recorded_wal_dir};
+
+use crate::rng::Chance;
+use almadia_disk::{Disk, DiskError, RealDisk};
+use almadia_identity::IDENT_FILE;
+use almadia_identity::InitialState;
+use almadia_identity::restore::RestoringError;
+use listing::{Contents, Listing};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tracing::{info, warn};
+
+/// The marker, or etcd's directory.
+const MEMBER: &str = "member";
+/// The next marker, until the id file has its name.
+const NEXT_MARKER: &str = "member.new";
+/// The id file is empty; the id follows this prefix in its name. A directory that was copied over another has two.
+const ID_FILE_PREFIX: &str = "DIRECTORY-";
+/// New data while it is written.
+const INCOMPLETE: &str = "restore.incomplete";
+/// New data that is complete and only has to be moved into place.
+const COMPLETE: &str = "restore.complete";
+/// The directory of the WAL, or the file that pairs the data directory with a separate one.
+const WAL: &str = "wal";
+/// The next version of that file.
+const NEXT_WAL: &str = "wal.new";
+/// The directory, once its files have been copied to a separate one.
+const PREVIOUS_WAL: &str = "wal.moved";
+/// Keeps replaced data until the operator deletes it.
+const SET_ASIDE: &str = "set-aside";
+
+/// Whether the directory has files of etcd that must be imported before a member starts.
+///
+/// Anything that is wrong with the directory is left to the start, which reports it.
+pub fn needs_import(root: &Path) -> bool {
+    Listing::read(root).is_ok_and(|listing| listing.contents() == Contents::Etcd)
+}
+
+/// Replaces etcd's files, and older data of Almadia, by what `write` puts on an empty disk. Both are kept in `set-aside`.
+///
+/// # Errors
+/// That of `write`, after which the data is unchanged; or the disk's.
+pub fn import<T>(
+    root: &Path,
+    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, RestoringError>,
+) -> Result<T, RestoringError> {
+    let _lock = RealDisk::open(root)?;
+    if Listing::read(root)?.contents() != Contents::Etcd {
+        return Err(unusable(
+            root,
+            "the directory changed during the import. Start the member again",
+        )
+        .into());
+    }
+    replace(root, write)
+}
+
+/// Fills a directory with what `write` puts on an empty disk. The directory must be unused: missing, empty, left by an interrupted
+/// restore, or without the marker that it had, which is how etcd's runbooks empty it.
+///
+/// # Errors
+/// [`RestoringError::NotEmpty`], that of `write`, or the disk's.
+pub fn restore<T>(
+    root: &Path,
+    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, RestoringError>,
+) -> Result<T, RestoringError> {
+    let _lock = RealDisk::open(root)?;
+    let listing = Listing::read(root)?;
+    match listing.contents() {
+        Contents::Staged => steps::run(root, &steps::move_in(root)?)?,
+        Contents::MarkerRemoved | Contents::InterruptedRestore => {}
+        _ => {
+            if let Some(name) = listing.first_in_use() {
+                return Err(RestoringError::NotEmpty(name.to_owned()));
+            }
+        }
+    }
+    replace(root, write)
+}
+
+fn replace<T>(
+    root: &Path,
+    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, RestoringError>,
+) -> Result<T, RestoringError> {
+    steps::run(root, &steps::discard_staged())?;
+    let staging = root.join(INCOMPLETE);
+    let written = write(&(Arc::new(RealDisk::open(&staging)?) as Arc<dyn Disk>)).inspect_err(|_| {
+        // Only the first error matters, and the next attempt removes what is left.
+        let _ = steps::run(root, &steps::discard_staged());
+    })?;
+    steps::run(&staging, &steps::mark_unstarted(&new_id()?))?;
+    steps::run(root, &steps::commit(root, &Listing::read(root)?)?)?;
+    steps::run(root, &steps::move_in(root)?)?;
+    Ok(written)
+}
+
+/// Where the identity is that [`prepare`] will leave in place; `None` if it will leave none.
+pub fn identity_file(root: &Path, state: InitialState) -> Option<PathBuf> {
+    let staged = root.join(COMPLETE).join(IDENT_FILE);
+    match Listing::read(root).ok()?.contents() {
+        Contents::Staged if staged.exists() => Some(staged),
+        Contents::MarkerRemoved if state == InitialState::Existing => None,
+        _ => Some(root.join(IDENT_FILE)),
+    }
+}
+
+/// Makes a locked directory ready for a start: finishes an interrupted replacement, and refuses data that may not be the intended one.
+pub fn prepare(root: &Path, state: InitialState) -> Result<(), DiskError> {
+    let listing = Listing::read(root)?;
+    let reason = match listing.contents() {
+        Contents::Usable => return steps::run(root, &steps::discard_staged()),
+        Contents::Staged => {
+            info!("finishing an interrupted restore or import");
+            return steps::run(root, &steps::move_in(root)?);
+        }
+        // etcd's way to replace a member. It is safe without asking: such a member serves nothing before its cluster admits it.
+        Contents::MarkerRemoved if state == InitialState::Existing => {
+            warn!(
+                "the marker file \"{MEMBER}\" was removed from the data directory; moving the old data to \
+                 {SET_ASIDE}/ and joining as a new member"
+            );
+            return steps::run(root, &steps::set_aside(root, &listing)?);
+        }
+        Contents::MarkerRemoved => format!(
+            "the marker file \"{MEMBER}\" was removed, but the old data is still present, because Almadia stores \
+             its data next to that file. To start without data, empty the whole directory. To keep the data, delete \
+             {ID_FILE_PREFIX}*"
+        ),
+        Contents::MarkerReplaced => format!(
+            "the marker file \"{MEMBER}\" comes from another directory or an older copy. Unlike etcd's directory of \
+             that name, it holds no data. To use the other data, move the file back and replace this whole \
+             directory with the other one. To use this directory as it is, delete \"{MEMBER}\" and {ID_FILE_PREFIX}*"
+        ),
+        Contents::Merged => format!(
+            "one data directory was copied over another (found several {ID_FILE_PREFIX}* files). Empty the \
+             directory, then copy or restore again. To try the mixed data anyway, delete \"{MEMBER}\" and \
+             {ID_FILE_PREFIX}*"
+        ),
+        Contents::Ambiguous => format!(
+            "it contains both Almadia data and etcd data (in {MEMBER}/), and either could be newer. To keep the \
+             Almadia data, move {MEMBER}/ elsewhere. To start from the etcd data, move {MEMBER}/ into an empty \
+             directory and set --data-dir to that directory"
+        ),
+        Contents::InterruptedRestore => {
+            "a restore into it was interrupted. Run the restore again, or empty the directory".to_owned()
+        }
+        Contents::Etcd => format!("{MEMBER}/ contains etcd data. Run \"almadia server\" to import it"),
+    };
+    Err(unusable(root, reason))
+}
+
+/// The marker of a running member's directory. It gets a new id when the member starts and when it stops, so that an older copy of
+/// the marker is noticed like one from another directory.
+pub struct Marker {
+    root: PathBuf,
+    id: Option<String>,
+    /// Keeps the directory locked until the marker is written for the last time.
+    _disk: Arc<dyn Disk>,
+}
+
+impl Marker {
+    /// Writes the marker into a directory that [`prepare`] has accepted. A member on a full disk starts without a new one.
+    pub fn write(root: &Path, disk: Arc<dyn Disk>) -> Self {
+        let written = Listing::read(root).and_then(|listing| {
+            let id = new_id()?;
+            steps::run(root, &steps::mark(&listing, &id)).map(|()| id)
+        });
+        let id = written.inspect_err(
+            |error| warn!(%error, "failed to write the marker file \"{MEMBER}\" in the data directory"),
+        );
+        Self {
+            root: root.to_owned(),
+            id: id.ok(),
+            _disk: disk,
+        }
+    }
+
+    fn finish(&self) -> Result<(), DiskError> {
+        let listing = Listing::read(&self.root)?;
+        // The operator may have removed the marker, or replaced the whole directory, while the member ran.
+        if !self.id.as_ref().is_some_and(|id| listing.is_marked_with(id)) {
+            return Ok(());
+        }
+        let steps = if listing.has_identity() {
+            steps::mark(&listing, &new_id()?)
+        } else {
+            // A scale-down has emptied the directory. Release 0.1 cannot begin a member beside a marker.
+            steps::unmark(&listing)
+        };
+        steps::run(&self.root, &steps)
+    }
+}
+
+impl Drop for Marker {
+    fn drop(&mut self) {
+        if let Err(error) = self.finish() {
+            warn!(%error, "failed to write the marker file \"{MEMBER}\" in the data directory");
+        }
+    }
+}
+
+fn new_id() -> Result<String, DiskError> {
+    let mut chance = Chance::open().map_err(failed("read", Path::new("/dev/urandom")))?;
+    Ok(format!("{:016x}", chance.draw()))
+}
+
+fn unusable(root: &Path, reason: impl Into<String>) -> DiskError {
+    failed("use the data directory", root)(io::Error::other(reason.into()))
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
+    let name = path.display().to_string();
+    move |cause| DiskError { action, name, cause }
+}

@@ -1,0 +1,480 @@
+//! Keeps a member's identity in the file `IDENT` of its data directory.
+//!
+//! The id of a member (its instance id) is drawn once for an empty directory and never used for another one: a wiped directory is a new
+//! member. The file is replaced as a whole (temporary file, sync, rename, sync of the directory), so that a crash leaves the old or the new
+//! one. This file never decides which member bootstraps a cluster.
+
+use almadia_command::membership::MemberInfo;
+use almadia_command::planted::{Bug, planted};
+use almadia_command::{ClusterId, GroupId, MemberId};
+use almadia_disk::{Disk, DiskError};
+use bytes::{Buf, BufMut};
+use prost::Message;
+
+/// The file's name in the data directory.
+pub const IDENT_FILE: &str = "IDENT";
+
+const IDENT_TEMPORARY: &str = "IDENT.new";
+
+/// While this file exists, everything else in the directory must be deleted.
+const RETIRED_FILE: &str = "RETIRED";
+
+/// The other files in a member's directory: its log and its store.
+const MANIFEST_PREFIX: &str = "MANIFEST-";
+const OWNED_DIRECTORIES: [&str; 2] = ["wal", "seg"];
+
+/// The directories of etcd's data. They must be imported first: a start beside them would look like the loss of all keys.
+pub(crate) const ETCD_DIRECTORIES: [&str; 2] = ["member/wal", "member/snap"];
+
+const MAGIC: [u8; 8] = *b"ALMIDENT";
+const FORMAT_VERSION: u32 = 1;
+
+/// The file's size at most: far above 9 members with all their addresses.
+const IDENT_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Magic, format version, length of the body.
+const HEADER_BYTES: usize = 16;
+const CHECKSUM_BYTES: usize = 4;
+
+/// A member's identity.
+///
+/// Invariants: `member` is not 0; `cluster` is 0 exactly as long as the member may not vote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The deployment it was made for.
+    pub group: GroupId,
+    /// Its cluster; 0 until the member bootstraps one or is admitted to one.
+    pub cluster: ClusterId,
+    /// Its own id, kept across restarts, never given to another directory.
+    pub member: MemberId,
+    /// Its name.
+    pub name: String,
+    /// The first members of its cluster, in name order; empty without a cluster.
+    pub initial: Vec<InitialMember>,
+}
+
+/// One of the first members of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InitialMember {
+    /// Its id.
+    pub id: MemberId,
+    /// Its name.
+    pub name: String,
+    /// The URLs where other members reach it.
+    pub peer_urls: Vec<String>,
+    /// Its client URLs, as it reported them when the cluster was bootstrapped.
+    pub client_urls: Vec<String>,
+    /// It was silent when the cluster was bootstrapped: the first data directory that claims its id gets it.
+    pub is_awaited: bool,
+}
+
+/// Why a member cannot know its identity.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    /// The disk failed.
+    #[error("failed to read or write the member identity: {0}")]
+    Disk(#[from] DiskError),
+    /// Written by a newer release.
+    #[error(
+        "{IDENT_FILE} has format version {found}, but this release supports only versions up to \
+         {FORMAT_VERSION}; run the newer release that wrote it"
+    )]
+    NewerFormat {
+        /// The format found.
+        found: u32,
+    },
+    /// The bytes are not what was written.
+    #[error(
+        "the member identity file {IDENT_FILE} is corrupt ({what}); restore the data directory, or remove \
+         the whole data directory to rejoin as a new member"
+    )]
+    Damaged {
+        /// The defect.
+        what: &'static str,
+    },
+    /// There is a log without an identity.
+    #[error(
+        "the member identity file {IDENT_FILE} is missing, but {directory} contains data; restore the \
+         file, or remove the whole data directory to rejoin as a new member"
+    )]
+    Missing {
+        /// Where files were found.
+        directory: &'static str,
+    },
+    /// The directory has etcd's data.
+    #[error(
+        "the data directory contains etcd data ({directory}) that has not been imported; set --data-dir \
+         to a separate directory, and import the data with \"almadia migrate\" or \"almadia snapshot \
+         restore\""
+    )]
+    Etcd {
+        /// Where its files were found.
+        directory: &'static str,
+    },
+    /// The directory was made for another member of a set in which names identify members.
+    #[error(
+        "the data directory belongs to member {found}, but --name is {wanted}; check --name and --data-dir"
+    )]
+    AnotherName {
+        /// The name in the file.
+        found: String,
+        /// The name configured.
+        wanted: String,
+    },
+}
+
+impl Identity {
+    /// Reads the identity; in an empty directory a new id is drawn and persisted before this returns. `random` yields evenly distributed
+    /// numbers.
+    ///
+    /// For members that are identified by their names: a directory with another name is rejected. See [`Identity::open_renaming`] for the
+    /// other members, and for the effect of `group`.
+    ///
+    /// # Errors
+    /// [`IdentityError`]; the disk is unchanged then.
+    pub fn open(
+        disk: &dyn Disk,
+        group: GroupId,
+        name: &str,
+        random: &mut dyn FnMut() -> u64,
+    ) -> Result<Self, IdentityError> {
+        finish_retirement(disk)?;
+        match Self::load(disk)? {
+            Some(found) if found.name != name => Err(IdentityError::AnotherName {
+                found: found.name,
+                wanted: name.to_owned(),
+            }),
+            _ => Self::open_renaming(disk, group, name, random),
+        }
+    }
+
+    /// Like [`Identity::open`], but a member of a cluster may change its name.
+    ///
+    /// It also keeps the group of its cluster's bootstrap, whatever `group` says: the other members know it by that one. A member without a
+    /// cluster is replaced by a new one when its name or group changes: it has voted for nothing, but other members may be about to
+    /// bootstrap a cluster with its id.
+    ///
+    /// # Errors
+    /// [`IdentityError`]; the disk is unchanged then.
+    pub fn open_renaming(
+        disk: &dyn Disk,
+        group: GroupId,
+        name: &str,
+        random: &mut dyn FnMut() -> u64,
+    ) -> Result<Self, IdentityError> {
+        finish_retirement(disk)?;
+        let found = Self::load(disk)?;
+        let stays = |found: &Self| found.is_founded() || (found.group == group && found.name == name);
+        let Some(mut identity) = found.filter(stays) else {
+            return Self::begin(disk, group, name, random);
+        };
+        if identity.group != group {
+            tracing::warn!(
+                group = %identity.group,
+                "ignoring --initial-cluster-token (or --group): the data directory was initialized with a different value, which remains in effect"
+            );
+        }
+        if identity.name != name {
+            tracing::info!(before = identity.name, now = name, "member name changed");
+            name.clone_into(&mut identity.name);
+            identity.save(disk)?;
+        }
+        Ok(identity)
+    }
+
+    /// A new member.
+    fn begin(
+        disk: &dyn Disk,
+        group: GroupId,
+        name: &str,
+        random: &mut dyn FnMut() -> u64,
+    ) -> Result<Self, IdentityError> {
+        refuse_orphans(disk)?;
+        let identity = Self {
+            group,
+            cluster: ClusterId(0),
+            member: MemberId(if planted(Bug::IdReused) {
+                u64::from(crc32c::crc32c(name.as_bytes())).max(1)
+            } else {
+                draw_id(random)
+            }),
+            name: name.to_owned(),
+            initial: Vec::new(),
+        };
+        identity.save(disk)?;
+        Ok(identity)
+    }
+
+    /// Reads the file; `None` when there is none.
+    ///
+    /// # Errors
+    /// [`IdentityError`] on damage, on a newer format, on a failing disk.
+    pub fn load(disk: &dyn Disk) -> Result<Option<Self>, IdentityError> {
+        if !has(disk, IDENT_FILE)? {
+            return Ok(None);
+        }
+        let file = disk.open(IDENT_FILE)?;
+        let len = file.len()?;
+        if len > IDENT_BYTES_MAX {
+            return Err(IdentityError::Damaged {
+                what: "file is too long",
+            });
+        }
+        let mut bytes = vec![0; usize::try_from(len).expect("checked against a bound that fits")];
+        file.read_at(0, &mut bytes)?;
+        Self::read(&bytes).map(Some)
+    }
+
+    /// Reads the bytes of the file.
+    ///
+    /// # Errors
+    /// [`IdentityError`] on damage and on a newer format.
+    pub fn read(bytes: &[u8]) -> Result<Self, IdentityError> {
+        decode(bytes)
+    }
+
+    /// Replaces the file. When this returns, the identity survives a power loss.
+    ///
+    /// # Errors
+    /// The disk's; the old file is then still there, whole.
+    pub fn save(&self, disk: &dyn Disk) -> Result<(), IdentityError> {
+        assert!(self.member.get() != 0, "a member without an id cannot be kept");
+        let bytes = encode(self);
+        assert!(
+            decode(&bytes).is_ok_and(|read| read == *self),
+            "what is written can be read"
+        );
+        if has(disk, IDENT_TEMPORARY)? {
+            disk.remove(IDENT_TEMPORARY)?; // left by a crash before the rename
+        }
+        let file = disk.create(IDENT_TEMPORARY)?;
+        file.write_at(0, &bytes)?;
+        file.sync_all()?;
+        disk.rename(IDENT_TEMPORARY, IDENT_FILE)?;
+        disk.sync_dir("")?;
+        Ok(())
+    }
+
+    /// Empties the data directory of a removed member, so that the next start on it is a new member. A crash in between leaves a mark with
+    /// which [`Identity::open`] finishes the work: there is never a log without an identity, nor an identity without its log.
+    ///
+    /// # Errors
+    /// The disk's; call it again then.
+    pub fn retire(disk: &dyn Disk) -> Result<(), IdentityError> {
+        if planted(Bug::RetiresNothing) {
+            return Ok(());
+        }
+        if !has(disk, RETIRED_FILE)? {
+            disk.create(RETIRED_FILE)?.sync_all()?;
+            disk.sync_dir("")?;
+        }
+        finish_retirement(disk)
+    }
+
+    /// The first members of its cluster as its log knows them. A member that was silent during the bootstrap can claim its id.
+    pub fn founders(&self) -> Vec<(MemberId, MemberInfo)> {
+        let members = self.initial.iter().map(|member| {
+            let info = MemberInfo {
+                name: member.name.clone(),
+                peer_urls: member.peer_urls.clone(),
+                client_urls: member.client_urls.clone(),
+                voter_to_be: member.is_awaited,
+                ..MemberInfo::default()
+            };
+            (member.id, info)
+        });
+        members.collect()
+    }
+
+    /// True when it belongs to a cluster.
+    pub fn is_founded(&self) -> bool {
+        self.cluster.get() != 0
+    }
+}
+
+/// Draws an id that is not 0, which stands for no member.
+pub fn draw_id(random: &mut dyn FnMut() -> u64) -> u64 {
+    loop {
+        let id = random();
+        if id != 0 {
+            return id;
+        }
+    }
+}
+
+/// Finishes what [`Identity::retire`] has begun, if anything. The mark is deleted last.
+fn finish_retirement(disk: &dyn Disk) -> Result<(), IdentityError> {
+    if !has(disk, RETIRED_FILE)? {
+        return Ok(());
+    }
+    for directory in OWNED_DIRECTORIES {
+        let files = disk.list(directory)?;
+        for name in &files {
+            disk.remove(&format!("{directory}/{name}"))?;
+        }
+        if !files.is_empty() {
+            disk.sync_dir(directory)?;
+        }
+    }
+    let is_owned = |name: &String| {
+        [IDENT_TEMPORARY, IDENT_FILE].contains(&name.as_str()) || name.starts_with(MANIFEST_PREFIX)
+    };
+    for name in disk.list("")?.iter().filter(|name| is_owned(name)) {
+        disk.remove(name)?;
+    }
+    disk.sync_dir("")?;
+    disk.remove(RETIRED_FILE)?;
+    disk.sync_dir("")?;
+    Ok(())
+}
+
+fn has(disk: &dyn Disk, name: &str) -> Result<bool, IdentityError> {
+    Ok(disk.list("")?.iter().any(|found| found == name))
+}
+
+/// A log without an identity must not get a new one: its votes would count for a member that never cast them.
+fn refuse_orphans(disk: &dyn Disk) -> Result<(), IdentityError> {
+    for directory in OWNED_DIRECTORIES {
+        if !disk.list(directory)?.is_empty() {
+            return Err(IdentityError::Missing { directory });
+        }
+    }
+    // A server keeps a file in the place of etcd's directory.
+    if has(disk, "member")? {
+        return Ok(());
+    }
+    for directory in ETCD_DIRECTORIES {
+        if !disk.list(directory)?.is_empty() {
+            return Err(IdentityError::Etcd { directory });
+        }
+    }
+    Ok(())
+}
+
+fn encode(identity: &Identity) -> Vec<u8> {
+    let body = IdentityBytes::from(identity).encode_to_vec();
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len() + CHECKSUM_BYTES);
+    bytes.put_slice(&MAGIC);
+    bytes.put_u32_le(FORMAT_VERSION);
+    bytes.put_u32_le(u32::try_from(body.len()).expect("a handful of members and addresses"));
+    bytes.put_slice(&body);
+    let checksum = crc32c::crc32c(&bytes);
+    bytes.put_u32_le(checksum);
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
+    let damaged = |what| IdentityError::Damaged { what };
+    if bytes.len() < HEADER_BYTES + CHECKSUM_BYTES {
+        return Err(damaged("file is too short"));
+    }
+    if bytes[..MAGIC.len()] != MAGIC {
+        return Err(damaged("invalid magic number"));
+    }
+    let mut header = &bytes[MAGIC.len()..];
+    let format = header.get_u32_le();
+    if format > FORMAT_VERSION {
+        return Err(IdentityError::NewerFormat { found: format });
+    }
+    let body_len = header.get_u32_le() as usize;
+    let (content, mut checksum) = bytes.split_at(bytes.len() - CHECKSUM_BYTES);
+    if checksum.get_u32_le() != crc32c::crc32c(content) {
+        return Err(damaged("checksum mismatch"));
+    }
+    let body = &content[HEADER_BYTES..];
+    if format == 0 || body.len() != body_len {
+        return Err(damaged("invalid header"));
+    }
+    let read = IdentityBytes::decode(body).map_err(|_| damaged("content cannot be decoded"))?;
+    Identity::try_from(read).map_err(damaged)
+}
+
+/// [`Identity`] as bytes.
+#[derive(Clone, PartialEq, Message)]
+struct IdentityBytes {
+    #[prost(bytes = "vec", tag = "1")]
+    group: Vec<u8>,
+    #[prost(fixed64, tag = "2")]
+    cluster: u64,
+    #[prost(fixed64, tag = "3")]
+    member: u64,
+    #[prost(string, tag = "4")]
+    name: String,
+    #[prost(message, repeated, tag = "5")]
+    initial: Vec<InitialMemberBytes>,
+}
+
+/// [`InitialMember`] as bytes, in the file and in the bootstrap messages.
+#[derive(Clone, PartialEq, Message)]
+pub struct InitialMemberBytes {
+    #[prost(fixed64, tag = "1")]
+    id: u64,
+    #[prost(string, tag = "2")]
+    name: String,
+    #[prost(string, repeated, tag = "3")]
+    peer_urls: Vec<String>,
+    #[prost(string, repeated, tag = "4")]
+    client_urls: Vec<String>,
+    #[prost(bool, tag = "5")]
+    is_awaited: bool,
+}
+
+impl From<&InitialMember> for InitialMemberBytes {
+    fn from(member: &InitialMember) -> Self {
+        Self {
+            id: member.id.get(),
+            name: member.name.clone(),
+            peer_urls: member.peer_urls.clone(),
+            client_urls: member.client_urls.clone(),
+            is_awaited: member.is_awaited,
+        }
+    }
+}
+
+impl From<InitialMemberBytes> for InitialMember {
+    fn from(bytes: InitialMemberBytes) -> Self {
+        Self {
+            id: MemberId(bytes.id),
+            name: bytes.name,
+            peer_urls: bytes.peer_urls,
+            client_urls: bytes.client_urls,
+            is_awaited: bytes.is_awaited,
+        }
+    }
+}
+
+impl From<&Identity> for IdentityBytes {
+    fn from(identity: &Identity) -> Self {
+        Self {
+            group: identity.group.0.to_vec(),
+            cluster: identity.cluster.get(),
+            member: identity.member.get(),
+            name: identity.name.clone(),
+            initial: identity.initial.iter().map(InitialMemberBytes::from).collect(),
+        }
+    }
+}
+
+impl TryFrom<IdentityBytes> for Identity {
+    type Error = &'static str;
+
+    fn try_from(bytes: IdentityBytes) -> Result<Self, Self::Error> {
+        if bytes.member == 0 {
+            return Err("member ID is missing");
+        }
+        let group = bytes
+            .group
+            .try_into()
+            .map_err(|_| "group ID is not 16 bytes long")?;
+        Ok(Self {
+            group: GroupId(group),
+            cluster: ClusterId(bytes.cluster),
+            member: MemberId(bytes.member),
+            name: bytes.name,
+            initial: bytes.initial.into_iter().map(InitialMember::from).collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! Names a member's phase in one word, for metrics and people.
+//!
+//! Decides nothing.
+
+use almadia_metrics::MetricsWriter;
+
+/// The prefix of the errors of a member that is still starting; `almadia status` recognizes it.
+pub const NOT_YET: &str = "this member does not serve yet: ";
+
+/// The phases, from an empty directory to the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// It has no cluster, and waits to bootstrap one with the others.
+    Founding,
+    /// It has no cluster, and waits for admission to one.
+    Admission,
+    /// It belongs to a cluster and reads its log and store.
+    Starting,
+    /// It receives the log and has no vote yet.
+    Learner,
+    /// It takes part as a voter.
+    Member,
+    /// A stop was requested.
+    Stopping,
+    /// A stop was requested and the target size is lower: the member is removed first.
+    Leaving,
+    /// It was removed, or another member has taken its place.
+    Removed,
+}
+
+impl Phase {
+    /// All phases, in their usual order.
+    pub const ALL: [Self; 8] = [
+        Self::Founding,
+        Self::Admission,
+        Self::Starting,
+        Self::Learner,
+        Self::Member,
+        Self::Stopping,
+        Self::Leaving,
+        Self::Removed,
+    ];
+
+    /// The metric that shows the phase: one series for each name, 1 for the current phase and 0 for the others.
+    pub const METRIC: &'static str = "almadia_member_state";
+
+    /// The metric's help text.
+    pub const METRIC_HELP: &'static str =
+        "Lifecycle state of this member: 1 for the current state and 0 for all others.";
+
+    /// Writes the metric of this phase.
+    pub fn write(self, writer: &mut MetricsWriter) {
+        for phase in Self::ALL {
+            let labels = [("state", phase.name())];
+            writer.gauge_of(Self::METRIC, Self::METRIC_HELP, &labels, phase == self);
+        }
+    }
+
+    /// Its name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Founding => "founding",
+            Self::Admission => "admission",
+            Self::Starting => "starting",
+            Self::Learner => "learner",
+            Self::Member => "member",
+            Self::Stopping => "stopping",
+            Self::Leaving => "leaving",
+            Self::Removed => "removed",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_have_the_same_name() {
+        let names: std::collections::BTreeSet<_> = Phase::ALL.into_iter().map(Phase::name).collect();
+        assert_eq!(names.len(), Phase::ALL.len());
+    }
+}

@@ -1,0 +1,245 @@
+//! Performs TLS handshakes on the listening side, and explains failures in one line.
+
+use super::certificate::Facts;
+use super::pem::Named;
+use super::reload::{Changing, Contents, Reloadable};
+use super::settings::{TlsError, TlsFiles, TlsSettings};
+use super::trust::{self, Rules};
+use super::validity::Validity;
+use super::{connector, san_check, suites};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::server::{NoServerSessionStorage, ServerConfig};
+use tokio_rustls::rustls::sign::SingleCertAndKey;
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
+use tokio_rustls::server::TlsStream;
+
+/// The protocols for clients: gRPC, and plain HTTP for those that only want metrics or JSON.
+pub(super) const ALPN_CLIENTS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+
+/// The answer of Go's server to a client that speaks HTTP/1 to a TLS port; clients know it.
+const PLAIN_ANSWER: &[u8] =
+    b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
+
+/// The listening side.
+#[derive(Debug)]
+pub struct Acceptor {
+    live: Reloadable<ServerConfig>,
+    peer_hosts: Vec<String>,
+    files: TlsFiles,
+}
+
+/// A connection after its handshake.
+#[derive(Debug)]
+pub struct Handshaken<IO> {
+    /// The decrypted stream.
+    pub stream: Box<TlsStream<IO>>,
+    /// The other side's certificate, if it was requested; it is valid.
+    pub certificate: Option<Facts>,
+}
+
+/// Why a handshake failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HandshakeFailure {
+    /// The other side hung up in the middle: probes and port scanners do that.
+    #[error("the connection was closed during the TLS handshake")]
+    HungUp,
+    /// The other side does not speak TLS.
+    #[error("the client sent plain text to a TLS port; use https://")]
+    PlainText,
+    /// A reason that a person may want to know.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl Acceptor {
+    /// Reads the files; `protocols` are offered by ALPN.
+    pub(super) fn open(
+        files: TlsFiles,
+        settings: &TlsSettings,
+        protocols: &[&[u8]],
+    ) -> Result<Self, TlsError> {
+        let (rules, settings) = (Rules::of(&files)?, settings.clone());
+        let protocols: Vec<Vec<u8>> = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        let sources = sources(&files);
+        let set = files.clone();
+        let live = Reloadable::open(sources, move |contents| {
+            let (mut config, validity) = server_config(&set, &settings, &rules, contents)?;
+            config.alpn_protocols.clone_from(&protocols);
+            Ok((config, validity))
+        })?;
+        Ok(Self {
+            live,
+            files,
+            peer_hosts: Vec::new(),
+        })
+    }
+
+    /// Names the hosts that a wildcard in a peer's certificate may stand for.
+    pub(super) fn expecting(self, peer_hosts: Vec<String>) -> Self {
+        Self { peer_hosts, ..self }
+    }
+
+    /// With default settings.
+    #[doc(hidden)]
+    pub fn for_tests(files: TlsFiles) -> Self {
+        Self::open(files, &TlsSettings::default(), &ALPN_CLIENTS).expect("files that a test has made")
+    }
+
+    /// Runs the check for changed files, which otherwise happens each second.
+    #[doc(hidden)]
+    pub fn look_again(&self) {
+        self.live.look();
+    }
+
+    /// Performs the handshake.
+    ///
+    /// # Errors
+    /// [`HandshakeFailure`]; the connection is closed then. It has no time limit of its own.
+    pub async fn accept<IO>(&self, io: IO) -> Result<Handshaken<IO>, HandshakeFailure>
+    where
+        IO: AsyncRead + AsyncWrite + Unpin,
+    {
+        let acceptor = TlsAcceptor::from(self.live.current());
+        let stream = match acceptor.accept(io).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, mut io)) => {
+                let failure = failure(&error);
+                if failure == HandshakeFailure::PlainText {
+                    // The connection ends, whether the answer arrives or not.
+                    let _ = io.write_all(PLAIN_ANSWER).await;
+                    let _ = io.shutdown().await;
+                }
+                return Err(failure);
+            }
+        };
+        let shown = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(|chain| chain.first());
+        let certificate = shown.map(Facts::read).transpose();
+        let certificate = certificate
+            .map_err(|reason| HandshakeFailure::Refused(format!("invalid client certificate: {reason}")))?;
+        Ok(Handshaken {
+            stream: Box::new(stream),
+            certificate,
+        })
+    }
+
+    /// The user of a certificate, if certificates identify users.
+    pub fn user(&self, certificate: &Facts) -> Option<String> {
+        let counts = self.files.requires_client_certificate;
+        certificate.common_name.clone().filter(|_| counts)
+    }
+
+    /// True with auto-TLS, which encrypts but authenticates no member, in either direction.
+    pub fn is_automatic(&self) -> bool {
+        self.files.is_automatic
+    }
+
+    /// Checks that a peer with a certificate for certain hosts may come from `address`.
+    ///
+    /// # Errors
+    /// The reason, if it may not.
+    pub async fn check_origin(&self, certificate: &Facts, address: IpAddr) -> Result<(), HandshakeFailure> {
+        if self.files.skips_origin {
+            return Ok(());
+        }
+        san_check::check(certificate, address, &self.peer_hosts)
+            .await
+            .map_err(HandshakeFailure::Refused)
+    }
+}
+
+impl Changing for Acceptor {
+    fn look(&self) {
+        self.live.look();
+    }
+}
+
+/// The files of a listener.
+fn sources(files: &TlsFiles) -> Vec<Named> {
+    let asks = files.asks_for_certificate();
+    // As in etcd: a listener that asks for certificates without naming authorities trusts those of this machine.
+    let trusted = files.trusted_ca.clone().or_else(connector::system_bundle);
+    let all = [
+        ("cert-file", files.certificate.clone()),
+        ("key-file", files.key.clone()),
+        ("trusted-ca-file", trusted.filter(|_| asks)),
+        ("crl-file", files.revoked.clone().filter(|_| asks)),
+    ];
+    all.into_iter()
+        .filter_map(|(name, path)| Some(Named::new(files.flag(name), &path?)))
+        .collect()
+}
+
+fn server_config(
+    files: &TlsFiles,
+    settings: &TlsSettings,
+    rules: &Rules,
+    contents: &Contents,
+) -> Result<(ServerConfig, Validity), TlsError> {
+    let provider = suites::provider(settings);
+    let get = |name: &str| contents.get(&files.flag(name));
+    let (Some(certificate), Some(key)) = (get("cert-file"), get("key-file")) else {
+        return Err(TlsError::Settings(format!(
+            "{} and {} are required",
+            files.flag("cert-file"),
+            files.flag("key-file")
+        )));
+    };
+    let identity = trust::identity(certificate, key, &provider)?;
+    let builder = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&suites::versions(settings))?;
+    let asks = files.asks_for_certificate();
+    let builder = if asks {
+        let authorities = trust::authorities(get("trusted-ca-file"), get("crl-file"), &provider)?;
+        builder.with_client_cert_verifier(trust::client_verifier(authorities, rules.clone()))
+    } else {
+        builder.with_no_client_auth()
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+    if asks {
+        // A resumed session would skip the check: the certificate may have expired meanwhile.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
+    Ok((config, Validity::read(Some(certificate), get("trusted-ca-file"))?))
+}
+
+/// Translates the library's error.
+fn failure(error: &io::Error) -> HandshakeFailure {
+    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    let Some(tls) = tls else {
+        return HandshakeFailure::HungUp;
+    };
+    HandshakeFailure::Refused(match tls {
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => return HandshakeFailure::PlainText,
+        Error::NoCertificatesPresented => {
+            "the client sent no certificate, but this port requires one (--client-cert-auth)".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            "the client certificate is not signed by a CA in the trusted CA file".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
+        Error::InvalidCertificate(CertificateError::Revoked) => {
+            "the client certificate was revoked".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
+            "the client certificate has expired".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "the client certificate has none of the allowed names".to_owned()
+        }
+        Error::AlertReceived(
+            AlertDescription::UnknownCA
+            | AlertDescription::BadCertificate
+            | AlertDescription::CertificateUnknown,
+        ) => "the client does not trust this member's certificate; check the client's CA file".to_owned(),
+        other => format!("TLS handshake failed: {other}"),
+    })
+}

@@ -1,0 +1,120 @@
+//! Makes a member's own certificate for auto-TLS, in its data directory.
+//!
+//! It encrypts, but no authority has signed it: so it proves nothing to a side that does not have it already.
+
+use super::certificate::{Facts, now};
+use super::issue::{self, Issued, Purpose, Wish};
+use super::pem::Named;
+use super::settings::{Scope, TlsError, TlsFiles, TlsSettings};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tracing::info;
+
+const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// The certificate's name in its directory.
+const CERTIFICATE: &str = "cert.pem";
+
+/// A certificate with less time left than this is replaced at a start.
+const LEFT_MIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The files of a set, including those that auto-TLS makes; `None` without TLS. The result is marked automatic only if the certificate was
+/// made here.
+pub(super) fn complete(
+    files: &TlsFiles,
+    settings: &TlsSettings,
+    data_dir: &Path,
+    hosts: &[String],
+) -> Result<Option<TlsFiles>, TlsError> {
+    if !files.certificate_is_own_work() {
+        let named = TlsFiles {
+            is_automatic: false,
+            ..files.clone()
+        };
+        return Ok(files.certificate.is_some().then_some(named));
+    }
+    let directory = directory(files, data_dir);
+    let (certificate, key) = (directory.join(CERTIFICATE), directory.join("key.pem"));
+    if !is_good(&certificate, &key, hosts) {
+        let wish = Wish {
+            name: "almadia auto-tls".to_owned(),
+            hosts: hosts.to_vec(),
+            purpose: Purpose::Peer,
+            validity: YEAR * settings.self_signed_years,
+        };
+        make_directory(&directory)?;
+        let Issued {
+            certificate: certificate_text,
+            key: key_text,
+        } = issue::unsigned(&wish)?;
+        issue::save(&key, &key_text, true, true)?;
+        issue::save(&certificate, &certificate_text, false, true)?;
+        info!(path = %certificate.display(), hosts = hosts.join(","), years = settings.self_signed_years, "generated a self-signed certificate for {}", files.flag("auto-tls"));
+    }
+    let own = TlsFiles {
+        certificate: Some(certificate),
+        key: Some(key),
+        ..files.clone()
+    };
+    Ok(Some(match files.scope {
+        Scope::Client => own,
+        // As in etcd: no authority signs the certificates of members, so none can be asked for.
+        Scope::Peer => TlsFiles {
+            trusted_ca: None,
+            revoked: None,
+            requires_client_certificate: false,
+            ..own
+        },
+    }))
+}
+
+/// The path of the shown certificate, made here or by the operator.
+pub fn certificate_of(files: &TlsFiles, data_dir: &Path) -> Option<PathBuf> {
+    if files.certificate_is_own_work() {
+        return Some(directory(files, data_dir).join(CERTIFICATE));
+    }
+    files.certificate.clone()
+}
+
+fn directory(files: &TlsFiles, data_dir: &Path) -> PathBuf {
+    let name = match files.scope {
+        Scope::Client => "client",
+        Scope::Peer => "peer",
+    };
+    data_dir.join("tls").join(name)
+}
+
+/// True when the certificate there is for all these hosts and lasts for a while.
+fn is_good(certificate: &Path, key: &Path, hosts: &[String]) -> bool {
+    let named = Named::new("", certificate);
+    let facts = named
+        .read()
+        .and_then(|bytes| named.certificates(&bytes))
+        .ok()
+        .and_then(|chain| Facts::read(&chain[0]).ok());
+    let Some(facts) = facts.filter(|_| key.exists()) else {
+        return false;
+    };
+    let left_min = i64::try_from(LEFT_MIN.as_secs()).expect("a month");
+    let lasts = facts.not_before <= now() && facts.not_after - now() > left_min;
+    let has = |host: &String| match host.parse() {
+        Ok(address) => facts.addresses.contains(&address),
+        Err(_) => facts.dns_names.contains(host),
+    };
+    lasts && hosts.iter().all(has)
+}
+
+fn make_directory(directory: &Path) -> Result<(), TlsError> {
+    let made = std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory);
+    made.map_err(|cause: io::Error| {
+        TlsError::Settings(format!(
+            "cannot create the directory {} for the auto-TLS certificate: {cause}",
+            directory.display()
+        ))
+    })
+}

@@ -1,0 +1,336 @@
+//! Performs TLS handshakes on the dialing side, and explains failures in one line.
+//!
+//! It trusts a server that shows a certificate of a trusted authority for the dialed host. The explanation includes the remedy.
+
+use super::pem::Named;
+use super::reload::{Changing, Contents, Reloadable};
+use super::settings::{TlsError, TlsFiles, TlsSettings};
+use super::suites;
+use super::trust::{self, Anybody, Rules};
+use super::validity::Validity;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
+use tokio_rustls::rustls::client::{ClientConfig, Resumption};
+use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
+
+/// The files where systems keep the public authorities.
+const SYSTEM_BUNDLES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/cert.pem",
+];
+
+/// The dialing side.
+#[derive(Debug)]
+pub struct Connector {
+    live: Reloadable<ClientConfig>,
+}
+
+/// The authorities that a client trusts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trust {
+    /// The authorities in a file.
+    File(PathBuf),
+    /// Those of this machine.
+    System,
+    /// All: this does not protect against an attacker in between.
+    Anybody,
+}
+
+/// A client's TLS settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientFiles {
+    /// The trusted authorities.
+    pub trust: Trust,
+    /// The certificate to show.
+    pub certificate: Option<PathBuf>,
+    /// Its key.
+    pub key: Option<PathBuf>,
+}
+
+/// Why a handshake failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct NotConnected {
+    /// In one line, with the remedy.
+    pub reason: String,
+}
+
+impl Connector {
+    /// For peers: shows this member's certificate, and trusts the authorities in the trusted CA file; without one, as in etcd, those of
+    /// this machine. With auto-TLS there is no authority to trust.
+    pub(super) fn for_peers(files: &TlsFiles, settings: &TlsSettings) -> Result<Self, TlsError> {
+        let (rules, settings) = (Rules::of(files)?, settings.clone());
+        let shown = match (&files.client_certificate, &files.client_key) {
+            (Some(certificate), Some(key)) => Some(("client-cert-file", certificate, "client-key-file", key)),
+            _ => files
+                .certificate
+                .as_ref()
+                .zip(files.key.as_ref())
+                .map(|(certificate, key)| ("cert-file", certificate, "key-file", key)),
+        };
+        let trusted = files.trusted_ca.clone().or_else(system_bundle);
+        let flags = Flags {
+            shown: shown.map(|(certificate, _, key, _)| (files.flag(certificate), files.flag(key))),
+            trusted: match &trusted {
+                _ if files.is_automatic => Believed::Anybody,
+                Some(_) => Believed::File(files.flag("trusted-ca-file")),
+                None => Believed::Nobody,
+            },
+            revoked: files.revoked.as_ref().map(|_| files.flag("crl-file")),
+        };
+        let mut sources: Vec<Named> = Vec::new();
+        if let Some((certificate, path, key, key_path)) = shown {
+            sources.push(Named::new(files.flag(certificate), path));
+            sources.push(Named::new(files.flag(key), key_path));
+        }
+        if let (Believed::File(flag), Some(path)) = (&flags.trusted, &trusted) {
+            sources.push(Named::new(flag.clone(), path));
+        }
+        let revoked = flags.revoked.iter().zip(&files.revoked);
+        sources.extend(revoked.map(|(flag, path)| Named::new(flag.clone(), path)));
+        let live = Reloadable::open(sources, move |contents| {
+            client_config(&flags, &settings, &rules, contents)
+        })?;
+        Ok(Self { live })
+    }
+
+    /// With default settings.
+    #[doc(hidden)]
+    pub fn for_tests(files: &TlsFiles) -> Self {
+        Self::for_peers(files, &TlsSettings::default()).expect("files that a test has made")
+    }
+
+    /// Runs the check for changed files, which otherwise happens each second.
+    #[doc(hidden)]
+    pub fn look_again(&self) {
+        self.live.look();
+    }
+
+    /// For clients.
+    ///
+    /// # Errors
+    /// The first file that cannot be used, and why.
+    pub fn for_clients(files: &ClientFiles) -> Result<Self, TlsError> {
+        let (shown, mut sources) = match (&files.certificate, &files.key) {
+            (None, None) => (None, Vec::new()),
+            (Some(certificate), Some(key)) => (
+                Some(("--cert".to_owned(), "--key".to_owned())),
+                vec![Named::new("--cert", certificate), Named::new("--key", key)],
+            ),
+            _ => {
+                return Err(TlsError::Settings(
+                    "--cert and --key must be used together".to_owned(),
+                ));
+            }
+        };
+        let bundle = match &files.trust {
+            Trust::File(path) => Some(path.clone()),
+            Trust::System => Some(system_bundle().ok_or_else(|| {
+                TlsError::Settings(
+                    "no system CA bundle was found; specify the cluster's CA with --cacert FILE".to_owned(),
+                )
+            })?),
+            Trust::Anybody => None,
+        };
+        sources.extend(bundle.as_ref().map(|path| Named::new("--cacert", path)));
+        let flags = Flags {
+            shown,
+            trusted: bundle.map_or(Believed::Anybody, |_| Believed::File("--cacert".to_owned())),
+            revoked: None,
+        };
+        let live = Reloadable::open(sources, move |contents| {
+            client_config(&flags, &TlsSettings::default(), &Rules::default(), contents)
+        })?;
+        // Unlike a member, a client has nothing else to do.
+        match live.problems().into_iter().next() {
+            Some(problem) => Err(problem.into()),
+            None => Ok(Self { live }),
+        }
+    }
+
+    /// The library's configuration for one handshake, with these ALPN protocols.
+    pub fn config(&self, protocols: &[&[u8]]) -> Arc<ClientConfig> {
+        let config = self.live.current();
+        if protocols.is_empty() {
+            return config;
+        }
+        let mut config = ClientConfig::clone(&config);
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        Arc::new(config)
+    }
+
+    /// Performs the handshake with `host`, a name or an address that the certificate must be for.
+    ///
+    /// # Errors
+    /// [`NotConnected`]. It has no time limit of its own.
+    pub async fn connect<IO>(
+        &self,
+        host: &str,
+        io: IO,
+        protocols: &[&[u8]],
+    ) -> Result<Box<TlsStream<IO>>, NotConnected>
+    where
+        IO: AsyncRead + AsyncWrite + Unpin,
+    {
+        let name = server_name(host)?;
+        let connector = TlsConnector::from(self.config(protocols));
+        match connector.connect(name, io).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) => Err(not_connected(&error, host)),
+        }
+    }
+}
+
+impl Changing for Connector {
+    fn look(&self) {
+        self.live.look();
+    }
+}
+
+/// Converts a host for the library.
+///
+/// # Errors
+/// When it is neither a name nor an address.
+pub fn server_name(host: &str) -> Result<ServerName<'static>, NotConnected> {
+    ServerName::try_from(host.to_owned()).map_err(|_| NotConnected {
+        reason: format!("{host} is not a valid host name or IP address"),
+    })
+}
+
+/// The flags that name the files.
+struct Flags {
+    shown: Option<(String, String)>,
+    trusted: Believed,
+    revoked: Option<String>,
+}
+
+/// The trusted authorities, by the flag that names the file.
+enum Believed {
+    /// Those in its file.
+    File(String),
+    /// This machine has no list.
+    Nobody,
+    /// All.
+    Anybody,
+}
+
+fn client_config(
+    flags: &Flags,
+    settings: &TlsSettings,
+    rules: &Rules,
+    contents: &Contents,
+) -> Result<(ClientConfig, Validity), TlsError> {
+    let provider: Arc<CryptoProvider> = suites::provider(settings);
+    let get = |flag: &Option<String>| flag.as_ref().and_then(|flag| contents.get(flag));
+    let builder = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&suites::versions(settings))?;
+    let verifier: Arc<dyn ServerCertVerifier> = match &flags.trusted {
+        Believed::File(flag) => {
+            let file = contents.get(flag);
+            let authorities = trust::authorities(file, get(&flags.revoked), &provider)?;
+            trust::server_verifier(authorities, rules.clone())
+        }
+        Believed::Nobody => trust::server_verifier(trust::authorities(None, None, &provider)?, rules.clone()),
+        Believed::Anybody => Arc::new(Anybody(provider.signature_verification_algorithms)),
+    };
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+    let shown = flags
+        .shown
+        .as_ref()
+        .and_then(|(certificate, key)| contents.get(certificate).zip(contents.get(key)));
+    let mut config = match shown {
+        Some((certificate, key)) => {
+            let identity = trust::identity(certificate, key, &provider)?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    // A connection lives long; each new one shows and checks the certificates that are valid now.
+    config.resumption = Resumption::disabled();
+    let trusted = match &flags.trusted {
+        Believed::File(flag) => contents.get(flag),
+        Believed::Nobody | Believed::Anybody => None,
+    };
+    Ok((
+        config,
+        Validity::read(shown.map(|(certificate, _)| certificate), trusted)?,
+    ))
+}
+
+/// The file with the authorities that this machine trusts.
+pub(super) fn system_bundle() -> Option<PathBuf> {
+    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let usual = SYSTEM_BUNDLES.iter().map(PathBuf::from);
+    named.into_iter().chain(usual).find(|path| Path::is_file(path))
+}
+
+fn not_connected(error: &io::Error, host: &str) -> NotConnected {
+    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    let reason = tls.map_or_else(
+        || format!("the server closed the connection during the TLS handshake ({error})"),
+        |error| wording(error, host),
+    );
+    NotConnected { reason }
+}
+
+/// Translates the library's error for a client that has dialed `host`.
+pub fn wording(error: &Error, host: &str) -> String {
+    match error {
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            "the server does not use TLS on this port; use http:// instead of https://, or unix:// instead of unixs://".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            "the server certificate is not signed by a trusted CA; check the CA file".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. })
+            if presented.is_empty() =>
+        {
+            let kind = if host.parse::<IpAddr>().is_ok() {
+                "IP"
+            } else {
+                "DNS"
+            };
+            format!(
+                "the server certificate is not valid for {host}: it has no subjectAltName, and the common name is \
+                 not used for host verification; reissue it with subjectAltName={kind}:{host}"
+            )
+        }
+        Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
+        Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => format!("the server certificate is not valid for {host}: {error}"),
+        Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
+            "the server certificate has expired".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::Revoked) => {
+            "the server certificate was revoked".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "the server certificate has none of the allowed names".to_owned()
+        }
+        Error::AlertReceived(AlertDescription::CertificateRequired) => {
+            "the server requires a client certificate; set --cert and --key".to_owned()
+        }
+        Error::AlertReceived(
+            AlertDescription::UnknownCA
+            | AlertDescription::BadCertificate
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::DecryptError
+            | AlertDescription::AccessDenied,
+        ) => format!("the server rejected the client certificate: {error}"),
+        other => format!("TLS handshake failed: {other}"),
+    }
+}

@@ -1,0 +1,93 @@
+//! Issues certificates in a temporary directory for tests.
+#![allow(clippy::unwrap_used, clippy::new_without_default)]
+
+use super::issue::{self, Issued, Purpose, Wish};
+use super::{Scope, TlsFiles, certificate};
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// A directory with an authority.
+pub struct Office {
+    pub(super) directory: tempfile::TempDir,
+    pub(super) authority: Issued,
+}
+
+impl Office {
+    /// Creates the directory and its CA.
+    pub fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        // Each authority has its own name: equal names with different keys are tested elsewhere.
+        let name = directory.path().display().to_string();
+        let office = Self {
+            directory,
+            authority: issue::authority(&name, DAY).unwrap(),
+        };
+        office.write("ca.crt", &office.authority.certificate);
+        office
+    }
+
+    /// The path of a file in the directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// Creates or replaces a file in the directory.
+    pub fn write(&self, name: &str, text: &str) {
+        issue::save(&self.path(name), text, true, true).unwrap();
+    }
+
+    /// Makes NAME.crt and NAME.key.
+    pub fn issue(&self, name: &str, hosts: &[&str], purpose: Purpose) -> Issued {
+        let made = issue::signed(&wish(name, hosts, purpose), &self.authority).unwrap();
+        self.keep(name, &made);
+        made
+    }
+
+    pub(super) fn keep(&self, name: &str, made: &Issued) {
+        self.write(&format!("{name}.crt"), &made.certificate);
+        self.write(&format!("{name}.key"), &made.key);
+    }
+
+    /// A set that shows the certificate with this name and requires one of this office's.
+    pub fn mutual(&self, scope: Scope, name: &str) -> TlsFiles {
+        TlsFiles {
+            scope,
+            certificate: Some(self.path(&format!("{name}.crt"))),
+            key: Some(self.path(&format!("{name}.key"))),
+            trusted_ca: Some(self.path("ca.crt")),
+            requires_client_certificate: true,
+            ..TlsFiles::default()
+        }
+    }
+
+    /// Writes a revocation list with this certificate alone.
+    pub fn revoke(&self, name: &str) {
+        let facts = certificate::read_chain(&self.path(&format!("{name}.crt"))).unwrap();
+        self.write_revocations(&[facts[0].serial_bytes()]);
+    }
+
+    /// Writes a revocation list with these serial numbers.
+    pub fn write_revocations(&self, serials: &[Vec<u8>]) {
+        let list = issue::revocations(&self.authority, serials, DAY).unwrap();
+        self.write("ca.crl", &list);
+    }
+
+    /// The same as [`Office::mutual`], with the revocation list.
+    pub fn mutual_with_revocations(&self, scope: Scope, name: &str) -> TlsFiles {
+        TlsFiles {
+            revoked: Some(self.path("ca.crl")),
+            ..self.mutual(scope, name)
+        }
+    }
+}
+
+pub(super) fn wish(name: &str, hosts: &[&str], purpose: Purpose) -> Wish {
+    Wish {
+        name: name.to_owned(),
+        hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
+        purpose,
+        validity: DAY,
+    }
+}

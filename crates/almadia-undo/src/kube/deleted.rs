@@ -1,0 +1,325 @@
+//! Lists deleted objects by their cause: `almadia kube deleted`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
+
+use almadia_archive::point::{Target, format_time};
+use almadia_client::cluster::Cluster;
+use almadia_client::error::{CommandError, EXIT_OK};
+use almadia_client::global::Output;
+use almadia_client::key_range::{KeyRange, prefix_range};
+use almadia_client::output::{Reader, print_on, tell_line};
+use almadia_kube::{Layout, NAMESPACES, ObjectKey};
+use almadia_proto::mvccpb::KeyValue;
+use serde_json::{Value, json};
+
+use super::cascade::{Content, Deletion, DeletionTracker, causes};
+use super::object::{PrefixArguments, namespace};
+use super::window::WindowArguments;
+use crate::history::diff::printable;
+use crate::history::render::row;
+use crate::history::{Notices, includes_time};
+use crate::source::{Item, Query, Source};
+
+/// After this many deletions, the command prints them and fails with the time from which to continue.
+const DELETIONS_MAX: usize = 500_000;
+/// Further dependents of one deletion are counted by kind.
+const DEPENDENTS_SHOWN_MAX: usize = 20;
+/// The directories of Events and heartbeats, in the order of keys.
+const SKIPPED: [&str; 4] = [
+    "events",
+    "leases/kube-node-lease",
+    "masterleases",
+    "peerserverleases",
+];
+/// The output is written in pieces of about this size.
+const OUTPUT_BYTES: usize = 64 << 10;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// Show only the deletions that affect this namespace [default: all namespaces].
+    #[arg(short, long, value_parser = namespace)]
+    namespace: Option<String>,
+    /// List every dependent, instead of the first 20 of each deletion. JSON output always does.
+    #[arg(long)]
+    full: bool,
+    #[command(flatten)]
+    window: WindowArguments,
+    #[command(flatten)]
+    prefix: PrefixArguments,
+}
+
+/// Changes without a gap between them.
+#[derive(Default)]
+struct Segment {
+    timeline: Option<u32>,
+    first_revision: Option<i64>,
+    tracker: DeletionTracker,
+}
+
+struct Listing<'a> {
+    arguments: &'a Arguments,
+    layout: Layout,
+    skipped: [String; SKIPPED.len()],
+    output: Output,
+}
+
+pub(super) async fn run(
+    arguments: &Arguments,
+    cluster: &Cluster,
+    output: Output,
+) -> Result<u8, CommandError> {
+    let listing = Listing {
+        arguments,
+        layout: arguments.prefix.layout(),
+        skipped: SKIPPED.map(|name| arguments.prefix.layout().directory(name)),
+        output,
+    };
+    let (mut source, prefix) = (arguments.window.open(cluster).await?, listing.layout.prefix());
+    if let Source::Archived(history) = &mut source {
+        history.skipped = listing.skipped.to_vec();
+    }
+    let query = arguments
+        .window
+        .query(&source, prefix_range(prefix.as_bytes()))
+        .await?;
+    let mut segments = vec![Segment::default()];
+    // The deletions that were found before a failure are still listed.
+    let outcome = listing.scan(&source, &query, &mut segments).await;
+    let (mut text, mut is_empty) = (String::new(), true);
+    for segment in segments {
+        let deletions = segment.finish(&source).await;
+        for group in listing.groups(&deletions) {
+            if std::mem::take(&mut is_empty) && output == Output::Text {
+                text = row("REVISION", "TIME", "NAMESPACE", "OBJECT");
+            }
+            for line in listing.lines(&group) {
+                text += &line;
+                if text.len() > OUTPUT_BYTES && flush(&mut text)? == Reader::Gone {
+                    return Ok(EXIT_OK);
+                }
+            }
+        }
+    }
+    flush(&mut text).and(outcome)?;
+    if is_empty {
+        tell_line(&format!("almadia: no matching deletions under {prefix}"));
+    }
+    Ok(EXIT_OK)
+}
+
+fn flush(text: &mut String) -> Result<Reader, CommandError> {
+    print_on(Output::Text, &std::mem::take(text), &Value::Null)
+}
+
+impl Listing<'_> {
+    async fn scan(
+        &self,
+        source: &Source<'_>,
+        query: &Query,
+        segments: &mut Vec<Segment>,
+    ) -> Result<(), CommandError> {
+        let (mut notices, mut earlier_count) = (Notices::default(), 0);
+        let mut visit = |item: Item<'_>| {
+            let segment = segments.last_mut().expect("the first segment exists");
+            let count = earlier_count + segment.tracker.deletions.len();
+            match item {
+                Item::Notice(notice) => notices.tell(notice),
+                Item::Timeline(number) => {
+                    earlier_count = count;
+                    segments.push(Segment {
+                        timeline: Some(number),
+                        ..Segment::default()
+                    });
+                }
+                Item::Revision(revision) if includes_time(query, revision.time_ms) => {
+                    if count > DELETIONS_MAX {
+                        return Err(CommandError::failed(format!(
+                            "the list ends after {count} deletions; select a namespace, or continue with --since {}",
+                            format_time(revision.time_ms)
+                        )));
+                    }
+                    segment.first_revision.get_or_insert(revision.revision);
+                    let pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
+                    for pair in pairs.filter(|pair| self.is_tracked(&pair.key)) {
+                        segment.tracker.observe(pair, revision.time_ms);
+                    }
+                }
+                _ => {}
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        source.changes(query, &mut visit).await
+    }
+
+    /// A cluster-scoped object can cause deletions in any namespace.
+    fn is_tracked(&self, key: &[u8]) -> bool {
+        !self
+            .skipped
+            .iter()
+            .any(|prefix| key.starts_with(prefix.as_bytes()))
+            && self
+                .layout
+                .parse(key)
+                .is_some_and(|object| object.namespace.is_none() || self.is_selected(object))
+    }
+
+    fn is_selected(&self, object: ObjectKey<'_>) -> bool {
+        self.arguments.namespace.as_deref().is_none_or(|name| {
+            object.namespace == Some(name) || object == ObjectKey::new(NAMESPACES, None, name)
+        })
+    }
+
+    fn object<'a>(&self, deletion: &'a Deletion) -> ObjectKey<'a> {
+        self.layout
+            .parse(&deletion.key)
+            .expect("only objects are tracked")
+    }
+
+    /// Each selected cause followed by its dependents, oldest first.
+    fn groups<'a>(&self, deletions: &'a [Deletion]) -> impl Iterator<Item = Vec<&'a Deletion>> {
+        let mut groups = vec![Vec::new(); deletions.len()];
+        for (index, cause) in causes(deletions, &self.layout).into_iter().enumerate() {
+            let at = if index == cause { 0 } else { groups[cause].len() };
+            groups[cause].insert(at, &deletions[index]);
+        }
+        groups.into_iter().filter(|group| {
+            group
+                .iter()
+                .any(|deletion| self.is_selected(self.object(deletion)))
+        })
+    }
+
+    fn lines(&self, group: &[&Deletion]) -> impl Iterator<Item = String> {
+        let is_text = self.output == Output::Text;
+        let count_max = if is_text && !self.arguments.full {
+            DEPENDENTS_SHOWN_MAX + 1
+        } else {
+            usize::MAX
+        };
+        let (shown, rest) = group.split_at(group.len().min(count_max));
+        let lines = shown.iter().enumerate().map(move |(at, deletion)| match is_text {
+            true => self.text(deletion, at > 0),
+            false => format!("{}\n", self.json(deletion, (at > 0).then_some(group[0]))),
+        });
+        lines.chain((!rest.is_empty()).then(|| self.summary(rest)))
+    }
+
+    fn text(&self, deletion: &Deletion, is_dependent: bool) -> String {
+        let object = self.object(deletion);
+        let mut label = format!("{}{object}", if is_dependent { "  " } else { "" });
+        let state = Some(state(deletion)).filter(|state| *state != "deleted");
+        label.extend(
+            state
+                .into_iter()
+                .chain(problem(deletion))
+                .flat_map(|note| [" (", note, ")"]),
+        );
+        let [namespace, label] =
+            [object.namespace.unwrap_or("-"), &label].map(|text| printable(text.as_bytes()));
+        row(
+            &deletion.revision.to_string(),
+            &format_time(deletion.time_ms),
+            &namespace,
+            &label,
+        )
+    }
+
+    fn summary(&self, rest: &[&Deletion]) -> String {
+        let mut counts = BTreeMap::<String, usize>::new();
+        for deletion in rest {
+            *counts.entry(self.object(deletion).kind_name()).or_default() += 1;
+        }
+        let counts = Vec::from_iter(counts.iter().map(|(kind, count)| format!("{kind}: {count}"))).join(", ");
+        row(
+            "",
+            "",
+            "",
+            &format!(
+                "  and {} more ({}); --full lists them",
+                rest.len(),
+                printable(counts.as_bytes())
+            ),
+        )
+    }
+
+    fn json(&self, deletion: &Deletion, cause: Option<&Deletion>) -> Value {
+        let identity = |deletion: &Deletion| {
+            let object = self.object(deletion);
+            json!({"object": object.to_string(), "namespace": object.namespace, "revision": deletion.revision})
+        };
+        let mut json = identity(deletion);
+        json["key"] = String::from_utf8_lossy(&deletion.key).into();
+        json["time"] = (deletion.time_ms > 0)
+            .then(|| format_time(deletion.time_ms))
+            .into();
+        json["state"] = state(deletion).into();
+        json["problem"] = problem(deletion).into();
+        json["cause"] = cause.map(identity).into();
+        json
+    }
+}
+
+impl Segment {
+    async fn finish(self, source: &Source<'_>) -> Vec<Deletion> {
+        let earlier = self.read_earlier(source).await.unwrap_or_else(|error| {
+            tell_line(&format!(
+                "almadia: the owners of some objects are unknown: {error}"
+            ));
+            HashMap::new()
+        });
+        self.tracker.finish(earlier)
+    }
+
+    /// Reads the versions that the tracker needs from before the first change.
+    async fn read_earlier(&self, source: &Source<'_>) -> Result<HashMap<usize, Content>, CommandError> {
+        let (tracker, mut earlier) = (&self.tracker, HashMap::new());
+        let bounds = tracker.unseen_keys().min().zip(tracker.unseen_keys().max());
+        let Some(((first, last), revision)) = bounds.zip(self.first_revision) else {
+            return Ok(earlier);
+        };
+        let range = KeyRange {
+            key: first.to_vec().into(),
+            end: [last, b"\0"].concat().into(),
+        };
+        let point = source
+            .resolve(Target::Revision(revision - 1), self.timeline)
+            .await?;
+        let mut visit = |pair: &KeyValue| {
+            earlier.extend(
+                tracker
+                    .unseen_index(&pair.key)
+                    .map(|index| (index, Content::of(&pair.value))),
+            );
+            Ok(())
+        };
+        source
+            .state(
+                point,
+                &range,
+                Some(&|key| tracker.unseen_index(key).is_some()),
+                &mut visit,
+            )
+            .await?;
+        Ok(earlier)
+    }
+}
+
+fn state(deletion: &Deletion) -> &'static str {
+    match (deletion.is_removed, deletion.reverted_at) {
+        (true, None) => "deleted",
+        (true, Some(_)) => "recreated",
+        (false, None) => "terminating",
+        (false, Some(_)) => "cancelled",
+    }
+}
+
+/// The reason why the object's owners are unknown.
+fn problem(deletion: &Deletion) -> Option<&'static str> {
+    match deletion.content {
+        Content::Readable(_) => None,
+        Content::Encrypted => Some("encrypted"),
+        Content::Damaged => Some("damaged"),
+        Content::Unseen => Some("unavailable"),
+    }
+}

@@ -1,0 +1,96 @@
+//! Prints the changes to one object: `almadia kube history`.
+
+use std::ops::ControlFlow;
+
+use almadia_archive::point::format_time;
+use almadia_client::cluster::Cluster;
+use almadia_client::error::{CommandError, EXIT_OK};
+use almadia_client::global::Output;
+use almadia_client::output::{Reader, print_on, tell_line};
+use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
+
+use super::object::ObjectArguments;
+use super::window::WindowArguments;
+use crate::history::diff::printable;
+use crate::history::object::{ObjectDiff, ViewArguments};
+use crate::history::render::{author_text, change_json, indented, row};
+use crate::history::{Notices, includes_time};
+use crate::source::Item;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    object: ObjectArguments,
+    #[command(flatten)]
+    window: WindowArguments,
+    #[command(flatten)]
+    view: ViewArguments,
+}
+
+pub(super) async fn run(
+    arguments: &Arguments,
+    cluster: &Cluster,
+    output: Output,
+) -> Result<u8, CommandError> {
+    let source = arguments.window.open(cluster).await?;
+    let range = arguments.object.range(&source).await?;
+    let mut query = arguments.window.query(&source, range.clone()).await?;
+    query.previous = true;
+    let mut heading = Some(row("REVISION", "TIME", "FIELD MANAGER", "CHANGE"));
+    let (mut notices, mut hidden_count) = (Notices::default(), 0_u64);
+    let mut visit = |item: Item<'_>| {
+        match item {
+            Item::Notice(notice) => notices.tell(notice),
+            Item::Revision(revision) if includes_time(&query, revision.time_ms) => {
+                for change in &revision.changes {
+                    let diff = ObjectDiff::new(change, arguments.view);
+                    if diff.lines.is_empty() {
+                        hidden_count += 1;
+                        continue;
+                    }
+                    let text = heading.take().unwrap_or_default() + &text(revision, change, &diff);
+                    let mut json = change_json(revision, change, false);
+                    json["field_managers"] = diff.managers.into();
+                    json["diff"] = diff.lines.into();
+                    if print_on(output, &text, &json)? == Reader::Gone {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(ControlFlow::Continue(()))
+    };
+    source.changes(&query, &mut visit).await?;
+    if hidden_count > 0 {
+        tell_line(&format!(
+            "almadia: changes to only the status or bookkeeping: {hidden_count}; --full shows them"
+        ));
+    } else if heading.is_some() {
+        tell_line(&format!(
+            "almadia: no matching changes to {}",
+            printable(&range.key)
+        ));
+    }
+    Ok(EXIT_OK)
+}
+
+fn text(revision: &RevisionChanges, change: &KeyChange, diff: &ObjectDiff) -> String {
+    let verb = match change.kv.as_ref().map_or(0, |pair| pair.version) {
+        0 => "deleted",
+        1 => "created",
+        _ => "updated",
+    };
+    let summary = format!("{verb} by {}", author_text(revision.author.as_ref()));
+    let managers = if diff.managers.is_empty() {
+        "-".to_owned()
+    } else {
+        diff.managers_text()
+    };
+    row(
+        &revision.revision.to_string(),
+        &format_time(revision.time_ms),
+        &managers,
+        &summary,
+    ) + &indented(&diff.lines)
+}

@@ -1,0 +1,343 @@
+//! Reads the history from an archive, and says where the archive lacks some of it.
+
+use std::ops::ControlFlow;
+
+use almadia_archive::archive::{self, Archive, Scope, Timeline, Walked, Window, is_placeholder};
+use almadia_archive::key_range::overlaps;
+use almadia_archive::point::{Target, now_ms};
+use almadia_client::error::CommandError;
+use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
+use almadia_proto::mvccpb::KeyValue;
+
+use super::previous::LatestVersions;
+use super::selection::without;
+use super::{Item, Point, Query, Visitor};
+use crate::history::diff::printable;
+
+/// A notice names the end of an archive that is older than this.
+const STALE_MS: u64 = 60_000;
+
+/// An archive, and the part of it that a command may use.
+pub(crate) struct ArchivedHistory {
+    pub(super) archive: Archive,
+    scope: Scope,
+    /// The lineage of the scope's cluster.
+    lineage: u64,
+    /// Sorted prefixes inside the queried range whose changes are not read.
+    pub(crate) skipped: Vec<String>,
+}
+
+/// The state of a command while it reads changes without a gap.
+struct Span {
+    start: archive::Point,
+    latest: LatestVersions,
+    has_read_start: bool,
+    /// Why some previous versions are unknown.
+    unread: Option<CommandError>,
+    dropped_events: u64,
+}
+
+impl ArchivedHistory {
+    pub(crate) fn new(archive: Archive, timeline: Option<u32>) -> Result<Self, CommandError> {
+        let scope = Scope {
+            timeline,
+            cluster_id: None,
+        };
+        let history = Self {
+            archive,
+            scope,
+            lineage: 0,
+            skipped: Vec::new(),
+        };
+        match timeline {
+            Some(number) if history.ends().is_empty() => Err(CommandError::failed(format!(
+                "the archive has no timeline {number}; 'almadia backup list' shows its timelines"
+            ))),
+            _ => Ok(history),
+        }
+    }
+
+    pub(crate) fn restrict_to(&mut self, cluster_id: u64, lineage: u64) -> Result<(), CommandError> {
+        (self.scope.cluster_id, self.lineage) = (Some(cluster_id), lineage);
+        self.archive.check_cluster(cluster_id, lineage)
+    }
+
+    /// After a rollback, the highest revision is not the last one.
+    pub(super) fn end(&self) -> Option<i64> {
+        let is_own = |last: &archive::Point| Some(last.timeline.cluster_id) == self.scope.cluster_id;
+        self.ends().into_iter().rfind(is_own).map(|last| last.revision)
+    }
+
+    /// The ends of the usable intervals, the most recently written one last.
+    fn ends(&self) -> Vec<archive::Point> {
+        let catalog = self.archive.catalog();
+        let ends = catalog.intervals().into_iter().map(|interval| interval.last);
+        let mut ends = Vec::from_iter(ends.filter(|last| self.may_use(last.timeline)));
+        ends.sort_by_cached_key(|last| catalog.recency(last.timeline));
+        ends
+    }
+
+    fn may_use(&self, timeline: Timeline) -> bool {
+        self.scope.allows(timeline)
+            && self
+                .scope
+                .cluster_id
+                .is_none_or(|id| timeline.is_related(id, self.lineage))
+    }
+
+    pub(crate) async fn resolve(
+        &self,
+        target: impl Into<archive::Target>,
+        timeline: Option<u32>,
+    ) -> Result<Point, CommandError> {
+        let scope = Scope {
+            timeline: timeline.or(self.scope.timeline),
+            ..self.scope
+        };
+        let point = self.archive.resolve(target.into(), scope).await?;
+        if !self.may_use(point.timeline) {
+            return Err(CommandError::failed(format!(
+                "{point} belongs to another cluster ({:x}); 'almadia backup list' shows the restorable intervals",
+                point.timeline.cluster_id
+            )));
+        }
+        // Names cannot tell the cluster that this one was restored from from a copy of this one, such as a test cluster.
+        let timeline = point.timeline;
+        if self.scope.timeline.is_none() && self.scope.cluster_id.is_some_and(|id| id != timeline.cluster_id)
+        {
+            return Err(CommandError::failed(format!(
+                "{point} belongs to another cluster ({:x}) of the same origin; if this cluster was restored from it, \
+                 add --timeline {}",
+                timeline.cluster_id, timeline.number
+            )));
+        }
+        Ok(Point {
+            revision: point.revision,
+            time_ms: point.time_ms,
+            archived: Some(point),
+        })
+    }
+
+    pub(super) async fn nearest(&self, target: Target) -> Option<String> {
+        if let Ok(point) = self.resolve(target, None).await {
+            return point.archived.map(|point| point.to_string());
+        }
+        Some(
+            self.archive
+                .catalog()
+                .nearest(target.into(), self.scope)?
+                .to_string(),
+        )
+    }
+
+    pub(super) async fn changes(&self, query: &Query, visit: Visitor<'_>) -> Result<(), CommandError> {
+        let window = Window {
+            revisions: query.first_revision..=query.last_revision,
+            times_ms: query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX),
+        };
+        let wanted = archive::Query {
+            ranges: Vec::from_iter(query.keys.iter().flat_map(|keys| without(keys, &self.skipped))),
+            events: query.events,
+        };
+        let mut walk = self
+            .archive
+            .walk(|timeline| self.may_use(timeline), window.clone(), &wanted)
+            .await?;
+        let mut span: Option<Span> = None;
+        while let Some(walked) = walk.next().await? {
+            let flow = match (walked, &mut span) {
+                (Walked::Branch(notice) | Walked::Missing(notice), _) => visit(Item::Notice(&notice))?,
+                (Walked::Start(start), span) => {
+                    notify(
+                        visit,
+                        span.replace(Span::at(start)).iter().flat_map(Span::notices),
+                    )?;
+                    notify(visit, self.exclusion_notice(start.timeline, query).await?)?;
+                    visit(Item::Timeline(start.timeline.number))?
+                }
+                (Walked::Item(archive::Item::Event(event)), Some(span)) if is_placeholder(&event) => {
+                    span.dropped_events += 1;
+                    ControlFlow::Continue(())
+                }
+                (Walked::Item(archive::Item::Event(event)), _) => visit(Item::Event(&event))?,
+                (Walked::Item(archive::Item::Revision(mut revision)), span) => {
+                    if let Some(span) = span.as_mut().filter(|_| query.previous) {
+                        span.add_previous(&mut revision, &self.archive, &wanted).await?;
+                    }
+                    visit(Item::Revision(&revision))?
+                }
+            };
+            if flow.is_break() {
+                return notify(visit, span.iter().flat_map(Span::notices));
+            }
+        }
+        let stale = self
+            .ends()
+            .pop()
+            .filter(|last| !window.ends_before(*last) && last.time_ms + STALE_MS < now_ms());
+        let stale = stale.map(|last| format!("the archive ends at {last}"));
+        notify(visit, span.iter().flat_map(Span::notices).chain(stale))
+    }
+
+    async fn exclusion_notice(
+        &self,
+        timeline: Timeline,
+        query: &Query,
+    ) -> Result<Option<String>, CommandError> {
+        let mut excluded = self.archive.excluded(timeline).await?;
+        excluded.retain(|prefix| query.keys.as_ref().is_some_and(|keys| overlaps(keys, prefix)));
+        let excluded = Vec::from_iter(excluded.iter().map(|prefix| printable(prefix))).join(", ");
+        Ok((!excluded.is_empty()).then(|| format!("the archive excludes the keys under {excluded}")))
+    }
+}
+
+impl Span {
+    fn at(start: archive::Point) -> Self {
+        Self {
+            start,
+            latest: LatestVersions::default(),
+            has_read_start: false,
+            unread: None,
+            dropped_events: 0,
+        }
+    }
+
+    async fn add_previous(
+        &mut self,
+        revision: &mut RevisionChanges,
+        archive: &Archive,
+        query: &archive::Query,
+    ) -> Result<(), CommandError> {
+        for change in &mut revision.changes {
+            // The state at the start costs a whole snapshot, so it is read only when it is needed.
+            if !self.has_read_start && !self.latest.has_overflowed && needs_start(change, &self.latest) {
+                self.has_read_start = true;
+                if let Err(error) = self.read_start(archive, query).await {
+                    // The changes stay readable if the snapshot is damaged, or is encrypted to an earlier key.
+                    if archive
+                        .catalog()
+                        .base(self.start.timeline, self.start.position())
+                        .is_some()
+                    {
+                        return Err(error);
+                    }
+                    (self.latest, self.unread) = (LatestVersions::default(), Some(error));
+                }
+            }
+            change.previous = change.kv.as_ref().and_then(|pair| {
+                self.latest
+                    .replace(pair)
+                    .filter(|previous| precedes(previous, pair))
+            });
+        }
+        Ok(())
+    }
+
+    async fn read_start(&mut self, archive: &Archive, query: &archive::Query) -> Result<(), CommandError> {
+        let excluded = archive.excluded_at(self.start).await?;
+        let mut remember = |pair: KeyValue| {
+            if !excluded.iter().any(|prefix| pair.key.starts_with(prefix)) {
+                self.latest.replace(&pair);
+            }
+            Ok(())
+        };
+        archive
+            .visit_versions(self.start, &query.ranges, &mut remember)
+            .await
+    }
+
+    fn notices(&self) -> impl Iterator<Item = String> {
+        let overflow = "some previous values are not shown because of their total size; select fewer keys";
+        let count = self.dropped_events;
+        let notices = [
+            self.latest.has_overflowed.then(|| overflow.to_owned()),
+            self.unread
+                .as_ref()
+                .map(|error| format!("some previous values are not shown: {error}")),
+            (count > 0).then(|| format!("{count} lease and compaction events were not archived")),
+        ];
+        notices.into_iter().flatten()
+    }
+}
+
+fn notify(visit: Visitor<'_>, notices: impl IntoIterator<Item = String>) -> Result<(), CommandError> {
+    notices
+        .into_iter()
+        .try_for_each(|notice| visit(Item::Notice(&notice)).map(drop))
+}
+
+/// Whether the change replaces a version from before the first change that was read.
+fn needs_start(change: &KeyChange, latest: &LatestVersions) -> bool {
+    change
+        .kv
+        .as_ref()
+        .is_some_and(|pair| pair.version != 1 && !latest.knows(&pair.key))
+}
+
+/// Guards against a version that only seems to be the latest because a later one was dropped.
+fn precedes(previous: &KeyValue, pair: &KeyValue) -> bool {
+    pair.version == 0
+        || (previous.create_revision, previous.version + 1) == (pair.create_revision, pair.version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use almadia_archive::archive::{Chunk, Mark, Position, Records, Snapshot, encode_chunk};
+    use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
+    use almadia_proto::message;
+    use almadia_proto::mvccpb::KeyValue;
+    use std::path::Path;
+    use std::time::Duration;
+
+    /// Writes an empty snapshot file at revision 1, and a chunk with revision 2.
+    fn write_archive(folder: &Path, timeline: Timeline) {
+        let time_ms = 1_772_357_400_000;
+        let [start, end] = [1, 2].map(|revision| Mark {
+            position: Position::new(revision, 0),
+            time_ms,
+        });
+        let snapshot = message!(Snapshot {
+            timeline,
+            mark: start
+        });
+        let chunk = message!(Chunk { timeline, start, end });
+        let kv = Some(message!(KeyValue {
+            key: "a".into(),
+            mod_revision: 2
+        }));
+        let changes = vec![message!(KeyChange { kv })];
+        let mut records = Records::default();
+        records.push_revision(message!(RevisionChanges {
+            revision: 2,
+            time_ms,
+            changes
+        }));
+        let parts = encode_chunk(&chunk.name(), &[], false, &[records]);
+        std::fs::create_dir(folder).unwrap();
+        std::fs::write(folder.join(snapshot.name()), "").unwrap();
+        std::fs::write(folder.join(chunk.name()), parts.concat()).unwrap();
+    }
+
+    /// A copy of a cluster has the same lineage, so only the operator knows whether its archive is the right one.
+    #[tokio::test]
+    async fn the_archive_of_a_related_cluster_requires_a_timeline() {
+        let (root, own, lineage) = (tempfile::tempdir().unwrap(), 0xa, 7);
+        let timeline = message!(Timeline {
+            number: 1,
+            cluster_id: own,
+            lineage
+        });
+        write_archive(&root.path().join(archive::FOLDER), timeline);
+        let resolve = async |cluster_id, timeline| {
+            let archive = Archive::open(root.path(), &Default::default(), Duration::ZERO).await;
+            let mut source = ArchivedHistory::new(archive.unwrap(), timeline).unwrap();
+            source.restrict_to(cluster_id, lineage).unwrap();
+            source.resolve(Target::Revision(2), None).await
+        };
+        assert_eq!(resolve(own, None).await.unwrap().revision, 2);
+        let error = resolve(own + 1, None).await.unwrap_err().to_string();
+        assert!(error.contains("add --timeline 1"), "{error}");
+        assert_eq!(resolve(own + 1, Some(1)).await.unwrap().revision, 2);
+    }
+}

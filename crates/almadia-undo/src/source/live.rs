@@ -1,0 +1,253 @@
+//! Reads the history that the running cluster still has.
+
+use std::ops::ControlFlow;
+
+use almadia_archive::point::{Target, format_point, format_time};
+use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, request};
+use almadia_client::error::CommandError;
+use almadia_client::error_class::refused;
+use almadia_proto::almadia_v1::history_client::HistoryClient;
+use almadia_proto::almadia_v1::{self as pb, ChangesResponse, RevisionAtResponse};
+use almadia_proto::message;
+
+use super::{Item, Point, Query, Visitor};
+
+/// Looks a time up; for a revision, looks up the current time. Every response has the bounds of the history.
+async fn look_up(cluster: &Cluster, target: Target) -> Result<RevisionAtResponse, CommandError> {
+    let (time_ms, age_ms) = match target {
+        Target::Time(time_ms) => (time_ms, 0),
+        Target::Age(age_ms) => (0, age_ms),
+        Target::Revision(_) => (0, 0),
+    };
+    let response = cluster.call(Repeat::Freely, |connection| async move {
+        let message = message!(pb::RevisionAtRequest { time_ms, age_ms });
+        HistoryClient::new(connection).revision_at(request(message)).await
+    });
+    Ok(response.await.map_err(explain)?.into_inner())
+}
+
+fn explain(error: CommandError) -> CommandError {
+    match error {
+        CommandError::Refused {
+            code: tonic::Code::Unimplemented,
+            ..
+        } => CommandError::failed(
+            "this server has no history service: it is not Almadia, or it is an older release",
+        ),
+        other => other,
+    }
+}
+
+/// The cluster's clock; 0 if it has none yet.
+pub(super) async fn now_ms(cluster: &Cluster) -> Result<u64, CommandError> {
+    Ok(look_up(cluster, Target::Age(0)).await?.now_ms)
+}
+
+/// What the cluster shares with those that it was restored from; 0 if unknown.
+pub(super) async fn lineage(cluster: &Cluster) -> Result<u64, CommandError> {
+    Ok(look_up(cluster, Target::Age(0)).await?.lineage)
+}
+
+/// The current revision.
+pub(super) async fn latest(cluster: &Cluster) -> Result<Point, CommandError> {
+    let found = look_up(cluster, Target::Age(0)).await?;
+    Ok(Point {
+        revision: found.current_revision,
+        time_ms: found.now_ms,
+        archived: None,
+    })
+}
+
+/// Finds the point that `target` names.
+pub(super) async fn resolve(cluster: &Cluster, target: Target) -> Result<Point, CommandError> {
+    point_of(target, &look_up(cluster, target).await?).map_err(|(cause, nearest)| {
+        CommandError::failed(format!("{cause}; the nearest restorable point is {nearest}"))
+    })
+}
+
+/// Describes the restorable point that is nearest to `target`.
+pub(super) async fn nearest(cluster: &Cluster, target: Target) -> Option<String> {
+    Some(match point_of(target, &look_up(cluster, target).await.ok()?) {
+        Ok(point) => format_point(point.revision, point.time_ms),
+        Err((_, nearest)) => nearest,
+    })
+}
+
+/// The point, or else the cause and the nearest restorable point.
+fn point_of(target: Target, found: &RevisionAtResponse) -> Result<Point, (String, String)> {
+    const USE_ARCHIVE: &str = "use --from to read an archive";
+    let point = |revision, time_ms| {
+        Ok(Point {
+            revision,
+            time_ms,
+            archived: None,
+        })
+    };
+    let current = format_point(found.current_revision, found.now_ms);
+    let oldest = format_point(found.oldest_revision, 0);
+    let time = format_time(found.time_ms.max(1));
+    match target {
+        Target::Revision(revision) if revision > found.current_revision => {
+            Err((format!("revision {revision} does not exist yet"), current))
+        }
+        Target::Revision(revision) if revision < found.oldest_revision => Err((
+            format!("revision {revision} is compacted ({USE_ARCHIVE})"),
+            oldest,
+        )),
+        Target::Revision(revision) => point(revision, 0),
+        _ if found.now_ms > 0 && found.time_ms > found.now_ms => {
+            Err((format!("{time} is in the future"), current))
+        }
+        _ if found.revision > 0 => point(found.revision, found.time_ms),
+        _ if found.oldest_time_ms == 0 => Err((
+            "the cluster's history has no times yet (use --to-revision)".to_owned(),
+            oldest,
+        )),
+        _ => Err((
+            format!("{time} is before the history that the cluster still has ({USE_ARCHIVE})"),
+            format!("{}, or {oldest}", format_time(found.oldest_time_ms)),
+        )),
+    }
+}
+
+/// Passes the changes to `visit`, after a notice if some of them are compacted.
+pub(super) async fn changes(
+    cluster: &Cluster,
+    query: &Query,
+    visit: Visitor<'_>,
+) -> Result<(), CommandError> {
+    let found = look_up(cluster, Target::Age(0)).await?;
+    // Several revisions can share a millisecond, so the start is the last revision before it.
+    let before = match query.since_ms {
+        Some(since_ms @ 2..) => look_up(cluster, Target::Time(since_ms - 1)).await?.revision,
+        _ => 0,
+    };
+    let first = query.first_revision.max(before + 1);
+    if first <= found.oldest_revision && found.oldest_revision > 1 && query.keys.is_some() {
+        let notice = format!(
+            "the history up to revision {} is compacted; use --from to read it from an archive",
+            found.oldest_revision
+        );
+        if visit(Item::Notice(&notice))?.is_break() {
+            return Ok(());
+        }
+    }
+    let last = query.last_revision.min(found.current_revision);
+    if !query.events && (last < first || last <= found.oldest_revision) {
+        return Ok(());
+    }
+    // Events have revisions of their own, so only a query without them is narrowed.
+    let is_narrow = !query.events;
+    let message = message!(pb::ChangesRequest {
+        key: query.keys.as_ref().map_or(NO_KEY, |keys| keys.key.clone()),
+        range_end: query
+            .keys
+            .as_ref()
+            .map(|keys| keys.end.clone())
+            .unwrap_or_default(),
+        start_revision: if is_narrow && first > found.oldest_revision {
+            first
+        } else {
+            0
+        },
+        end_revision: if is_narrow { last } else { 0 },
+        values: query.values,
+        previous: query.previous,
+        events: query.events,
+    });
+    let opened = cluster.call(Repeat::Freely, |connection| {
+        let mut client = HistoryClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let message = request(message.clone());
+        async move { client.changes(message).await }
+    });
+    let mut stream = opened.await.map_err(explain)?.into_inner();
+    while let Some(response) = stream.message().await.map_err(|status| interrupted(&status))? {
+        if visit_response(&response, visit)?.is_break() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A request must name keys, also if only events are wanted.
+const NO_KEY: bytes::Bytes = bytes::Bytes::from_static(b"\0");
+
+fn interrupted(status: &tonic::Status) -> CommandError {
+    match almadia_client::error_class::is_refusal(status) {
+        true => refused(status),
+        false => CommandError::failed(format!(
+            "the history is incomplete: the stream ended: {}",
+            status.message()
+        )),
+    }
+}
+
+/// Interleaves revisions and events: an event follows the revision that it names.
+fn visit_response(response: &ChangesResponse, visit: Visitor<'_>) -> Result<ControlFlow<()>, CommandError> {
+    let revisions = response
+        .revisions
+        .iter()
+        .map(|one| ((one.revision, false), Item::Revision(one)));
+    let events = response
+        .events
+        .iter()
+        .map(|one| ((one.revision, true), Item::Event(one)));
+    let mut items: Vec<_> = revisions.chain(events).collect();
+    items.sort_by_key(|(position, _)| *position);
+    for (_, item) in items {
+        if visit(item)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_outside_the_history_names_the_nearest_one() {
+        let check = |target, revision, time_ms, oldest_time_ms| {
+            let found = message!(pb::RevisionAtResponse {
+                revision,
+                time_ms,
+                now_ms: 9000,
+                oldest_revision: 5,
+                oldest_time_ms,
+                current_revision: 20,
+            });
+            match point_of(target, &found) {
+                Ok(point) => point.revision.to_string(),
+                Err((cause, nearest)) => format!("{cause}; {nearest}"),
+            }
+        };
+        assert_eq!(check(Target::Revision(5), 20, 9000, 1000), "5");
+        assert_eq!(check(Target::Age(4000), 11, 5000, 1000), "11");
+        for (text, cause, nearest) in [
+            (
+                check(Target::Revision(4), 20, 9000, 1000),
+                "is compacted",
+                "revision 5",
+            ),
+            (
+                check(Target::Revision(21), 20, 9000, 1000),
+                "does not exist",
+                "revision 20",
+            ),
+            (
+                check(Target::Time(9001), 20, 9001, 1000),
+                "in the future",
+                "revision 20",
+            ),
+            (
+                check(Target::Time(500), 0, 500, 1000),
+                "is before",
+                "00:00:01.000Z",
+            ),
+            (check(Target::Time(500), 0, 500, 0), "no times", "revision 5"),
+        ] {
+            assert!(text.contains(cause) && text.contains(nearest), "{text}");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Gives `history` and `undo` one view of the cluster's history and of an archive.
+
+pub(crate) mod archived;
+pub(crate) mod command;
+mod live;
+pub(crate) mod pager;
+mod previous;
+pub(crate) mod selection;
+
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use almadia_archive::archive;
+use almadia_archive::encryption::IdentityArguments;
+use almadia_archive::point::{self, Target};
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
+use almadia_client::key_range::{KeyRange, prefix_range};
+use almadia_proto::almadia_v1::{JournalEvent, RevisionChanges};
+use almadia_proto::mvccpb::KeyValue;
+use bytes::Bytes;
+
+use archived::ArchivedHistory;
+use pager::Pager;
+
+/// The origin of the history, on the command line.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SourceArguments {
+    /// Read the history from the archive that `backup follow` writes to this directory or s3://BUCKET/FOLDER
+    /// [default: the history that the cluster still has].
+    #[arg(long, value_name = "LOCATION")]
+    pub from: Option<PathBuf>,
+    #[command(flatten)]
+    pub identity: IdentityArguments,
+    /// How long to retry each request while the object store is unreachable or busy.
+    #[arg(long, default_value = "30s", value_name = "TIME", value_parser = almadia_client::read::duration)]
+    retry_for: Duration,
+}
+
+/// The history that a command reads.
+pub(crate) enum Source<'a> {
+    Live(&'a Cluster),
+    Archived(Box<ArchivedHistory>),
+}
+
+/// A point whose state the source has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Point {
+    pub revision: i64,
+    /// 0 if unknown.
+    pub time_ms: u64,
+    archived: Option<archive::Point>,
+}
+
+/// The wanted changes. A source may return more revisions, but no other keys.
+#[derive(Clone, Debug)]
+pub(crate) struct Query {
+    /// `None` if only events are wanted.
+    pub keys: Option<KeyRange>,
+    pub events: bool,
+    /// All bounds are inclusive.
+    pub first_revision: i64,
+    pub last_revision: i64,
+    pub since_ms: Option<u64>,
+    pub until_ms: Option<u64>,
+    /// Whether the new value and the previous version of each key are wanted.
+    pub values: bool,
+    pub previous: bool,
+}
+
+/// An element of the history.
+pub(crate) enum Item<'a> {
+    Revision(&'a RevisionChanges),
+    Event(&'a JournalEvent),
+    /// The following changes are of this timeline of the archive.
+    Timeline(u32),
+    /// Says which part of the history is missing.
+    Notice(&'a str),
+}
+
+/// Receives the history in order, and may stop it.
+pub(crate) type Visitor<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<ControlFlow<()>, CommandError>;
+
+/// Receives versions of keys. The last version of a key is its state, and version 0 means that it is deleted.
+pub(crate) type VersionVisitor<'a> = &'a mut dyn FnMut(&KeyValue) -> Result<(), CommandError>;
+
+/// Tells whether a key is wanted.
+pub(crate) type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
+
+impl Point {
+    /// The archive's timeline of the point.
+    pub fn timeline(&self) -> Option<u32> {
+        self.archived.map(|point| point.timeline.number)
+    }
+}
+
+impl<'a> Source<'a> {
+    /// Opens the archive, if one is named; the cluster is then not contacted.
+    pub async fn open(
+        arguments: &SourceArguments,
+        cluster: &'a Cluster,
+        timeline: Option<u32>,
+    ) -> Result<Self, CommandError> {
+        let Some(location) = &arguments.from else {
+            return match timeline {
+                Some(_) => Err(CommandError::usage("--timeline requires --from")),
+                None => Ok(Self::Live(cluster)),
+            };
+        };
+        let archive = archive::Archive::open(location, &arguments.identity, arguments.retry_for).await?;
+        Ok(Self::Archived(Box::new(ArchivedHistory::new(archive, timeline)?)))
+    }
+
+    /// Limits an archive to the history of this cluster and of those that it was restored from.
+    pub async fn restrict_to(&mut self, cluster: &Cluster, cluster_id: u64) -> Result<(), CommandError> {
+        match self {
+            Self::Live(_) => Ok(()),
+            Self::Archived(history) => history.restrict_to(cluster_id, live::lineage(cluster).await?),
+        }
+    }
+
+    /// The time that an age counts from.
+    pub async fn now_ms(&self) -> Result<u64, CommandError> {
+        let cluster_ms = match self {
+            Self::Live(cluster) => live::now_ms(cluster).await?,
+            Self::Archived(_) => 0,
+        };
+        Ok(if cluster_ms > 0 {
+            cluster_ms
+        } else {
+            point::now_ms()
+        })
+    }
+
+    /// Finds the point that `target` names, in `timeline` if one is given.
+    pub async fn resolve(&self, target: Target, timeline: Option<u32>) -> Result<Point, CommandError> {
+        match self {
+            Self::Live(cluster) => live::resolve(cluster, target).await,
+            Self::Archived(history) => history.resolve(target, timeline).await,
+        }
+    }
+
+    /// The newest point.
+    pub async fn latest(&self) -> Result<Point, CommandError> {
+        match self {
+            Self::Live(cluster) => live::latest(cluster).await,
+            Self::Archived(history) => history.resolve(archive::Target::Newest, None).await,
+        }
+    }
+
+    /// Describes the restorable point that is nearest to `target`.
+    pub async fn nearest(&self, target: Target) -> Option<String> {
+        match self {
+            Self::Live(cluster) => live::nearest(cluster, target).await,
+            Self::Archived(history) => history.nearest(target).await,
+        }
+    }
+
+    /// Passes the changes to `visit`.
+    pub async fn changes(&self, query: &Query, visit: Visitor<'_>) -> Result<(), CommandError> {
+        match self {
+            Self::Live(cluster) => live::changes(cluster, query, visit).await,
+            Self::Archived(history) => history.changes(query, visit).await,
+        }
+    }
+
+    /// The prefixes whose state at `point` is unknown.
+    pub async fn excluded(&self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+        match (self, point.archived) {
+            (Self::Archived(history), Some(point)) => history.archive.excluded_at(point).await,
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// The cluster's last revision that the archive has.
+    pub fn archive_end(&self) -> Option<i64> {
+        match self {
+            Self::Live(_) => None,
+            Self::Archived(history) => history.end(),
+        }
+    }
+
+    /// Passes the state of the range at `point` to `visit`. With `is_wanted`, the values of other keys are not
+    /// requested from the cluster, but some of those keys may still be passed.
+    pub async fn state(
+        &self,
+        point: Point,
+        range: &KeyRange,
+        is_wanted: Option<KeyFilter<'_>>,
+        visit: VersionVisitor<'_>,
+    ) -> Result<(), CommandError> {
+        let cluster = match self {
+            Self::Live(cluster) => cluster,
+            Self::Archived(history) => {
+                let point = point.archived.expect("the archive has resolved the point");
+                let ranges = std::slice::from_ref(range);
+                return history
+                    .archive
+                    .visit_versions(point, ranges, &mut |pair| visit(&pair))
+                    .await;
+            }
+        };
+        let outcome = read_live_state(cluster, point.revision, range, is_wanted, visit).await;
+        if outcome.as_ref().is_err_and(pager::is_compacted) {
+            // For the error with the nearest restorable point.
+            live::resolve(cluster, Target::Revision(point.revision)).await?;
+        }
+        outcome
+    }
+}
+
+async fn read_live_state(
+    cluster: &Cluster,
+    revision: i64,
+    range: &KeyRange,
+    is_wanted: Option<KeyFilter<'_>>,
+    visit: VersionVisitor<'_>,
+) -> Result<(), CommandError> {
+    let mut pager = Pager::new(cluster, range, revision, is_wanted.is_some());
+    let mut last_directory = None;
+    while let Some(pair) = pager.next().await? {
+        let Some(is_wanted) = is_wanted else {
+            visit(&pair)?;
+            continue;
+        };
+        let slash = pair.key.iter().rposition(|byte| *byte == b'/');
+        let directory = pair.key.slice(..slash.map_or(pair.key.len(), |slash| slash + 1));
+        if is_wanted(&pair.key) && last_directory.as_ref() != Some(&directory) {
+            let mut values = Pager::new(cluster, &prefix_range(&directory), revision, false);
+            while let Some(pair) = values.next().await? {
+                visit(&pair)?;
+            }
+            last_directory = Some(directory);
+        }
+    }
+    Ok(())
+}

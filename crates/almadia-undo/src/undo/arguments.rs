@@ -1,0 +1,252 @@
+//! Defines the flags of `almadia undo` and `almadia kube undo`.
+
+use std::time::Duration;
+
+use almadia_archive::point::{self, PointArguments};
+use almadia_client::error::CommandError;
+use almadia_kube::{Layout, NAMESPACES, ObjectKey};
+
+use super::kubernetes::NamedObject;
+use super::request::{Request, Subject};
+use super::revisions::{self, Interval};
+use super::step::{ExpiredLeases, LiveLeases};
+use crate::kube::object::ObjectArguments;
+use crate::source::selection::SelectionArguments;
+use crate::source::{Source, SourceArguments};
+
+/// The API server's default.
+pub(super) const KUBERNETES_PREFIX: &str = "/registry";
+
+/// The arguments of `almadia undo`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Without --yes, the command only shows its plan. With --yes, it writes the earlier values as new revisions. A key that
+changes after the plan was made is reported as a conflict and left alone, and the exit code is 1. To resume an
+interrupted undo, run the same command again.
+
+Examples:
+  almadia undo --prefix /app/ --to-time 10m
+  almadia undo --prefix /app/ --to-time 10m --from s3://backups/prod --yes
+  almadia undo /app/config --to-revision 4711 --yes
+  almadia undo --kubernetes-namespace shop --from s3://backups/prod --yes")]
+pub struct UndoArguments {
+    #[command(flatten)]
+    keys: SelectionArguments,
+    /// Restore the objects of this deleted Kubernetes namespace, by default as they were before its deletion began.
+    #[arg(
+        long,
+        value_name = "NAME",
+        conflicts_with_all = ["key", "prefix", "from_key", "delete_created", "expired_leases", "written_in"]
+    )]
+    kubernetes_namespace: Option<String>,
+    /// The --etcd-prefix of the Kubernetes API server.
+    #[arg(long, value_name = "PREFIX", default_value = KUBERNETES_PREFIX)]
+    kubernetes_prefix: String,
+    #[command(flatten)]
+    options: KeyOptions,
+    #[command(flatten)]
+    common: CommonArguments,
+}
+
+/// The arguments of `almadia kube undo`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Without --to-time or --to-revision, the command goes back to just before the object's deletion or last change. It
+restores the dependents and owners that were deleted with the object, and cancels a deletion that is in progress.
+Without --yes, it only shows its plan.
+
+Examples:
+  almadia kube undo deployment/web -n shop
+  almadia kube undo namespace/shop --from s3://backups/prod --yes
+  almadia kube undo crd/widgets.example.com --yes
+  almadia kube undo configmap/settings -n shop --to-time 2h --yes")]
+pub(crate) struct KubeUndoArguments {
+    #[command(flatten)]
+    object: ObjectArguments,
+    /// Do not restore the object's dependents, or the objects of a namespace or of a CustomResourceDefinition.
+    #[arg(long)]
+    no_dependents: bool,
+    #[command(flatten)]
+    pub(super) common: CommonArguments,
+}
+
+/// The flags for a range of keys.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct KeyOptions {
+    /// Also delete the keys that were created after the point.
+    #[arg(long)]
+    pub delete_created: bool,
+    /// What to do with a key whose lease has expired or was revoked.
+    #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
+    pub expired_leases: ExpiredLeases,
+    /// Undo only the keys that these revisions wrote, such as 12-15,17. A key that changed again is a conflict.
+    #[arg(long, value_name = "REVISIONS", value_delimiter = ',', value_parser = revisions::parse_interval)]
+    pub written_in: Vec<Interval>,
+}
+
+/// The flags of both commands.
+#[derive(Debug, clap::Args)]
+pub(super) struct CommonArguments {
+    #[command(flatten)]
+    pub point: PointArguments,
+    #[command(flatten)]
+    pub source: SourceArguments,
+    /// What to do with a key that a live lease holds or has held, such as a lock or a leader key.
+    #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
+    pub live_leases: LiveLeases,
+    /// Also write the Kubernetes objects that would be kept although they differ, such as a Secret that was created again.
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Write Kubernetes objects with this encryption key or API version, such as aescbc:v1:key1, although no stored
+    /// object uses it. If the API server cannot read them, it fails to list their resource. Can be repeated.
+    #[arg(long, value_name = "FORMAT")]
+    pub assume_readable: Vec<String>,
+    /// How long written Kubernetes objects must stay before the command ends [default: 5s, or 20s if a controller may
+    /// still be deleting].
+    #[arg(long, value_name = "TIME", value_parser = almadia_client::read::duration)]
+    pub settle: Option<Duration>,
+    /// Treat every change after this revision as a conflict [default: the revision when the plan was made].
+    #[arg(long, value_name = "REVISION", value_parser = point::revision)]
+    pub plan_revision: Option<i64>,
+    /// Make a new plan, instead of continuing one that was shown or interrupted.
+    #[arg(long)]
+    pub replan: bool,
+    /// Apply the plan.
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+impl UndoArguments {
+    pub(super) fn request(&self) -> Result<Request<'_>, CommandError> {
+        let layout = Layout::new(&self.kubernetes_prefix);
+        Ok(Request {
+            subject: self.subject(&layout)?,
+            prefix: self.kubernetes_prefix.clone(),
+            layout,
+            keys: self.options.clone(),
+            common: &self.common,
+        })
+    }
+
+    fn subject(&self, layout: &Layout) -> Result<Subject, CommandError> {
+        if let Some(given) = &self.kubernetes_namespace {
+            return Ok(Subject::Object(NamedObject {
+                key: layout
+                    .key(ObjectKey::new(NAMESPACES, None, namespace_name(given)?))
+                    .into(),
+                has_dependents: true,
+                is_deletion_only: true,
+            }));
+        }
+        let range = self.keys.range()?.ok_or_else(|| {
+            CommandError::usage("specify what to undo: a key, --prefix PREFIX or --kubernetes-namespace NAME")
+        })?;
+        if self.common.point.to_time.is_none() && self.common.point.to_revision.is_none() {
+            return Err(CommandError::usage(
+                "specify the point to go back to with --to-time or --to-revision",
+            ));
+        }
+        Ok(Subject::Keys(range))
+    }
+}
+
+impl KubeUndoArguments {
+    pub(super) async fn request(&self, source: &Source<'_>) -> Result<Request<'_>, CommandError> {
+        let layout = self.object.layout();
+        Ok(Request {
+            subject: Subject::Object(NamedObject {
+                key: self.object.key(source).await?,
+                has_dependents: !self.no_dependents,
+                is_deletion_only: false,
+            }),
+            prefix: format!("/{}", layout.prefix().trim_matches('/')),
+            layout,
+            keys: KeyOptions::default(),
+            common: &self.common,
+        })
+    }
+}
+
+/// Also accepts the `namespace/NAME` that kubectl prints.
+fn namespace_name(given: &str) -> Result<&str, CommandError> {
+    let name = match given.trim().split_once('/') {
+        Some(("namespace" | "namespaces" | "ns", name)) => name,
+        _ => given.trim(),
+    };
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if name.is_empty() || !name.bytes().all(is_allowed) {
+        return Err(CommandError::usage(format!(
+            "'{given}' is not the name of a namespace, which consists of lower-case letters, digits and '-'"
+        )));
+    }
+    Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::undo::saved::SavedPlan;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        undo: UndoArguments,
+    }
+
+    fn parse(line: &str) -> UndoArguments {
+        Line::try_parse_from(line.split(' ')).unwrap().undo
+    }
+
+    #[test]
+    fn namespace_names_are_checked() {
+        assert_eq!(namespace_name("namespace/shop\n").unwrap(), "shop");
+        assert!(
+            ["", "Shop", "a/b", "a.b"]
+                .iter()
+                .all(|name| namespace_name(name).is_err())
+        );
+    }
+
+    /// Promise: a suggested command selects the same keys as the command that suggests it.
+    #[test]
+    fn suggested_commands_select_the_same_keys() {
+        let plan = SavedPlan {
+            to_revision: 5,
+            to_time_ms: 0,
+            timeline: None,
+            plan_revision: 9,
+            is_object_only: false,
+            is_started: false,
+            saved_at_ms: 0,
+        };
+        for keys in [
+            "a",
+            "a c",
+            "--prefix a/",
+            "a --from-key",
+            "-- -a",
+            "--prefix=-a",
+            "--kubernetes-namespace a --kubernetes-prefix /k",
+        ] {
+            let first = parse(&format!("undo --to-time 10m --from archive {keys}"));
+            let command = first.request().unwrap().apply_command(&plan);
+            let second = parse(command.strip_prefix("almadia ").unwrap());
+            assert_eq!(
+                second.request().unwrap().range(),
+                first.request().unwrap().range(),
+                "{command}"
+            );
+            assert_eq!(
+                (
+                    second.common.point.to_revision,
+                    second.common.plan_revision,
+                    second.common.yes
+                ),
+                (Some(5), Some(9), true)
+            );
+            assert_eq!(second.common.source.from, first.common.source.from);
+        }
+        assert!(parse("undo a").request().is_err() && parse("undo --to-time 10m").request().is_err());
+    }
+}

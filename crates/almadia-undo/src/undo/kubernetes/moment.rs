@@ -1,0 +1,313 @@
+//! Finds the moment before the deletion or the last change of a named object began.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use almadia_archive::point::format_point;
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
+use almadia_client::key_range::prefix_range;
+use almadia_kube::{Kind, Metadata, NAMESPACES, ObjectKey, OwnerReference};
+use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
+use almadia_proto::mvccpb::KeyValue;
+use bytes::Bytes;
+
+use super::deletion::{ObjectHistory, ObjectWrite, Phase};
+use super::inventory::{containers, is_container};
+use super::{NamedObject, content};
+use crate::history::render::author_text;
+use crate::source::pager::Pager;
+use crate::source::{Item, Query, Source};
+use crate::undo::request::{Request, describe};
+use crate::undo::revisions::query;
+use crate::undo::single;
+
+/// Beyond this number of changes of one key, the older half is forgotten.
+const WRITES_MAX: usize = 100_000;
+
+/// The point to go back to.
+pub(in crate::undo) struct Moment {
+    pub revision: i64,
+    pub timeline: Option<u32>,
+    pub is_deletion: bool,
+    /// Sentences about what is undone, and about later history that is missing.
+    pub notes: Vec<String>,
+}
+
+/// The history lacks the latest event. Contains the current object, if there is one.
+struct NotFound(Option<KeyValue>);
+
+/// A search in the history up to the cluster's `revision`.
+pub(in crate::undo) struct Search<'a> {
+    pub source: &'a Source<'a>,
+    pub cluster: &'a Cluster,
+    pub request: &'a Request<'a>,
+    pub revision: i64,
+}
+
+impl Search<'_> {
+    /// Fails if the history lacks the latest event, because an earlier one would bring outdated objects back.
+    pub async fn find(&self, named: &NamedObject) -> Result<Moment, CommandError> {
+        self.try_find(named)
+            .await?
+            .map_err(|NotFound(current)| self.not_found(named, current.as_ref()))
+    }
+
+    /// The moment before the object's deletion, if that is its latest event in the history.
+    pub async fn find_deletion(&self, named: &NamedObject) -> Result<Option<Moment>, CommandError> {
+        Ok(self
+            .try_find(named)
+            .await?
+            .ok()
+            .filter(|moment| moment.is_deletion))
+    }
+
+    async fn try_find(&self, named: &NamedObject) -> Result<Result<Moment, NotFound>, CommandError> {
+        let current = Pager::new(self.cluster, &single(&named.key), self.revision, false)
+            .next()
+            .await?;
+        let history = self.history(&named.key).await?;
+        let is_container = self
+            .request
+            .layout
+            .parse(&named.key)
+            .is_some_and(|object| is_container(object.resource));
+        // The last change of an encrypted container could be a step of its deletion.
+        let is_opaque = is_container
+            && current
+                .as_ref()
+                .is_some_and(|pair| Metadata::parse(&pair.value).is_err());
+        let event = history.latest(
+            current.as_ref().map(|pair| pair.mod_revision),
+            !named.is_deletion_only && !is_opaque,
+        );
+        let Some((start, is_deletion)) = event else {
+            return Ok(Err(NotFound(current)));
+        };
+        let later = history
+            .writes
+            .iter()
+            .skip_while(|write| !std::ptr::eq(*write, start));
+        let gaps = later
+            .flat_map(|write| &write.notices)
+            .map(|notice| format!("Later changes may be missing: {notice}."));
+        let (key, start) = match is_deletion {
+            true => self.cause(&named.key, start).await?,
+            false => (named.key.clone(), start.clone()),
+        };
+        let (object, origin) = (describe(&self.request.layout, &key), &start.origin);
+        let note = match is_deletion {
+            true => format!("The deletion of {object} began at {origin}."),
+            false => format!("The last change of {object} was at {origin}."),
+        };
+        Ok(Ok(Moment {
+            revision: start.revision - 1,
+            timeline: start.timeline,
+            is_deletion,
+            notes: [note].into_iter().chain(gaps).collect(),
+        }))
+    }
+
+    /// The earliest deletion among the object and the parents that were deleted or terminating when it was deleted.
+    async fn cause(&self, key: &Bytes, start: &ObjectWrite) -> Result<(Bytes, ObjectWrite), CommandError> {
+        let mut earliest = (key.clone(), start.clone());
+        let (mut pending, mut seen) = (vec![earliest.clone()], BTreeSet::from([key.clone()]));
+        while let Some((key, start)) = pending.pop() {
+            let Some(object) = self.request.layout.parse(&key) else {
+                continue;
+            };
+            let mut parents = Vec::from_iter(
+                containers(&self.request.layout, object)
+                    .into_iter()
+                    .map(|key| (key, None)),
+            );
+            for owner in &start.owners {
+                parents.extend(
+                    self.owner_keys(owner, object.namespace)
+                        .await?
+                        .into_iter()
+                        .map(|key| (key, Some(&owner.uid))),
+                );
+            }
+            for (key, uid) in parents {
+                let mut history = self.history(&key).await?;
+                history
+                    .writes
+                    .retain(|write| uid.is_none_or(|uid| *uid == write.uid));
+                if let Some(cause) = history
+                    .deletion_at(start.revision)
+                    .filter(|_| seen.insert(key.clone()))
+                {
+                    pending.push((key, cause.clone()));
+                }
+            }
+            if start.revision < earliest.1.revision {
+                earliest = (key, start);
+            }
+        }
+        Ok(earliest)
+    }
+
+    /// The keys at which the owner may be. A reference has the kind, whereas the key of a custom resource has the plural.
+    async fn owner_keys(
+        &self,
+        owner: &OwnerReference,
+        namespace: Option<&str>,
+    ) -> Result<BTreeSet<Bytes>, CommandError> {
+        let layout = &self.request.layout;
+        let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
+        if let Some(kind) = Kind::built_in()
+            .iter()
+            .find(|kind| kind.group == group && kind.kind == owner.kind)
+        {
+            let object = ObjectKey::new(
+                &kind.resource,
+                namespace.filter(|_| kind.is_namespaced),
+                &owner.name,
+            );
+            return Ok([layout.key(object).into()].into());
+        }
+        let is_candidate = |object: ObjectKey<'_>| {
+            object.name == owner.name && [None, namespace].contains(&object.namespace)
+        };
+        let (range, mut keys) = (prefix_range(layout.directory(group).as_bytes()), BTreeSet::new());
+        let collect = |item: Item<'_>| {
+            let Item::Revision(revision) = item else { return };
+            let pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
+            keys.extend(
+                pairs
+                    .filter(|pair| layout.parse(&pair.key).is_some_and(is_candidate))
+                    .map(|pair| pair.key.clone()),
+            );
+        };
+        self.scan(
+            Query {
+                values: false,
+                ..query(&range, 0..=i64::MAX)
+            },
+            collect,
+        )
+        .await?;
+        Ok(keys)
+    }
+
+    async fn history(&self, key: &Bytes) -> Result<ObjectHistory, CommandError> {
+        let (layout, writes) = (&self.request.layout, self.writes(key).await?);
+        let is_encrypted = writes.iter().any(|write| write.phase == Phase::Unreadable);
+        let account = match layout
+            .parse(key)
+            .filter(|object| object.resource == NAMESPACES && is_encrypted)
+        {
+            Some(namespace) => {
+                let account = layout.key(ObjectKey::new("serviceaccounts", Some(namespace.name), "default"));
+                Some(self.writes(&account.into()).await?)
+            }
+            None => None,
+        };
+        Ok(ObjectHistory { writes, account })
+    }
+
+    async fn writes(&self, key: &Bytes) -> Result<Vec<ObjectWrite>, CommandError> {
+        let (mut writes, mut timeline) = (Vec::<ObjectWrite>::new(), None);
+        let collect = |item: Item<'_>| {
+            match (item, writes.last_mut()) {
+                (Item::Timeline(number), _) => timeline = Some(number),
+                (Item::Notice(notice), Some(last)) => last.notices.push(notice.to_owned()),
+                (Item::Revision(revision), _) => {
+                    writes.extend(
+                        revision
+                            .changes
+                            .iter()
+                            .filter_map(|change| summarize(revision, change, timeline)),
+                    );
+                }
+                _ => {}
+            }
+            if writes.len() > WRITES_MAX {
+                writes.drain(..WRITES_MAX / 2);
+            }
+        };
+        self.scan(
+            Query {
+                previous: true,
+                ..query(&single(key), 0..=i64::MAX)
+            },
+            collect,
+        )
+        .await?;
+        Ok(writes)
+    }
+
+    /// Reads the archive, if there is one, and then what the cluster has written since its end.
+    async fn scan(&self, mut query: Query, mut visit: impl FnMut(Item<'_>)) -> Result<(), CommandError> {
+        let mut visit = |item: Item<'_>| {
+            visit(item);
+            Ok(ControlFlow::Continue(()))
+        };
+        if let Source::Archived(_) = self.source {
+            self.source.changes(&query, &mut visit).await?;
+            query.first_revision = self.source.archive_end().unwrap_or(self.revision) + 1;
+        }
+        query.last_revision = self.revision;
+        Source::Live(self.cluster).changes(&query, &mut visit).await
+    }
+
+    fn not_found(&self, named: &NamedObject, current: Option<&KeyValue>) -> CommandError {
+        let (place, other_source) = match self.source {
+            Source::Live(_) => (
+                "the history that the cluster still has",
+                "use --from to read an archive, or ",
+            ),
+            Source::Archived(_) => ("the archive", ""),
+        };
+        let (object, event) = (
+            self.request.describe(),
+            if named.is_deletion_only {
+                "deletion"
+            } else {
+                "deletion or change"
+            },
+        );
+        CommandError::failed(match current.map(|pair| Metadata::parse(&pair.value)) {
+            Some(Ok(metadata)) if metadata.is_terminating => format!(
+                "the deletion of {object} began before {place}: {other_source}add --to-time 1s to cancel it without \
+                 restoring what is already gone"
+            ),
+            _ => format!(
+                "no {event} of {object} is in {place}: check the name and --kubernetes-prefix; {other_source}give a \
+                 point with --to-time"
+            ),
+        })
+    }
+}
+
+fn summarize(revision: &RevisionChanges, change: &KeyChange, timeline: Option<u32>) -> Option<ObjectWrite> {
+    let (pair, previous) = (change.kv.as_ref()?, change.previous.as_ref());
+    let metadata = Metadata::parse(&pair.value).ok();
+    let before = previous.and_then(|previous| Metadata::parse(&previous.value).ok());
+    let phase = match &metadata {
+        _ if pair.version == 0 => Phase::Removed,
+        None => Phase::Unreadable,
+        Some(metadata) if metadata.is_terminating => Phase::Terminating,
+        Some(_) => Phase::Active,
+    };
+    let was_terminating = before.as_ref().is_some_and(|before| before.is_terminating);
+    let metadata = metadata.or(before).unwrap_or_default();
+    Some(ObjectWrite {
+        revision: revision.revision,
+        create_revision: pair.create_revision,
+        phase,
+        was_terminating,
+        is_change: pair.version > 1
+            && previous.is_none_or(|previous| !content::is_same(&previous.value, &pair.value)),
+        uid: metadata.uid,
+        owners: metadata.owners,
+        timeline,
+        origin: format!(
+            "{} by {}",
+            format_point(revision.revision, revision.time_ms),
+            author_text(revision.author.as_ref())
+        ),
+        notices: Vec::new(),
+    })
+}

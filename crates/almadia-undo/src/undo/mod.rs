@@ -1,0 +1,447 @@
+//! Returns keys of the running cluster to an earlier state, as new revisions: `almadia undo`.
+//!
+//! The whole plan is made, and its permissions are checked, before the first write. Two revisions determine a plan: the
+//! point to go back to, and the cluster's revision when the plan was made, from which the guards are taken.
+
+mod apply;
+mod arguments;
+mod keys;
+mod kubernetes;
+mod plan;
+mod report;
+mod request;
+mod revisions;
+mod saved;
+mod spool;
+mod state;
+mod step;
+
+use almadia_archive::key_range::{is_within, overlaps};
+use almadia_archive::point::{Target, format_point, format_time, now_ms};
+use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::error::CommandError;
+use almadia_client::global::Output;
+use almadia_client::key_range::KeyRange;
+use almadia_client::output::tell_line;
+use almadia_proto::etcdserverpb::kv_client::KvClient;
+use almadia_proto::etcdserverpb::{RangeRequest, ResponseHeader};
+use bytes::Bytes;
+
+use crate::history::diff::printable;
+use crate::source::{Point, Source};
+pub(crate) use arguments::KubeUndoArguments;
+pub use arguments::UndoArguments;
+use keys::KeyPlan;
+use kubernetes::moment::Search;
+use kubernetes::{Goal, ObjectPlan};
+use plan::{Comparison, Differences};
+use report::Reporter;
+pub(crate) use report::shell_word;
+use request::{Request, Subject};
+use saved::{PlanFile, SavedPlan};
+use spool::Spool;
+use state::StateBuilder;
+use step::{Action, Rules, Step};
+
+/// Runs the command and returns its exit code.
+pub(crate) async fn run(
+    arguments: &UndoArguments,
+    cluster: &Cluster,
+    output: Output,
+) -> Result<u8, CommandError> {
+    let request = arguments.request()?;
+    let source = Source::open(&request.common.source, cluster, request.common.point.timeline).await?;
+    execute(request, source, cluster, output).await
+}
+
+/// Runs `almadia kube undo` and returns its exit code.
+pub(crate) async fn run_kube(
+    arguments: &KubeUndoArguments,
+    cluster: &Cluster,
+    output: Output,
+) -> Result<u8, CommandError> {
+    let source = Source::open(&arguments.common.source, cluster, arguments.common.point.timeline).await?;
+    execute(arguments.request(&source).await?, source, cluster, output).await
+}
+
+async fn execute<'a>(
+    request: Request<'a>,
+    mut source: Source<'a>,
+    cluster: &'a Cluster,
+    output: Output,
+) -> Result<u8, CommandError> {
+    let arguments = request.common;
+    let header = current_header(cluster, &request.range()).await?;
+    if let Some(revision) = arguments
+        .plan_revision
+        .filter(|revision| *revision > header.revision)
+    {
+        return Err(CommandError::usage(format!(
+            "--plan-revision {revision} is after the cluster's current revision, {}",
+            header.revision
+        )));
+    }
+    source.restrict_to(cluster, header.cluster_id).await?;
+    let mut undo = Undo {
+        file: PlanFile::new(request.identity(header.cluster_id)),
+        reporter: Reporter::new(output, arguments.yes),
+        request,
+        cluster,
+        source,
+    };
+    let (point, plan) = undo.choose_revisions(header.revision).await?;
+    undo.reject_later_deletion(&plan, header.revision).await?;
+    if let Subject::Object(named) = &mut undo.request.subject {
+        named.has_dependents &= !plan.is_object_only;
+    }
+    let mut work = undo.work(point, &plan).await?;
+    let command = match arguments.yes {
+        true => undo.apply(&mut work, plan, header.revision).await?,
+        false => undo.show(&mut work, &plan)?,
+    };
+    undo.explain(&plan);
+    undo.reporter.finish(&plan, command)
+}
+
+/// Reads the cluster's ID and revision. It fails unless the user may read all selected keys.
+async fn current_header(cluster: &Cluster, range: &KeyRange) -> Result<ResponseHeader, CommandError> {
+    let request = RangeRequest {
+        key: range.key.clone(),
+        range_end: range.end.clone(),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let response = cluster.ask(Repeat::Freely, request, KvClient::range).await?;
+    response
+        .into_inner()
+        .header
+        .ok_or_else(|| CommandError::failed("the cluster's response has no header"))
+}
+
+fn single(key: &Bytes) -> KeyRange {
+    KeyRange {
+        key: key.clone(),
+        end: Bytes::new(),
+    }
+}
+
+/// What a run has to write. A range can have both plain keys and Kubernetes objects.
+struct Work {
+    keys: Option<KeyPlan>,
+    objects: Option<ObjectPlan>,
+}
+
+impl Work {
+    fn steps(&mut self) -> impl Iterator<Item = &mut Spool<Step>> {
+        let keys = self.keys.iter_mut().map(|keys| &mut keys.steps);
+        keys.chain(self.objects.iter_mut().map(ObjectPlan::steps))
+    }
+}
+
+/// One run of the command.
+struct Undo<'a> {
+    request: Request<'a>,
+    cluster: &'a Cluster,
+    source: Source<'a>,
+    file: PlanFile,
+    reporter: Reporter,
+}
+
+impl Undo<'_> {
+    /// Takes the revisions of the plan from an earlier run of the same command, or else from the arguments.
+    async fn choose_revisions(&mut self, current_revision: i64) -> Result<(Point, SavedPlan), CommandError> {
+        let arguments = self.request.common;
+        let saved = self.file.load().filter(|saved| {
+            let is_wanted = !arguments.replan && arguments.plan_revision.is_none();
+            is_wanted
+                && saved.plan_revision <= current_revision
+                && saved.is_continued(arguments.yes, now_ms())
+        });
+        if let Some(saved) = saved {
+            let resolved = self
+                .resolve(Target::Revision(saved.to_revision), saved.timeline)
+                .await;
+            // With another flag, such as --from, the same words would make a new plan.
+            let point = resolved.inspect_err(|_| {
+                let command = self.request.apply_command(&saved);
+                tell_line(&format!(
+                    "almadia: to continue the saved plan, add any new flag to: {command}"
+                ));
+            })?;
+            self.reporter.notes.push(format!(
+                "This run continues the plan that was {} at {}; --replan makes a new one.",
+                if saved.is_started { "started" } else { "shown" },
+                format_time(saved.saved_at_ms)
+            ));
+            return Ok((point, saved));
+        }
+        let mut is_object_only = false;
+        let point = match (arguments.point.target(), &self.request.subject) {
+            (Ok(Some(target)), _) => self.resolve(target, None).await?,
+            (Ok(None), Subject::Object(named)) => {
+                let moment = self.search(current_revision).find(named).await?;
+                is_object_only = !moment.is_deletion;
+                self.reporter.notes.extend(moment.notes);
+                self.resolve(Target::Revision(moment.revision), moment.timeline)
+                    .await?
+            }
+            (Ok(None), Subject::Keys(_)) => unreachable!("the arguments were checked"),
+            (Err(bad), _) => {
+                let nearest = self.source.nearest(bad.guess).await;
+                return Err(bad.into_error(nearest));
+            }
+        };
+        let plan = SavedPlan {
+            to_revision: point.revision,
+            to_time_ms: point.time_ms,
+            timeline: point.timeline(),
+            plan_revision: arguments.plan_revision.unwrap_or(current_revision),
+            is_object_only,
+            is_started: false,
+            saved_at_ms: now_ms(),
+        };
+        Ok((point, plan))
+    }
+
+    fn search(&self, revision: i64) -> Search<'_> {
+        Search {
+            source: &self.source,
+            cluster: self.cluster,
+            request: &self.request,
+            revision,
+        }
+    }
+
+    /// Fails if another deletion of the named object has begun since the plan, which would then restore outdated objects.
+    async fn reject_later_deletion(
+        &self,
+        plan: &SavedPlan,
+        current_revision: i64,
+    ) -> Result<(), CommandError> {
+        // A plan with an explicit point needs no event in the history, so finding none is no error.
+        if let Subject::Object(named) = &self.request.subject
+            && plan.plan_revision < current_revision
+            && let Some(moment) = self.search(current_revision).find_deletion(named).await?
+            && moment.revision >= plan.plan_revision
+        {
+            return Err(CommandError::failed(format!(
+                "{} was deleted at revision {}, after the plan was made, so nothing was written. To undo that deletion, run \
+                 the command with --replan and without a point. To go back to the plan's point, run: {}",
+                self.request.describe(),
+                moment.revision + 1,
+                self.request.replan_command(plan)
+            )));
+        }
+        Ok(())
+    }
+
+    async fn resolve(&mut self, target: Target, mut timeline: Option<u32>) -> Result<Point, CommandError> {
+        // The archive may not have reached a deletion of a moment ago.
+        if let (Subject::Object(_), Target::Revision(revision)) = (&self.request.subject, target)
+            && self.request.common.point.timeline.is_none()
+            && self.source.archive_end().is_some_and(|end| revision > end)
+        {
+            (self.source, timeline) = (Source::Live(self.cluster), None);
+        }
+        self.source.resolve(target, timeline).await
+    }
+
+    /// The prefixes that the archive lacks. It fails if they cover the subject.
+    async fn excluded(&mut self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+        let range = self.request.range();
+        let required = match &self.request.subject {
+            Subject::Keys(range) => range.clone(),
+            Subject::Object(named) => single(&named.key),
+        };
+        let excluded = self.source.excluded(point).await?;
+        for prefix in excluded.iter().filter(|prefix| overlaps(&range, prefix)) {
+            let text = format!("archive excludes the keys under {}", printable(prefix));
+            if is_within(&required, prefix) {
+                return Err(CommandError::failed(format!(
+                    "the {text}, so they cannot be restored from it"
+                )));
+            }
+            self.reporter
+                .notes
+                .push(format!("The {text}, which are left as they are."));
+        }
+        Ok(excluded)
+    }
+
+    async fn work(&mut self, point: Point, plan: &SavedPlan) -> Result<Work, CommandError> {
+        let excluded = self.excluded(point).await?;
+        let (request, source) = (&self.request, &self.source);
+        let mut rules = Rules {
+            deletes_created: request.keys.delete_created,
+            expired_leases: request.keys.expired_leases,
+            live_leases: request.common.live_leases,
+            overwrites: request.common.overwrite,
+            archive_end: source.archive_end(),
+            plan_revision: plan.plan_revision,
+        };
+        let (keys, goal) = match &request.subject {
+            Subject::Object(named) => (None, Some(Goal::Named(named.clone()))),
+            Subject::Keys(range) => {
+                let mut state = StateBuilder::new();
+                source
+                    .state(point, range, None, &mut |pair| state.push(pair))
+                    .await?;
+                let mut comparison = Comparison {
+                    range: range.clone(),
+                    state: state.finish()?,
+                    written: revisions::written_keys(source, range, &request.keys.written_in).await?,
+                    excluded,
+                    layout: request.layout.clone(),
+                    rules,
+                };
+                let Differences {
+                    steps,
+                    objects,
+                    has_keys,
+                } = comparison.with(self.cluster, plan.plan_revision).await?;
+                if !has_keys {
+                    return Err(no_match(range, point));
+                }
+                (
+                    Some(KeyPlan { comparison, steps }),
+                    (!objects.is_empty()).then_some(Goal::Keys(objects)),
+                )
+            }
+        };
+        // An object is in conflict if its content has changed since those revisions, whatever its status is.
+        let last_written = request
+            .keys
+            .written_in
+            .iter()
+            .map(|interval| *interval.end())
+            .max();
+        rules.plan_revision = last_written.unwrap_or(plan.plan_revision);
+        let objects = match goal {
+            Some(goal) => Some(ObjectPlan::new(source, self.cluster, request, point, goal, rules).await?),
+            None => None,
+        };
+        Ok(Work { keys, objects })
+    }
+
+    /// Prints the plan. Returns the command that applies it, if it writes anything.
+    fn show(&mut self, work: &mut Work, plan: &SavedPlan) -> Result<Option<String>, CommandError> {
+        for steps in work.steps() {
+            while let Some(step) = steps.read()? {
+                self.reporter.step(&step, None)?;
+            }
+        }
+        if self.reporter.write_count() == 0 {
+            self.file.remove();
+            return Ok(None);
+        }
+        if let Err(error) = self.file.save(plan) {
+            self.reporter.notes.push(format!(
+                "The plan could not be saved ({error}), so only the command below applies exactly this plan."
+            ));
+        }
+        Ok(Some(self.request.apply_command(plan)))
+    }
+
+    /// Applies the plan. Returns the command that reverses it, if anything was written.
+    async fn apply(
+        &mut self,
+        work: &mut Work,
+        mut plan: SavedPlan,
+        current_revision: i64,
+    ) -> Result<Option<String>, CommandError> {
+        let (arguments, reporter) = (self.request.common, &mut self.reporter);
+        for steps in work.steps() {
+            apply::check_permission(self.cluster, steps).await?;
+        }
+        let was_started = std::mem::replace(&mut plan.is_started, true) || arguments.plan_revision.is_some();
+        plan.saved_at_ms = now_ms();
+        let resume = self.request.apply_command(&plan);
+        let point = format_point(plan.to_revision, plan.to_time_ms);
+        tell_line(&match self.file.save(&plan) {
+            Ok(()) => {
+                format!("almadia: going back to {point}; if interrupted, repeat the command or run: {resume}")
+            }
+            Err(error) => format!(
+                "almadia: going back to {point}; the plan could not be saved ({error}), so if interrupted, run: {resume}"
+            ),
+        });
+        let cluster = apply::patient(self.cluster);
+        let started_after = if was_started {
+            plan.plan_revision
+        } else {
+            current_revision
+        };
+        if let Some(keys) = &mut work.keys {
+            let outcome = keys.apply(&cluster, started_after, reporter).await;
+            outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
+        }
+        if let Some(objects) = &mut work.objects {
+            let outcome = objects.apply(&cluster, arguments.settle, reporter).await;
+            outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
+        }
+        self.file.remove();
+        Ok(self.reverse_command(work))
+    }
+
+    fn reverse_command(&mut self, work: &Work) -> Option<String> {
+        let exact = self.request.reverse_command(&self.reporter)?;
+        match (&self.request.subject, &work.objects) {
+            // Only Kubernetes can remove the objects together with what its controllers have made for them.
+            (Subject::Object(named), Some(objects)) if objects.has_restored(&named.key) => {
+                let note = "Deleting the object again also deletes dependents that are created later.";
+                self.reporter.notes.push(note.to_owned());
+                self.request.delete_command()
+            }
+            // Deleting such a namespace would also delete the objects that this undo has not touched.
+            (Subject::Object(named), _) if named.has_dependents && self.request.is_namespace() => Some(
+                "# the namespace existed already: delete only the restored objects, with kubectl".to_owned(),
+            ),
+            _ => Some(exact),
+        }
+    }
+
+    /// Adds the notes that say what to do about the keys that are not written.
+    fn explain(&mut self, plan: &SavedPlan) {
+        if self.request.is_namespace() && !plan.is_object_only {
+            self.reporter.notes.push(kubernetes::LIMITS.to_owned());
+        }
+        if self.reporter.count(Action::Conflict) == 0 {
+            return;
+        }
+        let note = "Keys in conflict are left as they are; 'almadia history KEY' shows who changed one.";
+        self.reporter.notes.push(note.to_owned());
+        if self.request.keys.written_in.is_empty() {
+            let command = self.request.replan_command(plan);
+            self.reporter
+                .notes
+                .push(format!("To undo those changes too, make a new plan: {command}"));
+        }
+    }
+}
+
+fn no_match(range: &KeyRange, point: Point) -> CommandError {
+    CommandError::failed(format!(
+        "no key matches {}, neither at revision {} nor now; check the spelling{}, or find the point with 'almadia history'",
+        printable(&range.key),
+        point.revision,
+        if range.end.is_empty() {
+            ", add --prefix"
+        } else {
+            ""
+        }
+    ))
+}
+
+/// The error for a failure after the first write may have been sent.
+fn stopped(error: &CommandError, written_count: u64) -> CommandError {
+    let progress = format!("the undo stopped after {written_count} keys and can be resumed");
+    match error {
+        // Their own texts say that nothing was changed.
+        CommandError::Unreachable { reason, .. } | CommandError::NotServed { reason, .. } => {
+            CommandError::Unknown {
+                reason: format!("{progress}: {reason}"),
+            }
+        }
+        other => CommandError::failed(format!("{progress}: {other}")),
+    }
+}

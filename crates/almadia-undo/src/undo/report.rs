@@ -1,0 +1,172 @@
+//! Prints the steps of an undo and its summary, as text or as JSON Lines.
+
+use std::collections::BTreeSet;
+
+use almadia_archive::point::format_time;
+use almadia_client::error::{CommandError, EXIT_FAILED, EXIT_OK};
+use almadia_client::global::Output;
+use almadia_client::output::{insert_bytes, print_on};
+use serde_json::{Map, json};
+
+use super::saved::SavedPlan;
+use super::step::{Action, Step};
+use crate::history::diff::printable;
+
+/// For each action, in their order: its name, its field in the summary, and its words in a plan and in a result.
+const WORDS: [[&str; 4]; 8] = [
+    ["restore", "restored", "to restore", "restored"],
+    ["revert", "reverted", "to revert", "reverted"],
+    ["delete", "deleted", "to delete", "deleted"],
+    ["keep", "kept", "kept", "kept"],
+    ["skip", "skipped", "skipped", "skipped"],
+    ["conflict", "conflicts", "in conflict", "in conflict"],
+    ["done", "already_done", "already done", "already done"],
+    ["fail", "failed", "failed", "failed"],
+];
+
+/// Prints and counts steps. A closed pipe stops nothing, so that `| head` cannot interrupt the writes.
+pub(super) struct Reporter {
+    output: Output,
+    is_applied: bool,
+    counts: [u64; WORDS.len()],
+    /// The revisions that the undo wrote.
+    pub revisions: BTreeSet<i64>,
+    /// Whether a key was written with a lease.
+    pub has_leases: bool,
+    /// The revision at which the result was compared with the earlier state.
+    pub verified_revision: Option<i64>,
+    /// Sentences for the summary.
+    pub notes: Vec<String>,
+}
+
+impl Reporter {
+    /// `is_applied` tells the results of writes from the steps of a plan.
+    pub fn new(output: Output, is_applied: bool) -> Self {
+        Self {
+            output,
+            is_applied,
+            counts: Default::default(),
+            revisions: BTreeSet::new(),
+            has_leases: false,
+            verified_revision: None,
+            notes: Vec::new(),
+        }
+    }
+
+    /// The number of steps with this action so far.
+    pub fn count(&self, action: Action) -> u64 {
+        self.counts[action as usize]
+    }
+
+    /// The number of steps so far that write.
+    pub fn write_count(&self) -> u64 {
+        self.counts[..=Action::Delete as usize].iter().sum()
+    }
+
+    /// Takes back the count of a key that is about to be reported again.
+    pub fn retract(&mut self, action: Action) {
+        self.counts[action as usize] -= 1;
+    }
+
+    /// Prints a step, with the revision that wrote it. Values are never printed.
+    pub fn step(&mut self, step: &Step, revision: Option<i64>) -> Result<(), CommandError> {
+        self.counts[step.action() as usize] += 1;
+        self.revisions.extend(revision);
+        self.has_leases |= step.lease != 0 && (step.is_write() || step.action() == Action::Done);
+        if !step.advice.is_empty() && !self.notes.contains(&step.advice) {
+            self.notes.push(step.advice.clone());
+        }
+        let action = WORDS[step.action() as usize][0];
+        let mut text = format!("{action:<9}{}", printable(&step.key));
+        let mut object = Map::from_iter([
+            ("type".to_owned(), "key".into()),
+            ("action".to_owned(), action.into()),
+        ]);
+        insert_bytes(&mut object, "key", &step.key);
+        object.extend(revision.map(|revision| ("revision".to_owned(), revision.into())));
+        if !step.reason.is_empty() {
+            text += &format!(" ({})", printable(step.reason.as_bytes()));
+            object.insert("reason".to_owned(), step.reason.clone().into());
+        }
+        print_on(self.output, &(text + "\n"), &object.into()).map(drop)
+    }
+
+    /// Prints the summary with the command that applies the plan or reverses the undo, and returns the exit code.
+    pub fn finish(self, plan: &SavedPlan, command: Option<String>) -> Result<u8, CommandError> {
+        let counted = WORDS.iter().zip(self.counts);
+        let shown = counted
+            .clone()
+            .enumerate()
+            .filter(|(at, (_, count))| *at <= Action::Revert as usize || *count > 0);
+        let column = if self.is_applied { 3 } else { 2 };
+        let shown = Vec::from_iter(shown.map(|(_, (words, count))| format!("{count} {}", words[column])));
+        let point = almadia_archive::point::format_point(plan.to_revision, plan.to_time_ms);
+        let is_incomplete = self.count(Action::Conflict) + self.count(Action::Fail) > 0;
+        let (title, field, introduction) = match self.is_applied {
+            true => (
+                if is_incomplete {
+                    "Did not go back completely"
+                } else {
+                    "Went back"
+                },
+                "undo_command",
+                "To undo this undo, run:",
+            ),
+            false => (
+                "Plan to go back",
+                "apply_command",
+                "Nothing was written. To apply this plan, repeat the command with --yes, or run:",
+            ),
+        };
+        let mut lines = vec![format!("{title} to {point}: {}.", shown.join(", "))];
+        lines.extend(self.notes.iter().cloned());
+        lines.push(match &command {
+            Some(command) => format!("{introduction}\n  {command}\n"),
+            None if is_incomplete => "Nothing was written.\n".to_owned(),
+            None => "Nothing was written, and there is nothing to write.\n".to_owned(),
+        });
+        let mut summary = json!({
+            "type": "summary",
+            "applied": self.is_applied,
+            "to_revision": plan.to_revision,
+            "to_time": (plan.to_time_ms > 0).then(|| format_time(plan.to_time_ms)),
+            "plan_revision": plan.plan_revision,
+            "verified_revision": self.verified_revision,
+            "notes": self.notes,
+        });
+        summary[field] = json!(command);
+        counted.for_each(|(words, count)| summary[words[1]] = count.into());
+        print_on(self.output, &lines.join("\n"), &summary)?;
+        let has_failed = self.is_applied && is_incomplete;
+        Ok(if has_failed { EXIT_FAILED } else { EXIT_OK })
+    }
+}
+
+/// Quotes bytes as one word of a shell command. Unprintable bytes need the `$'…'` of bash, zsh and POSIX.1-2024.
+pub(crate) fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_.:,@%+-".contains(byte);
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
+        Ok(text) if almadia_client::output::without_controls(text) == text => {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
+        _ => format!("$'{}'", bytes.escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_quoted_for_a_shell() {
+        for (bytes, expected) in [
+            (&b"/app/a-1.b"[..], "/app/a-1.b"),
+            (b"", "''"),
+            (b"it's $HOME", r"'it'\''s $HOME'"),
+            (b"a'\n\xff", r"$'a\'\n\xff'"),
+        ] {
+            assert_eq!(shell_word(bytes), expected);
+        }
+    }
+}

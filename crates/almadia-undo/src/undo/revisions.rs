@@ -1,0 +1,202 @@
+//! Tracks the revisions that an undo wrote, so that its reverse touches nothing else.
+
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::ops::{ControlFlow, RangeInclusive};
+
+use almadia_archive::point::{self, Target};
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
+use almadia_client::key_range::KeyRange;
+use almadia_proto::mvccpb::KeyValue;
+
+use super::spool::Spool;
+use super::state::{KeyTable, KeyTableBuilder};
+use super::step::{Action, Step};
+use crate::source::{Item, Query, Source};
+
+/// More intervals go into another flag, because Linux limits one argument to 128 KiB.
+const FLAG_INTERVALS_MAX: usize = 2000;
+
+/// Consecutive revisions.
+pub(super) type Interval = RangeInclusive<i64>;
+
+/// Parses `7` or `7-9`.
+pub(super) fn parse_interval(text: &str) -> Result<Interval, &'static str> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let interval = point::revision(first)?..=point::revision(last)?;
+    match interval.is_empty() {
+        true => Err("the first revision is after the last one"),
+        false => Ok(interval),
+    }
+}
+
+/// The flags that select these revisions.
+pub(super) fn flags(intervals: &[Interval]) -> impl Iterator<Item = String> {
+    let format = |interval: &Interval| match (interval.start(), interval.end()) {
+        (first, last) if first == last => first.to_string(),
+        (first, last) => format!("{first}-{last}"),
+    };
+    let chunks = intervals.chunks(FLAG_INTERVALS_MAX);
+    chunks.map(move |chunk| {
+        format!(
+            "--written-in {}",
+            Vec::from_iter(chunk.iter().map(format)).join(",")
+        )
+    })
+}
+
+/// Joins consecutive revisions.
+pub(super) fn intervals(revisions: &BTreeSet<i64>) -> Vec<Interval> {
+    let revisions = Vec::from_iter(revisions.iter().copied());
+    let runs = revisions.chunk_by(|one, next| one + 1 == *next);
+    runs.map(|run| run[0]..=run[run.len() - 1]).collect()
+}
+
+/// Returns a test in logarithmic time for whether a revision is in any of the intervals, which may overlap.
+fn contained_in(intervals: &[Interval]) -> impl Fn(i64) -> bool {
+    let (mut starts, mut ends): (Vec<i64>, Vec<i64>) =
+        intervals.iter().cloned().map(Interval::into_inner).unzip();
+    starts.sort_unstable();
+    ends.sort_unstable();
+    move |revision| {
+        starts.partition_point(|start| *start <= revision) > ends.partition_point(|end| *end < revision)
+    }
+}
+
+/// Asks for the changes of the keys in these revisions, with their values.
+pub(super) fn query(range: &KeyRange, revisions: Interval) -> Query {
+    Query {
+        keys: Some(range.clone()),
+        events: false,
+        first_revision: *revisions.start(),
+        last_revision: *revisions.end(),
+        since_ms: None,
+        until_ms: None,
+        values: true,
+        previous: false,
+    }
+}
+
+/// Passes each change in the revisions to `visit`. Returns whether the source had all of them.
+pub(super) async fn visit_changes(
+    source: &Source<'_>,
+    range: &KeyRange,
+    revisions: Interval,
+    mut visit: impl FnMut(&KeyValue) -> Result<(), CommandError>,
+) -> Result<bool, CommandError> {
+    let mut is_complete = true;
+    let mut visit = |item: Item<'_>| {
+        match item {
+            Item::Revision(revision) if revisions.contains(&revision.revision) => {
+                let mut pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
+                pairs.try_for_each(&mut visit)?;
+            }
+            Item::Notice(_) => is_complete = false,
+            _ => {}
+        }
+        Ok(ControlFlow::Continue(()))
+    };
+    source
+        .changes(&query(range, revisions.clone()), &mut visit)
+        .await?;
+    Ok(is_complete)
+}
+
+/// The keys that the revisions wrote, each with the guard that holds until it changes again. `None` without revisions.
+pub(super) async fn written_keys(
+    source: &Source<'_>,
+    range: &KeyRange,
+    intervals: &[Interval],
+) -> Result<Option<KeyTable>, CommandError> {
+    let bounds = || {
+        intervals
+            .iter()
+            .flat_map(|interval| [*interval.start(), *interval.end()])
+    };
+    let Some((first, last)) = bounds().min().zip(bounds().max()) else {
+        return Ok(None);
+    };
+    let mut keys = KeyTableBuilder::new();
+    let is_selected = contained_in(intervals);
+    let collect = |pair: &KeyValue| match is_selected(pair.mod_revision) {
+        true => keys.insert(&pair.key, if pair.version == 0 { 0 } else { pair.mod_revision }),
+        false => Ok(()),
+    };
+    source.resolve(Target::Revision(last), None).await?;
+    if !visit_changes(source, range, first..=last, collect).await? {
+        // The error names the revision that is missing, if it is one of these.
+        for revision in bounds() {
+            source
+                .resolve(Target::Revision((revision - 1).max(1)), None)
+                .await?;
+        }
+    }
+    keys.finish().map(Some)
+}
+
+/// Finds the writes of a killed run or of a request whose response was lost: the revisions after `after` that consist
+/// only of planned writes. Returns whether the cluster still has all of that history.
+pub(super) async fn recover(
+    cluster: &Cluster,
+    range: &KeyRange,
+    steps: &mut Spool<Step>,
+    after: i64,
+    written: &mut BTreeSet<i64>,
+) -> Result<bool, CommandError> {
+    let (hasher, mut planned) = (RandomState::new(), HashMap::new());
+    steps.seek(0)?;
+    while let Some(step) = steps.read()? {
+        if step.is_write() {
+            planned.insert(
+                hasher.hash_one(&step.key),
+                hasher.hash_one((&step.value, step.action() == Action::Delete)),
+            );
+        }
+    }
+    let (mut found, mut foreign) = (BTreeSet::new(), 0);
+    let classify = |pair: &KeyValue| {
+        // Only the first change of a key can have passed its guard.
+        if planned.remove(&hasher.hash_one(&pair.key))
+            != Some(hasher.hash_one((&pair.value, pair.version == 0)))
+        {
+            foreign = pair.mod_revision;
+            found.remove(&foreign);
+        } else if pair.mod_revision != foreign {
+            found.insert(pair.mod_revision);
+        }
+        Ok(())
+    };
+    let is_complete = visit_changes(&Source::Live(cluster), range, after + 1..=i64::MAX, classify).await?;
+    written.append(&mut found);
+    Ok(is_complete)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn intervals_may_overlap_and_be_in_any_order() {
+        let is_selected = contained_in(&[9..=9, 3..=4, 2..=6, 9..=10]);
+        assert_eq!(
+            Vec::from_iter((1..=11).filter(|revision| is_selected(*revision))),
+            [2, 3, 4, 5, 6, 9, 10]
+        );
+    }
+
+    #[test]
+    fn revisions_are_written_as_intervals() {
+        let joined = intervals(&BTreeSet::from([3, 4, 5, 7, 9, 10]));
+        assert_eq!(Vec::from_iter(flags(&joined)), ["--written-in 3-5,7,9-10"]);
+        assert_eq!(
+            ["3-5", " 7", "9 - 10"].map(|text| parse_interval(text).unwrap()),
+            joined[..]
+        );
+        assert!(
+            ["", "0", "5-3", "-3", "1-2-3"]
+                .iter()
+                .all(|text| parse_interval(text).is_err())
+        );
+    }
+}
