@@ -1,22 +1,13 @@
 #!/usr/bin/env bash
 # The console in headless Chromium, against a real cluster of three processes: what it shows before and after the leader is
 # killed, a key's history, sign-in, the keyboard, light and dark, a phone's width; no error in the console, no breach of its policy.
-# Takes the program from ALMADIA (default: target/release/almadia, else target/debug/almadia). Screenshots go to the directory in
+# Takes the program from ALMADIA (default: target/debug/almadia). Screenshots go to the directory in
 # ALMADIA_ARTEFACTS (default: target/console). ALMADIA_CONSOLE_LINGER=60 lets a minute pass before the leader dies, for pictures with
 # some history. Exit code 3: Chromium cannot be had here, nothing was tested.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-almadia=${ALMADIA:-}
-if [ -z "$almadia" ]; then
-    for candidate in target/release/almadia target/debug/almadia; do
-        if [ -x "$candidate" ]; then almadia=$candidate; break; fi
-    done
-fi
-if [ ! -x "$almadia" ]; then
-    echo "browser: there is no program to test: build it, or name it in ALMADIA" >&2
-    exit 1
-fi
+almadia=$(scripts/lib/binary.py)
 
 # Chromium with its driver and Selenium are Debian's, all three of one release and kept together there.
 have() { command -v chromium >/dev/null && command -v chromedriver >/dev/null && /usr/bin/python3 -c 'import selenium' 2>/dev/null; }
@@ -37,4 +28,4 @@ fi
 
 artefacts=${ALMADIA_ARTEFACTS:-target/console}
 mkdir -p "$artefacts"
-exec /usr/bin/python3 scripts/console/browser.py "$(realpath "$almadia")" "$(realpath "$artefacts")"
+exec /usr/bin/python3 scripts/console/browser.py "$almadia" "$(realpath "$artefacts")"

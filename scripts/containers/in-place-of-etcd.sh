@@ -3,7 +3,7 @@
 # `etcd`: nothing but the image differs. Each must say that it is ready, answer etcdctl and keep what was written over a restart. Exit
 # code 0: all do; 3: no Docker engine can be had.
 #
-#   ALMADIA=FILE    the program (default: target/release/almadia)
+#   ALMADIA=FILE    the program (default: target/debug/almadia)
 #   ROWS="a b"      only these
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -2,7 +2,7 @@
 # Three members in containers to play with, until Ctrl-C: docs/learn/lab.md, part 5. Names are always the same: almadia-lab-0 to -2,
 # their network almadia-lab.
 #
-#   ALMADIA=FILE   the program (default: target/release/almadia)
+#   ALMADIA=FILE   the program (default: target/debug/almadia)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)

@@ -78,8 +78,7 @@ PYTHON
 # begin: finds the program, an engine, images, the network and a client; sets `arguments` for a size of three.
 begin() {
     need_packages /usr/bin/python3=python3 /usr/lib/python3/dist-packages/yaml=python3-yaml readelf=binutils
-    almadia=${ALMADIA:-${CARGO_TARGET_DIR:-target}/release/almadia}
-    [ -x "$almadia" ] || fail "$almadia is not a program"
+    almadia=$(scripts/lib/binary.py)
     need_engine
     make_images
     docker network create --label "$run" "$run" >/dev/null

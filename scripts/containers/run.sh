@@ -2,7 +2,7 @@
 # Almadia in containers that behave like a StatefulSet (lib.sh): started in any order, killed, paused, cut off, given other
 # addresses, without their disks, scaled and rolled. About three minutes. Exit code 0: all rows hold; 3: no Docker engine can be had.
 #
-#   ALMADIA=FILE    the program (default: target/release/almadia). A static one runs in the product's own empty image
+#   ALMADIA=FILE    the program (default: target/debug/almadia). A static one runs in the product's own empty image
 #   ROWS="a b"      only these rows, in the order given
 set -euo pipefail
 cd "$(dirname "$0")/../.."

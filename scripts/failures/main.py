@@ -13,6 +13,9 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from lib.binary import default_to_release
+
+default_to_release()
 from report import Comparison, Result, table
 from scenario import Measurement, Scenario
 from worker import SCENARIOS

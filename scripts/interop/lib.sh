@@ -3,7 +3,7 @@
 #
 # Environment, all optional:
 #   SERVER=almadia|etcd       whom to test (default almadia); etcd is there to compare with
-#   ALMADIA=FILE              the program (default: built from this checkout)
+#   ALMADIA=FILE              the program (default: target/debug/almadia)
 #   ALMADIA_ETCD_BIN, ALMADIA_ETCDCTL_BIN   etcd's programs (default: fetched with scripts/fetch-etcd.sh)
 #   KEEP=1                    leave the work directory in place and print its name
 # shellcheck shell=bash
@@ -91,14 +91,7 @@ find_programs() {
 }
 
 find_almadia() {
-    almadia=${ALMADIA:-}
-    if [ -z "$almadia" ]; then
-        say "building almadia"
-        (cd "$checkout" && cargo build --release --locked --quiet)
-        almadia=${CARGO_TARGET_DIR:-$checkout/target}/release/almadia
-    fi
-    [ -x "$almadia" ] || fail "$almadia is not a program"
-    almadia=$(realpath "$almadia")
+    almadia=$("$checkout/scripts/lib/binary.py")
     say "almadia: $("$almadia" --version)"
 }
 

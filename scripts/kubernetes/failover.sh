@@ -5,7 +5,7 @@
 #   failover.sh keepalived | pacemaker | fenced
 #
 #   fenced         Pacemaker with a fence device, whose agent asks this script to stop a machine
-#   ALMADIA=FILE   the binary (default: target/release/almadia)
+#   ALMADIA=FILE   the binary (default: target/debug/almadia)
 # shellcheck disable=SC2016,SC2154 # Single-quoted commands run on a master, and the sourced files set variables.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -18,7 +18,7 @@ case $mode in
     *) echo "usage: failover.sh keepalived | pacemaker | fenced" >&2; exit 2 ;;
 esac
 [ "$(id -u)" = 0 ] || unavailable "creating namespaces requires root"
-almadia=$(realpath -e "${ALMADIA:-target/release/almadia}")
+almadia=$(scripts/lib/binary.py)
 work=$(mktemp -d)
 source scripts/kubernetes/lib.sh
 source scripts/kubernetes/masters/cluster.sh

@@ -27,6 +27,9 @@ from typing import Any
 
 sys.dont_write_bytecode = True
 sys.path[:0] = [str(Path(__file__).resolve().parents[1] / name) for name in ("", "benchmarks")]
+from lib.binary import default_to_release
+
+default_to_release()
 from harness import ETCD_FLAGS, Options, Row, main, member_spec
 from processes import MemberUsage, almadia
 

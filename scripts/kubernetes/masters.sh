@@ -57,8 +57,8 @@ fi
 for drill in "${drills[@]}"; do [[ " ${known[*]} " == *" $drill "* ]] || refuse "drill $drill is not available; the drills are: ${known[*]}"; done
 if [ "${#drills[@]}" = 0 ]; then drills=("${known[@]}"); fi
 [ "$(id -u)" = 0 ] || unavailable "creating namespaces requires root"
-almadia=$(realpath -m "${ALMADIA:-target/release/almadia}")
-[ -d "$kept" ] || [ -x "$almadia" ] || refuse "$almadia is not an executable file: run cargo build --release"
+# The drills measure outages. A kept cluster has its own copy of the binary.
+almadia=$(scripts/lib/binary.py --release) || [ -d "$kept" ]
 [ -d "$kept" ] || command -v go >/dev/null || unavailable "Go is required to build Kubernetes and the load generator"
 
 if [ -d "$kept" ]; then work=$(realpath "$kept") keep=1; else work=$(mktemp -d); fi

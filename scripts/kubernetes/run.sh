@@ -2,7 +2,7 @@
 # Almadia on a real Kubernetes, and under one: a cluster of five machines whose store is three members of Almadia (lib.sh), on which the
 # chart is installed, tested, validated, scaled and upgraded. Needs root. Exit code 3: it cannot be had here.
 #
-#   ALMADIA=FILE    the program (default: target/release/almadia). A static one runs in the product's own empty image
+#   ALMADIA=FILE    the program (default: target/debug/almadia). A static one runs in the product's own empty image
 #   KUBERNETES_RELEASE=1.34.3   use conda-forge's build of that release instead of compiling Kubernetes
 #   ROWS="a b"      only these rows, in the order given
 #   KEEP=1          leave the logs in place and print their directory
@@ -21,8 +21,7 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 
 [ "$(id -u)" = 0 ] || unavailable "only root can make machines out of namespaces"
-almadia=$(realpath "${ALMADIA:-target/release/almadia}")
-[ -x "$almadia" ] || fail "$almadia is not a program: cargo build --release"
+almadia=$(scripts/lib/binary.py)
 find_programs
 need_helm
 write_settings

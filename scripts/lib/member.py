@@ -17,9 +17,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
 
+from .binary import require_binary, selected_binary
 from .outcome import fail, retryable
 
-ALMADIA = os.environ.get("ALMADIA", str(Path(__file__).parents[2] / "target/release/almadia"))
+ALMADIA = selected_binary()
 LOOPBACK = "127.0.0.1"
 # Below the range that outgoing connections take theirs from.
 PORTS = iter(random.SystemRandom().sample(range(12000, 32000), 2000))
@@ -41,6 +42,7 @@ def free_url(scheme: str = "http", host: str = LOOPBACK) -> str:
 @functools.cache
 def server_command(binary: str) -> tuple[str, ...]:
     """Returns the command that starts a member: Almadia needs its `server` subcommand, etcd has none."""
+    require_binary(binary)
     try:
         version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError) as error:
@@ -76,6 +78,8 @@ class Member:
         env: Mapping[str, str] | None = None,
         wrapper: Sequence[str] = (),
     ) -> None:
+        if ALMADIA in command:
+            require_binary(ALMADIA)
         self.scratch = tempfile.TemporaryDirectory(dir=os.environ.get("DATA_DIR", "/var/tmp"))
         self.root = Path(self.scratch.name)
         self.data_dir, self.log = self.root / "data", self.root / "log"

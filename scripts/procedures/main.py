@@ -14,6 +14,7 @@ from pathlib import Path
 from lab import SCENARIOS, Lab
 from pages import ROOT, read_steps
 
+from lib.binary import require_binary
 from lib.member import ALMADIA
 from lib.outcome import RETRYABLE, fail, make_timeouts_retryable, retryable
 
@@ -79,7 +80,7 @@ def launch(name: str, options: argparse.Namespace) -> subprocess.CompletedProces
 def run_inside(options: argparse.Namespace) -> None:
     assert os.getpid() == 1, "a scenario changes mounts and the network, so it needs its own namespaces"
     make_timeouts_retryable()
-    steps, new_binary, old_binary = read_steps(options.docs), os.path.abspath(ALMADIA), os.path.abspath(options.old)
+    steps, new_binary, old_binary = read_steps(options.docs), require_binary(ALMADIA), require_binary(options.old)
     # In memory, because a member reports itself as unhealthy while other programs stall its disk.
     subprocess.run(["mount", "-n", "-t", "tmpfs", "tmpfs", options.inside], check=True)
     os.chdir(options.inside)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs a real program on three members, kills the leader half-way, and checks that no acknowledged write was lost.
 
-ALMADIA names the binary (default: target/release/almadia); a real etcd works too.
+ALMADIA names the binary (default: target/debug/almadia); a real etcd works too.
 """
 
 import argparse

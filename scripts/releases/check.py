@@ -32,8 +32,9 @@ from typing import Any
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent))
+from lib.binary import require_binary
 from lib.cluster import Cluster
-from lib.member import Member, bootstrap, initial_cluster, server_command
+from lib.member import ALMADIA, Member, bootstrap, initial_cluster, server_command
 from lib.outcome import fail, make_timeouts_retryable, retryable
 
 ROOT_PASSWORD = "rootpw"
@@ -414,7 +415,7 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("program", type=os.path.abspath)
+    parser.add_argument("program", type=require_binary, nargs="?", default=ALMADIA)
     parser.add_argument("--old", type=os.path.abspath, help="a binary of an earlier release; build.sh makes one")
     parser.add_argument("--release", choices=[release.name for release in RELEASES], help="only this release's data")
     arguments = parser.parse_args()

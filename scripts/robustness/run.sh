@@ -3,7 +3,7 @@
 #
 #   scripts/robustness/run.sh [SEED [TEST-FLAG...]]     for example: run.sh 7 -test.run 'TestAlmadia/KillAll'
 #
-#   ALMADIA=FILE            the binary (default: target/release/almadia)
+#   ALMADIA=FILE            the binary (default: target/debug/almadia)
 #   ALMADIA_ETCD_BIN=FILE   etcd 3.7 for the control run (default: built by scripts/build-etcd.sh)
 #   ALMADIA_ARTEFACTS=DIR   failed runs keep their logs and histories in DIR/robustness (default: artefacts)
 #   FULL=1                  all combinations
@@ -14,8 +14,7 @@ source "$scripts/lib/outcome.sh"
 
 seed=${1:-$RANDOM}
 [[ $seed =~ ^[0-9]{1,18}$ ]] || fail "the seed must be a decimal number of up to 18 digits, not \"$seed\""
-almadia=$(realpath -m "${ALMADIA:-$scripts/../target/release/almadia}")
-[ -x "$almadia" ] || fail "$almadia is not executable: run \"cargo build --release\", or set ALMADIA"
+almadia=$("$scripts/lib/binary.py")
 results=$(realpath -m "${ALMADIA_ARTEFACTS:-$scripts/../artefacts}/robustness")
 mkdir -p "$results"
 work=$(mktemp -d)

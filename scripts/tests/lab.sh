@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Runs the commands of docs/learn/lab.md (its blocks marked `sh lab`) as a student would, in one shell, and looks for what the page
-# says comes out (its `expect` comments). ALMADIA=FILE is the program (default: target/release/almadia).
+# says comes out (its `expect` comments). ALMADIA=FILE is the program (default: target/debug/almadia).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-almadia=$(realpath "${ALMADIA:-${CARGO_TARGET_DIR:-target}/release/almadia}")
-[ -x "$almadia" ] || { echo "lab: $almadia is not a program" >&2; exit 1; }
+almadia=$(scripts/lib/binary.py)
 work=$(mktemp -d)
 # Whatever the page has left running lies in here by its directory.
 finish() {

@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source scripts/lib/tools.sh
 source scripts/lib/outcome.sh
-almadia=$(realpath "${ALMADIA:-target/release/almadia}")
+almadia=$(scripts/lib/binary.py)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

@@ -15,6 +15,9 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(HERE.parent))
+from lib.binary import default_to_release, require_binary
+
+default_to_release()
 from guest import Guest, image, make_root_disk
 
 from lib.member import ALMADIA
@@ -38,10 +41,11 @@ KERNEL_ARGUMENTS = ["norandmaps", "apparmor=0", "audit=0", "systemd.mask=getty.t
 
 def main() -> None:
     argparse.ArgumentParser(description=__doc__).parse_args()
+    binary = Path(require_binary(ALMADIA)).resolve()
     debian = image("debian", *PACKAGES)
     with tempfile.TemporaryDirectory(dir=os.environ.get("DATA_DIR", "/var/tmp")) as scratch:
         payload = Path(scratch, "payload").resolve()
-        if code := subprocess.call([HERE / "kind/assemble.sh", debian, Path(ALMADIA).resolve(), payload]):
+        if code := subprocess.call([HERE / "kind/assemble.sh", debian, binary, payload]):
             sys.exit(code)
         disk = make_root_disk(Path(scratch, "disk"), debian, {"/payload": payload}, size_gib=12)
         guest = Guest(root=disk, memory_mib=6144, kernel_arguments=KERNEL_ARGUMENTS, qemu_arguments=QEMU_ARGUMENTS)

@@ -19,6 +19,9 @@ from pathlib import Path
 SCRIPTS = Path(__file__).resolve().parents[1]
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(SCRIPTS))
+from lib.binary import default_to_release, require_binary
+
+default_to_release()
 from guest import Guest, copy_files, image, make_root_disk
 
 from lib.member import ALMADIA
@@ -40,7 +43,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=os.environ.get("DATA_DIR", "/var/tmp")) as scratch:
         work = Path(scratch)
         files = {
-            "/opt/almadia": Path(ALMADIA),
+            "/opt/almadia": Path(require_binary(ALMADIA)),
             "/opt/previous.deb": make_package(work, os.environ.get("BASELINE", ALMADIA), "1"),
             "/opt/current.deb": make_package(work, ALMADIA, "2"),
         }

@@ -13,6 +13,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
+from lib.binary import default_to_release
+
+default_to_release()
 import command_workloads as commands
 import member_workloads as members
 from disk import CrashState, crash_states, distinct
