@@ -3,7 +3,7 @@
 
 With --old, checks instead that members of an earlier release and of PROGRAM form one cluster, through an upgrade of
 one member after the other and a rollback of one. The cluster version rises only when nothing holds it back, and the
-earlier release is refused from then on. A release with cluster version 3 is upgraded while clients write.
+earlier release is refused from then on. A release with cluster version 3 or later is upgraded while clients write.
 
 Each directory beside this file holds what a release stored: the data directories of three members that were killed
 while clients wrote, a backup, the expected contents, and the release's commands, flags and metrics. The stored members
@@ -14,6 +14,7 @@ import argparse
 import base64
 import contextlib
 import dataclasses
+import functools
 import hashlib
 import json
 import os
@@ -137,20 +138,42 @@ def verify_c171415(program: str, members: Sequence[Member], is_backup: bool) -> 
         require_output(program, members, "members", *re.findall(r"^([0-9a-f]{16}),", text, re.MULTILINE))
 
 
-def verify_61ab31f(program: str, members: Sequence[Member], is_backup: bool) -> None:
-    """The expected files are packed with the data. The backup is an encrypted archive, restored to a point."""
-    with tarfile.open(HERE / "61ab31f/data.tar.xz") as archive:
+def packed_files(release: str) -> dict[str, str]:
+    """Returns the expected contents of a release that packs them with its data."""
+    with tarfile.open(HERE / release / "data.tar.xz") as archive:
         files = {Path(file.name).name: archive.extractfile(file) for file in archive if "expected/" in file.name}
-        expected = {name: file.read().decode() for name, file in files.items() if file}
-    require_keys(read_all(program, members, "/app/"), json.loads(expected["then" if is_backup else "now"]))
-    if is_backup:
-        return
-    history = patiently(program, members, "history", "--prefix", "/app/", "--values", "-o", "json")
-    for found, wanted in zip(history.splitlines(), expected["history"].splitlines(), strict=True):
+        return {name: file.read().decode() for name, file in files.items() if file}
+
+
+def require_history(program: str, members: Sequence[Member], release: str, *flags: str) -> None:
+    history = patiently(program, members, "history", "--prefix", "/app/", "--values", "-o", "json", *flags)
+    for found, wanted in zip(history.splitlines(), packed_files(release)["history"].splitlines(), strict=True):
         if not json.loads(wanted).items() <= json.loads(found).items():
             fail(f"the history has {found}, not {wanted}")
+
+
+def verify_packed(release: str, program: str, members: Sequence[Member], is_backup: bool) -> None:
+    """The expected files are packed with the data. The backup is an archive, restored to a point."""
+    expected = packed_files(release)
+    found, wanted = read_all(program, members, "/app/"), json.loads(expected["then" if is_backup else "now"])
+    require_keys(found, wanted)
+    if [int(pair.get("lease", "0"), 16) for pair in found.values()] != [pair.get("lease", 0) for pair in wanted]:
+        fail(f"there are additional keys or other leases: {found}")
+    if is_backup:
+        return
+    large = read_all(program, members, "large/7", "--limit=1")[b"large/7"]["value"]
+    if hashlib.sha256(b"large/7\n%s\n" % large).hexdigest() != expected["large"].split()[0]:
+        fail("the value of large/7 differs")
+    require_history(program, members, release)
     require_output(program, members, "history --events", "ana")
     require_output(program, members, "quota list", "/full/")
+    patiently(program, members, "put", "/full/2", "x")
+    try:
+        cli(program, members, "put", "/full/3", "x")
+        fail("the quota of /full/ is not enforced")
+    except OSError as error:
+        if "quota" not in str(error):
+            raise
 
 
 @dataclasses.dataclass(frozen=True)
@@ -161,8 +184,10 @@ class Release:
     # The command that restores the backup; it runs beside the unpacked data.
     restore: Sequence[str]
     flags: Sequence[str] = ()
-    # Its data has times and authors.
-    has_history: bool = False
+    # From version 3 on, the data has times and authors.
+    cluster_version: int = 2
+    # The directory of an unencrypted archive in the unpacked data.
+    archive: str | None = None
 
 
 RELEASES = [
@@ -172,9 +197,20 @@ RELEASES = [
     Release(
         "61ab31f",
         28100,
-        verify_61ab31f,
+        functools.partial(verify_packed, "61ab31f"),
         ["backup", "restore", "encrypted", "--identity=test-identity", "--to-revision=66"],
-        has_history=True,
+        cluster_version=3,
+        archive="plain",
+    ),
+    # It has separate WAL directories, a replaced token secret and compacted values.
+    Release(
+        "0e849ff",
+        28100,
+        functools.partial(verify_packed, "0e849ff"),
+        ["backup", "restore", "archive", "--to-revision=96"],
+        ["--memory-budget-bytes=64MiB"],
+        cluster_version=4,
+        archive="archive",
     ),
 ]
 
@@ -191,6 +227,8 @@ def stored_cluster(program: str, release: Release) -> Iterator[tuple[list[Member
             port = release.first_port + 10 * number
             member = Member(*server_command(program), *release.flags, name=f"m{number}", ports=(port, port + 1))
             member.data_dir = directory / "data" / member.name
+            if (wal_dir := directory / "wal" / member.name).exists():
+                member.command.append(f"--wal-dir={wal_dir}")
             members.append(stack.enter_context(member))
         bootstrap(members)
         for member in members:
@@ -268,7 +306,9 @@ def check_data(program: str, release: Release) -> None:
     with stored_cluster(program, release) as (members, directory):
         release.verify(program, members, False)
         require_output(program, members, "user list", "ana", "root")
-        if not release.has_history:
+        if release.archive:
+            require_history(program, members, release.name, f"--from={directory / release.archive}")
+        if release.cluster_version < 3:
             require_read_only_user(program, members)
             require_provenance(program, members, "key/7")
         with Member(*server_command(program), name="restored") as restored:
@@ -393,7 +433,7 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
             held_back = [(0, program, 4), (1, program, 4), (2, program, 3), (1, old, 3), (1, program, 4)]
             for number, binary, version in [*held_back, (2, program, 4)]:
                 members[number].stop()
-                members[number].env = {"ALMADIA_MAX_CLUSTER_VERSION": str(version)}
+                members[number].env = {"ALMADIA_MAX_CLUSTER_VERSION": str(max(version, release.cluster_version))}
                 Cluster.set_binary(members[number], binary)
                 members[number].start(ROOT_PASSWORD)
                 for leader in members:
@@ -409,7 +449,8 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
                 fail(f"{member.name} has lost or altered {len(lost)} acknowledged writes")
         release.verify(program, members, False)
         version_is(program, members, 4)
-        require_newcomer_is_refused(program, old, members)
+        if release.cluster_version < 4:
+            require_newcomer_is_refused(program, old, members)
     print(f"releases: a rolling upgrade from {release.name} kept all {len(acknowledged)} acknowledged writes")
 
 
@@ -425,7 +466,7 @@ def main() -> None:
     make_timeouts_retryable()
     releases = [release for release in RELEASES if arguments.release in (None, release.name)]
     if arguments.old:
-        check = check_rolling_upgrade if releases[0].has_history else check_mixed_cluster
+        check = check_rolling_upgrade if releases[0].cluster_version >= 3 else check_mixed_cluster
         check(arguments.program, arguments.old, releases[0])
         return
     if not arguments.release:
