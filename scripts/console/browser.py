@@ -22,7 +22,8 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.keys import Keys
 
-from cluster import Cluster, Writer, free_ports, text, timed_out, wait
+from cluster import Cluster, Writer, text, timed_out, wait
+from lib.member import free_port
 
 WIDTH, HEIGHT = 1180, 1000
 
@@ -201,13 +202,13 @@ def a_slow_request(page, cluster, asked):
     # Nothing can be committed while the others are halted: the put waits for the majority.
     try:
         for name in others:
-            cluster.halt(name)
+            cluster.members[name].pause()
         put = threading.Thread(target=cluster.put, args=(asked, "waited/slow", "for a majority"), daemon=True)
         put.start()
         threading.Event().wait(0.4)
     finally:
         for name in others:
-            cluster.go_on(name)
+            cluster.members[name].resume()
     put.join(20)
     page.run("location.hash = 'requests'")
     rows = lambda: [row.text for row in page.all('#slow tr[data-slow="etcdserverpb.KV/Put"]') if "waited/slow" in row.text]
@@ -224,7 +225,7 @@ def a_slow_request(page, cluster, asked):
 def the_leader_dies(page, cluster, leader, term):
     step(f"the leader dies: {leader} is killed")
     began = time.monotonic()
-    cluster.kill(leader)
+    cluster.members[leader].kill()
     newer = wait("a new leader on the page", lambda: next(
         ((name, at) for name, (role, at) in page.nodes().items() if role == "leader" and at > term), None))
     took = time.monotonic() - began
@@ -240,7 +241,7 @@ def the_leader_dies(page, cluster, leader, term):
 
 def the_dead_one_comes_back(page, cluster, name):
     step(f"{name} is started again")
-    cluster.start(name)
+    cluster.members[name].spawn()
     wait("it to follow on the page", lambda: page.nodes()[name][0] == "follower")
     wait("all to be well", lambda: page.mood() == "well")
 
@@ -409,7 +410,7 @@ def isolated_and_healed(page, cluster, asked):
 
 def the_membership_changes(page, cluster, asked):
     step("a member is added as a learner and removed again: both stand in the timeline, and the picture follows")
-    (port,) = free_ports(1)
+    port = free_port()
     added = cluster.post(asked, "cluster/member/add", peerURLs=[f"http://127.0.0.1:{port}"], isLearner=True)["member"]["ID"]
     lines = lambda change: page.text("#events").count(f"{int(added):x} {change}")
     wait("a fourth in the picture", lambda: len(page.nodes()) == 4)
@@ -566,7 +567,7 @@ def the_asked_member_dies(page, cluster, asked):
     step("the page's own member dies: the picture greys, and the page goes on with another, still signed in")
     page.run("const view = document.getElementById('view-cluster');"
              "new MutationObserver(() => { window.greyed ||= getComputedStyle(view).filter !== 'none'; }).observe(view, { attributes: true })")
-    cluster.kill(asked)
+    cluster.members[asked].kill()
     wait("another member's picture", lambda: page.nodes()[asked][0] == "gone" and page.text("#connection").startswith("live, through"))
     wait("its colours", lambda: not page.all(".stale"))
     assert page.run("return window.greyed"), "the picture never greyed"
@@ -623,8 +624,7 @@ def main():
         cluster = Cluster(program, directory)
         page = None
         try:
-            for name in cluster.names:
-                cluster.start(name)
+            cluster.members.start()
             leader = wait("a leader", cluster.leader)
             asked = next(name for name in cluster.names if name != leader)
             page = Page(artefacts)
@@ -680,7 +680,7 @@ def main():
         finally:
             if page:
                 page.close()
-            cluster.stop()
+            cluster.members.close()
     print(f"browser: PASSED in {time.monotonic() - began:.0f} s")
 
 

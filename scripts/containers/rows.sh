@@ -352,7 +352,7 @@ row_registry() {
     if ! (need_packages docker-registry=docker-registry); then say "SKIPPED: there is no registry to push to"; return 0; fi
     # In a shell of its own, which ends the registry whatever happens.
     (
-        port=$(python3 -c 'import sys; sys.path.insert(0, "scripts/lib"); import ports; print(*ports.free_ports(1))')
+        port=$(python3 scripts/lib/ports.py 1)
         printf 'version: 0.1\nstorage: { filesystem: { rootdirectory: %s/registry } }\nhttp: { addr: "127.0.0.1:%s" }\n' "$work" "$port" >"$work/registry.yaml"
         docker-registry serve "$work/registry.yaml" >"$work/registry.log" 2>&1 &
         registry=$!

@@ -75,7 +75,7 @@ say "etcd-client $crate_version"
     { tail -n 30 "$work/build.txt"; fail "the crate does not build"; }
 
 # The authentication tests expect the user root to exist and tokens to end within four seconds.
-start_cluster 1 single ETCD_AUTH_TOKEN_TTL=2
+start_cluster 1 single --env ETCD_AUTH_TOKEN_TTL=2
 etcdctl --endpoints "${client_urls[0]}" user add root --new-user-password=rootpwd >"$work/root.log" 2>&1 &&
     etcdctl --endpoints "${client_urls[0]}" user grant-role root root >>"$work/root.log" 2>&1 ||
     say "the user root cannot be made: $(tail -n 1 "$work/root.log")"
@@ -84,33 +84,32 @@ ignored="" run_tests ordinary --test client --test namespace
 ordinary=$(count passed "$work/ordinary.txt")
 ordinary_failed=$(count failed "$work/ordinary.txt")
 ordinary_expected=0
-stop_cluster
+cluster down
 
 stream="not run (etcd 3.5 has no RangeStream)"
 stream_wanted=0 stream_passed=0
 if [ "$server" = almadia ]; then
     stream_wanted=2
-    start_cluster 1 stream ETCD_MAX_REQUEST_BYTES=10240
+    start_cluster 1 stream --env ETCD_MAX_REQUEST_BYTES=10240
     point_tests_at http://127.0.0.1:1
     ignored=yes run_tests stream --test client test_get_stream
     stream_passed=$(count passed "$work/stream.txt")
     stream="$stream_passed of $stream_wanted"
-    stop_cluster
+    cluster down
 fi
 
 # A fourth member that is started as soon as the test has added it.
 start_cluster 3 voter
-read -r -a ports <<<"$(free_ports 2)"
-member_names+=(joiner) client_urls+=("http://127.0.0.1:${ports[0]}") peer_urls+=("http://127.0.0.1:${ports[1]}")
-cluster_text+=",joiner=${peer_urls[3]}"
-point_tests_at "${peer_urls[3]}"
+cluster add --binary "${!server}" >/dev/null
+joiner_url=$(cluster get advertise_peer_url voter3)
+point_tests_at "$joiner_url"
 # etcd refuses new members until all have been connected for five seconds ("unhealthy cluster").
 sleep 6
 ignored=yes run_tests cluster --test client test_cluster &
 testing=$!
 for ((waited = 0; waited < 300; waited++)); do
-    if etcdctl --endpoints "${client_urls[0]}" member list 2>/dev/null | grep -qF "${peer_urls[3]}"; then
-        start_member 3 existing
+    if etcdctl --endpoints "${client_urls[0]}" member list 2>/dev/null | grep -qF "$joiner_url"; then
+        cluster start voter3
         break
     fi
     kill -0 "$testing" 2>/dev/null || break
@@ -118,7 +117,7 @@ for ((waited = 0; waited < 300; waited++)); do
 done
 wait "$testing" || true
 cluster_passed=$(count passed "$work/cluster.txt")
-stop_cluster
+cluster down
 
 for name in "${!expected_failures[@]}"; do
     if grep -q "^---- $name stdout ----" "$work/ordinary.txt"; then

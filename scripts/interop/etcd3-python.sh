@@ -31,7 +31,7 @@ tests=$work/etcd3-$client_version/tests/test_etcd3.py
 # The client's default port is the server's address in half of the tests.
 sed -i "s/port=2379/port=${client_urls[0]##*:}/" "$work/etcd3-$client_version/etcd3/client.py"
 # Only this cluster's members may be stopped.
-sed -i "s|--name pifpaf\[12\]|--name pifpaf[12] --data-dir $work/data/|" "$tests"
+sed -i "s|--name pifpaf\[12\]|--name=pifpaf[12] --data-dir=$work/|" "$tests"
 # Hypothesis has since become stricter about fixtures than these tests are.
 sed -i -e 's/^from hypothesis import given, settings$/from hypothesis import HealthCheck, given, settings/' \
     -e 's/register_profile("default", deadline=None)/register_profile("default", deadline=None, suppress_health_check=list(HealthCheck))/' \

@@ -12,15 +12,8 @@
 for variable in $(compgen -e | grep -E '^ETCD(CTL)?_' || true); do unset "$variable"; done
 
 server=${SERVER:-almadia}
-# http, or https where a suite has made certificates (its settings then name them).
-scheme=http
 checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 work=$(mktemp -d)
-declare -A member_pids=()
-client_urls=()
-peer_urls=()
-member_names=()
-cluster_text=""
 
 fail() { echo "interop: $*" >&2; exit 1; }
 # What this machine cannot give: told apart from a failure by the exit code 3.
@@ -52,7 +45,7 @@ clean_up() {
     local code=$?
     trap - EXIT INT TERM
     "$at_exit" || true
-    stop_cluster
+    for cluster_dir in "$work"/*.cluster; do [ ! -d "$cluster_dir" ] || cluster down || true; done
     if [ "${KEEP:-0}" = 1 ]; then say "kept $work"; else rm -rf "$work"; fi
     exit "$code"
 }
@@ -95,82 +88,13 @@ find_almadia() {
     say "almadia: $("$almadia" --version)"
 }
 
-# Prints COUNT free ports of the loopback interface, below the range that outgoing connections take theirs from.
-free_ports() {
-    python3 - "$1" <<'PYTHON'
-import random, socket, sys
-held = []
-while len(held) < int(sys.argv[1]):
-    candidate = socket.socket()
-    try:
-        candidate.bind(("127.0.0.1", random.randrange(12000, 32000)))
-        held.append(candidate)
-    except OSError:
-        candidate.close()
-print(*[each.getsockname()[1] for each in held])
-PYTHON
-}
+# cluster COMMAND [ARGUMENT…]: a command of scripts/lib/launch.py, for the cluster that was started last.
+cluster() { "$checkout/scripts/lib/launch.py" "$1" "$cluster_dir" "${@:2}"; }
 
-# start_cluster COUNT PREFIX [NAME=VALUE …]: members PREFIX0, PREFIX1, … with these environment settings. Sets client_urls,
-# peer_urls, member_names, cluster_text. Both servers take the same flags; settings that only one of them has go by
-# environment, which both ignore where they do not know it.
+# start_cluster COUNT PREFIX [OPTION…]: members PREFIX0, PREFIX1, … of `server`, with these options of `launch.py up`. Sets
+# client_urls. Settings that only one server has go by --env, because both ignore unknown variables.
 start_cluster() {
-    local count=$1 prefix=$2 number
-    shift 2
-    settings=("$@")
-    client_urls=() peer_urls=() member_names=() cluster_text=""
-    local ports
-    read -r -a ports <<<"$(free_ports $((count * 2)))"
-    for ((number = 0; number < count; number++)); do
-        member_names+=("$prefix$number")
-        client_urls+=("$scheme://127.0.0.1:${ports[number * 2]}")
-        peer_urls+=("$scheme://127.0.0.1:${ports[number * 2 + 1]}")
-        cluster_text+="${cluster_text:+,}$prefix$number=${peer_urls[number]}"
-    done
-    for ((number = 0; number < count; number++)); do start_member "$number" new; done
-    wait_ready "${client_urls[@]}"
-}
-
-# start_member NUMBER new|existing: the names, URLs and cluster_text must be set. `--name` and `--data-dir` stand first and
-# together because a suite finds its members by them.
-start_member() {
-    local number=$1 state=$2 program=("$etcd")
-    if [ "$server" = almadia ]; then program=("$almadia" server); fi
-    local name=${member_names[number]}
-    env "${settings[@]}" "${program[@]}" --name "$name" --data-dir "$work/data/$name" \
-        --listen-client-urls "${client_urls[number]}" --advertise-client-urls "${client_urls[number]}" \
-        --listen-peer-urls "${peer_urls[number]}" --initial-advertise-peer-urls "${peer_urls[number]}" \
-        --initial-cluster "$cluster_text" --initial-cluster-state "$state" --initial-cluster-token "interop-$$" \
-        >"$work/$name.log" 2>&1 &
-    member_pids[$name]=$!
-}
-
-# Until each endpoint answers a linearizable read, 30 s at most.
-wait_ready() {
-    local url pid deadline=$((SECONDS + 30))
-    for url in "$@"; do
-        until etcdctl --endpoints "$url" --command-timeout 2s get interop-ready >/dev/null 2>"$work/ready.log"; do
-            if [ $SECONDS -ge $deadline ]; then
-                cat "$work/ready.log" >&2
-                tail -n 20 "$work"/*.log >&2
-                if grep -qsi 'address already in use' "$work"/*.log; then retryable "a port was taken"; fi
-                for pid in "${member_pids[@]}"; do kill -0 "$pid" 2>/dev/null || fail "a member has exited"; done
-                retryable "no answer from $url"
-            fi
-            sleep 0.1
-        done
-    done
-}
-
-# Ends every member by its id and forgets its data.
-stop_cluster() {
-    local name
-    for name in "${!member_pids[@]}"; do kill -CONT "${member_pids[$name]}" 2>/dev/null || true; done
-    for name in "${!member_pids[@]}"; do kill "${member_pids[$name]}" 2>/dev/null || true; done
-    for name in "${!member_pids[@]}"; do
-        timeout 10 tail --pid="${member_pids[$name]}" -f /dev/null || kill -KILL "${member_pids[$name]}" 2>/dev/null || true
-        wait "${member_pids[$name]}" 2>/dev/null || true
-    done
-    member_pids=()
-    rm -rf "$work/data"
+    cluster_dir=$work/$2.cluster
+    cluster up --owner $$ --size "$1" --prefix "$2" --directory "$work" --binary "${!server}" "${@:3}" >/dev/null
+    IFS=, read -r -a client_urls <<<"$(cluster get endpoints)"
 }

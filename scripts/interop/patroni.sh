@@ -127,17 +127,15 @@ member_of() {
 end_all() {
     if [ -n "${load_pid:-}" ]; then kill "$load_pid" 2>/dev/null || true; fi
     if [ -n "${primaries_pid:-}" ]; then kill "$primaries_pid" 2>/dev/null || true; fi
-    for name in "${!member_pids[@]}"; do kill -CONT "${member_pids[$name]}" 2>/dev/null || true; done
+    cluster resume 2>/dev/null
     stop_instances
 }
-at_exit=end_all
 
-tls_settings=()
-if [ -n "$variant" ]; then make_certificates admin patroni; fi
-start_cluster 3 m "${tls_settings[@]}"
+if [ -n "$variant" ]; then start_secure_cluster 3 m; else start_cluster 3 m; fi
+at_exit=end_all
 make_homes
 if [ -n "$variant" ]; then restrict_store; fi
-read -r -a ports <<<"$(free_ports 6)"
+read -r -a ports <<<"$(python3 "$checkout/scripts/lib/ports.py" 6)"
 sql_ports=("${ports[@]:0:3}") rest_ports=("${ports[@]:3:3}")
 name_databases
 for number in 0 1 2; do write_settings "$number"; done
@@ -181,8 +179,7 @@ timeline_before=$(timeline "$before")
 gone=$(member_of "$(store_leader)")
 begun=$(now_ms)
 say "store leader m$gone: kill -9"
-kill -KILL "${member_pids[m$gone]}"
-wait "${member_pids[m$gone]}" 2>/dev/null || true
+cluster kill "m$gone"
 while [ $(($(now_ms) - begun)) -lt 21000 ]; do
     is_primary "$before" || { trouble=1; say "FAILED: $before is no longer primary"; break; }
     sleep 0.2
@@ -191,15 +188,22 @@ took[pause]=$("${rows[@]}" pause "$work/rows.txt" "$begun" "$(now_ms)")
 say "longest time without an acknowledged row: ${took[pause]} ms"
 [ "${took[pause]}" -le "${bounds[pause]}" ] || { trouble=1; say "FAILED: more than ${bounds[pause]} ms"; }
 [ "$(timeline "$before")" = "$timeline_before" ] || { trouble=1; say "FAILED: another timeline than $timeline_before"; }
-start_member "$gone" existing
-wait_ready "${client_urls[$gone]}"
+cluster start "m$gone"
+# Not `cluster wait`, which does not log in.
+member_serves() {
+    [ -n "$(cluster get pid "m$gone")" ] || { show_logs; fail "m$gone has exited"; }
+    etcdctl --endpoints "${client_urls[gone]}" --command-timeout 2s get interop-ready >/dev/null 2>&1
+}
+begun=$(now_ms)
+bounds[restarted]=30000
+step restarted member_serves
 check_rows "kill -9 of the store's leader"
 
 begun=$(now_ms)
-for name in "${member_names[@]}"; do kill -STOP "${member_pids[$name]}"; done
+cluster pause
 step demoted no_primary
 begun=$(now_ms)
-for name in "${member_names[@]}"; do kill -CONT "${member_pids[$name]}"; done
+cluster resume
 is_some_primary() { [ -n "$(primary)" ]; }
 step back is_some_primary
 begun=$(now_ms)

@@ -190,20 +190,12 @@ int main(void) { for (;;) pause(); }' | gcc -static -O1 -x c - -o "$work/pause/p
     docker save -o "$settings/images.tar" localhost/pause:1 "localhost/almadia/server:$tag" "$client_image"
 }
 
-start_store() {
-    local ordinal
-    store="" store_peers=""
-    for ordinal in 0 1 2; do
-        store+="${store:+,}http://127.0.0.1:237$ordinal"
-        store_peers+="${store_peers:+,}store-$ordinal=http://127.0.0.1:238$ordinal"
-    done
-    for ordinal in 0 1 2; do start_store_member "$ordinal"; done
-    wait_for 30 "the control plane's store" in_control "$almadia" get x --count --endpoints "$store"
-}
+# store_cluster COMMAND [ARGUMENT…]: a command of scripts/lib/launch.py, for the control plane's store.
+store_cluster() { in_control scripts/lib/launch.py "$1" "$work/store-cluster" "${@:2}"; }
 
-start_store_member() {
-    start "store-$1" "$almadia" server --name "store-$1" --data-dir "$work/store-$1" --initial-cluster "$store_peers" \
-        --listen-peer-urls "http://127.0.0.1:238$1" --listen-client-urls "http://127.0.0.1:237$1" --listen-metrics-urls "http://127.0.0.1:236$1"
+start_store() {
+    store_cluster up --owner $$ --binary "$almadia" --prefix store- --directory "$work" >/dev/null
+    store=$(store_cluster get endpoints)
 }
 
 # start_api_server URLS: on this store.
@@ -316,6 +308,7 @@ clean_up() {
     stop_engine
     for file in "$work"/machine-*.pid; do stop_machine "$(basename "$file" .pid)"; done 2>/dev/null
     for file in "$work"/*.pid; do kill -9 "$(cat "$file")"; done 2>/dev/null
+    [ ! -d "$work/store-cluster" ] || store_cluster down
     { wait; } 2>/dev/null
     for number in "" $(seq -f -%g "$machines"); do ip netns delete "$lab$number" 2>/dev/null; done
     if [ "${KEEP:-0}" = 1 ]; then echo "kept $work"; else rm -rf "$work"; fi

@@ -24,13 +24,13 @@ row_store_leader_killed() {
     writer=$!
     wait_for 30 "the first objects" test -s "$work/created"
     leader=$(store_leader)
-    kill -9 "$(cat "$work/$leader.pid")"
+    store_cluster kill "$leader"
     wait "$writer" || [ "$(wc -l <"$work/refused")" = 1 ] || { cat "$work/refused" >&2; fail "more than what was under way was refused when $leader was killed"; }
     kubectl get configmaps -l load=yes --chunk-size 50 -o name | sort >"$work/there"
     [ -z "$(sed 's# created##' "$work/created" | sort | comm -23 - "$work/there")" ] || fail "acknowledged objects are missing"
     seen() { [ "$(cut -d' ' -f1 "$work/watched" | sort -u | wc -l)" = "$(wc -l <"$work/there")" ]; }
     (wait_for 120 "the watch shows every object" seen) || fail "a watch has missed objects"
-    start_store_member "${leader##*-}"
+    store_cluster start "$leader"
     say "$leader was killed under the API server: $(wc -l <"$work/created") of 300 objects acknowledged and there, $(wc -l <"$work/refused") refused"
 }
 
@@ -64,7 +64,7 @@ move_to_etcd() {
     local member=(--data-dir "$work/etcd-$count" --initial-cluster default=http://127.0.0.1:2385 --initial-advertise-peer-urls http://127.0.0.1:2385)
     stop kube-apiserver
     in_control "$almadia" snapshot save --format etcd "$work/back.db" --endpoints "$store" >/dev/null
-    stop store-{0,1,2}
+    store_cluster down
     rm -r "$work"/store-{0,1,2}
     "$etcd/etcdutl" snapshot restore "$work/back.db" "${member[@]}" >>"$work/etcd.log" 2>&1
     start etcd "$etcd/etcd" "${member[@]}" --listen-peer-urls http://127.0.0.1:2385 --listen-client-urls "$old" --advertise-client-urls "$old"

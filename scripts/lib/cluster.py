@@ -29,6 +29,8 @@ class MemberSpec:
     host: str = LOOPBACK
     # Advertises a free peer URL other than the one listened on. The caller runs a proxy between the two.
     proxied: bool = False
+    # The client port and the peer port; by default, any free ones.
+    ports: tuple[int, int] | None = None
 
 
 class Certificates:
@@ -66,12 +68,21 @@ class Certificates:
 class Cluster:
     """Members m0, m1, ... with their ports and directories. `start` runs them; leaving the `with` block removes all."""
 
-    def __init__(self, members: int | Sequence[MemberSpec] = 3, *, tls: Tls = "none") -> None:
+    def __init__(
+        self,
+        members: int | Sequence[MemberSpec] = 3,
+        *,
+        tls: Tls = "none",
+        prefix: str = "m",
+        directory: Path | None = None,
+    ) -> None:
+        """Names begin with `prefix`. In a `directory`, which the caller removes, each member has NAME and NAME.log."""
         specs = [MemberSpec()] * members if isinstance(members, int) else list(members)
         if not specs:
             fail("a cluster needs at least one member")
         self._stack = contextlib.ExitStack()
         self._created_count = 0
+        self._prefix, self._directory = prefix, directory
         self.tls = tls
         # Also free for the caller's files.
         self.root = Path(self._stack.enter_context(tempfile.TemporaryDirectory()))
@@ -88,6 +99,9 @@ class Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
         self._stack.close()
 
     def __iter__(self) -> Iterator[Member]:
@@ -105,15 +119,18 @@ class Cluster:
             *(certificates.flags(self.tls) if certificates else []),
             *flags,
             *spec.flags,
-            name=f"m{self._created_count}",
+            name=f"{self._prefix}{self._created_count}",
             certificate=certificates.ca if certificates else None,
             peer_scheme="https" if certificates else "http",
             host=spec.host,
+            ports=spec.ports,
             proxied=spec.proxied,
             env=spec.env,
             wrapper=spec.wrapper,
         )
         self._created_count += 1
+        if self._directory:
+            member.data_dir, member.log = self._directory / member.name, self._directory / f"{member.name}.log"
         if certificates:
             member.tls.load_cert_chain(certificates.client_cert, certificates.client_key)
         return self._stack.enter_context(member)
@@ -121,6 +138,10 @@ class Cluster:
     @property
     def endpoints(self) -> str:
         return ",".join(member.url for member in self)
+
+    @property
+    def pids(self) -> str:
+        return ",".join(str(member.pid) for member in self)
 
     def responsive(self) -> list[Member]:
         """Returns the members that run and are not paused."""

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Offers cluster.Cluster to Bash and Go. See scripts/README.md.
+"""Offers cluster.Cluster to shell scripts. See scripts/README.md.
 
 `up` leaves a supervisor behind that owns the members and listens on the Unix socket DIR/control; the other commands
 are sent there. The supervisor removes the cluster on `down`, or when the process given by --owner exits.
@@ -50,6 +50,8 @@ def parse_arguments(argv: list[str]) -> argparse.Namespace:
     up.add_argument("--owner", type=int, required=True, metavar="PID", help="the cluster ends with this process")
     up.add_argument("--size", type=int, default=3)
     up.add_argument("--tls", choices=["none", "server", "mutual"], default="none")
+    up.add_argument("--prefix", default="m", help="of the members' names; mN: still selects member number N")
+    up.add_argument("--directory", type=Path, help="an existing directory for data and logs, which `down` leaves")
     up.add_argument("--no-start", action="store_true", help="only allocate ports and directories")
     add = command("add", "prepare a joining member and print it as JSON (send MemberAdd yourself, then start it)")
     for subparser in (up, add):
@@ -204,7 +206,8 @@ def fork_supervisor(arguments: argparse.Namespace, control: Path) -> None:
         if not os.read(ready, 1):
             sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
         return
-    with Cluster(specs, tls=arguments.tls) as cluster, socket.socket(socket.AF_UNIX) as listener:
+    cluster = Cluster(specs, tls=arguments.tls, prefix=arguments.prefix, directory=arguments.directory)
+    with cluster, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(control))
         listener.listen()
         # The caller waits for the end of these streams.

@@ -1,18 +1,9 @@
-"""Ports of this machine that nobody listens on, for tests that start members."""
+"""Prints the given number of free ports, for shell scripts."""
 
-import socket
 import sys
+from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from lib.member import free_port
 
-def free_ports(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for one in sockets:
-        one.bind(("127.0.0.1", 0))
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
-
-
-if __name__ == "__main__":
-    print(*free_ports(int(sys.argv[1])))
+print(*(free_port() for _ in range(int(sys.argv[1]))))

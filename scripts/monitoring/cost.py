@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """What a scrape costs: CPU time of one of three members, with some writes, with and without many scrapes. Takes the program from its
-first argument. Fails when one scrape a second would cost a member 1 % of a core or more."""
+first argument, if any. Fails when one scrape a second would cost a member 1 % of a core or more."""
 
 import sys
 import tempfile
@@ -11,6 +11,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "console"))
 from cluster import Cluster, Writer, retryable, wait  # noqa: E402
+from lib.binary import RELEASE, selected_binary  # noqa: E402
 
 SCRAPES = 1000
 SHARE_MAX = 1.0  # per cent of a core, at one scrape a second
@@ -18,10 +19,9 @@ SHARE_MAX = 1.0  # per cent of a core, at one scrape a second
 
 def main():
     with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(sys.argv[1], directory)
+        cluster = Cluster(sys.argv[1] if sys.argv[1:] else selected_binary(RELEASE), directory)
         try:
-            for name in cluster.names:
-                cluster.start(name)
+            cluster.members.start()
             asked = wait("a leader", cluster.leader)
             writer = Writer(cluster, asked)
             url = f"{cluster.client[asked]}/metrics"
@@ -39,7 +39,7 @@ def main():
             without = cluster.cpu_seconds(asked) - before
             writer.stop()
         finally:
-            cluster.stop()
+            cluster.members.close()
     each_ms = (with_scrapes - without) / SCRAPES * 1000
     print(f"scrape: {each_ms:.2f} ms of CPU for {bytes_count // 1024} KiB ({SCRAPES} scrapes in {seconds:.1f} s: {with_scrapes:.2f} s of CPU, {without:.2f} s without)")
     print(f"scrape: {each_ms / 10:.3f} % of a core at one a second")

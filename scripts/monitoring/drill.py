@@ -15,9 +15,10 @@ import urllib.request
 import queries
 from queries import ROOT
 
-sys.path.insert(0, str(ROOT / "scripts" / "lib"))
-from outcome import RETRYABLE, make_timeouts_retryable  # noqa: E402
-from ports import free_ports  # noqa: E402
+sys.path.insert(0, str(ROOT / "scripts"))
+from lib.cluster import Cluster, MemberSpec  # noqa: E402
+from lib.member import free_port  # noqa: E402
+from lib.outcome import RETRYABLE, make_timeouts_retryable  # noqa: E402
 
 MONITORING = ROOT / "deploy" / "monitoring"
 PATIENCE = 40
@@ -70,43 +71,15 @@ def until(what, look):
     raise TimedOut(f"waited {PATIENCE} s in vain for {what}; last seen: {last!r}")
 
 
-class Member:
-    def __init__(self, program, directory, ordinal, ports, cluster):
-        self.name, self.directory, self.process = f"almadia-{ordinal}", directory, None
-        self.client, self.peer, self.metrics = ports
-        urls = {
-            "listen-client-urls": f"http://127.0.0.1:{self.client}",
-            "advertise-client-urls": f"http://127.0.0.1:{self.client}",
-            "listen-peer-urls": f"http://127.0.0.1:{self.peer}",
-            "initial-advertise-peer-urls": f"http://127.0.0.1:{self.peer}",
-            "listen-metrics-urls": f"http://127.0.0.1:{self.metrics}",
-        }
-        self.command = [program, "server", "--name", self.name, "--data-dir", str(directory / self.name)]
-        self.command += ["--initial-cluster", cluster, "--initial-cluster-state", "new"]
-        for flag, url in urls.items():
-            self.command += [f"--{flag}", url]
-
-    def start(self):
-        log = open(self.directory / f"{self.name}.log", "ab")
-        self.process = subprocess.Popen(self.command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-        log.close()
-
-    def kill(self):
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
-            self.process = None
-
-
 class Prometheus:
-    def __init__(self, directory, members):
-        self.directory, self.process, (self.port,) = directory, None, free_ports(1)
+    def __init__(self, directory, metrics_ports):
+        self.directory, self.process, self.port = directory, None, free_port()
         rules = (MONITORING / "almadia.rules.yaml").read_text()
         short, count = re.subn(r"^(\s+for:) .*$", r"\1 2s", rules, flags=re.MULTILINE)
         if count < 10:
             raise Failed("the rules have no 'for:' to shorten: this drill is out of date")
         (directory / "rules.yaml").write_text(short)
-        targets = ", ".join(f"'127.0.0.1:{member.metrics}'" for member in members)
+        targets = ", ".join(f"'127.0.0.1:{port}'" for port in metrics_ports)
         (directory / "prometheus.yaml").write_text(
             "global: { scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s }\n"
             "rule_files: [rules.yaml]\n"
@@ -150,17 +123,15 @@ class Prometheus:
 class Drill:
     def __init__(self, program, directory):
         self.program = program
-        ports = free_ports(9)
-        names = [f"almadia-{ordinal}=http://127.0.0.1:{ports[3 * ordinal + 1]}" for ordinal in range(3)]
-        cluster = ",".join(names)
-        self.members = [
-            Member(program, directory, ordinal, ports[3 * ordinal : 3 * ordinal + 3], cluster) for ordinal in range(3)
-        ]
-        self.prometheus = Prometheus(directory, self.members)
+        metrics_ports = [free_port() for _ in range(3)]
+        specs = [MemberSpec(program, [f"--listen-metrics-urls=http://127.0.0.1:{port}"]) for port in metrics_ports]
+        self.cluster = Cluster(specs, prefix="almadia-", directory=directory)
+        self.members = self.cluster.members
+        self.prometheus = Prometheus(directory, metrics_ports)
         self.watcher = None
 
     def almadia(self, *words, members=None):
-        endpoints = ",".join(f"127.0.0.1:{member.client}" for member in members or self.members)
+        endpoints = ",".join(member.url for member in members or self.members)
         command = [self.program, *words, "--endpoints", endpoints]
         return subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=30)
 
@@ -173,7 +144,7 @@ class Drill:
 
     def run(self):
         for member in self.members:
-            member.start()
+            member.spawn()
         self.prometheus.start()
         leader = until("a leader", self.leader)
         say(f"three members, {leader.name} leads, Prometheus scrapes them each second")
@@ -187,7 +158,7 @@ class Drill:
     def load(self):
         """Something of everything that panels show."""
         self.watcher = subprocess.Popen(
-            [self.program, "watch", "drill/", "--prefix", "--endpoints", f"127.0.0.1:{self.members[0].client}"],
+            [self.program, "watch", "drill/", "--prefix", "--endpoints", self.members[0].url],
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, stdin=subprocess.DEVNULL,
         )
         until("three targets", lambda: self.prometheus.values(f'sum(up{{job="{JOB}"}})') == [3.0])
@@ -257,7 +228,7 @@ class Drill:
         self.firing("AlmadiaMemberDown", f"{leader.name} is down")
         if self.prometheus.state("AlmadiaNoLeader") == "firing":
             raise Failed("AlmadiaNoLeader fires, though two of three members go on")
-        leader.start()
+        leader.spawn()
         self.resolved("AlmadiaMemberDown", f"{leader.name} is back")
 
     def lose_majority(self):
@@ -266,7 +237,7 @@ class Drill:
         say("killed two of three")
         self.firing("AlmadiaNoLeader", "there is no majority")
         for member in self.members[:2]:
-            member.start()
+            member.spawn()
         self.resolved("AlmadiaNoLeader", "they are back")
 
     def lose_all(self):
@@ -276,15 +247,14 @@ class Drill:
         say("killed all three")
         self.firing("AlmadiaNoLeader", "nobody answers")
         for member in self.members:
-            member.start()
+            member.spawn()
         self.resolved("AlmadiaNoLeader", "they are back")
 
     def end(self):
         if self.watcher is not None:
             self.watcher.kill()
             self.watcher.wait()
-        for member in self.members:
-            member.kill()
+        self.cluster.close()
         self.prometheus.end()
 
 

@@ -13,16 +13,18 @@ import difflib
 import json
 import os
 import pathlib
-import random
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import threading
 import time
 import tomllib
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+from lib.cluster import Cluster, MemberSpec
+from lib.member import free_port, initial_cluster
 
 HERE = pathlib.Path(__file__).parent
 # What a transcript ends with when its case was stopped.
@@ -90,7 +92,7 @@ class Side:
         self.name = name
         self.command = command
         self.work = directory
-        self.processes = []
+        self.cluster = None
         self.generation = 0
 
     def start(self, group):
@@ -101,21 +103,18 @@ class Side:
         self.directory = self.work / f"{group.name}-{self.generation}"
         self.directory.mkdir(parents=True)
         # Two more pairs than members: for a member that a case adds, and for a second cluster.
-        urls = [f"http://127.0.0.1:{port}" for port in free_ports(2 * group.members + 4)]
+        # In order, so that sorting lines by address sorts them by member.
+        ports = sorted(free_port() for _ in range(2 * group.members + 4))
+        urls = [f"http://127.0.0.1:{port}" for port in ports]
         self.clients = urls[: group.members + 2]
         self.peers = urls[group.members + 2 :]
-        members = range(group.members)
-        self.cluster_text = ",".join(f"m{i}={self.peers[i]}" for i in members)
-        for i in members:
-            self.start_member(i)
-        deadline = time.monotonic() + READY_SECONDS_MAX
-        while not all(self.etcdctl("get", "ready", endpoint=url)[0] == 0 for url in self.clients[: group.members]):
-            if time.monotonic() > deadline:
-                logs = "\n".join(path.read_text()[-2000:] for path in self.directory.glob("*.log"))
-                print(f"{self.name} does not answer after {READY_SECONDS_MAX} s; its logs end with\n{logs}", file=sys.stderr)
-                has_crashed = any(process.poll() is not None for process in self.processes) and "already in use" not in logs
-                sys.exit(1 if has_crashed else 75)
-            time.sleep(0.1)
+        flags = [f"--initial-cluster-token={self.directory.name}"]
+        # A stall of a second would elect another leader. If etcd's output changes, the case is tried again.
+        if group.has_stable_leader and self.name == "almadia":
+            flags.append("--election-timeout=5000")
+        pairs = zip(ports[: group.members], ports[group.members + 2 :])
+        self.cluster = Cluster([MemberSpec(self.command[0], flags, group.settings, ports=pair) for pair in pairs], directory=self.directory)
+        self.cluster.start(READY_SECONDS_MAX)
         self.lead_with_first()
         if self.name != "almadia" and any(SHOWS_VERSIONS.search(line) for case in group.cases for line in case.lines):
             self.await_storage_version()
@@ -137,21 +136,6 @@ class Side:
                 sys.exit(75)
             time.sleep(0.2)
 
-    def start_member(self, i):
-        log = open(self.directory / f"m{i}.log", "w")
-        arguments = self.command + [
-            "--name", f"m{i}", "--data-dir", str(self.directory / f"m{i}"),
-            "--listen-client-urls", self.clients[i], "--advertise-client-urls", self.clients[i],
-            "--listen-peer-urls", self.peers[i], "--initial-advertise-peer-urls", self.peers[i],
-            "--initial-cluster", self.cluster_text, "--initial-cluster-state", "new",
-            "--initial-cluster-token", self.directory.name,
-        ]
-        # A stall of a second would elect another leader. If etcd's output changes, the case is tried again.
-        if self.group.has_stable_leader and self.name == "almadia":
-            arguments.append("--election-timeout=5000")
-        environment = clean_environment() | self.group.settings
-        self.processes.append(subprocess.Popen(arguments, env=environment, stdout=log, stderr=log, stdin=subprocess.DEVNULL))
-
     def lead_with_first(self):
         """Cases say leader and follower by name, so the leader has to be the same on both sides."""
         if self.group.members == 1:
@@ -172,7 +156,7 @@ class Side:
         return clean_environment() | variables | {
             "SIDE": self.name,
             "ENDPOINTS": ",".join(self.clients[: self.group.members]),
-            "CLUSTER": self.cluster_text,
+            "CLUSTER": initial_cluster(self.cluster.members),
             "MEMBERS": str(self.group.members),
             "SPARE_CLIENT": self.clients[-2], "SPARE_PEER": self.peers[-2],
             "SECOND_CLIENT": self.clients[-1], "SECOND_PEER": self.peers[-1],
@@ -226,18 +210,11 @@ class Side:
             self.lead_with_first()
 
     def stop(self):
-        for process in self.processes:
-            process.terminate()
-        for process in self.processes:
-            try:
-                process.wait(10)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
-        # A server may keep much room ready on disk, and every group, and every difference, has a new cluster.
-        for i in range(len(self.processes)):
-            shutil.rmtree(self.directory / f"m{i}", ignore_errors=True)
-        self.processes = []
+        if self.cluster:
+            self.cluster.close()
+            # A server may keep much room ready on disk, and every group, and every difference, has a new cluster.
+            for member in self.cluster:
+                shutil.rmtree(member.data_dir, ignore_errors=True)
 
     def known_names(self):
         """Addresses and directories of this side, and what stands for them in a transcript."""
@@ -333,23 +310,6 @@ def release_of(etcd):
 def clean_environment():
     """etcd and etcdctl read their settings from variables: none may come from outside."""
     return {name: value for name, value in os.environ.items() if not re.match(r"ETCD(CTL)?_", name)}
-
-
-def free_ports(count):
-    """Free ports of the loopback interface, below the range that outgoing connections take theirs from."""
-    held = []
-    while len(held) < count:
-        candidate = socket.socket()
-        try:
-            candidate.bind(("127.0.0.1", random.randrange(12000, 32000)))
-            held.append(candidate)
-        except OSError:
-            candidate.close()
-    # In order, so that sorting lines by address sorts them by member.
-    ports = sorted(each.getsockname()[1] for each in held)
-    for each in held:
-        each.close()
-    return ports
 
 
 def both(sides, action):

@@ -22,7 +22,7 @@ make_homes() {
 store_settings() {
     local hosts=("${client_urls[@]#*://}")
     printf '  hosts: [%s]\n' "$(IFS=,; echo "${hosts[*]}")"
-    if [ "$scheme" = https ]; then
+    if [ -n "$variant" ]; then
         printf '  protocol: https\n  cacert: %s\n  cert: %s\n  key: %s\n' "$certs/ca.crt" "$certs/patroni.crt" "$certs/patroni.key"
         printf '  username: patroni\n  password: %s\n' "$patroni_password"
     fi
