@@ -1,25 +1,20 @@
-#!/usr/bin/env python3
 """Measures one build beside etcd, and writes the tables and plots of docs/benchmarks.md and README.md.
 
     scripts/build-etcd.sh DIR
-    ALMADIA_ETCD_BIN=DIR/bin/etcd ALMADIA_ETCDCTL_BIN=DIR/bin/etcdctl scripts/bench-figures.py --rounds 3
+    ALMADIA_ETCD_BIN=DIR/bin/etcd ALMADIA_ETCDCTL_BIN=DIR/bin/etcdctl scripts/bench.py figures --rounds 3
 
 It takes about 20 minutes, in which nothing else may run. ALMADIA names the binary, and DATA_DIR a directory on a real
 disk. A baseline is printed, but not written to the manual. With --short, no file changes.
 """
 
 import os
-import platform
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parent / "benchmarks"))
 import latency
 import small_device
-from harness import Options, Row, TableRow, run
+from harness import Options, Row, TableRow, machine, run
 from manual import ROOT, rewritten_pages
 from recovery import failover, footprint
 from tenants import tenants
@@ -29,13 +24,7 @@ from lib.outcome import fail
 
 def conditions(options: Options) -> Iterator[Row]:
     """The machine and the versions."""
-    processor = Path("/proc/cpuinfo").read_text().partition("model name")[2].partition(":")[2].partition("\n")[0]
-    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
-    cores = len(os.sched_getaffinity(0))
-    found = {
-        "Machine": f"{cores} cores of {processor.strip() or platform.machine()}, {memory_gib:.0f} GiB",
-        "Rounds": str(options.rounds),
-    }
+    found = {"Machine": machine(), "Rounds": str(options.rounds)}
     for name, binary in options.systems().items():
         first_line = subprocess.check_output([binary, "--version"], text=True).splitlines()[0]
         found[name] = next(word for word in first_line.split() if word[0].isdigit())
@@ -72,7 +61,3 @@ def main() -> None:
     if not options.short:
         for page, text in pages.items():
             page.write_text(text)
-
-
-if __name__ == "__main__":
-    main()

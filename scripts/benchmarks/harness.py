@@ -4,9 +4,11 @@ import argparse
 import contextlib
 import dataclasses
 import os
+import platform
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
 
 from lib.cluster import Cluster, MemberSpec
 from lib.member import ALMADIA
@@ -65,6 +67,12 @@ _member_cores: list[int] = []
 
 def note(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
+
+
+def machine() -> str:
+    processor = Path("/proc/cpuinfo").read_text().partition("model name")[2].partition(":")[2].partition("\n")[0]
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
+    return f"{len(os.sched_getaffinity(0))} cores of {processor.strip() or platform.machine()}, {memory_gib:.0f} GiB"
 
 
 def member_spec(binary: str = ALMADIA, flags: Sequence[str] = ()) -> MemberSpec:

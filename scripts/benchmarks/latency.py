@@ -194,8 +194,7 @@ def alternate(clusters: Mapping[str, Cluster], options: Options, workload: str, 
 
 def measure(name: str, cluster: Cluster, workload: str, **settings: object) -> Sample:
     flags = ["--no-preload", "--arrivals=poisson", f"--keys={HOT_KEYS}"]
-    pids = ",".join(str(member.pid) for member in cluster)
-    with Load([workload], cluster.endpoints, *flags, pids=pids, **{"target": "any"} | settings) as load:
+    with Load([workload], cluster.endpoints, *flags, pids=cluster.pids, **{"target": "any"} | settings) as load:
         side = load.report()["loads"][0]["sides"][0]
     if name == OURS:
         expect_no_failures(f"{workload}s", side["failures"])

@@ -84,11 +84,7 @@ def compare(
     title: str, workloads: Sequence[str], subject: Cluster, reference: Cluster, goal: float, options: Options
 ) -> Iterator[Row]:
     """Measures two clusters in alternating rounds, and yields the ratio of their rates for each workload."""
-
-    def pids(cluster: Cluster) -> str:
-        return ",".join(str(member.pid) for member in cluster)
-
-    settings: dict[str, object] = {"pids": pids(subject), "versus": reference.endpoints, "versus_pids": pids(reference)}
+    settings: dict[str, object] = {"pids": subject.pids, "versus": reference.endpoints, "versus_pids": reference.pids}
     settings |= {"clients": options.size(256, 8), "keys": options.size(COST_KEYS, 1000), "rounds": options.rounds}
     # Background work from the other cluster's round ends during the warm-up.
     settings |= {"duration": "1500ms", "warm_up": "100ms" if options.short else "1s"}

@@ -29,8 +29,7 @@ def failover(options: Options) -> Iterator[Row]:
 
 
 def gap_ms(name: str, cluster: Cluster) -> float:
-    pids = ",".join(str(member.pid) for member in cluster)
-    with Load(["failover"], cluster.endpoints, pids=pids, rounds=None, before="1s", after="4s") as load:
+    with Load(["failover"], cluster.endpoints, pids=cluster.pids, rounds=None, before="1s", after="4s") as load:
         gap = load.report()["median_ms"]
     cluster.start()
     return float(gap or retryable(f"{name} accepted no write for 4 s after its leader was killed"))

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures Almadia as the store of a large Kubernetes cluster, and prints Markdown tables.
 
   soak          three members with TLS, through a backup, leader changes, restarts and a member's replacement
@@ -9,11 +8,6 @@ DATA_DIR names a directory on a real disk. A wrong result exits with 1, and a mi
 docs/guides/bench.md explains the measurements.
 """
 
-import sys
-from pathlib import Path
-
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parent / "benchmarks"))
 from harness import note
 from scale_options import parse_options
 from scale_report import report
@@ -34,10 +28,3 @@ def main() -> None:
         missed += [row.measurement for row in rows if row.is_met is False and not options.short]
     if missed:
         retryable("missed the goal of: " + "; ".join(missed))
-
-
-if __name__ == "__main__":
-    try:
-        main()
-    except KeyboardInterrupt:
-        sys.exit(130)

@@ -1,4 +1,4 @@
-"""Parses the command line of bench-scale.py."""
+"""Parses the command line of bench.py scale."""
 
 import argparse
 import dataclasses

@@ -1,7 +1,6 @@
-#!/usr/bin/env python3
 """Measures memory, files and start of one member, in turn with a real etcd.
 
-    ETCD_BIN=DIR/bin scripts/bench-size.py history garbage volume restart large move in_place stream
+    ETCD_BIN=DIR/bin scripts/bench.py size history garbage volume restart large move in_place stream
 
 history   10,000 keys of 1 KiB, overwritten and never compacted
 garbage   the same at full speed, compacted every 30 s, then idle
@@ -31,6 +30,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import lib.member
+import processes
 from lib.member import ALMADIA
 
 SERVERS = {"almadia": [ALMADIA, "server"]}
@@ -47,8 +47,7 @@ class Member(lib.member.Member):
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split(field + ":")[1].split()[0]) >> 10
 
     def cpu_seconds(self):
-        user, system = Path(f"/proc/{self.process.pid}/stat").read_text().split()[13:15]
-        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+        return processes.cpu_seconds(self.pid)
 
     def files(self):
         return int(subprocess.run(["du", "-sm", self.root / "data"], capture_output=True).stdout.split()[0])
@@ -317,6 +316,3 @@ def main():
         for server in SERVERS:
             for line in parts[part](server, options):
                 print(f"{part}, {server}: {line}", flush=True)
-
-
-main()

@@ -1,0 +1,4 @@
+#!/usr/bin/env python3
+from bench import main
+
+main("scale")
