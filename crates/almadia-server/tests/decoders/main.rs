@@ -1,6 +1,6 @@
 //! Feeds damaged files, frames and flags to their decoders, which must not panic.
 //!
-//! The inputs come from disks, peers and people. The decoders of the API are tested in `almadia-etcd/tests/fuzz`, those of the messages
+//! The inputs come from disks, peers and people. The decoders of the API are tested in `almadia-etcd/tests/api/fuzz`, those of the messages
 //! between members beside the decoders (`fuzz.rs`).
 //!
 //! Inputs are mutations of valid ones, and of inputs that were accepted on the way. Each target runs for `ALMADIA_FUZZ_SECONDS` (default 1)

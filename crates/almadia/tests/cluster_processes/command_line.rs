@@ -1,6 +1,6 @@
 //! Runs each client command against real members, for programs (`-o json`).
 //!
-//! The program itself lists its commands, so that none is missing. `tests/client` covers their texts for people and their failures.
+//! The program itself lists its commands, so that none is missing. `tests/cluster_processes/client` covers their texts for people and their failures.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, succeeded};
 use crate::membership::Growing;

@@ -1,7 +1,7 @@
 //! Follows docs/operating/disaster-recovery.md from a surviving member.
 
 use crate::deployment::{Deployment, PATIENCE, almadia_at, succeeded};
-use crate::sets::Set;
+use crate::self_managed::Set;
 
 fn start_with(deployment: &mut Deployment, ordinal: usize, flag: &str) {
     let mut command = deployment.cluster.command(ordinal);

@@ -1,11 +1,12 @@
-//! Tests the promises of `tests/MISSION.md` with real processes on loopback.
+//! Tests the promises of `tests/REQUIREMENTS.md` with real processes on loopback.
 //!
-//! Every test starts its own members with `almadia server`, breaks something, and checks the result. All are one test program,
+//! Most tests start their own members with `almadia server`, break something, and check the result. All are one test program,
 //! since each program would link the whole product again.
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
 mod backups;
 mod budget;
+mod client;
 mod command_line;
 mod data_directories;
 mod demo;
@@ -14,13 +15,12 @@ mod discovery;
 mod disturbances;
 mod etcd_directories;
 mod etcdctl;
-mod farewell;
 mod faults;
+mod graceful_shutdown;
 mod hostile;
 mod identity;
 mod installers;
 mod leader_priority;
-mod listed;
 mod logs;
 mod lost_quorum;
 mod membership;
@@ -30,9 +30,11 @@ mod new_addresses;
 mod quotas;
 mod recovery;
 mod revocation;
+mod self_managed;
 mod serving;
-mod sets;
-mod steady;
+mod soak;
+mod static_bootstrap;
+mod steady_writers;
 mod tls;
 mod unattended;
 mod undo;

@@ -4,7 +4,7 @@
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, succeeded};
 use crate::revocation::health;
-use crate::steady::Steady;
+use crate::steady_writers::Steady;
 use almadia_client::cluster::{Cluster, Repeat, request};
 use almadia_client::global::{Global, Output as Format};
 use almadia_client::tls::TlsArguments;

@@ -3,7 +3,7 @@
 //! Both must also be able to fail.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, almadia_at, succeeded};
-use crate::sets::Set;
+use crate::self_managed::Set;
 use almadia_test_support::skipped;
 use serde_json::Value;
 use std::process::{Command, Stdio};

@@ -9,9 +9,9 @@ mod connections;
 mod floods;
 mod messages;
 mod passwords;
+mod peer_ports;
 mod readers;
-mod strangers;
-mod untaken;
+mod unread_responses;
 
 use crate::deployment::Deployment;
 use crate::metrics::{fetch, value};

@@ -1,0 +1,400 @@
+//! Compares auth with a real etcd under random changes and requests.
+//!
+//! Both servers get the same changes of users and roles and the same requests by different users. Every answer must be the same, except for
+//! ids, terms and tokens. Runs when `ALMADIA_ETCD_BIN` names an etcd program; `ALMADIA_ETCD_STEPS` sets the number of requests and
+//! `ALMADIA_ETCD_SEED` the seed.
+//!
+//! etcd is started with `--backend-batch-limit 1`: without it 3.5 sometimes reads old users. Deliberate differences are left out:
+//! AuthStatus without a login, a second permission for the same first key, and empty transactions.
+
+use super::*;
+use crate::random::{Random, Request as Ask};
+use crate::reference_etcd::{Otherwise, does, number_from_environment};
+use std::collections::BTreeMap;
+use std::process::{Child, Command, Stdio};
+
+const STEPS: u64 = 1500;
+
+const USERS: [&str; 3] = ["root", "ann", "bob"];
+const ROLES: [&str; 3] = ["root", "r", "s"];
+/// One range end for each key.
+const RANGES: [(&str, &str); 6] = [
+    ("a", ""),
+    ("ab", "b"),
+    ("b", "c"),
+    ("c", "\0"),
+    ("\0", "a"),
+    ("d", "a"),
+];
+
+struct Etcd {
+    process: Child,
+    url: String,
+    _directory: tempfile::TempDir,
+}
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+impl Etcd {
+    fn start(program: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (one, other) = (free(), free());
+        let [url, peer] = [one, other].map(|socket| format!("http://{}", socket.local_addr().unwrap()));
+        let process = Command::new(program)
+            .arg("--data-dir")
+            .arg(directory.path().join("data"))
+            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
+            .args([
+                "--listen-peer-urls",
+                &peer,
+                "--initial-advertise-peer-urls",
+                &peer,
+            ])
+            .args([
+                "--initial-cluster",
+                &format!("default={peer}"),
+                "--unsafe-no-fsync",
+            ])
+            .args([
+                "--bcrypt-cost",
+                "4",
+                "--backend-batch-limit",
+                "1",
+                "--log-level",
+                "error",
+            ])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("the program named by ALMADIA_ETCD_BIN starts");
+        Self {
+            process,
+            url,
+            _directory: directory,
+        }
+    }
+
+    async fn connect(&self) -> Client {
+        let endpoint = tonic::transport::Endpoint::from_shared(self.url.clone()).unwrap();
+        let mut pause = tokio::time::interval(Duration::from_millis(50));
+        for _ in 0..600 {
+            pause.tick().await;
+            if let Ok(channel) = endpoint.connect().await {
+                let client = Client { channel, token: None };
+                if client.get("probe").await.is_ok() {
+                    return client;
+                }
+            }
+        }
+        panic!("etcd did not answer within 30 s");
+    }
+}
+
+/// One server, with the tokens of its users.
+struct Side {
+    nobody: Client,
+    tokens: BTreeMap<&'static str, String>,
+}
+
+/// The result of a call, without what differs between servers.
+#[derive(Debug, PartialEq)]
+struct Outcome(Result<Vec<u8>, (Code, String)>);
+
+impl Side {
+    fn new(nobody: Client) -> Self {
+        Self {
+            nobody,
+            tokens: BTreeMap::new(),
+        }
+    }
+
+    fn as_user(&self, user: &str) -> Client {
+        match (user, self.tokens.get(user)) {
+            ("nobody", _) => self.nobody.clone(),
+            (_, Some(token)) => self.nobody.with(token),
+            (_, None) => self.nobody.with("never.5"),
+        }
+    }
+
+    async fn login(&mut self, user: &'static str, password: &str) -> Outcome {
+        let login = self.nobody.login(user, password).await;
+        Outcome(login.map(|client| {
+            self.tokens
+                .insert(user, client.token.expect("it has just logged in"));
+            Vec::new()
+        }))
+    }
+
+    async fn call(&self, user: &str, call: &Call) -> Outcome {
+        let client = self.as_user(user);
+        Outcome(match call {
+            Call::Kv(Ask::Range(request)) => {
+                cleaned::<pb::RangeResponse>(client.call("KV/Range", request).await, |m| &mut m.header)
+            }
+            Call::Kv(Ask::Put(request)) => {
+                cleaned::<pb::PutResponse>(client.call("KV/Put", request).await, |m| &mut m.header)
+            }
+            Call::Kv(Ask::DeleteRange(request)) => {
+                cleaned::<pb::DeleteRangeResponse>(client.call("KV/DeleteRange", request).await, |m| {
+                    &mut m.header
+                })
+            }
+            Call::Kv(Ask::Txn(request)) => {
+                cleaned::<pb::TxnResponse>(client.call("KV/Txn", request).await, |m| &mut m.header)
+            }
+            Call::Kv(Ask::Compact(request)) => {
+                cleaned::<pb::CompactionResponse>(client.call("KV/Compact", request).await, |m| &mut m.header)
+            }
+            Call::Grant(request) => {
+                cleaned::<pb::LeaseGrantResponse>(client.call("Lease/LeaseGrant", request).await, |m| {
+                    &mut m.header
+                })
+            }
+            // All answers to changes begin with a header, and so do the lists.
+            Call::Manage(method, request) => {
+                cleaned::<Headed>(client.call(method, &Encoded(request.clone())).await, |m| {
+                    &mut m.header
+                })
+            }
+        })
+    }
+}
+
+/// Any answer with a header: the rest of it (names of users, roles and permissions, all in field 2).
+#[derive(Clone, PartialEq, Message)]
+struct Headed {
+    #[prost(message, optional, tag = "1")]
+    header: Option<pb::ResponseHeader>,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    rest: Vec<Vec<u8>>,
+}
+
+fn cleaned<M: Message>(
+    found: Found<M>,
+    header: impl Fn(&mut M) -> &mut Option<pb::ResponseHeader>,
+) -> Found<Vec<u8>> {
+    found.map(|mut message| {
+        if let Some(header) = header(&mut message) {
+            (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
+        }
+        message.encode_to_vec()
+    })
+}
+
+#[derive(Debug)]
+enum Call {
+    Kv(Ask),
+    Grant(pb::LeaseGrantRequest),
+    Manage(&'static str, Vec<u8>),
+}
+
+impl Call {
+    fn draw(random: &mut Random, revision: i64) -> Self {
+        if random.one_in(2) {
+            loop {
+                match Ask::draw(random, revision) {
+                    Ask::Txn(txn) if is_hollow(&txn) => {}
+                    ask => return Self::Kv(ask),
+                }
+            }
+        }
+        match random.below(24) {
+            0..12 => Self::of_user(random),
+            12..22 => Self::of_role(random),
+            22 => Self::Grant(pb::LeaseGrantRequest {
+                ttl: 6000,
+                id: 1 + random.below(3) as i64,
+            }),
+            _ => {
+                let id = 1 + random.below(3) as i64;
+                Self::manage("Lease/LeaseRevoke", &pb::LeaseRevokeRequest { id })
+            }
+        }
+    }
+
+    fn manage(method: &'static str, request: &impl Message) -> Self {
+        Self::Manage(method, request.encode_to_vec())
+    }
+
+    fn of_user(random: &mut Random) -> Self {
+        let (user, role) = (random.pick(&USERS).to_owned(), random.pick(&ROLES).to_owned());
+        match random.below(12) {
+            0 => Self::manage("Auth/AuthEnable", &pb::AuthEnableRequest {}),
+            1 if random.one_in(3) => Self::manage("Auth/AuthDisable", &pb::AuthDisableRequest {}),
+            2 | 3 => {
+                let no_password = random.one_in(8);
+                let request = pb::AuthUserAddRequest {
+                    password: password(&user),
+                    name: user,
+                    options: no_password.then_some(authpb::UserAddOptions { no_password: true }),
+                    ..Default::default()
+                };
+                Self::manage("Auth/UserAdd", &request)
+            }
+            4 => Self::manage("Auth/UserDelete", &pb::AuthUserDeleteRequest { name: user }),
+            5 => {
+                let request = pb::AuthUserChangePasswordRequest {
+                    password: password(&user),
+                    name: user,
+                    ..Default::default()
+                };
+                Self::manage("Auth/UserChangePassword", &request)
+            }
+            6..9 => Self::manage("Auth/UserGrantRole", &pb::AuthUserGrantRoleRequest { user, role }),
+            9 => {
+                let request = pb::AuthUserRevokeRoleRequest { name: user, role };
+                Self::manage("Auth/UserRevokeRole", &request)
+            }
+            10 => Self::manage("Auth/UserGet", &pb::AuthUserGetRequest { name: user }),
+            _ => Self::manage("Auth/UserList", &pb::AuthUserListRequest {}),
+        }
+    }
+
+    fn of_role(random: &mut Random) -> Self {
+        let role = random.pick(&ROLES).to_owned();
+        let (key, range_end) = random.pick(&RANGES);
+        let (key, range_end) = (
+            Bytes::from_static(key.as_bytes()),
+            Bytes::from_static(range_end.as_bytes()),
+        );
+        match random.below(10) {
+            0 => Self::manage("Auth/RoleAdd", &pb::AuthRoleAddRequest { name: role }),
+            1 if random.one_in(2) => Self::manage("Auth/RoleDelete", &pb::AuthRoleDeleteRequest { role }),
+            2 => Self::manage("Auth/RoleGet", &pb::AuthRoleGetRequest { role }),
+            3 => Self::manage("Auth/RoleList", &pb::AuthRoleListRequest {}),
+            4 => {
+                let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
+                Self::manage("Auth/RoleRevokePermission", &request)
+            }
+            _ => {
+                let permission = authpb::Permission {
+                    perm_type: random.below(4) as i32,
+                    key,
+                    range_end,
+                };
+                let perm = (!random.one_in(20)).then_some(permission);
+                let request = pb::AuthRoleGrantPermissionRequest { name: role, perm };
+                Self::manage("Auth/RoleGrantPermission", &request)
+            }
+        }
+    }
+}
+
+/// Whether the transaction, or one inside it, needs no permission: etcd answers such a one to any client.
+fn is_hollow(txn: &pb::TxnRequest) -> bool {
+    let operations = || txn.success.iter().chain(&txn.failure);
+    let nested = operations().any(|operation| {
+        matches!(&operation.request, Some(pb::request_op::Request::RequestTxn(nested)) if is_hollow(nested))
+    });
+    nested || (txn.compare.is_empty() && operations().next().is_none())
+}
+
+fn password(user: &str) -> String {
+    format!("of {user}")
+}
+
+#[tokio::test]
+async fn every_answer_is_etcds() {
+    let Some(program) = crate::reference_etcd::etcd_or_skip("auth") else {
+        return;
+    };
+    let seed = number_from_environment("ALMADIA_ETCD_SEED", 1);
+    let etcd = Etcd::start(&program);
+    let scene = Scene::with(config()).await;
+    let (mut theirs, mut ours) = (
+        Side::new(etcd.connect().await),
+        Side::new(Client::of(&scene).await),
+    );
+    let first = pb::CompactionRequest::default();
+    let _: Found<pb::CompactionResponse> = theirs.nobody.call("KV/Compact", &first).await;
+    for side in [&mut theirs, &mut ours] {
+        for user in USERS {
+            side.nobody.user_add(user, &password(user)).await;
+        }
+        side.nobody.user_grant("root", "root").await;
+    }
+    let known_orders = does(&program, Otherwise::UnknownOrders);
+    let puts_first = does(&program, Otherwise::PutsFirst);
+    let shows_roots = does(&program, Otherwise::RootRole);
+    let mut random = Random::new(seed);
+    let (mut answered, mut refused) = (0, BTreeMap::<String, u64>::new());
+    for step in 0..number_from_environment("ALMADIA_ETCD_STEPS", STEPS) {
+        let revision = scene_revision(&scene);
+        let user = random.pick(&["root", "root", "root", "ann", "ann", "bob", "nobody", "stranger"]);
+        let (expected, found, what) = if random.one_in(6) {
+            let user = random.pick(&USERS);
+            let password = if random.one_in(5) {
+                "wrong".to_owned()
+            } else {
+                password(user)
+            };
+            (
+                theirs.login(user, &password).await,
+                ours.login(user, &password).await,
+                format!("login of {user}"),
+            )
+        } else {
+            let mut call = Call::draw(&mut random, revision);
+            match &mut call {
+                Call::Kv(ask) if known_orders => *ask = ask.clone().with_known_orders(),
+                Call::Manage("Auth/RoleGet", _) if shows_roots => continue,
+                _ => {}
+            }
+            (
+                theirs.call(user, &call).await,
+                ours.call(user, &call).await,
+                format!("{user}: {call:#?}"),
+            )
+        };
+        let are_refused = found.0.is_err() && expected.0.is_err();
+        assert!(
+            found == expected || puts_first && are_refused,
+            "seed {seed}, step {step}: here {found:?}, on etcd {expected:?}, for {what}"
+        );
+        match expected.0 {
+            Ok(_) => answered += 1,
+            Err((_, text)) => *refused.entry(text).or_default() += 1,
+        }
+    }
+    println!("{answered} answered; refused: {refused:#?}");
+    assert!(answered > 0 && refused.contains_key(DENIED.1) && refused.contains_key(BAD_TOKEN.1));
+}
+
+fn scene_revision(scene: &Scene) -> i64 {
+    use almadia_etcd::Backend;
+    scene.double.view().revision().get()
+}
+
+/// Bytes as a message, so that one function can call all methods.
+#[derive(Clone, PartialEq, Debug, Default)]
+struct Encoded(Vec<u8>);
+
+impl Message for Encoded {
+    fn encode_raw(&self, into: &mut impl bytes::BufMut) {
+        into.put_slice(&self.0);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: prost::encoding::WireType,
+        from: &mut impl bytes::Buf,
+        context: prost::encoding::DecodeContext,
+    ) -> Result<(), prost::DecodeError> {
+        prost::encoding::skip_field(wire_type, tag, from, context)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
+}

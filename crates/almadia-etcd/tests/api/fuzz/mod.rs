@@ -1,0 +1,267 @@
+//! Sends random requests to every method: none may cause a panic or hang.
+//!
+//! The requests are generated from the protocol files.
+//!
+//! There is one target for each service over a store without a cluster, and another one over a real member on a disk in memory for each
+//! service with calls that reach the member. Each runs for `ALMADIA_FUZZ_SECONDS` (1 by default; CI: 20, long runs more) with the seed
+//! `ALMADIA_FUZZ_SEED` (from the clock by default; printed with each finding).
+
+mod gateway;
+mod generate;
+
+use crate::double::Double;
+use crate::raw::Raw;
+use almadia_etcd::{Backend, Config, Edge};
+use almadia_test_cluster::TestCluster;
+use bytes::Bytes;
+use generate::{Chance, Method, Protocol};
+use std::sync::{Arc, Mutex, Once};
+use std::time::{Duration, Instant, SystemTime};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::tokio_stream;
+
+/// Requests to one store; then a new one is created, so that its state does not only grow.
+const REQUESTS_PER_STORE: usize = 500;
+
+/// Messages of one stream at most.
+const MESSAGES_MAX: u64 = 8;
+
+/// Answers read from one stream at most.
+const ANSWERS_MAX: usize = 16;
+
+/// A call that waits for others (a lock, a watch) is cancelled after this time; the clock of the tests is paused, so it takes no real time.
+const PATIENCE: Duration = Duration::from_millis(200);
+
+/// The message of a panic on any task.
+static PANIC: Mutex<Option<String>> = Mutex::new(None);
+static HOOK: Once = Once::new();
+
+fn listen_for_panics() {
+    HOOK.call_once(|| {
+        let before = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            before(panic);
+            if let Ok(mut heard) = PANIC.lock() {
+                heard.get_or_insert_with(|| panic.to_string());
+            }
+        }));
+    });
+}
+
+/// Releases the lock before it returns, because the hook locks it again when the caller panics.
+fn take_panic() -> Option<String> {
+    PANIC.lock().unwrap().take()
+}
+
+fn number_from(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok()?.parse().ok()
+}
+
+/// The member behind the edge.
+#[derive(Clone, Copy, Debug)]
+enum Behind {
+    /// Only a store, which answers at once.
+    Double,
+    /// A member that is a cluster of its own; requests may add peers that do not exist, or remove it.
+    Member,
+}
+
+/// Requests to one service.
+struct Attack {
+    protocol: Protocol,
+    methods: Vec<Method>,
+    chance: Chance,
+    seed: u64,
+    requests: usize,
+    served: usize,
+}
+
+impl Attack {
+    /// Sends as many requests as one store gets.
+    async fn on<B: Backend>(&mut self, backend: Arc<B>) {
+        let edge = Edge::new(backend, Config::default());
+        for _ in 0..REQUESTS_PER_STORE {
+            let method = &self.methods[self.chance.below(self.methods.len() as u64) as usize];
+            let messages = messages_for(&self.protocol, method, &mut self.chance);
+            self.served += usize::from(call(&edge, method, &messages).await);
+            self.requests += 1;
+            if let Some(panic) = take_panic() {
+                panic!(
+                    "seed {}: a panic, in this target or in one beside it, when {} was asked {messages:02x?}: {panic}",
+                    self.seed, method.path
+                );
+            }
+        }
+    }
+}
+
+fn fuzz(service: &str, behind: Behind) {
+    listen_for_panics();
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64);
+    let end = Instant::now() + Duration::from_secs(number_from("ALMADIA_FUZZ_SECONDS").unwrap_or(1));
+    let protocol = Protocol::read();
+    let methods = protocol.methods_of(service);
+    assert!(!methods.is_empty(), "{service} has methods");
+    let mut attack = Attack {
+        protocol,
+        methods,
+        chance: Chance::new(seed),
+        seed,
+        requests: 0,
+        served: 0,
+    };
+    while Instant::now() < end {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap();
+        runtime.block_on(async {
+            match behind {
+                Behind::Double => attack.on(Double::new()).await,
+                Behind::Member => {
+                    let world = TestCluster::new(1);
+                    world.start_all().await;
+                    world.leader().await;
+                    let id = world.ids()[0];
+                    attack.on(Arc::new(world.member(id))).await;
+                    world.crash(id).await;
+                }
+            }
+        });
+    }
+    let Attack { requests, served, .. } = attack;
+    assert!(
+        served > 0,
+        "seed {seed}: nothing of {requests} requests to {service} was carried out"
+    );
+    println!("{service} of a {behind:?}: {requests} requests, {served} carried out, seed {seed}");
+}
+
+fn messages_for(protocol: &Protocol, method: &Method, chance: &mut Chance) -> Vec<Bytes> {
+    let count = if method.takes_stream {
+        1 + chance.below(MESSAGES_MAX)
+    } else {
+        1
+    };
+    (0..count)
+        .map(|_| protocol.message(&method.input, chance).into())
+        .collect()
+}
+
+/// Whether the call succeeded; any other answer is fine.
+async fn call<B: Backend>(edge: &Edge<B>, method: &Method, messages: &[Bytes]) -> bool {
+    let path = PathAndQuery::try_from(method.path.as_str()).unwrap();
+    let mut client = Grpc::new(edge.clone());
+    let answered = async {
+        client.ready().await.unwrap();
+        let request = tonic::Request::new(tokio_stream::iter(messages.to_vec()));
+        let mut answers = match client.streaming(request, path, Raw).await {
+            Ok(answers) => answers.into_inner(),
+            Err(_) => return false,
+        };
+        for taken in 0..ANSWERS_MAX {
+            match answers.message().await {
+                Ok(Some(_)) => {}
+                Ok(None) => return taken > 0,
+                Err(_) => return false,
+            }
+        }
+        true
+    };
+    // Cancelled while it waits: the server had at least accepted it.
+    tokio::time::timeout(PATIENCE, answered).await.unwrap_or(true)
+}
+
+macro_rules! targets {
+    ($($name:ident: $service:literal, $behind:ident;)*) => {$(
+        #[test]
+        fn $name() {
+            fuzz($service, Behind::$behind);
+        }
+    )*};
+}
+
+targets! {
+    kv: "etcdserverpb.KV", Double;
+    watch: "etcdserverpb.Watch", Double;
+    lease: "etcdserverpb.Lease", Double;
+    cluster: "etcdserverpb.Cluster", Double;
+    maintenance: "etcdserverpb.Maintenance", Double;
+    auth: "etcdserverpb.Auth", Double;
+    lock: "v3lockpb.Lock", Double;
+    election: "v3electionpb.Election", Double;
+    health: "grpc.health.v1.Health", Double;
+    reflection: "grpc.reflection.v1.ServerReflection", Double;
+    admin: "almadia.v1.Admin", Double;
+    member_health: "almadia.v1.MemberHealth", Double;
+    history: "almadia.v1.History", Double;
+    usage: "almadia.v1.Usage", Double;
+    quotas: "almadia.v1.Quotas", Double;
+    leases_of_a_member: "etcdserverpb.Lease", Member;
+    cluster_of_a_member: "etcdserverpb.Cluster", Member;
+    maintenance_of_a_member: "etcdserverpb.Maintenance", Member;
+    admin_of_a_member: "almadia.v1.Admin", Member;
+}
+
+/// The requests that end an etcd 3.5 process give an error here, and the server continues.
+#[test]
+fn what_ends_etcd_is_an_error_here() {
+    use almadia_etcd::proto::etcdserverpb as pb;
+    use pb::request_op::Request;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let mut kv = pb::kv_client::KvClient::new(Edge::new(Arc::clone(&Double::new()), Config::default()));
+        let range = pb::RangeRequest {
+            key: "k".into(),
+            sort_target: 5,
+            ..pb::RangeRequest::default()
+        };
+        assert!(kv.range(range).await.is_err());
+        let put = |ignore_value| pb::PutRequest {
+            key: "k".into(),
+            ignore_value,
+            ignore_lease: !ignore_value,
+            ..pb::PutRequest::default()
+        };
+        kv.put(pb::PutRequest {
+            key: "k".into(),
+            ..pb::PutRequest::default()
+        })
+        .await
+        .unwrap();
+        for ignore_value in [true, false] {
+            let delete = pb::DeleteRangeRequest {
+                key: "a".into(),
+                range_end: Bytes::from_static(&[0]),
+                ..pb::DeleteRangeRequest::default()
+            };
+            let operations = [
+                Request::RequestDeleteRange(delete),
+                Request::RequestPut(put(ignore_value)),
+            ];
+            let success = operations.map(|request| pb::RequestOp {
+                request: Some(request),
+            });
+            let txn = pb::TxnRequest {
+                success: success.to_vec(),
+                ..pb::TxnRequest::default()
+            };
+            assert!(kv.txn(txn).await.is_err());
+        }
+        let all = pb::RangeRequest {
+            key: "k".into(),
+            ..pb::RangeRequest::default()
+        };
+        assert_eq!(
+            kv.range(all).await.unwrap().into_inner().count,
+            1,
+            "nothing was done"
+        );
+    });
+}

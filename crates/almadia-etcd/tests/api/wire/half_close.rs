@@ -1,0 +1,42 @@
+//! Tests HTTP/1 clients that close their sending side after the request.
+
+use super::memory_server::{MemoryEdge, assert_ok, get, post};
+use almadia_etcd::{Limits, Served};
+use std::time::Duration;
+
+#[tokio::test(start_paused = true)]
+async fn each_request_gets_its_whole_response() {
+    let edge = MemoryEdge::new(Limits::default());
+    let exchange = async |request: &str| edge.exchange(Served::Everything, request).await;
+    for path in ["/livez", "/readyz", "/version", "/metrics"] {
+        assert_ok(&exchange(&get(path)).await);
+        assert_ok(&exchange(&format!("GET {path} HTTP/1.0\r\n\r\n")).await);
+    }
+    assert_eq!(
+        exchange(&get("/livez").repeat(3)).await.matches("200 OK").count(),
+        3
+    );
+    edge.put(1_000_000).await;
+    let large = exchange(&post("kv/range", r#"{"key":"YQ=="}"#)).await;
+    assert!(large.len() > 1_000_000 && large.ends_with("\r\n0\r\n\r\n"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_leaves_gives_up_its_place_in_the_queue_of_a_lock() {
+    let edge = MemoryEdge::new(Limits::default());
+    let lock = post("lock/lock", r#"{"name":"YQ=="}"#);
+    let keys_after_a_pause = async || {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let range = post("kv/range", r#"{"key":"YQ==","range_end":"Yg=="}"#);
+        edge.exchange(Served::Everything, &range)
+            .await
+            .matches("create_revision")
+            .count()
+    };
+    let _holder = edge.send(Served::Everything, &lock).await;
+    assert_eq!(keys_after_a_pause().await, 1);
+    let waiter = edge.send(Served::Everything, &lock).await;
+    assert_eq!(keys_after_a_pause().await, 2);
+    drop(waiter);
+    assert_eq!(keys_after_a_pause().await, 1);
+}

@@ -1,0 +1,161 @@
+//! Runs the client commands as a user does, against fake members.
+
+use crate::client::fake::{Fake, Mood, almadia, outcome, unused_address};
+
+/// The one line on standard error, and the exit code.
+fn complaint(endpoints: &[&str], words: &[&str]) -> (String, i32) {
+    let output = almadia(endpoints, words);
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(text.lines().count(), 1, "one line, not: {text}");
+    (text, output.status.code().unwrap())
+}
+
+#[test]
+fn write_read_delete() {
+    let member = Fake::start(Mood::Serving);
+    let run = |words: &[&str]| outcome(&almadia(&[&member.address], words));
+    assert_eq!(
+        run(&["put", "color", "red"]),
+        (
+            "OK: revision 2, log index 17, term 94, leader almadia-1\n".to_owned(),
+            0
+        )
+    );
+    assert_eq!(run(&["get", "color"]), ("red\n".to_owned(), 0));
+    assert_eq!(run(&["get", "--prefix", "", "--count"]), ("1\n".to_owned(), 0));
+    assert!(
+        run(&["put", "color", "blue", "--prev"])
+            .0
+            .ends_with("before: color\tred\n")
+    );
+    let (json, _) = run(&["get", "color", "-o", "json"]);
+    assert!(
+        json.contains(r#""key":"color""#) && json.contains(r#""value":"blue""#),
+        "{json}"
+    );
+    assert_eq!(run(&["del", "color"]), ("1\n".to_owned(), 0));
+    let (text, code) = complaint(&[&member.address], &["get", "color"]);
+    assert!(code == 4 && text.contains("key 'color' not found"), "{text}");
+}
+
+/// Promise: the check prints exactly these lines, with the ordinal of the leader's pod (M3).
+#[test]
+fn check_prints_the_fixed_lines() {
+    let member = Fake::start(Mood::Serving);
+    let (text, code) = outcome(&almadia(&[&member.address], &["check", "--lang", "es"]));
+    let expected = "\
+--- INICIO DE PRUEBAS DE CLIENTE ---
+-> Escritura OK: idx=17, mandato=94, lider=1
+-> Lectura OK: 'valor_inicial_1' == 'valor_inicial_1' (Esperado)
+-> Escritura OK: idx=18, mandato=94, lider=1
+-> Lectura OK: 'valor_inicial_2' == 'valor_inicial_2' (Esperado)
+-> Escritura OK: idx=19, mandato=94, lider=1
+-> Lectura OK: 'valor_inicial_3' == 'valor_inicial_3' (Esperado)
+PRUEBA DE SOBRESCRITURA
+-> Escritura OK: idx=20, mandato=94, lider=1
+-> Lectura OK: 'VALOR_ACTUALIZADO' == 'VALOR_ACTUALIZADO' (Esperado)
+--- TODAS LAS PRUEBAS COMPLETADAS CON ÉXITO ---
+";
+    assert_eq!((text.as_str(), code), (expected, 0));
+}
+
+#[test]
+fn a_failed_check_shows_no_success() {
+    let (text, code) = outcome(&almadia(
+        &[&unused_address()],
+        &["check", "--lang", "es", "--timeout", "300ms"],
+    ));
+    assert!(
+        code != 0 && text.contains("ERROR") && !text.contains("ÉXITO"),
+        "{text}"
+    );
+}
+
+/// Promise: the client skips members that are down or have no leader, for writes too.
+#[test]
+fn the_next_member_is_asked() {
+    let (down, leaderless) = (unused_address(), Fake::start(Mood::NoLeader));
+    let serving = Fake::start(Mood::Serving);
+    let endpoints = [
+        down.as_str(),
+        leaderless.address.as_str(),
+        serving.address.as_str(),
+    ];
+    assert_eq!(outcome(&almadia(&endpoints, &["put", "a", "1"])).1, 0);
+    assert_eq!(
+        outcome(&almadia(&endpoints, &["get", "a"])),
+        ("1\n".to_owned(), 0)
+    );
+    assert_eq!((leaderless.puts(), serving.puts()), (0, 1));
+}
+
+/// Promise: a write with an unknown outcome is never repeated, and the user learns of it.
+#[test]
+fn an_unknown_fate_is_told_and_not_repeated() {
+    let (forgetful, serving) = (Fake::start(Mood::Forgetful), Fake::start(Mood::Serving));
+    let (text, code) = complaint(&[&forgetful.address, &serving.address], &["put", "a", "1"]);
+    assert!(code == 5 && text.contains("unknown"), "{text}");
+    assert_eq!((forgetful.puts(), serving.puts()), (1, 0));
+}
+
+#[test]
+fn complaints_are_one_line_with_an_exit_code() {
+    let (text, code) = complaint(&[&unused_address()], &["get", "a", "--timeout", "200ms"]);
+    assert!(
+        code == 3 && text.contains("cannot reach the cluster") && text.contains("--endpoints"),
+        "{text}"
+    );
+    // Each rejection takes 62 ms, plus the client's pauses: after three seconds a ninth attempt would be under way.
+    let leaderless = Fake::start(Mood::NoLeader);
+    let (text, code) = complaint(&[&leaderless.address], &["put", "a", "1", "--timeout", "3s"]);
+    assert!(
+        code == 3 && text.contains("no leader") && text.contains("nothing was changed"),
+        "{text}"
+    );
+    let serving = Fake::start(Mood::Serving);
+    let (text, code) = complaint(&[&serving.address], &["compact", "99"]);
+    assert!(code == 1 && text.contains("future revision"), "{text}");
+    for words in [
+        &["get", "b", "a"][..],
+        &["del", "--prefix", ""],
+        &["get", "a", "--endpoints", "x"],
+        &["get", "a", "--frm"],
+        &["put"],
+        &["serve"],
+        &["bench", "putt"],
+    ] {
+        let (text, code) = complaint(&[], words);
+        assert_eq!(code, 2, "{text}");
+    }
+}
+
+#[test]
+fn completions_know_the_commands() {
+    for shell in ["bash", "zsh", "fish"] {
+        let (script, code) = outcome(&almadia(&["127.0.0.1:1"], &["completions", shell]));
+        assert!(
+            code == 0 && script.contains("members") && script.contains("failover"),
+            "{shell}"
+        );
+    }
+}
+
+/// Promise: the terminal's width breaks sentences, not the source; examples keep their lines.
+#[test]
+fn help_flows() {
+    let help = |words: &[&str]| {
+        let (text, code) = outcome(&almadia(&["127.0.0.1:1"], words));
+        assert_eq!(code, 0, "{text}");
+        text
+    };
+    // The quoted phrases span a line break in the source, which the help must not keep.
+    let lock = help(&["lock", "--help"]);
+    assert!(lock.contains("you press Ctrl-C"), "{lock}");
+    assert!(
+        lock.contains("\n\nExamples:\n  almadia lock backup   ")
+            && lock.contains("\n  almadia lock backup -- ./backup.sh"),
+        "{lock}"
+    );
+    let restore = help(&["snapshot", "restore", "--help"]);
+    assert!(restore.contains("is verified first"), "{restore}");
+}

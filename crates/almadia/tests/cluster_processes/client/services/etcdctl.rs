@@ -1,0 +1,149 @@
+//! Tests commands, flags and variables as users and scripts of etcdctl write them.
+
+use super::{done, json, refused};
+use crate::client::fake::{Fake, Mood, Running, almadia, command, outcome};
+
+/// Promise: `--write-out` prints what etcdctl prints, also where `almadia` itself prints something else.
+#[test]
+fn scripts_of_etcdctl_read_it() {
+    let member = Fake::start(Mood::Serving);
+    assert_eq!(done(&member, &["put", "a", "1", "-w", "simple"]), "OK\n");
+    assert_eq!(
+        done(&member, &["put", "a", "2", "--prev-kv", "-w", "simple"]),
+        "OK\na\n1\n"
+    );
+    assert_eq!(
+        done(&member, &["get", "a", "-w=simple", "--hex"]),
+        "\\x61\n\\x32\n"
+    );
+    let read = json(&done(&member, &["get", "a", "--write-out=json"]));
+    assert_eq!(
+        (&read["kvs"][0]["key"], &read["header"]["raft_term"]),
+        (&"YQ==".into(), &94.into())
+    );
+    // A missing key is a valid result.
+    assert_eq!(done(&member, &["get", "b", "-w", "simple"]), "");
+    let gone = json(&done(&member, &["lease", "timetolive", "5b", "-w", "json"]));
+    assert_eq!(gone["ttl"], -1);
+    assert_eq!(done(&member, &["get", "a", "--print-value-only"]), "2\n");
+    let members = json(&done(&member, &["member", "list", "-w", "json", "--hex"]));
+    assert_eq!(members["members"][0]["ID"], "2");
+    let status = done(&member, &["endpoint", "status", "-w", "table"]);
+    assert!(status.contains(&format!("│ {} │", member.address)), "{status}");
+    for words in [
+        &["endpoint", "--cluster", "health", "-w", "json"][..],
+        &["endpoint", "health", "--cluster=true", "-w", "json"],
+    ] {
+        assert_eq!(json(&done(&member, words))[0]["health"], true, "{words:?}");
+    }
+    assert_eq!(refused(&member, &["get", "a", "-w", "yaml"]).1, 2);
+}
+
+/// Promise: when started as `etcdctl`, the program prints etcdctl's format by default.
+#[test]
+fn a_link_named_etcdctl_is_one() {
+    let member = Fake::start(Mood::Serving);
+    let directory = tempfile::tempdir().unwrap();
+    let link = directory.path().join("etcdctl");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_almadia"), &link).unwrap();
+    let run = |words: &[&str]| {
+        let mut command = std::process::Command::new(&link);
+        command.args(words).env("ETCDCTL_API", "3");
+        command
+            .env("ETCDCTL_ENDPOINTS", &member.address)
+            .env_remove("ALMADIA_ENDPOINTS");
+        outcome(&command.output().unwrap())
+    };
+    assert_eq!(run(&["put", "a", "1"]), ("OK\n".to_owned(), 0));
+    assert_eq!(run(&["get", "a"]), ("a\n1\n".to_owned(), 0));
+    assert!(run(&["version"]).0.starts_with("etcdctl version: "));
+}
+
+/// Promise: addresses, times and variables may be written in the usual ways; an empty variable counts as unset.
+#[test]
+fn variables_and_endpoints_as_people_write_them() {
+    let member = Fake::start(Mood::Serving);
+    member.put("a", "1");
+    let (host, port) = member.address.split_once(':').unwrap();
+    let upper = format!("HTTP://{host}:{port}/");
+    let spaced = format!("{}, {}", crate::client::fake::unused_address(), member.address);
+    for endpoints in [&upper, &spaced, &format!("{},", member.address)] {
+        let output = almadia(&[endpoints], &["get", "a", "--command-timeout", "1m30s"]);
+        assert_eq!(outcome(&output), ("1\n".to_owned(), 0), "{endpoints}");
+    }
+    let mut read = std::process::Command::new(env!("CARGO_BIN_EXE_almadia"));
+    read.args(["get", "a"]).env("ETCDCTL_ENDPOINTS", &member.address);
+    for empty in [
+        "ALMADIA_ENDPOINTS",
+        "ALMADIA_TIMEOUT",
+        "ALMADIA_USER",
+        "ALMADIA_CACERT",
+        "ALMADIA_INSECURE_TRANSPORT",
+        "ETCDCTL_COMMAND_TIMEOUT",
+        "ETCDCTL_WRITE_OUT",
+    ] {
+        read.env(empty, "");
+    }
+    assert_eq!(outcome(&read.output().unwrap()), ("1\n".to_owned(), 0));
+}
+
+/// Promise: a command runs for each change, in order, with the same variables as from etcdctl.
+#[test]
+fn a_command_runs_at_each_change() {
+    let member = Fake::start(Mood::Serving);
+    member.put("a", "1 \"");
+    member.delete("a");
+    let script = "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
+    let words = [
+        "watch", "a", "--rev", "2", "--limit", "2", "--", "sh", "-c", script,
+    ];
+    let expected = "2\tPUT\ta\t1 \"\n\"PUT\" \"a\" \"1 \\\"\"\n3\tDELETE\ta\n\"DELETE\" \"a\" \"\"\n";
+    assert_eq!(done(&member, &words), expected);
+    let failing = Running::start(&[&member.address], &["watch", "a", "--rev", "2", "--", "false"]);
+    let (_, complaint, code) = failing.end();
+    assert!(
+        code == 1 && complaint.contains("the command false failed"),
+        "{complaint}"
+    );
+}
+
+/// Promise: the program does not panic when the reader of its output closes the pipe.
+#[test]
+fn readers_may_go_away() {
+    let member = Fake::start(Mood::Serving);
+    for number in 0..2000 {
+        member.put(&format!("k{number}"), "a value that fills pipes");
+    }
+    let shell = |script: &str| {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_almadia"), &member.address]);
+        let output = shell.output().unwrap();
+        (
+            outcome(&output),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        )
+    };
+    for script in [
+        "{ $0 get k --prefix --endpoints $1; echo $? >&2; } | head -1 >/dev/null",
+        "{ $0 get nothing --endpoints $1 2>&3; echo $? >&2; } 3>&1 | true",
+    ] {
+        let (_, said) = shell(script);
+        assert!(["0\n", "4\n"].contains(&said.as_str()), "{script}: {said}");
+    }
+}
+
+/// Promise: a key can have any bytes.
+#[test]
+fn keys_that_are_no_text() {
+    use std::os::unix::ffi::OsStrExt;
+    let member = Fake::start(Mood::Serving);
+    let key = std::ffi::OsStr::from_bytes(b"\xff\xfe");
+    let run = |verb: &str, value: &[&str]| {
+        let mut run = command(&[&member.address], &[verb]);
+        outcome(&run.arg(key).args(value).output().unwrap())
+    };
+    assert_eq!(run("put", &["1"]).1, 0);
+    assert_eq!(run("get", &["--prefix"]), ("\\xff\\xfe\t1\n".to_owned(), 0));
+    assert_eq!(run("del", &[]), ("1\n".to_owned(), 0));
+    assert_eq!(run("get", &[]).1, 4);
+}

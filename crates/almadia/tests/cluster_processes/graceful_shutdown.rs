@@ -1,0 +1,151 @@
+//! Tests that a member finishes the requests under way before it stops or leaves.
+//!
+//! Its clients see only a closed connection and continue at another member. A client repeats a call only if it was certainly not
+//! carried out.
+
+use crate::deployment::PATIENCE;
+use crate::self_managed::Set;
+use almadia_client::cluster::{Cluster, Repeat, request};
+use almadia_client::global::{Global, Output};
+use almadia_client::tls::TlsArguments;
+use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
+use almadia_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// Concurrent clients, so that some calls are always under way: half of them write, half of them read.
+const CLIENTS: u32 = 16;
+
+/// Calls through the member before it stops.
+const CALLS_MIN: u32 = 200;
+
+/// Clients that use one member for as long as it serves them.
+struct Clients {
+    stop: watch::Sender<bool>,
+    calls: Arc<AtomicU32>,
+    tasks: JoinSet<Vec<String>>,
+}
+
+impl Clients {
+    /// Starts at the first of these addresses.
+    async fn of(urls: &[String]) -> Self {
+        let (stop, calls) = (watch::Sender::new(false), Arc::<AtomicU32>::default());
+        let mut tasks = JoinSet::new();
+        for number in 0..CLIENTS {
+            let global = Global {
+                etcdctl: Default::default(),
+                endpoints: urls.to_vec(),
+                timeout: PATIENCE,
+                output: Output::Text,
+                tls: TlsArguments::default(),
+            };
+            let cluster = Cluster::new(&global).unwrap();
+            tasks.spawn(call_until_stopped(
+                cluster,
+                number,
+                calls.clone(),
+                stop.subscribe(),
+            ));
+        }
+        let clients = Self { stop, calls, tasks };
+        clients.have_called(CALLS_MIN).await;
+        clients
+    }
+
+    /// Waits for this many further calls.
+    async fn have_called(&self, more: u32) {
+        let enough = self.calls.load(Ordering::Relaxed) + more;
+        let deadline = Instant::now() + PATIENCE;
+        while self.calls.load(Ordering::Relaxed) < enough {
+            assert!(Instant::now() < deadline, "the clients make no progress");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// All errors that the clients received.
+    async fn complaints(self) -> Vec<String> {
+        self.have_called(CALLS_MIN).await;
+        self.stop.send_replace(true);
+        self.tasks.join_all().await.concat()
+    }
+}
+
+async fn call_until_stopped(
+    cluster: Cluster,
+    number: u32,
+    calls: Arc<AtomicU32>,
+    stopped: watch::Receiver<bool>,
+) -> Vec<String> {
+    let mut complaints = Vec::new();
+    let key = format!("key-{number}");
+    let put = PutRequest {
+        key: key.clone().into(),
+        value: "v".into(),
+        ..PutRequest::default()
+    };
+    let range = RangeRequest {
+        key: key.into(),
+        ..RangeRequest::default()
+    };
+    while !*stopped.borrow() {
+        let answer = if number.is_multiple_of(2) {
+            let put = |channel| {
+                let put = put.clone();
+                async move { KvClient::new(channel).put(request(put)).await }
+            };
+            let answer = cluster.call(Repeat::OnlyIfNotCarriedOut, put).await;
+            answer.map(drop)
+        } else {
+            let range = |channel| {
+                let range = range.clone();
+                async move { KvClient::new(channel).range(request(range)).await }
+            };
+            let answer = cluster.call(Repeat::OnlyIfNotCarriedOut, range).await;
+            answer.map(drop)
+        };
+        calls.fetch_add(1, Ordering::Relaxed);
+        complaints.extend(answer.err().map(|error| format!("client {number}: {error}")));
+    }
+    complaints
+}
+
+/// Starts three members, the last one with clients, and stops that one; also as the leader.
+async fn check(goes: &str, comes_back: &str) {
+    let mut set = Set::of(3, 3).await;
+    let urls = [2, 0, 1].map(|ordinal: usize| set.deployment.urls[ordinal].clone());
+    for leads in ["lead 2", "lead 0", "lead 2"] {
+        set.does(leads).await;
+        let clients = Clients::of(&urls).await;
+        set.does(goes).await;
+        let complaints = clients.complaints().await;
+        assert_eq!(
+            complaints,
+            Vec::<String>::new(),
+            "{leads}\n{}",
+            set.deployment.last_words()
+        );
+        set.does(comes_back).await;
+        set.size_is(3).await;
+    }
+}
+
+/// As `kubectl scale` does it: the target size becomes smaller, and the pod gets the signal to stop.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_removed_by_scaling_finishes_its_calls() {
+    check("scale 2", "scale 3").await;
+}
+
+/// Only the target size changes, and the members see it before any of them gets a signal.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_leaves_by_itself_finishes_its_calls() {
+    check("wish 2", "scale 3").await;
+}
+
+/// A restarted member stays a member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_member_finishes_its_calls() {
+    check("stop 2", "start 2").await;
+}

@@ -1,0 +1,32 @@
+//! Runs real processes under faults, and checks the clients' histories as the simulator does.
+//!
+//! That is linearizability of the whole history, the nine watch checks, leases, locks, compaction.
+//!
+//! Each test runs for `ALMADIA_SOAK_SECONDS` (default: 4; CI: 20, `FULL=1`: 600). A history with a finding is kept as
+//! `almadia-soak-*.jsonl` in the directory for temporary files, so that it can be read and checked again. Tests that the machine does not
+//! allow (mounts, network namespaces) are skipped, and the output says so.
+
+mod disks;
+mod faults;
+mod harness;
+mod links;
+mod recorder;
+mod watchers;
+mod workload;
+
+use faults::Fault;
+use harness::Soak;
+
+/// Members die, also all at once, and come back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_members_that_are_killed_and_paused() {
+    let soak = Soak::planned(3);
+    soak.run(&[Fault::Kill, Fault::KillAll, Fault::Pause]).await;
+}
+
+/// Two of five members may fail at the same time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn five_members_of_which_two_are_killed_or_paused() {
+    let soak = Soak::planned(5);
+    soak.run(&[Fault::KillTwo, Fault::PauseTwo, Fault::Kill]).await;
+}
