@@ -2,7 +2,7 @@
 //!
 //! Tests with whole members cover expired leases and changes of the leader; tests with real processes cover health and connections.
 
-use crate::double::{Scene, connect};
+use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::proto::mvccpb;
 use bytes::Bytes;
@@ -80,7 +80,7 @@ fn delete(key: &str) -> Request {
     })
 }
 
-impl Scene {
+impl TestServer {
     async fn txn(&mut self, txn: pb::TxnRequest) -> pb::TxnResponse {
         self.kv.txn(txn).await.unwrap().into_inner()
     }
@@ -96,7 +96,7 @@ impl Scene {
     }
 
     async fn watch(&self, first: RequestUnion) -> Watch {
-        let channel = connect(&format!("http://{}", self.address)).await;
+        let channel = self.channel().await;
         let (ask, requests) = mpsc::channel(4);
         let mut client = pb::watch_client::WatchClient::new(channel);
         ask.send(of(first)).await.unwrap();
@@ -151,37 +151,37 @@ fn watch_from(start_revision: i64) -> RequestUnion {
 
 #[tokio::test]
 async fn b0_1_b0_5_b0_6_get() {
-    let mut scene = Scene::new().await;
-    let revision = scene.create("/registry/pods/a", "1").await;
-    scene.create("/registry/pods/b", "1").await;
-    let now = scene.range(get("/registry/pods/a")).await;
+    let mut server = TestServer::new().await;
+    let revision = server.create("/registry/pods/a", "1").await;
+    server.create("/registry/pods/b", "1").await;
+    let now = server.range(get("/registry/pods/a")).await;
     assert_eq!((now.kvs.len(), now.kvs[0].mod_revision), (1, revision));
     assert_eq!(now.header.unwrap().revision, revision + 1);
     let mut old = get("/registry/pods/b");
     old.revision = revision;
-    let then = scene.range(old).await;
+    let then = server.range(old).await;
     assert!(then.kvs.is_empty());
     // Health: the key need not exist.
-    let health = scene.range(get("/registry/health")).await;
+    let health = server.range(get("/registry/health")).await;
     assert_eq!((health.count, health.header.unwrap().revision), (0, revision + 1));
 }
 
 #[tokio::test]
 async fn b0_2_b0_3_b0_4_pages_counts_and_keys() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for number in 0..25 {
-        scene.create(&format!("{PREFIX}{number:03}"), "value").await;
+        server.create(&format!("{PREFIX}{number:03}"), "value").await;
     }
-    scene.create("/registry/podsabove", "other").await;
-    let first = scene.range(list(10, 0, None)).await;
+    server.create("/registry/podsabove", "other").await;
+    let first = server.range(list(10, 0, None)).await;
     let pinned = first.header.unwrap().revision;
     assert_eq!((first.kvs.len(), first.count, first.more), (10, 25, true));
     // Written meanwhile, and not in the later pages.
-    scene.create(&format!("{PREFIX}011x"), "late").await;
+    server.create(&format!("{PREFIX}011x"), "late").await;
     let (mut pages, mut seen) = (vec![first], Vec::new());
     while let Some(page) = pages.last().filter(|page| page.more) {
         let last = page.kvs.last().unwrap().key.clone();
-        let next = scene.range(list(10, pinned, Some(&last))).await;
+        let next = server.range(list(10, pinned, Some(&last))).await;
         let left = 25 - 10 * pages.len() as i64;
         assert_eq!(
             (next.count, next.more),
@@ -199,13 +199,13 @@ async fn b0_2_b0_3_b0_4_pages_counts_and_keys() {
         count_only: true,
         ..list(0, 0, None)
     };
-    let counted = scene.range(count).await;
+    let counted = server.range(count).await;
     assert_eq!((counted.count, counted.kvs.len()), (26, 0));
     let keys = pb::RangeRequest {
         keys_only: true,
         ..list(0, 0, None)
     };
-    let keys = scene.range(keys).await;
+    let keys = server.range(keys).await;
     assert!(
         keys.kvs
             .iter()
@@ -215,24 +215,24 @@ async fn b0_2_b0_3_b0_4_pages_counts_and_keys() {
 
 #[tokio::test]
 async fn b0_7_b0_8_b0_21_guarded_writes() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let key = "/registry/pods/a";
-    let created = scene.create(key, "1").await;
-    let again = scene.txn(guarded(key, 0, put(key, "2", 0))).await;
+    let created = server.create(key, "1").await;
+    let again = server.txn(guarded(key, 0, put(key, "2", 0))).await;
     assert!(!again.succeeded);
     let Some(Response::ResponseRange(there)) = &again.responses[0].response else {
         panic!("the present is shown")
     };
     assert_eq!(there.kvs[0].value, text("1"));
-    let updated = scene.txn(guarded(key, created, put(key, "2", 0))).await;
+    let updated = server.txn(guarded(key, created, put(key, "2", 0))).await;
     let Some(Response::ResponsePut(put_answer)) = &updated.responses[0].response else {
         panic!("a put is answered")
     };
     // Older apiservers read the revision here.
     assert_eq!(put_answer.header.unwrap().revision, created + 1);
-    let stale = scene.txn(guarded(key, created, delete(key))).await;
+    let stale = server.txn(guarded(key, created, delete(key))).await;
     assert!(!stale.succeeded);
-    let deleted = scene.txn(guarded(key, created + 1, delete(key))).await;
+    let deleted = server.txn(guarded(key, created + 1, delete(key))).await;
     let Some(Response::ResponseDeleteRange(answer)) = &deleted.responses[0].response else {
         panic!("a deletion is answered")
     };
@@ -244,7 +244,7 @@ async fn b0_7_b0_8_b0_21_guarded_writes() {
 
 #[tokio::test]
 async fn b0_9_b0_10_two_apiservers_compact_once() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let key = "compact_rev_key";
     let step = |version: i64, revision: &str| {
         let mut txn = guarded(key, 0, put(key, revision, 0));
@@ -252,7 +252,7 @@ async fn b0_9_b0_10_two_apiservers_compact_once() {
         txn.compare[0].target_union = Some(TargetUnion::Version(version));
         txn
     };
-    let mut watch = scene
+    let mut watch = server
         .watch(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: text(key),
             ..pb::WatchCreateRequest::default()
@@ -260,9 +260,9 @@ async fn b0_9_b0_10_two_apiservers_compact_once() {
         .await;
     assert!(watch.next().await.created);
     for number in 0..5 {
-        scene.create(&format!("{PREFIX}{number}"), "v").await;
+        server.create(&format!("{PREFIX}{number}"), "v").await;
     }
-    let (mine, theirs) = (scene.txn(step(0, "6")).await, scene.txn(step(0, "6")).await);
+    let (mine, theirs) = (server.txn(step(0, "6")).await, server.txn(step(0, "6")).await);
     assert!(mine.succeeded && !theirs.succeeded);
     let Some(Response::ResponseRange(there)) = &theirs.responses[0].response else {
         panic!("the loser sees what the winner wrote")
@@ -274,11 +274,11 @@ async fn b0_9_b0_10_two_apiservers_compact_once() {
         revision: 6,
         physical: false,
     };
-    scene.kv.compact(compaction).await.unwrap();
-    let refused = scene.kv.compact(compaction).await.unwrap_err();
+    server.kv.compact(compaction).await.unwrap();
+    let refused = server.kv.compact(compaction).await.unwrap_err();
     assert_eq!(refused.code(), Code::OutOfRange);
     // B0.17: clients match the text.
-    let gone = scene.kv.range(list(0, 3, None)).await.unwrap_err();
+    let gone = server.kv.range(list(0, 3, None)).await.unwrap_err();
     assert_eq!(
         (gone.code(), gone.message()),
         (
@@ -286,7 +286,7 @@ async fn b0_9_b0_10_two_apiservers_compact_once() {
             "etcdserver: mvcc: required revision has been compacted"
         )
     );
-    let future = scene.kv.range(list(0, 999, None)).await.unwrap_err();
+    let future = server.kv.range(list(0, 999, None)).await.unwrap_err();
     assert_eq!(
         future.message(),
         "etcdserver: mvcc: required revision is a future revision"
@@ -295,12 +295,12 @@ async fn b0_9_b0_10_two_apiservers_compact_once() {
 
 #[tokio::test]
 async fn b0_11_b0_12_b0_18_the_watch_cache() {
-    let mut scene = Scene::new().await;
-    let created = scene.create("/registry/pods/a", "1").await;
-    let at = scene.range(list(0, 0, None)).await.header.unwrap().revision;
+    let mut server = TestServer::new().await;
+    let created = server.create("/registry/pods/a", "1").await;
+    let at = server.range(list(0, 0, None)).await.header.unwrap().revision;
     // Another client writes meanwhile: until then the watch is in the future, and sends no progress.
-    scene.create("/registry/leases/other", "1").await;
-    let mut watch = scene.watch(watch_from(at + 1)).await;
+    server.create("/registry/leases/other", "1").await;
+    let mut watch = server.watch(watch_from(at + 1)).await;
     let first = watch.next().await;
     assert!(first.created && !first.canceled);
     let notice = watch.progress().await;
@@ -308,8 +308,8 @@ async fn b0_11_b0_12_b0_18_the_watch_cache() {
     assert!(notice.header.unwrap().revision > at);
 
     let update = guarded("/registry/pods/a", created, put("/registry/pods/a", "2", 0));
-    let updated = scene.txn(update).await.header.unwrap().revision;
-    scene
+    let updated = server.txn(update).await.header.unwrap().revision;
+    server
         .txn(guarded("/registry/pods/a", updated, delete("/registry/pods/a")))
         .await;
     let mut events: Vec<mvccpb::Event> = Vec::new();
@@ -330,16 +330,16 @@ async fn b0_11_b0_12_b0_18_the_watch_cache() {
 
 #[tokio::test]
 async fn b0_11_a_watch_that_is_too_late_must_list_anew() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for number in 0..9 {
-        scene.create(&format!("{PREFIX}{number}"), "v").await;
+        server.create(&format!("{PREFIX}{number}"), "v").await;
     }
     let compaction = pb::CompactionRequest {
         revision: 8,
         physical: true,
     };
-    scene.kv.compact(compaction).await.unwrap();
-    let mut watch = scene.watch(watch_from(3)).await;
+    server.kv.compact(compaction).await.unwrap();
+    let mut watch = server.watch(watch_from(3)).await;
     let mut cancelled = watch.next().await;
     if !cancelled.canceled {
         cancelled = watch.next().await;
@@ -350,8 +350,8 @@ async fn b0_11_a_watch_that_is_too_late_must_list_anew() {
 
 #[tokio::test]
 async fn b0_14_b0_15_what_an_apiserver_reads_from_a_status() {
-    let mut scene = Scene::new().await;
-    let status = scene
+    let mut server = TestServer::new().await;
+    let status = server
         .maintenance
         .status(pb::StatusRequest {})
         .await
@@ -373,15 +373,15 @@ async fn b0_14_b0_15_what_an_apiserver_reads_from_a_status() {
 
 #[tokio::test]
 async fn b0_16_one_lease_for_many_events() {
-    let mut scene = Scene::new().await;
-    let channel = connect(&format!("http://{}", scene.address)).await;
+    let mut server = TestServer::new().await;
+    let channel = server.channel().await;
     let mut leases = pb::lease_client::LeaseClient::new(channel);
     let grant = pb::LeaseGrantRequest { ttl: 3600, id: 0 };
     let lease = leases.lease_grant(grant).await.unwrap().into_inner().id;
     for number in 0..300 {
         let key = format!("/registry/events/{number}");
         assert!(
-            scene
+            server
                 .txn(guarded(&key, 0, put(&key, "event", lease)))
                 .await
                 .succeeded
@@ -393,7 +393,7 @@ async fn b0_16_one_lease_for_many_events() {
     };
     let left = leases.lease_time_to_live(ask).await.unwrap().into_inner();
     assert_eq!((left.keys.len(), left.granted_ttl), (300, 3600));
-    let before = scene
+    let before = server
         .range(get("/registry/events/0"))
         .await
         .header
@@ -403,7 +403,7 @@ async fn b0_16_one_lease_for_many_events() {
         .lease_revoke(pb::LeaseRevokeRequest { id: lease })
         .await
         .unwrap();
-    let after = scene.range(get("/registry/events/0")).await;
+    let after = server.range(get("/registry/events/0")).await;
     assert_eq!(
         (after.count, after.header.unwrap().revision),
         (0, before + 1),
@@ -413,14 +413,14 @@ async fn b0_16_one_lease_for_many_events() {
 
 #[tokio::test]
 async fn b0_19_a_list_as_a_stream() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for number in 0..250 {
-        scene
+        server
             .create(&format!("{PREFIX}{number:03}"), &"v".repeat(100))
             .await;
     }
-    let whole = scene.range(list(0, 0, None)).await;
-    let mut chunks = scene
+    let whole = server.range(list(0, 0, None)).await;
+    let mut chunks = server
         .kv
         .range_stream(list(0, 0, None))
         .await

@@ -7,9 +7,9 @@
 //! `ignore_value` or `ignore_lease`), and one that it answers only once. That is the first compaction to revision 0 of a store that was
 //! never compacted: etcd accepts it without effect, Almadia rejects it like all later ones.
 
-use crate::double::Scene;
 use crate::random::{Answer, Random, Request};
 use crate::reference_etcd::{Etcd, Otherwise, does, etcd_or_skip, number_from_environment};
+use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
 
 const STEPS: u64 = 3000;
@@ -22,8 +22,8 @@ async fn every_answer_is_etcds() {
     let seed = number_from_environment("ALMADIA_ETCD_SEED", 1);
     let etcd = Etcd::start(&program).await;
     let mut theirs = etcd.connect().await;
-    let scene = Scene::new().await;
-    let mut ours = scene.kv.clone();
+    let server = TestServer::new().await;
+    let mut ours = server.kv.clone();
     let nothing = pb::CompactionRequest {
         revision: 0,
         physical: false,
@@ -63,12 +63,9 @@ async fn limits_and_forms_are_etcds() {
     };
     let etcd = Etcd::start(&program).await;
     let mut theirs = etcd.connect().await;
-    let scene = Scene::new().await;
-    let mut ours = scene.kv.clone();
-    let channels = [
-        crate::double::connect(&format!("http://{}", scene.address)).await,
-        crate::double::connect(&etcd.url).await,
-    ];
+    let server = TestServer::new().await;
+    let mut ours = server.kv.clone();
+    let channels = [server.channel().await, crate::server::connect(&etcd.url).await];
     for path in [
         "/etcdserverpb.KV/None",
         "/none.None/Range",

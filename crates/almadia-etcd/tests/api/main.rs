@@ -4,7 +4,6 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod auth;
-mod double;
 mod fuzz;
 mod http;
 mod kube;
@@ -14,6 +13,7 @@ mod maintenance;
 mod random;
 mod raw;
 mod reference_etcd;
+mod server;
 mod services;
 mod spans;
 mod watch;

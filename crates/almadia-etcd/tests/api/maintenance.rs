@@ -1,7 +1,8 @@
 //! Tests the Maintenance service over the double (B5).
 
-use crate::double::{Scene, Trouble};
+use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
+use almadia_test_server::BackendFaults;
 use aws_lc_rs::digest::{SHA256, digest};
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
@@ -33,9 +34,9 @@ fn revoke(id: i64) -> pb::LeaseRevokeRequest {
     pb::LeaseRevokeRequest { id }
 }
 
-impl Scene {
+impl TestServer {
     async fn leases(&self) -> LeaseClient<Channel> {
-        LeaseClient::new(crate::double::connect(&format!("http://{}", self.address)).await)
+        LeaseClient::new(self.channel().await)
     }
 
     /// The cluster's version, or the refusal's text.
@@ -60,24 +61,24 @@ impl Scene {
 
 #[tokio::test]
 async fn b5_5_alarms_are_raised_listed_and_cleared() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let (space, corrupt) = (pb::AlarmType::Nospace, pb::AlarmType::Corrupt);
     let get = || alarm(AlarmAction::Get, 0, pb::AlarmType::None);
-    assert_eq!(scene.alarms(get()).await, []);
+    assert_eq!(server.alarms(get()).await, []);
     assert_eq!(
-        scene
+        server
             .alarms(alarm(AlarmAction::Activate, 5, pb::AlarmType::None))
             .await,
         []
     );
     for _ in 0..2 {
-        let raised = scene.alarms(alarm(AlarmAction::Activate, 5, space)).await;
+        let raised = server.alarms(alarm(AlarmAction::Activate, 5, space)).await;
         assert_eq!(raised, [(5, 1)]);
     }
-    scene.alarms(alarm(AlarmAction::Activate, 9, corrupt)).await;
-    assert_eq!(scene.alarms(get()).await, [(5, 1), (9, 2)]);
-    assert_eq!(scene.alarms(alarm(AlarmAction::Get, 0, corrupt)).await, [(9, 2)]);
-    let status = scene
+    server.alarms(alarm(AlarmAction::Activate, 9, corrupt)).await;
+    assert_eq!(server.alarms(get()).await, [(5, 1), (9, 2)]);
+    assert_eq!(server.alarms(alarm(AlarmAction::Get, 0, corrupt)).await, [(9, 2)]);
+    let status = server
         .maintenance
         .status(pb::StatusRequest {})
         .await
@@ -88,69 +89,69 @@ async fn b5_5_alarms_are_raised_listed_and_cleared() {
         ["memberID:5 alarm:NOSPACE", "memberID:9 alarm:CORRUPT"]
     );
     assert_eq!(
-        scene.alarms(alarm(AlarmAction::Deactivate, 5, space)).await,
+        server.alarms(alarm(AlarmAction::Deactivate, 5, space)).await,
         [(5, 1)]
     );
-    assert_eq!(scene.alarms(alarm(AlarmAction::Deactivate, 5, space)).await, []);
-    assert_eq!(scene.alarms(get()).await, [(9, 2)]);
+    assert_eq!(server.alarms(alarm(AlarmAction::Deactivate, 5, space)).await, []);
+    assert_eq!(server.alarms(get()).await, [(9, 2)]);
 }
 
 /// A member that is out of space raises its own alarm again at the next check. A client that disarms it still gets it in the answer.
 #[tokio::test]
 async fn b5_5_an_alarm_of_the_members_own_is_cleared() {
-    let mut scene = Scene::new().await;
-    scene.double.set_trouble(crate::double::Trouble {
+    let mut server = TestServer::new().await;
+    server.backend.set_faults(almadia_test_server::BackendFaults {
         no_space: true,
         ..Default::default()
     });
-    let (own, space) = (crate::double::MEMBER.get(), pb::AlarmType::Nospace);
-    let listed = scene
+    let (own, space) = (almadia_test_server::MEMBER.get(), pb::AlarmType::Nospace);
+    let listed = server
         .alarms(alarm(AlarmAction::Get, 0, pb::AlarmType::None))
         .await;
     assert_eq!(listed, [(own, 1)]);
     assert_eq!(
-        scene.alarms(alarm(AlarmAction::Deactivate, own, space)).await,
+        server.alarms(alarm(AlarmAction::Deactivate, own, space)).await,
         listed
     );
     assert_eq!(
-        scene.alarms(alarm(AlarmAction::Deactivate, 99, space)).await,
+        server.alarms(alarm(AlarmAction::Deactivate, 99, space)).await,
         [],
         "no member"
     );
     let corrupt = alarm(AlarmAction::Deactivate, own, pb::AlarmType::Corrupt);
-    assert_eq!(scene.alarms(corrupt).await, []);
+    assert_eq!(server.alarms(corrupt).await, []);
 }
 
 /// An unknown kind of alarm ends an etcd 3.5 process, and again at each start. Here no alarm is raised.
 #[tokio::test]
 async fn b5_5_an_unknown_alarm_is_none() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let unknown = |action: AlarmAction| pb::AlarmRequest {
         alarm: 5,
         ..alarm(action, 3, pb::AlarmType::None)
     };
-    assert_eq!(scene.alarms(unknown(AlarmAction::Activate)).await, []);
+    assert_eq!(server.alarms(unknown(AlarmAction::Activate)).await, []);
     assert_eq!(
-        scene
+        server
             .alarms(alarm(AlarmAction::Get, 0, pb::AlarmType::None))
             .await,
         []
     );
-    assert_eq!(scene.alarms(unknown(AlarmAction::Deactivate)).await, []);
+    assert_eq!(server.alarms(unknown(AlarmAction::Deactivate)).await, []);
 }
 
 /// Puts, transactions with a put and lease grants are rejected; requests that free space, and reads, still work.
 #[tokio::test]
 async fn b1_20_b5_5_nospace_refuses_what_stores() {
-    let mut scene = Scene::new().await;
-    let mut leases = scene.leases().await;
+    let mut server = TestServer::new().await;
+    let mut leases = server.leases().await;
     leases.lease_grant(grant(7)).await.unwrap();
-    scene.kv.put(put("k", "v")).await.unwrap();
-    scene
+    server.kv.put(put("k", "v")).await.unwrap();
+    server
         .alarms(alarm(AlarmAction::Activate, 1, pb::AlarmType::Nospace))
         .await;
     for refused in [
-        scene.kv.put(put("k", "w")).await.unwrap_err(),
+        server.kv.put(put("k", "w")).await.unwrap_err(),
         leases.lease_grant(grant(8)).await.unwrap_err(),
     ] {
         assert_eq!(
@@ -166,28 +167,28 @@ async fn b1_20_b5_5_nospace_refuses_what_stores() {
         key: "k".into(),
         ..pb::RangeRequest::default()
     };
-    assert_eq!(scene.kv.range(range).await.unwrap().into_inner().count, 1);
+    assert_eq!(server.kv.range(range).await.unwrap().into_inner().count, 1);
     let delete = pb::DeleteRangeRequest {
         key: "k".into(),
         ..pb::DeleteRangeRequest::default()
     };
     assert_eq!(
-        scene.kv.delete_range(delete).await.unwrap().into_inner().deleted,
+        server.kv.delete_range(delete).await.unwrap().into_inner().deleted,
         1
     );
-    scene
+    server
         .alarms(alarm(AlarmAction::Deactivate, 1, pb::AlarmType::Nospace))
         .await;
-    scene.kv.put(put("k", "w")).await.unwrap();
+    server.kv.put(put("k", "w")).await.unwrap();
 }
 
 #[tokio::test]
 async fn b5_5_b10_11_corrupt_refuses_every_change() {
-    let mut scene = Scene::new().await;
-    let mut leases = scene.leases().await;
+    let mut server = TestServer::new().await;
+    let mut leases = server.leases().await;
     leases.lease_grant(grant(7)).await.unwrap();
-    scene.kv.put(put("k", "v")).await.unwrap();
-    scene
+    server.kv.put(put("k", "v")).await.unwrap();
+    server
         .alarms(alarm(AlarmAction::Activate, 1, pb::AlarmType::Corrupt))
         .await;
     let expect = |refused: tonic::Status| {
@@ -196,36 +197,36 @@ async fn b5_5_b10_11_corrupt_refuses_every_change() {
             (Code::DataLoss, "etcdserver: corrupt cluster")
         );
     };
-    expect(scene.kv.put(put("k", "w")).await.unwrap_err());
+    expect(server.kv.put(put("k", "w")).await.unwrap_err());
     expect(leases.lease_grant(grant(8)).await.unwrap_err());
     expect(leases.lease_revoke(revoke(7)).await.unwrap_err());
     let delete = pb::DeleteRangeRequest {
         key: "k".into(),
         ..pb::DeleteRangeRequest::default()
     };
-    expect(scene.kv.delete_range(delete).await.unwrap_err());
+    expect(server.kv.delete_range(delete).await.unwrap_err());
     let compaction = pb::CompactionRequest {
         revision: 2,
         physical: false,
     };
-    expect(scene.kv.compact(compaction).await.unwrap_err());
+    expect(server.kv.compact(compaction).await.unwrap_err());
     let range = pb::RangeRequest {
         key: "k".into(),
         ..pb::RangeRequest::default()
     };
-    assert_eq!(scene.kv.range(range).await.unwrap().into_inner().count, 1);
-    scene
+    assert_eq!(server.kv.range(range).await.unwrap().into_inner().count, 1);
+    server
         .alarms(alarm(AlarmAction::Deactivate, 1, pb::AlarmType::Corrupt))
         .await;
-    scene.kv.put(put("k", "w")).await.unwrap();
+    server.kv.put(put("k", "w")).await.unwrap();
     leases.lease_revoke(revoke(7)).await.unwrap();
 }
 
 #[tokio::test]
 async fn b5_3_hashes_follow_the_history() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let at = |revision| pb::HashKvRequest { revision };
-    let fresh = scene.maintenance.hash_kv(at(0)).await.unwrap().into_inner();
+    let fresh = server.maintenance.hash_kv(at(0)).await.unwrap().into_inner();
     assert_eq!(
         (fresh.compact_revision, fresh.hash_revision, fresh.hash),
         (-1, 1, 1_084_519_789),
@@ -233,11 +234,11 @@ async fn b5_3_hashes_follow_the_history() {
     );
     let mut hashes = Vec::new();
     for number in 0..5 {
-        scene.kv.put(put("k", &number.to_string())).await.unwrap();
-        hashes.push(scene.maintenance.hash_kv(at(0)).await.unwrap().into_inner().hash);
+        server.kv.put(put("k", &number.to_string())).await.unwrap();
+        hashes.push(server.maintenance.hash_kv(at(0)).await.unwrap().into_inner().hash);
     }
     for (number, hash) in hashes.iter().enumerate() {
-        let again = scene
+        let again = server
             .maintenance
             .hash_kv(at(2 + number as i64))
             .await
@@ -249,30 +250,36 @@ async fn b5_3_hashes_follow_the_history() {
         revision: 4,
         physical: true,
     };
-    scene.kv.compact(compaction).await.unwrap();
-    let refused = scene.maintenance.hash_kv(at(3)).await.unwrap_err();
+    server.kv.compact(compaction).await.unwrap();
+    let refused = server.maintenance.hash_kv(at(3)).await.unwrap_err();
     assert_eq!(
         refused.message(),
         "etcdserver: mvcc: required revision has been compacted"
     );
-    let future = scene.maintenance.hash_kv(at(7)).await.unwrap_err();
+    let future = server.maintenance.hash_kv(at(7)).await.unwrap_err();
     assert_eq!(
         future.message(),
         "etcdserver: mvcc: required revision is a future revision"
     );
-    let kept = scene.maintenance.hash_kv(at(4)).await.unwrap().into_inner();
+    let kept = server.maintenance.hash_kv(at(4)).await.unwrap().into_inner();
     assert_eq!(
         (kept.hash, kept.compact_revision),
         (hashes[2], -1),
         "it was made before the compaction"
     );
-    let later = scene.maintenance.hash_kv(at(5)).await.unwrap().into_inner();
+    let later = server.maintenance.hash_kv(at(5)).await.unwrap().into_inner();
     assert_eq!((later.hash, later.compact_revision), (hashes[3], 4));
     assert_eq!(
-        scene.maintenance.hash_kv(at(-3)).await.unwrap().into_inner().hash,
+        server
+            .maintenance
+            .hash_kv(at(-3))
+            .await
+            .unwrap()
+            .into_inner()
+            .hash,
         fresh.hash
     );
-    let all = scene
+    let all = server
         .maintenance
         .hash(pb::HashRequest {})
         .await
@@ -283,8 +290,8 @@ async fn b5_3_hashes_follow_the_history() {
 
 #[tokio::test]
 async fn b5_4_defragment_succeeds_at_once() {
-    let mut scene = Scene::new().await;
-    let response = scene
+    let mut server = TestServer::new().await;
+    let response = server
         .maintenance
         .defragment(pb::DefragmentRequest {})
         .await
@@ -294,29 +301,29 @@ async fn b5_4_defragment_succeeds_at_once() {
 
 #[tokio::test]
 async fn b5_2_a_snapshot_ends_with_the_hash_of_all_of_it() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for number in 0..200 {
-        scene
+        server
             .kv
             .put(put(&format!("key-{number}"), &format!("{number}").repeat(300)))
             .await
             .unwrap();
     }
-    let saved = snapshot(&mut scene, tonic::Request::new(pb::SnapshotRequest {})).await;
+    let saved = snapshot(&mut server, tonic::Request::new(pb::SnapshotRequest {})).await;
     let (_, state) = almadia_etcd::snapshot::EtcdSnapshot::open(std::io::Cursor::new(saved)).unwrap();
     assert_eq!(state.revision.get(), 201);
 
     // As `almadia snapshot save` of 0.1.0 asks.
     let mut request = tonic::Request::new(pb::SnapshotRequest {});
     request.metadata_mut().insert("almadia-position", 1.into());
-    let saved = snapshot(&mut scene, request).await;
+    let saved = snapshot(&mut server, request).await;
     let archive = almadia_store::disk::Archive::open(&saved[..]).unwrap();
     assert_eq!(archive.revision().get(), 201);
 }
 
 /// Checks the framing and the SHA-256, and returns the rest.
-async fn snapshot(scene: &mut Scene, request: tonic::Request<pb::SnapshotRequest>) -> Vec<u8> {
-    let mut stream = scene.maintenance.snapshot(request).await.unwrap().into_inner();
+async fn snapshot(server: &mut TestServer, request: tonic::Request<pb::SnapshotRequest>) -> Vec<u8> {
+    let mut stream = server.maintenance.snapshot(request).await.unwrap().into_inner();
     let (mut pieces, mut left) = (Vec::new(), u64::MAX);
     while let Some(piece) = stream.message().await.unwrap() {
         assert!(piece.header.is_none() && piece.blob.len() <= 32 * 1024);
@@ -338,14 +345,14 @@ async fn snapshot(scene: &mut Scene, request: tonic::Request<pb::SnapshotRequest
 #[tokio::test]
 async fn b5_7_b14_14_a_downgrade_is_checked_kept_and_given_up() {
     use DowngradeAction::{Cancel, Enable, Validate};
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let refused = [
         (Validate, "abc", "wrong downgrade target version format"),
         (Enable, "3.5.0", "invalid downgrade target version"),
     ];
     for (action, version, text) in refused {
         assert_eq!(
-            scene.downgrade(action, version).await,
+            server.downgrade(action, version).await,
             Err(format!("etcdserver: {text}"))
         );
     }
@@ -353,41 +360,41 @@ async fn b5_7_b14_14_a_downgrade_is_checked_kept_and_given_up() {
         action: 3,
         version: "3.6.0".to_owned(),
     };
-    let refused = scene.maintenance.downgrade(no_action).await.unwrap_err();
+    let refused = server.maintenance.downgrade(no_action).await.unwrap_err();
     assert_eq!(
         (refused.code(), refused.message()),
         (Code::Unknown, "etcdserver: unknown method")
     );
-    assert_eq!(scene.downgrade(Validate, "3.6.0").await, Ok("3.7".to_owned()));
+    assert_eq!(server.downgrade(Validate, "3.6.0").await, Ok("3.7".to_owned()));
     assert_eq!(
-        scene.downgrade(Cancel, "").await,
+        server.downgrade(Cancel, "").await,
         Ok("3.7".to_owned()),
         "there is none"
     );
-    assert_eq!(scene.downgrade(Enable, "3.6").await, Ok("3.7".to_owned()));
-    let twice = scene.downgrade(Enable, "3.6").await;
+    assert_eq!(server.downgrade(Enable, "3.6").await, Ok("3.7".to_owned()));
+    let twice = server.downgrade(Enable, "3.6").await;
     let text = "etcdserver: cluster has a downgrade job in progress";
     assert_eq!(twice, Err(text.to_owned()));
-    let status = scene.maintenance.status(pb::StatusRequest {}).await.unwrap();
+    let status = server.maintenance.status(pb::StatusRequest {}).await.unwrap();
     let shown = status.into_inner().downgrade_info.unwrap();
     assert_eq!((shown.enabled, shown.target_version.as_str()), (true, "3.6.0"));
-    let version = crate::http::client::get(scene.address, "/version").await.json();
+    let version = crate::http::client::get(server.address, "/version").await.json();
     assert_eq!(version["etcdcluster"], "3.6.0");
     assert_eq!(version["storage"], "3.6.0");
-    assert_eq!(scene.downgrade(Cancel, "").await, Ok("3.6".to_owned()));
+    assert_eq!(server.downgrade(Cancel, "").await, Ok("3.6".to_owned()));
 }
 
 #[tokio::test]
 async fn b5_6_leadership_moves_to_a_voter_only() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let to = |id: u64| pb::MoveLeaderRequest { target_id: id };
-    let moved = scene
+    let moved = server
         .maintenance
-        .move_leader(to(crate::double::MEMBER.get()))
+        .move_leader(to(almadia_test_server::MEMBER.get()))
         .await
         .unwrap();
     assert!(moved.into_inner().header.is_none());
-    let stranger = scene.maintenance.move_leader(to(1)).await.unwrap_err();
+    let stranger = server.maintenance.move_leader(to(1)).await.unwrap_err();
     assert_eq!(
         (stranger.code(), stranger.message()),
         (Code::FailedPrecondition, "etcdserver: bad leader transferee")
@@ -396,12 +403,12 @@ async fn b5_6_leadership_moves_to_a_voter_only() {
 
 const CATCHING_UP: &str = "etcdserver: member is catching up with the leader";
 
-impl Scene {
+impl TestServer {
     /// The revision and the errors in the status of a member that has not caught up since its start.
-    async fn status_while_behind(&mut self, trouble: Trouble) -> tonic::Result<(i64, Vec<String>)> {
-        self.double.set_trouble(Trouble {
+    async fn status_while_behind(&mut self, faults: BackendFaults) -> tonic::Result<(i64, Vec<String>)> {
+        self.backend.set_faults(BackendFaults {
             behind: true,
-            ..trouble
+            ..faults
         });
         let status = self.maintenance.status(pb::StatusRequest {}).await?.into_inner();
         Ok((status.header.unwrap().revision, status.errors))
@@ -411,30 +418,36 @@ impl Scene {
 /// A client would take revision 1 for that of the cluster.
 #[tokio::test]
 async fn a_new_member_has_no_status_until_it_has_data() {
-    let mut scene = Scene::new().await;
-    let error = scene.status_while_behind(Trouble::default()).await.unwrap_err();
+    let mut server = TestServer::new().await;
+    let error = server
+        .status_while_behind(BackendFaults::default())
+        .await
+        .unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::Unavailable, CATCHING_UP));
 
-    scene.kv.put(put("a", "1")).await.unwrap();
-    let status = scene.status_while_behind(Trouble::default()).await.unwrap();
+    server.kv.put(put("a", "1")).await.unwrap();
+    let status = server
+        .status_while_behind(BackendFaults::default())
+        .await
+        .unwrap();
     assert_eq!(status, (2, vec![CATCHING_UP.to_owned()]));
 }
 
 /// Operators need the status most when a member cannot catch up.
 #[tokio::test]
 async fn a_member_that_cannot_catch_up_reports_why() {
-    let mut scene = Scene::new().await;
-    let no_leader = Trouble {
+    let mut server = TestServer::new().await;
+    let no_leader = BackendFaults {
         no_leader: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     };
-    let (_, errors) = scene.status_while_behind(no_leader).await.unwrap();
+    let (_, errors) = server.status_while_behind(no_leader).await.unwrap();
     assert_eq!(errors, ["etcdserver: no leader"]);
 
-    let no_space = Trouble {
+    let no_space = BackendFaults {
         no_space: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     };
-    let (_, errors) = scene.status_while_behind(no_space).await.unwrap();
+    let (_, errors) = server.status_while_behind(no_space).await.unwrap();
     assert!(errors[0].ends_with("alarm:NOSPACE"), "{errors:?}");
 }

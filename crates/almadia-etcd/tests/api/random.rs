@@ -1,8 +1,5 @@
 //! Generates random KV requests over few keys, so that they conflict; all from one seed.
 
-// Each test program uses its own part of this.
-#![allow(dead_code)]
-
 use almadia_etcd::proto::etcdserverpb::{self as pb, kv_client::KvClient};
 use almadia_etcd::proto::mvccpb::KeyValue;
 use bytes::Bytes;

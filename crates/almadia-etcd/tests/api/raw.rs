@@ -1,8 +1,5 @@
 //! Calls any method with any bytes.
 
-// Each test program uses its own part of this.
-#![allow(dead_code)]
-
 use bytes::Bytes;
 use tonic::client::Grpc;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};

@@ -2,10 +2,7 @@
 //!
 //! It may be 3.7.1, which Almadia follows, or 3.5.30.
 
-// Each test program uses its own part of this.
-#![allow(dead_code)]
-
-use crate::double::kv_client;
+use crate::server::kv_client;
 use almadia_etcd::proto::etcdserverpb::{self as pb, kv_client::KvClient};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};

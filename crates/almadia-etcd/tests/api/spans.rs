@@ -1,11 +1,12 @@
 //! Tests the names, attributes and status of spans, and what spans must not contain.
 
-use crate::double::{MEMBER, Scene, Trouble};
 use crate::http::client::{ask, post};
 use crate::http::identity::{login, with_users};
+use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::spans::{AttributeValue, Span, SpanSink, Tracer};
 use almadia_etcd::{AuthConfig, Config, ProposeError};
+use almadia_test_server::{BackendFaults, MEMBER};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +48,7 @@ impl Submitted {
     }
 }
 
-async fn traced_scene() -> (Scene, Submitted) {
+async fn traced_scene() -> (TestServer, Submitted) {
     let (tx, rx) = mpsc::unbounded_channel();
     let auth = AuthConfig {
         bcrypt_cost: 4,
@@ -57,8 +58,8 @@ async fn traced_scene() -> (Scene, Submitted) {
         auth,
         ..Config::default()
     };
-    let scene = Scene::traced(config, Some(Arc::new(TestTracer(tx)))).await;
-    (scene, Submitted(rx))
+    let server = TestServer::traced(config, Some(Arc::new(TestTracer(tx)))).await;
+    (server, Submitted(rx))
 }
 
 fn names(spans: &[Span]) -> String {
@@ -92,8 +93,8 @@ fn put(key: &'static str) -> pb::PutRequest {
 
 #[tokio::test]
 async fn a_put_has_a_call_an_operation_and_stages() {
-    let (mut scene, mut submitted) = traced_scene().await;
-    scene.kv.put(put("k")).await.unwrap();
+    let (mut server, mut submitted) = traced_scene().await;
+    server.kv.put(put("k")).await.unwrap();
     let spans = submitted.next().await;
     assert_eq!(names(&spans), format!("etcdserverpb.KV/Put put {STAGES}"));
     let call = format!(
@@ -106,7 +107,7 @@ async fn a_put_has_a_call_an_operation_and_stages() {
 
 #[tokio::test]
 async fn operations_have_the_names_and_attributes_of_etcd() {
-    let (scene, mut submitted) = traced_scene().await;
+    let (server, mut submitted) = traced_scene().await;
     for (path, request, expected_names, expected_attributes) in [
         (
             "kv/range",
@@ -147,7 +148,7 @@ async fn operations_have_the_names_and_attributes_of_etcd() {
             "id=7",
         ),
     ] {
-        let answer = post(scene.address, &format!("/v3/{path}"), request).await;
+        let answer = post(server.address, &format!("/v3/{path}"), request).await;
         assert_eq!(answer.status, 200, "{answer:?}");
         let spans = submitted.next().await;
         assert_status(&spans[0], "OK", None);
@@ -158,33 +159,33 @@ async fn operations_have_the_names_and_attributes_of_etcd() {
 
 #[tokio::test]
 async fn a_request_that_is_not_sampled_has_no_spans() {
-    let (mut scene, mut submitted) = traced_scene().await;
+    let (mut server, mut submitted) = traced_scene().await;
     let mut request = tonic::Request::new(put("a"));
     request
         .metadata_mut()
         .insert("traceparent", "no".parse().unwrap());
-    scene.kv.put(request).await.unwrap();
+    server.kv.put(request).await.unwrap();
     let (headers, json) = ([("traceparent", "no")], r#"{"key":"Yg=="}"#);
     assert_eq!(
-        ask(scene.address, "POST", "/v3/kv/put", &headers, json)
+        ask(server.address, "POST", "/v3/kv/put", &headers, json)
             .await
             .status,
         200
     );
-    scene.kv.put(put("c")).await.unwrap();
+    server.kv.put(put("c")).await.unwrap();
     assert_eq!(attributes(&submitted.next().await[1]), "key=\"c\"");
 }
 
 #[tokio::test]
 async fn only_a_fault_of_the_server_is_an_error() {
-    let (mut scene, mut submitted) = traced_scene().await;
-    scene.kv.put(put("")).await.unwrap_err();
+    let (mut server, mut submitted) = traced_scene().await;
+    server.kv.put(put("")).await.unwrap_err();
     assert_status(&submitted.next().await[0], "INVALID_ARGUMENT", None);
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         propose: Some(ProposeError::TimedOut),
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    let status = scene.kv.put(put("k")).await.unwrap_err();
+    let status = server.kv.put(put("k")).await.unwrap_err();
     let spans = submitted.next().await;
     assert_eq!(names(&spans), "etcdserverpb.KV/Put put");
     assert_status(&spans[0], "UNAVAILABLE", Some(status.message()));
@@ -193,18 +194,18 @@ async fn only_a_fault_of_the_server_is_an_error() {
 /// The requests that a client gives up on are the ones that an operator looks for.
 #[tokio::test]
 async fn a_cancelled_request_has_spans() {
-    let (mut scene, mut submitted) = traced_scene().await;
-    scene.double.set_trouble(Trouble {
+    let (mut server, mut submitted) = traced_scene().await;
+    server.backend.set_faults(BackendFaults {
         stuck: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     let proposed = async {
-        while scene.double.proposals.load(Ordering::Relaxed) == 0 {
+        while server.backend.proposals.load(Ordering::Relaxed) == 0 {
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
-        answer = scene.kv.put(put("k")) => panic!("{answer:?}"),
+        answer = server.kv.put(put("k")) => panic!("{answer:?}"),
         () = proposed => {}
     }
     let spans = submitted.next().await;
@@ -214,12 +215,12 @@ async fn a_cancelled_request_has_spans() {
 
 #[tokio::test]
 async fn a_stream_has_the_status_of_its_end() {
-    let (mut scene, mut submitted) = traced_scene().await;
+    let (mut server, mut submitted) = traced_scene().await;
     let range = pb::RangeRequest {
         key: Bytes::from("k"),
         ..Default::default()
     };
-    let mut stream = scene.kv.range_stream(range).await.unwrap().into_inner();
+    let mut stream = server.kv.range_stream(range).await.unwrap().into_inner();
     while stream.message().await.unwrap().is_some() {}
     let spans = submitted.next().await;
     assert_eq!(
@@ -233,9 +234,9 @@ async fn a_stream_has_the_status_of_its_end() {
 async fn no_span_contains_a_value_a_password_or_a_token() {
     // "c2VjcmV0" is "secret" in base64.
     const VALUE: &str = r#""key":"YQ==","value":"c2VjcmV0""#;
-    let (scene, mut submitted) = traced_scene().await;
-    with_users(scene.address).await;
-    let token = login(scene.address, "root", "r").await;
+    let (server, mut submitted) = traced_scene().await;
+    with_users(server.address).await;
+    let token = login(server.address, "root", "r").await;
     let txn =
         format!(r#"{{"compare":[{{{VALUE},"target":"VALUE"}}],"success":[{{"request_put":{{{VALUE}}}}}]}}"#);
     for (path, json, status) in [
@@ -260,7 +261,7 @@ async fn no_span_contains_a_value_a_password_or_a_token() {
         ),
     ] {
         let headers = [("Authorization", token.as_str())];
-        let answer = ask(scene.address, "POST", &format!("/v3/{path}"), &headers, &json).await;
+        let answer = ask(server.address, "POST", &format!("/v3/{path}"), &headers, &json).await;
         assert_eq!(answer.status, status, "{answer:?}");
     }
     let mut all = String::new();

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 #[tokio::test]
 async fn every_method_that_is_served_is_asked() {
     let guarded = Guarded::new().await;
-    let served = crate::services::served_methods(&guarded.scene).await;
+    let served = crate::services::served_methods(&guarded.server).await;
     let asked: BTreeSet<String> = methods::all().iter().map(|case| case.method.to_owned()).collect();
     let watches = BTreeSet::from([methods::WATCH.to_owned()]);
     assert!(asked.is_disjoint(&watches));

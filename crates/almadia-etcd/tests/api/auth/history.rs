@@ -39,8 +39,10 @@ async fn next_changes(stream: &mut Streaming<ChangesResponse>) -> Result<Vec<Str
 
 #[tokio::test]
 async fn a_user_sees_no_trace_of_other_keys() {
-    let Guarded { scene, root, ann, .. } = Guarded::new().await;
-    scene.double.begin_history(1000);
+    let Guarded {
+        server, root, ann, ..
+    } = Guarded::new().await;
+    server.backend.begin_history(1000);
     root.put("0").await.unwrap();
     ann.put("b").await.unwrap();
     let all = pb::DeleteRangeRequest {
@@ -75,8 +77,10 @@ async fn a_user_sees_no_trace_of_other_keys() {
 
 #[tokio::test]
 async fn permissions_are_checked_again_during_a_stream() {
-    let Guarded { scene, root, ann, .. } = Guarded::new().await;
-    scene.double.begin_history(1000);
+    let Guarded {
+        server, root, ann, ..
+    } = Guarded::new().await;
+    server.backend.begin_history(1000);
     let mut stream = ann
         .changes(message!(ChangesRequest { follow: true }))
         .await
@@ -103,7 +107,7 @@ async fn permissions_are_checked_again_during_a_stream() {
 #[tokio::test]
 async fn other_users_cannot_take_the_streams_of_root() {
     let Guarded {
-        scene: _scene,
+        server: _scene,
         root,
         ann,
         ..
@@ -120,9 +124,9 @@ async fn other_users_cannot_take_the_streams_of_root() {
 
 #[tokio::test]
 async fn a_membership_change_carries_its_author() {
-    let Guarded { scene, root, .. } = Guarded::new().await;
+    let Guarded { server, root, .. } = Guarded::new().await;
     let request = pb::MemberRemoveRequest { id: 7 };
     let _: pb::MemberRemoveResponse = root.call("Cluster/MemberRemove", &request).await.unwrap();
-    let author = almadia_command::Author::decode(scene.double.cluster.removal_author()).unwrap();
+    let author = almadia_command::Author::decode(server.backend.cluster.removal_author()).unwrap();
     assert_eq!(author.user, "root");
 }

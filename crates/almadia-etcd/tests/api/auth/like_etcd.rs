@@ -306,10 +306,10 @@ async fn every_answer_is_etcds() {
     };
     let seed = number_from_environment("ALMADIA_ETCD_SEED", 1);
     let etcd = Etcd::start(&program);
-    let scene = Scene::with(config()).await;
+    let server = TestServer::with(config()).await;
     let (mut theirs, mut ours) = (
         Side::new(etcd.connect().await),
-        Side::new(Client::of(&scene).await),
+        Side::new(Client::of(&server).await),
     );
     let first = pb::CompactionRequest::default();
     let _: Found<pb::CompactionResponse> = theirs.nobody.call("KV/Compact", &first).await;
@@ -325,7 +325,7 @@ async fn every_answer_is_etcds() {
     let mut random = Random::new(seed);
     let (mut answered, mut refused) = (0, BTreeMap::<String, u64>::new());
     for step in 0..number_from_environment("ALMADIA_ETCD_STEPS", STEPS) {
-        let revision = scene_revision(&scene);
+        let revision = scene_revision(&server);
         let user = random.pick(&["root", "root", "root", "ann", "ann", "bob", "nobody", "stranger"]);
         let (expected, found, what) = if random.one_in(6) {
             let user = random.pick(&USERS);
@@ -366,9 +366,9 @@ async fn every_answer_is_etcds() {
     assert!(answered > 0 && refused.contains_key(DENIED.1) && refused.contains_key(BAD_TOKEN.1));
 }
 
-fn scene_revision(scene: &Scene) -> i64 {
+fn scene_revision(server: &TestServer) -> i64 {
     use almadia_etcd::Backend;
-    scene.double.view().revision().get()
+    server.backend.view().revision().get()
 }
 
 /// Bytes as a message, so that one function can call all methods.

@@ -4,8 +4,8 @@ use super::*;
 
 #[tokio::test]
 async fn off_as_long_as_nobody_turns_it_on() {
-    let scene = Scene::with(config()).await;
-    let client = Client::of(&scene).await;
+    let server = TestServer::with(config()).await;
+    let client = Client::of(&server).await;
     let off = "etcdserver: authentication is not enabled";
     let refused = client.login("root", "r").await.map(|_| ());
     assert_eq!(refused, refusal(Code::FailedPrecondition, off));
@@ -35,7 +35,7 @@ async fn off_as_long_as_nobody_turns_it_on() {
     let header = enable().await.unwrap().header.unwrap();
     assert_eq!(
         (header.revision, header.member_id),
-        (2, crate::double::MEMBER.get()),
+        (2, almadia_test_server::MEMBER.get()),
         "{header:?}"
     );
     let status: pb::AuthStatusResponse = client.change("AuthStatus", pb::AuthStatusRequest {}).await;

@@ -12,7 +12,7 @@ mod methods;
 mod streams;
 mod tokens;
 
-use crate::double::Scene;
+use crate::server::TestServer;
 use almadia_etcd::proto::authpb;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::{AuthConfig, Config, TokenKind};
@@ -48,9 +48,9 @@ struct Client {
 }
 
 impl Client {
-    async fn of(scene: &Scene) -> Self {
+    async fn of(server: &TestServer) -> Self {
         Self {
-            channel: crate::double::connect(&format!("http://{}", scene.address)).await,
+            channel: server.channel().await,
             token: None,
         }
     }
@@ -176,7 +176,7 @@ impl Client {
 
 /// A served store with root and `ann`, which may read and write [a, c); auth is enabled.
 struct Guarded {
-    scene: Scene,
+    server: TestServer,
     /// Without a token.
     nobody: Client,
     root: Client,
@@ -189,8 +189,8 @@ impl Guarded {
     }
 
     async fn with(config: Config) -> Self {
-        let scene = Scene::with(config).await;
-        let nobody = Client::of(&scene).await;
+        let server = TestServer::with(config).await;
+        let nobody = Client::of(&server).await;
         nobody.user_add("root", "r").await;
         nobody.user_grant("root", "root").await;
         nobody.role_add("r").await;
@@ -203,7 +203,7 @@ impl Guarded {
         let root = nobody.login("root", "r").await.unwrap();
         let ann = nobody.login("ann", "a").await.unwrap();
         Self {
-            scene,
+            server,
             nobody,
             root,
             ann,

@@ -3,21 +3,21 @@
 //! B6.2, B6.5 and B6.8.
 
 use super::*;
+use almadia_test_server::{listen, serve};
 use std::sync::Arc;
-use tokio::net::TcpListener;
-use tonic::transport::server::TcpIncoming;
 
 /// Another member of the cluster: another edge over the same log.
 async fn another_edge(guarded: &Guarded) -> Client {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let backend = Arc::clone(&guarded.scene.double);
-    tokio::spawn(async move {
-        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        almadia_etcd::serve(backend, config(), incoming, std::future::pending()).await
-    });
+    let (address, incoming) = listen().await;
+    let backend = Arc::clone(&guarded.server.backend);
+    tokio::spawn(serve(
+        backend,
+        config(),
+        incoming,
+        Box::pin(std::future::pending()),
+    ));
     Client {
-        channel: crate::double::connect(&url).await,
+        channel: crate::server::connect(&format!("http://{address}")).await,
         token: None,
     }
 }
@@ -168,8 +168,8 @@ async fn changes_amid_traffic() {
     changes.await.unwrap();
     assert!(
         guarded
-            .scene
-            .double
+            .server
+            .backend
             .proposals
             .load(std::sync::atomic::Ordering::Relaxed)
             > 300
@@ -206,7 +206,7 @@ async fn logins_delay_no_request() {
 #[tokio::test]
 async fn replacing_the_secret_ends_all_tokens_and_keeps_authentication_enabled() {
     let Guarded {
-        scene: _scene,
+        server: _scene,
         nobody,
         mut root,
         mut ann,
@@ -237,7 +237,7 @@ async fn a_repeated_wrong_password_does_not_lock_out_its_address() {
     let mut config = config();
     config.auth.failed_logins_max = 3;
     let Guarded {
-        scene: _scene,
+        server: _scene,
         nobody,
         root,
         ..

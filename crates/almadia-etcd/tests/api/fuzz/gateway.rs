@@ -4,8 +4,8 @@
 
 use super::generate::{Chance, Protocol, pool};
 use super::{ANSWERS_MAX, PATIENCE, REQUESTS_PER_STORE, listen_for_panics, number_from, take_panic};
-use crate::double::Double;
-use almadia_etcd::{Config, Edge};
+use almadia_etcd::Config;
+use almadia_test_server::{FakeApi, FakeBackend};
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use std::pin::Pin;
 use std::time::{Duration, Instant, SystemTime};
@@ -83,7 +83,7 @@ fn gateway() {
             .build()
             .unwrap();
         runtime.block_on(async {
-            let mut edge = Edge::new(Double::new(), Config::default());
+            let mut edge = FakeApi::new(FakeBackend::new(), Config::default());
             for _ in 0..REQUESTS_PER_STORE {
                 let (path, body) = draw(&protocol, &pool, &mut chance);
                 served += usize::from(call(&mut edge, &path, &body).await);
@@ -158,7 +158,7 @@ fn damage(bytes: &mut Vec<u8>, pieces: &[&str], chance: &mut Chance) {
 }
 
 /// Whether the request succeeded. An error must be complete: a status, and JSON with the reason.
-async fn call(edge: &mut Edge<Double>, path: &str, body: &[u8]) -> bool {
+async fn call(edge: &mut FakeApi, path: &str, body: &[u8]) -> bool {
     // An invalid URI cannot come from a connection.
     let Ok(uri) = path.parse::<Uri>() else {
         return false;

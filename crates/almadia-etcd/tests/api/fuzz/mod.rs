@@ -3,21 +3,23 @@
 //! The requests are generated from the protocol files.
 //!
 //! There is one target for each service over a store without a cluster, and another one over a real member on a disk in memory for each
-//! service with calls that reach the member. Each runs for `ALMADIA_FUZZ_SECONDS` (1 by default; CI: 20, long runs more) with the seed
+//! service with calls that reach the member. Each runs for `ALMADIA_FUZZ_SECONDS` (1 by default; CI: 8, long runs more) with the seed
 //! `ALMADIA_FUZZ_SEED` (from the clock by default; printed with each finding).
 
 mod gateway;
 mod generate;
 
-use crate::double::Double;
 use crate::raw::Raw;
-use almadia_etcd::{Backend, Config, Edge};
+use almadia_etcd::{Config, Edge};
 use almadia_test_cluster::TestCluster;
+use almadia_test_server::{FakeApi, FakeBackend};
 use bytes::Bytes;
 use generate::{Chance, Method, Protocol};
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant, SystemTime};
-use tonic::client::Grpc;
+use tonic::body::Body;
+use tonic::client::{Grpc, GrpcService};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream;
 
@@ -42,7 +44,11 @@ fn listen_for_panics() {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             before(panic);
-            if let Ok(mut heard) = PANIC.lock() {
+            // The hook is process-wide. The thread of a test has the test's name, unlike the runtime's threads.
+            let is_other_test = |name: &str| name.contains("::") && !name.starts_with("fuzz::");
+            if !std::thread::current().name().is_some_and(is_other_test)
+                && let Ok(mut heard) = PANIC.lock()
+            {
                 heard.get_or_insert_with(|| panic.to_string());
             }
         }));
@@ -62,10 +68,15 @@ fn number_from(variable: &str) -> Option<u64> {
 #[derive(Clone, Copy, Debug)]
 enum Behind {
     /// Only a store, which answers at once.
-    Double,
+    FakeBackend,
     /// A member that is a cluster of its own; requests may add peers that do not exist, or remove it.
     Member,
 }
+
+/// The API layer over either backend.
+trait Api: GrpcService<Body, ResponseBody = Body, Error = Infallible> + Clone {}
+
+impl<T: GrpcService<Body, ResponseBody = Body, Error = Infallible> + Clone> Api for T {}
 
 /// Requests to one service.
 struct Attack {
@@ -79,8 +90,7 @@ struct Attack {
 
 impl Attack {
     /// Sends as many requests as one store gets.
-    async fn on<B: Backend>(&mut self, backend: Arc<B>) {
-        let edge = Edge::new(backend, Config::default());
+    async fn on(&mut self, edge: impl Api) {
         for _ in 0..REQUESTS_PER_STORE {
             let method = &self.methods[self.chance.below(self.methods.len() as u64) as usize];
             let messages = messages_for(&self.protocol, method, &mut self.chance);
@@ -120,13 +130,18 @@ fn fuzz(service: &str, behind: Behind) {
             .unwrap();
         runtime.block_on(async {
             match behind {
-                Behind::Double => attack.on(Double::new()).await,
+                Behind::FakeBackend => {
+                    attack
+                        .on(FakeApi::new(FakeBackend::new(), Config::default()))
+                        .await
+                }
                 Behind::Member => {
                     let world = TestCluster::new(1);
                     world.start_all().await;
                     world.leader().await;
                     let id = world.ids()[0];
-                    attack.on(Arc::new(world.member(id))).await;
+                    let member = Arc::new(world.member(id));
+                    attack.on(Edge::new(member, Config::default())).await;
                     world.crash(id).await;
                 }
             }
@@ -152,7 +167,7 @@ fn messages_for(protocol: &Protocol, method: &Method, chance: &mut Chance) -> Ve
 }
 
 /// Whether the call succeeded; any other answer is fine.
-async fn call<B: Backend>(edge: &Edge<B>, method: &Method, messages: &[Bytes]) -> bool {
+async fn call(edge: &impl Api, method: &Method, messages: &[Bytes]) -> bool {
     let path = PathAndQuery::try_from(method.path.as_str()).unwrap();
     let mut client = Grpc::new(edge.clone());
     let answered = async {
@@ -185,21 +200,21 @@ macro_rules! targets {
 }
 
 targets! {
-    kv: "etcdserverpb.KV", Double;
-    watch: "etcdserverpb.Watch", Double;
-    lease: "etcdserverpb.Lease", Double;
-    cluster: "etcdserverpb.Cluster", Double;
-    maintenance: "etcdserverpb.Maintenance", Double;
-    auth: "etcdserverpb.Auth", Double;
-    lock: "v3lockpb.Lock", Double;
-    election: "v3electionpb.Election", Double;
-    health: "grpc.health.v1.Health", Double;
-    reflection: "grpc.reflection.v1.ServerReflection", Double;
-    admin: "almadia.v1.Admin", Double;
-    member_health: "almadia.v1.MemberHealth", Double;
-    history: "almadia.v1.History", Double;
-    usage: "almadia.v1.Usage", Double;
-    quotas: "almadia.v1.Quotas", Double;
+    kv: "etcdserverpb.KV", FakeBackend;
+    watch: "etcdserverpb.Watch", FakeBackend;
+    lease: "etcdserverpb.Lease", FakeBackend;
+    cluster: "etcdserverpb.Cluster", FakeBackend;
+    maintenance: "etcdserverpb.Maintenance", FakeBackend;
+    auth: "etcdserverpb.Auth", FakeBackend;
+    lock: "v3lockpb.Lock", FakeBackend;
+    election: "v3electionpb.Election", FakeBackend;
+    health: "grpc.health.v1.Health", FakeBackend;
+    reflection: "grpc.reflection.v1.ServerReflection", FakeBackend;
+    admin: "almadia.v1.Admin", FakeBackend;
+    member_health: "almadia.v1.MemberHealth", FakeBackend;
+    history: "almadia.v1.History", FakeBackend;
+    usage: "almadia.v1.Usage", FakeBackend;
+    quotas: "almadia.v1.Quotas", FakeBackend;
     leases_of_a_member: "etcdserverpb.Lease", Member;
     cluster_of_a_member: "etcdserverpb.Cluster", Member;
     maintenance_of_a_member: "etcdserverpb.Maintenance", Member;
@@ -216,7 +231,7 @@ fn what_ends_etcd_is_an_error_here() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let mut kv = pb::kv_client::KvClient::new(Edge::new(Arc::clone(&Double::new()), Config::default()));
+        let mut kv = pb::kv_client::KvClient::new(FakeApi::new(FakeBackend::new(), Config::default()));
         let range = pb::RangeRequest {
             key: "k".into(),
             sort_target: 5,

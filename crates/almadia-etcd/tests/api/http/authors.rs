@@ -1,7 +1,7 @@
 //! Tests the authors and quota errors of writes through the gateway, locks and elections.
 
 use super::client::post;
-use crate::double::Scene;
+use crate::server::TestServer;
 use almadia_command::{Author, Control, ControlKind, Quota};
 use almadia_etcd::Backend;
 use prost::Message;
@@ -15,11 +15,11 @@ const WRITES: [(&str, &str); 3] = [
 
 #[tokio::test]
 async fn every_write_has_the_address_of_its_client() {
-    let scene = Scene::new().await;
-    scene.double.begin_history(1000);
+    let server = TestServer::new().await;
+    server.backend.begin_history(1000);
     for (path, request) in WRITES {
-        assert_eq!(post(scene.address, path, request).await.status, 200, "{path}");
-        let view = scene.double.view();
+        assert_eq!(post(server.address, path, request).await.status, 200, "{path}");
+        let view = server.backend.view();
         let author = Author::decode(view.provenance(view.revision()).author).unwrap();
         assert!(author.address.starts_with("127.0.0.1:"), "{path}: {author:?}");
     }
@@ -27,14 +27,14 @@ async fn every_write_has_the_address_of_its_client() {
 
 #[tokio::test]
 async fn every_write_over_a_quota_names_the_prefix() {
-    let scene = Scene::new().await;
-    scene.double.begin_history(1000);
+    let server = TestServer::new().await;
+    server.backend.begin_history(1000);
     let mut quota = Quota::default();
     (quota.prefix, quota.keys) = ("a/".into(), Some(0));
     let entry = Control::from(ControlKind::SetQuota(quota)).into();
-    scene.double.apply(entry).outcome.result.unwrap();
+    server.backend.apply(entry).outcome.result.unwrap();
     for (path, request) in WRITES {
-        let error = post(scene.address, path, request).await.json();
+        let error = post(server.address, path, request).await.json();
         let message = error["message"].as_str().unwrap();
         assert!(
             message.contains("quota exceeded for prefix \"a/\""),

@@ -1,8 +1,5 @@
 //! Sends HTTP/1.1 requests exactly as written, and reads answers as they arrive.
 
-// Each test program uses its own part of this.
-#![allow(dead_code)]
-
 use serde_json::Value;
 use std::net::SocketAddr;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -1,7 +1,7 @@
 //! Tests the console (C32): its files and the data behind them.
 
 use super::client::{Answer, Talk, ask, get, post};
-use crate::double::Scene;
+use crate::server::TestServer;
 use almadia_etcd::Config;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -48,8 +48,8 @@ pub fn assert_guarded(answer: &Answer) {
 
 #[tokio::test]
 async fn c32_the_page_and_all_it_names_are_served() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let page = get(at, "/").await;
     assert_eq!(
         (page.status, page.header("content-type")),
@@ -99,8 +99,8 @@ async fn c32_the_page_and_all_it_names_are_served() {
 
 #[tokio::test]
 async fn c32_files_are_kept_and_asked_about_by_their_tag() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let first = get(at, "/console/main.js").await;
     let tag = first.header("etag").expect("a tag").to_owned();
     assert_eq!(first.header("cache-control"), Some("no-cache"));
@@ -132,11 +132,11 @@ async fn c32_files_are_kept_and_asked_about_by_their_tag() {
 
 #[tokio::test]
 async fn c32_files_are_packed_for_those_who_can_unpack() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let path = "/console/line-chart.js";
-    let plain = get(scene.address, path).await;
+    let plain = get(server.address, path).await;
     assert_eq!(plain.header("content-encoding"), None);
-    let mut talk = Talk::begin(scene.address, "GET", path, &[("Accept-Encoding", "gzip")], "").await;
+    let mut talk = Talk::begin(server.address, "GET", path, &[("Accept-Encoding", "gzip")], "").await;
     let encoding = talk.headers.iter().find(|(name, _)| name == "content-encoding");
     assert_eq!(encoding.map(|(_, value)| value.as_str()), Some("gzip"));
     let mut packed = Vec::new();
@@ -156,7 +156,7 @@ async fn c32_files_are_packed_for_those_who_can_unpack() {
 /// `--enable-console=false`.
 #[tokio::test]
 async fn c32_the_console_can_be_turned_off() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         console: false,
         ..Config::default()
     })
@@ -168,9 +168,9 @@ async fn c32_the_console_can_be_turned_off() {
         "/console/watchers",
         "/console/slow",
     ] {
-        assert_eq!(get(scene.address, path).await.status, 404, "{path}");
+        assert_eq!(get(server.address, path).await.status, 404, "{path}");
     }
-    assert_eq!(get(scene.address, "/health").await.status, 200);
+    assert_eq!(get(server.address, "/health").await.status, 200);
 }
 
 /// Server-sent events, read as they come.
@@ -216,9 +216,9 @@ impl Events {
 
 #[tokio::test]
 async fn c32_the_stream_shows_the_cluster() {
-    let scene = Scene::new().await;
-    post(scene.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
-    let mut events = Events::begin(scene.address, &[]).await;
+    let server = TestServer::new().await;
+    post(server.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
+    let mut events = Events::begin(server.address, &[]).await;
     let kind = events
         .talk
         .headers
@@ -249,18 +249,18 @@ async fn c32_the_stream_shows_the_cluster() {
     assert_eq!(look["events"][0]["kind"], "leader");
     // Each subscriber receives an event once; later subscribers receive it again.
     assert_eq!(events.look().await["events"], json!([]));
-    let mut later = Events::begin(scene.address, &[]).await;
+    let mut later = Events::begin(server.address, &[]).await;
     let (_, welcome) = later.next().await.expect("a welcome");
     assert_eq!(welcome["events"][0]["kind"], "leader");
     drop((events, later));
-    scene.stop().await;
+    server.stop().await;
 }
 
 /// Latencies cover only the last seconds; without requests there are none.
 #[tokio::test]
 async fn c32_the_stream_says_how_long_calls_take() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let mut events = Events::begin(at, &[]).await;
     let nothing = json!({"read": null, "write": null});
     assert_eq!(events.look().await["served"]["latency"], nothing);
@@ -286,12 +286,12 @@ async fn c32_the_stream_says_how_long_calls_take() {
 
 #[tokio::test]
 async fn c32_slow_requests_and_where_their_time_went() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         slow_request_threshold: Some(Duration::ZERO),
         ..Config::default()
     })
     .await;
-    let at = scene.address;
+    let at = server.address;
     for _ in 0..60 {
         post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
     }
@@ -337,13 +337,13 @@ async fn c32_slow_requests_and_where_their_time_went() {
 
 #[tokio::test]
 async fn c32_without_a_threshold_nothing_is_slow() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         slow_request_threshold: None,
         ..Config::default()
     })
     .await;
-    post(scene.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
-    let told = get(scene.address, "/console/slow").await.json();
+    post(server.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
+    let told = get(server.address, "/console/slow").await.json();
     assert_eq!(
         (&told["threshold_ms"], &told["recent"]),
         (&Value::Null, &json!([]))
@@ -353,13 +353,13 @@ async fn c32_without_a_threshold_nothing_is_slow() {
 /// Without a subscriber nothing is computed. All subscribers share one cluster monitor, which ends with the last of them.
 #[tokio::test]
 async fn c32_without_a_subscriber_nothing_is_computed() {
-    let scene = Scene::new().await;
-    let counts = scene.double.lookouts.clone();
-    get(scene.address, "/").await;
+    let server = TestServer::new().await;
+    let counts = server.backend.monitors.clone();
+    get(server.address, "/").await;
     assert_eq!(counts.open.load(Ordering::SeqCst), 0);
     let mut viewers = Vec::new();
     for _ in 0..3 {
-        let mut viewer = Events::begin(scene.address, &[]).await;
+        let mut viewer = Events::begin(server.address, &[]).await;
         viewer.look().await;
         viewers.push(viewer);
     }
@@ -375,17 +375,17 @@ async fn c32_without_a_subscriber_nothing_is_computed() {
         .expect("the cluster monitor ends with the last viewer");
     let looks = counts.looks.load(Ordering::SeqCst);
     // A later subscriber gets a new one.
-    Events::begin(scene.address, &[]).await.look().await;
+    Events::begin(server.address, &[]).await.look().await;
     assert!(counts.looks.load(Ordering::SeqCst) > looks);
 }
 
 /// Bound: the number of subscribers.
 #[tokio::test]
 async fn c32_viewers_are_bounded() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let mut viewers = Vec::new();
     let refused = loop {
-        let viewer = Events::begin(scene.address, &[]).await;
+        let viewer = Events::begin(server.address, &[]).await;
         if viewer.talk.status != 200 {
             break viewer.talk.status;
         }
@@ -396,7 +396,7 @@ async fn c32_viewers_are_bounded() {
     viewers.last_mut().expect("there are some").look().await;
     viewers.pop();
     let freed = async {
-        while Events::begin(scene.address, &[]).await.talk.status != 200 {
+        while Events::begin(server.address, &[]).await.talk.status != 200 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -407,12 +407,12 @@ async fn c32_viewers_are_bounded() {
 
 #[tokio::test]
 async fn c32_a_stop_ends_the_stream() {
-    let scene = Scene::new().await;
-    let mut events = Events::begin(scene.address, &[]).await;
+    let server = TestServer::new().await;
+    let mut events = Events::begin(server.address, &[]).await;
     events.look().await;
     let reading = async { while events.next().await.is_some() {} };
     tokio::time::timeout(Duration::from_secs(10), async {
-        tokio::join!(scene.stop(), reading)
+        tokio::join!(server.stop(), reading)
     })
     .await
     .expect("the server does not wait for subscribers");
@@ -452,8 +452,8 @@ pub async fn enable_auth(at: SocketAddr) -> [String; 3] {
 
 #[tokio::test]
 async fn c32_data_needs_root_where_permissions_count() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let [root, ann, bob] = enable_auth(at).await;
     assert_eq!(get(at, "/").await.status, 200, "files are everybody's");
     for path in ["/console/stream", "/console/watchers", "/console/slow"] {
@@ -491,8 +491,8 @@ async fn c32_data_needs_root_where_permissions_count() {
 
 #[tokio::test]
 async fn c32_watchers_by_range() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let mut watches = Vec::new();
     for create in [
         r#"{"create_request":{"key":"Zm9v"}}"#,

@@ -1,29 +1,30 @@
 //! Tests the endpoints for supervisors, load balancers and people.
 
 use super::client::{Talk, ask, get, post};
-use crate::double::{Double, Scene, Trouble};
-use almadia_etcd::{Config, Edge, ReadError, Served};
+use crate::server::TestServer;
+use almadia_etcd::{Config, ReadError, Served};
+use almadia_test_server::{BackendFaults, FakeApi, FakeBackend};
 use serde_json::json;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
 #[tokio::test]
 async fn b8_5_version() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         version: "3.6.7".to_owned(),
         storage_version: "3.6.0".to_owned(),
         ..Config::default()
     })
     .await;
-    let version = get(scene.address, "/version").await;
+    let version = get(server.address, "/version").await;
     let expected = json!({"etcdserver":"3.6.7","etcdcluster":"3.6.0","storage":"3.6.0"});
     assert_eq!((version.status, version.json()), (200, expected));
 }
 
 #[tokio::test]
 async fn b8_3_health() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let healthy = get(at, "/health").await;
     assert_eq!(
         (healthy.status, healthy.body.as_str()),
@@ -34,25 +35,25 @@ async fn b8_3_health() {
         assert_eq!(json["health"], (answer.status == 200).to_string(), "{answer:?}");
         (answer.status, json["reason"].as_str().expect("a text").to_owned())
     };
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         no_leader: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     assert_eq!(
         reason(get(at, "/health").await),
         (503, "RAFT NO LEADER".to_owned())
     );
     assert_eq!(reason(get(at, "/health?serializable=true").await).0, 200);
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         read: Some(ReadError::TimedOut),
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     let expected = "RANGE ERROR:etcdserver: request timed out".to_owned();
     assert_eq!(reason(get(at, "/health").await), (503, expected));
     assert_eq!(reason(get(at, "/health?serializable=true").await).0, 200);
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         no_space: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     assert_eq!(
         reason(get(at, "/health").await),
@@ -76,8 +77,8 @@ async fn b8_3_health() {
 
 #[tokio::test]
 async fn b8_4_livez_and_readyz() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let text = async |path: &str| {
         let answer = get(at, path).await;
         (answer.status, answer.body)
@@ -110,9 +111,9 @@ async fn b8_4_livez_and_readyz() {
     for path in ["/readyz/", "/readyz/other", "/readyzz", "/livez/", "/healthz"] {
         assert_eq!(text(path).await.0, 404, "{path}");
     }
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         read: Some(ReadError::TimedOut),
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     let (status, body) = text("/readyz").await;
     assert_eq!(status, 503);
@@ -123,7 +124,7 @@ async fn b8_4_livez_and_readyz() {
     assert!(body.contains("[+]serializable_read ok\n"), "{body}");
     assert_eq!(text("/readyz?exclude=linearizable_read").await, fine("ok\n"));
     assert_eq!(text("/livez").await, fine("ok\n"));
-    scene.double.set_trouble(Trouble::default());
+    server.backend.set_faults(BackendFaults::default());
     let alarm = r#"{"action":"ACTIVATE","alarm":"CORRUPT","memberID":"5"}"#;
     post(at, "/v3/maintenance/alarm", alarm).await;
     let (status, body) = text("/readyz/data_corruption").await;
@@ -136,21 +137,21 @@ async fn b8_4_livez_and_readyz() {
 /// gRPC and HTTP on one port (B8.2): the scene's own clients speak gRPC to the same address.
 #[tokio::test]
 async fn b8_2_one_port() {
-    let mut scene = Scene::new().await;
-    let put = post(scene.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#).await;
+    let mut server = TestServer::new().await;
+    let put = post(server.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#).await;
     assert_eq!(put.status, 200);
     let request = almadia_etcd::proto::etcdserverpb::RangeRequest {
         key: "foo".into(),
         ..Default::default()
     };
-    let range = scene
+    let range = server
         .kv
         .range(request)
         .await
         .expect("gRPC is served")
         .into_inner();
     assert_eq!(range.kvs[0].value, "bar");
-    let metrics = get(scene.address, "/metrics").await;
+    let metrics = get(server.address, "/metrics").await;
     for line in [
         r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Put""#,
         r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Range""#,
@@ -161,7 +162,7 @@ async fn b8_2_one_port() {
             metrics.body
         );
     }
-    let nothing = get(scene.address, "/nothing").await;
+    let nothing = get(server.address, "/nothing").await;
     assert_eq!(
         (nothing.status, nothing.body.as_str()),
         (404, "404 page not found\n")
@@ -171,8 +172,8 @@ async fn b8_2_one_port() {
 /// Renewals of leases and events for watchers are counted.
 #[tokio::test]
 async fn b13_8_renewals_and_events() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let counted = |text: &str, name: &str| -> u64 {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|value| value.trim().parse().ok())
@@ -204,13 +205,13 @@ async fn b13_8_renewals_and_events() {
 #[tokio::test]
 async fn b8_8_cors() {
     let origin = "http://page.example:8080";
-    let at_any = Scene::new().await;
+    let at_any = TestServer::new().await;
     let any = ask(at_any.address, "OPTIONS", "/v3/kv/put", &[("Origin", origin)], "").await;
     assert_eq!(
         (any.status, any.header("access-control-allow-origin")),
         (200, Some("*"))
     );
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         cors: vec![origin.to_owned()],
         ..Config::default()
     })
@@ -218,7 +219,7 @@ async fn b8_8_cors() {
     let from = async |origin: &str| {
         let headers = [("Origin", origin)];
         ask(
-            scene.address,
+            server.address,
             "POST",
             "/v3/kv/range",
             &headers,
@@ -240,7 +241,7 @@ async fn b8_8_cors() {
 
 #[tokio::test]
 async fn b8_8_host_whitelist() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         host_whitelist: vec!["127.0.0.1".to_owned(), "store.example".to_owned()],
         ..Config::default()
     })
@@ -251,10 +252,10 @@ async fn b8_8_host_whitelist() {
         ("127.0.0.1", 200),
         ("evil.example", 421),
     ] {
-        let answer = ask(scene.address, "POST", "/v3/kv/put", &[("Host", host)], put).await;
+        let answer = ask(server.address, "POST", "/v3/kv/put", &[("Host", host)], put).await;
         assert_eq!(answer.status, status, "{host}");
     }
-    let health = ask(scene.address, "GET", "/health", &[("Host", "evil.example")], "").await;
+    let health = ask(server.address, "GET", "/health", &[("Host", "evil.example")], "").await;
     assert_eq!(health.status, 421, "all of HTTP");
     assert!(health.body.contains("--host-whitelist"), "{}", health.body);
 }
@@ -262,24 +263,24 @@ async fn b8_8_host_whitelist() {
 /// `--enable-grpc-gateway=false`.
 #[tokio::test]
 async fn b8_1_without_a_gateway() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         json_gateway: false,
         ..Config::default()
     })
     .await;
     assert_eq!(
-        post(scene.address, "/v3/kv/range", r#"{"key":"YQ=="}"#)
+        post(server.address, "/v3/kv/range", r#"{"key":"YQ=="}"#)
             .await
             .status,
         404
     );
-    assert_eq!(get(scene.address, "/health").await.status, 200);
+    assert_eq!(get(server.address, "/health").await.status, 200);
 }
 
 #[tokio::test]
 async fn b8_7_vars() {
-    let scene = Scene::new().await;
-    let vars = get(scene.address, "/debug/vars").await.json();
+    let server = TestServer::new().await;
+    let vars = get(server.address, "/debug/vars").await.json();
     let expected = json!({
         "id": "8e9e05c52164694d",
         "lead": "8e9e05c52164694d",
@@ -289,12 +290,12 @@ async fn b8_7_vars() {
         "raftState": "StateLeader",
     });
     assert_eq!(vars["raft.status"], expected);
-    assert_eq!(get(scene.address, "/debug/pprof/").await.status, 404);
+    assert_eq!(get(server.address, "/debug/pprof/").await.status, 404);
 }
 
 /// The answers of an entrance to a request that is not gRPC, and to one that is.
 async fn at_entrance(served: Served, method: &str, path: &str, is_grpc: bool) -> u16 {
-    let mut edge = Edge::new(Double::new(), Config::default()).serving(served);
+    let mut edge = FakeApi::new(FakeBackend::new(), Config::default()).serving(served);
     let mut request = http::Request::new(Body::new(String::new()));
     *request.method_mut() = method.parse().expect("a method");
     *request.uri_mut() = path.parse().expect("a path");
@@ -347,13 +348,13 @@ async fn b8_2_b8_6_entrances() {
 /// Promise: as in etcd, every path answers `OPTIONS`, which is HAProxy's default health check. That opens the console to no other site.
 #[tokio::test]
 async fn options_succeeds_on_every_path() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for path in ["/", "/health", "/console/slow", "/no/such/page"] {
-        let answer = ask(scene.address, "OPTIONS", path, &[], "").await;
+        let answer = ask(server.address, "OPTIONS", path, &[], "").await;
         assert_eq!(answer.status, 200, "{path}");
     }
     let foreign = [("Origin", "http://other.example")];
-    let answer = ask(scene.address, "OPTIONS", "/console/slow", &foreign, "").await;
+    let answer = ask(server.address, "OPTIONS", "/console/slow", &foreign, "").await;
     assert_eq!(
         (answer.status, answer.header("access-control-allow-origin")),
         (200, None)

@@ -1,14 +1,14 @@
 //! Tests that the create revision of a lock's key is a fencing token.
 
 use super::client::post;
-use crate::double::Scene;
+use crate::server::TestServer;
 use serde_json::json;
 
 #[tokio::test]
 async fn each_holder_has_a_higher_create_revision_even_with_the_same_lease() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let call =
-        async |path, body: serde_json::Value| post(scene.address, path, &body.to_string()).await.json();
+        async |path, body: serde_json::Value| post(server.address, path, &body.to_string()).await.json();
     for lease in [1, 2] {
         call("/v3/lease/grant", json!({"ID": lease, "TTL": 600})).await;
     }

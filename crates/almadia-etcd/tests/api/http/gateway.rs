@@ -1,8 +1,9 @@
 //! Tests the JSON gateway's methods with one request and one answer.
 
 use super::client::{get, post};
-use crate::double::{Scene, Trouble};
+use crate::server::TestServer;
 use almadia_etcd::ProposeError;
+use almadia_test_server::BackendFaults;
 use serde_json::{Value, json};
 
 fn header(revision: i64) -> Value {
@@ -17,8 +18,8 @@ fn header(revision: i64) -> Value {
 /// Names as in the protocol file, 64-bit numbers as strings, bytes in base64, empty fields left out.
 #[tokio::test]
 async fn b8_1_kv() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let put = post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#).await;
     assert_eq!((put.status, put.json()), (200, json!({ "header": header(2) })));
     assert_eq!(put.header("content-type"), Some("application/json"));
@@ -55,20 +56,25 @@ async fn b8_1_kv() {
 /// The two earlier prefixes of the gateway, and the old paths of leases (B3.8).
 #[tokio::test]
 async fn b8_1_older_paths() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for prefix in ["v3", "v3beta", "v3alpha"] {
-        let range = post(scene.address, &format!("/{prefix}/kv/range"), r#"{"key":"Zm9v"}"#).await;
+        let range = post(
+            server.address,
+            &format!("/{prefix}/kv/range"),
+            r#"{"key":"Zm9v"}"#,
+        )
+        .await;
         assert_eq!(range.json(), json!({ "header": header(1) }), "{prefix}");
     }
-    let grant = post(scene.address, "/v3/lease/grant", r#"{"TTL":"100","ID":7}"#).await;
+    let grant = post(server.address, "/v3/lease/grant", r#"{"TTL":"100","ID":7}"#).await;
     assert_eq!(grant.json(), json!({"header":header(1),"ID":"7","TTL":"100"}));
-    let left = post(scene.address, "/v3/kv/lease/timetolive", r#"{"ID":"7"}"#).await;
+    let left = post(server.address, "/v3/kv/lease/timetolive", r#"{"ID":"7"}"#).await;
     assert_eq!(left.json()["grantedTTL"], "100", "{left:?}");
-    let leases = post(scene.address, "/v3/kv/lease/leases", "{}").await;
+    let leases = post(server.address, "/v3/kv/lease/leases", "{}").await;
     assert_eq!(leases.json()["leases"], json!([{"ID":"7"}]));
-    let revoke = post(scene.address, "/v3/kv/lease/revoke", r#"{"ID":"7"}"#).await;
+    let revoke = post(server.address, "/v3/kv/lease/revoke", r#"{"ID":"7"}"#).await;
     assert_eq!(revoke.status, 200);
-    let again = post(scene.address, "/v3/lease/revoke", r#"{"ID":"7"}"#).await;
+    let again = post(server.address, "/v3/lease/revoke", r#"{"ID":"7"}"#).await;
     assert_eq!(again.status, 404);
 }
 
@@ -115,8 +121,8 @@ const REFUSED: &[(&str, &str, u16, i32, &str)] = &[
 /// Errors have the fields that clients of all gateways read, and etcd's status.
 #[tokio::test]
 async fn b8_1_refusals() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     for &(path, json, status, code, message) in REFUSED {
         let found = post(at, &format!("/v3/{path}"), json).await;
         let expected = json!({"error":message,"code":code,"message":message});
@@ -127,9 +133,9 @@ async fn b8_1_refusals() {
         (ProposeError::TimedOut, 503, 14),
         (ProposeError::Busy, 429, 8),
     ] {
-        scene.double.set_trouble(Trouble {
+        server.backend.set_faults(BackendFaults {
             propose: Some(error.clone()),
-            ..Trouble::default()
+            ..BackendFaults::default()
         });
         let found = post(at, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
         assert_eq!(
@@ -148,8 +154,8 @@ async fn b8_1_refusals() {
 
 #[tokio::test]
 async fn b8_1_members_and_maintenance() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     let members = post(at, "/v3/cluster/member/list", "{}").await.json();
     assert_eq!(members["members"][1]["ID"], "10276657743932975437");
     assert_eq!(
@@ -178,8 +184,8 @@ async fn b8_1_members_and_maintenance() {
 
 #[tokio::test]
 async fn b8_1_locks() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     post(at, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;
     let locked = post(at, "/v3/lock/lock", r#"{"name":"bA==","lease":"7"}"#).await;
     // "l/7", which every client of the lock knows.
@@ -195,9 +201,9 @@ async fn b8_1_locks() {
 /// A request that went through the log returns its position if the client asks for it, as with gRPC.
 #[tokio::test]
 async fn positions_are_metadata() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let asked = [("Grpc-Metadata-Almadia-Position", "1")];
-    let put = super::client::ask(scene.address, "POST", "/v3/kv/put", &asked, r#"{"key":"YQ=="}"#).await;
+    let put = super::client::ask(server.address, "POST", "/v3/kv/put", &asked, r#"{"key":"YQ=="}"#).await;
     assert_eq!(
         put.header("grpc-metadata-almadia-log-index"),
         Some("2"),

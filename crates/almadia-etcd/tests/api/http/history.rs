@@ -2,7 +2,7 @@
 
 use super::client::{Answer, ask, get, post};
 use super::console::{assert_guarded, enable_auth};
-use crate::double::Scene;
+use crate::server::TestServer;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
@@ -42,8 +42,8 @@ fn changes(answer: &Answer) -> Vec<String> {
 
 #[tokio::test]
 async fn c32_deletions_and_creations_are_in_a_key_s_history() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     assert_eq!(
         get(at, HISTORY).await.json(),
         json!({"compacted": 0, "changes": [], "more": false})
@@ -73,8 +73,8 @@ async fn c32_deletions_and_creations_are_in_a_key_s_history() {
 
 #[tokio::test]
 async fn c32_a_long_history_comes_in_pages() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     for _ in 0..12 {
         put(at, "YQ==").await;
         delete(at).await;
@@ -113,9 +113,9 @@ async fn c32_a_long_history_comes_in_pages() {
 
 #[tokio::test]
 async fn a_change_has_its_time_and_author_and_a_page_has_the_version_before_it() {
-    let scene = Scene::new().await;
-    let at = scene.address;
-    scene.double.begin_history(1000);
+    let server = TestServer::new().await;
+    let at = server.address;
+    server.backend.begin_history(1000);
     for _ in 0..11 {
         put(at, "YQ==").await;
     }
@@ -135,8 +135,8 @@ async fn a_change_has_its_time_and_author_and_a_page_has_the_version_before_it()
 
 #[tokio::test]
 async fn c32_a_history_is_for_those_who_may_read_the_key() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     put(at, "YQ==").await;
     for wrong in [
         "/console/history",

@@ -1,7 +1,7 @@
 //! Tests requests that try to bypass a check.
 
 use super::client::{Answer, ask, post};
-use crate::double::Scene;
+use crate::server::TestServer;
 use almadia_etcd::Config;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,7 +22,7 @@ async fn raw(at: SocketAddr, text: &str) -> String {
 /// CVE-2026-33186: paths that two layers interpret differently. Here a path is taken literally, or does not exist.
 #[tokio::test]
 async fn cve_2026_33186_odd_paths_are_nothing() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let key = r#"{"key":"YQ=="}"#;
     for path in [
         "//v3/kv/put",
@@ -38,27 +38,30 @@ async fn cve_2026_33186_odd_paths_are_nothing() {
         "/v3/etcdserverpb.KV/Put",
         "/x/v3/kv/put",
     ] {
-        assert_eq!(post(scene.address, path, key).await.status, 404, "{path}");
+        assert_eq!(post(server.address, path, key).await.status, 404, "{path}");
     }
     for target in ["v3/kv/put", "*", "", "etcdserverpb.KV/Put"] {
         let text = format!(
             "POST {target} HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{key}",
             key.len()
         );
-        let found = raw(scene.address, &text).await;
+        let found = raw(server.address, &text).await;
         assert!(
             ["400", "404", "closed"].contains(&found.as_str()),
             "{target}: {found}"
         );
     }
-    let proposals = scene.double.proposals.load(std::sync::atomic::Ordering::Relaxed);
+    let proposals = server
+        .backend
+        .proposals
+        .load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(proposals, 0, "none of it reached the store");
 }
 
 /// A web page can make a browser send a form to a member, but not gRPC: only clear gRPC reaches a service.
 #[tokio::test]
 async fn a_form_is_no_grpc() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let frame = "\0\0\0\0\u{3}\n\u{1}a";
     for kind in [
         "text/plain",
@@ -66,32 +69,35 @@ async fn a_form_is_no_grpc() {
         "application/grpc",
     ] {
         let headers = [("Content-Type", kind)];
-        let answer: Answer = ask(scene.address, "POST", "/etcdserverpb.KV/Put", &headers, frame).await;
+        let answer: Answer = ask(server.address, "POST", "/etcdserverpb.KV/Put", &headers, frame).await;
         assert_eq!(answer.status, 404, "{kind} over HTTP/1");
     }
-    let proposals = scene.double.proposals.load(std::sync::atomic::Ordering::Relaxed);
+    let proposals = server
+        .backend
+        .proposals
+        .load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(proposals, 0, "none of it reached the store");
 }
 
 /// The limit for a request is the same with gRPC and JSON; a larger one is rejected while it arrives.
 #[tokio::test]
 async fn sizes_are_bounded() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         request_bytes_max: 1000,
         ..Config::default()
     })
     .await;
     let put = |bytes: usize| format!(r#"{{"key":"YQ==","value":"{}"}}"#, "A".repeat(bytes / 3 * 4));
-    assert_eq!(post(scene.address, "/v3/kv/put", &put(900)).await.status, 200);
-    let large = post(scene.address, "/v3/kv/put", &put(3000)).await;
+    assert_eq!(post(server.address, "/v3/kv/put", &put(900)).await.status, 200);
+    let large = post(server.address, "/v3/kv/put", &put(3000)).await;
     assert_eq!(
         (large.status, large.json()["message"].as_str()),
         (400, Some("etcdserver: request is too large"))
     );
-    let larger = post(scene.address, "/v3/kv/put", &put(530_000)).await;
+    let larger = post(server.address, "/v3/kv/put", &put(530_000)).await;
     assert_eq!(larger.status, 429, "gRPC's own bound");
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 4000000000\r\n\r\n{\"key\":\"";
-    let mut stream = TcpStream::connect(scene.address)
+    let mut stream = TcpStream::connect(server.address)
         .await
         .expect("the server listens");
     stream.write_all(head.as_bytes()).await.expect("the server reads");

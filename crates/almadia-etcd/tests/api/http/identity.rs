@@ -1,8 +1,9 @@
 //! Tests the identity of the gateway's clients.
 
 use super::client::{Answer, ask, post};
-use crate::double::{Double, Scene};
-use almadia_etcd::{CertificateName, Config, Edge};
+use crate::server::TestServer;
+use almadia_etcd::{CertificateName, Config};
+use almadia_test_server::{FakeApi, FakeBackend};
 use serde_json::json;
 use std::net::SocketAddr;
 use tonic::body::Body;
@@ -36,8 +37,8 @@ pub async fn login(at: SocketAddr, name: &str, password: &str) -> String {
 /// B6.2: a token is accepted as `Authorization`, with and without `Bearer`, and as `token`.
 #[tokio::test]
 async fn b6_2_tokens_by_header() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     with_users(at).await;
     let token = login(at, "ann", "a").await;
     let bearer = format!("Bearer {token}");
@@ -82,7 +83,7 @@ async fn b6_2_tokens_by_header() {
 
 /// Sends a request to an edge without a socket, on a connection with this client certificate.
 async fn on_connection(
-    edge: &mut Edge<Double>,
+    edge: &mut FakeApi,
     certificate: Option<&str>,
     headers: &[(&'static str, &'static str)],
     path: &str,
@@ -105,7 +106,7 @@ async fn on_connection(
 
 /// The same with gRPC, as a put; returns the code if it is rejected.
 async fn grpc_refusal(
-    edge: &mut Edge<Double>,
+    edge: &mut FakeApi,
     certificate: &str,
     headers: &[(&'static str, &'static str)],
 ) -> Option<String> {
@@ -134,9 +135,9 @@ async fn grpc_refusal(
     Some(code).filter(|code| code != "0")
 }
 
-async fn an_edge_with_users() -> Edge<Double> {
-    let double = Double::new();
-    let mut edge = Edge::new(double, Config::default());
+async fn an_edge_with_users() -> FakeApi {
+    let backend = FakeBackend::new();
+    let mut edge = FakeApi::new(backend, Config::default());
     for (path, json) in [
         ("user/add", r#"{"name":"root","options":{"no_password":true}}"#),
         ("user/add", r#"{"name":"ann","options":{"no_password":true}}"#),
@@ -198,13 +199,13 @@ async fn cve_2018_16886_the_gateway_has_no_identity_of_its_own() {
 /// inside the process: here there is no socket at all that it could connect to.
 #[tokio::test]
 async fn cve_2020_15114_the_gateway_connects_nowhere() {
-    let double = Double::new();
-    let mut edge = Edge::new(double.clone(), Config::default());
+    let backend = FakeBackend::new();
+    let mut edge = FakeApi::new(backend.clone(), Config::default());
     let path = "/v3/kv/put";
     assert_eq!(
         on_connection(&mut edge, None, &[], path, r#"{"key":"YQ=="}"#).await,
         200
     );
-    let proposals = double.proposals.load(std::sync::atomic::Ordering::Relaxed);
+    let proposals = backend.proposals.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(proposals, 1, "one request is one proposal");
 }

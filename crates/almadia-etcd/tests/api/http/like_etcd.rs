@@ -4,7 +4,7 @@
 //! etcd program.
 
 use super::client::{Answer, get, post};
-use crate::double::Scene;
+use crate::server::TestServer;
 
 use crate::reference_etcd::{Etcd, Otherwise, does, etcd_or_skip};
 use serde_json::Value;
@@ -200,7 +200,7 @@ async fn b8_1_every_answer_is_etcds() {
     };
     let etcd = Etcd::start(&program).await;
     drop(etcd.connect().await);
-    let (theirs, scene) = (address(&etcd.url), Scene::new().await);
+    let (theirs, server) = (address(&etcd.url), TestServer::new().await);
     let maintenance = match does(&program, Otherwise::Maintenance) {
         true => &[],
         false => MAINTENANCE,
@@ -208,7 +208,7 @@ async fn b8_1_every_answer_is_etcds() {
     for (path, json) in SCRIPT.iter().chain(maintenance) {
         let path = format!("/v3/{path}");
         let expected = post(theirs, &path, json).await;
-        let found = post(scene.address, &path, json).await;
+        let found = post(server.address, &path, json).await;
         assert_eq!(
             (found.status, lines(&found)),
             (expected.status, lines(&expected)),
@@ -224,7 +224,7 @@ async fn b8_1_every_answer_is_etcds() {
         "/readyz?verbose&exclude=data_corruption&exclude=serializable_read&exclude=non_learner",
         "/nothing",
     ] {
-        let (expected, found) = (get(theirs, path).await, get(scene.address, path).await);
+        let (expected, found) = (get(theirs, path).await, get(server.address, path).await);
         let kind = |answer: &Answer| answer.header("content-type").map(str::to_owned);
         assert_eq!(
             (found.status, kind(&found), found.body),

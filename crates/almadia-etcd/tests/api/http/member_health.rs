@@ -1,7 +1,7 @@
 //! Tests how a member's health shows in probes and in its status.
 
 use super::client::get;
-use crate::double::{Scene, Trouble, connect};
+use crate::server::TestServer;
 use almadia_etcd::proto::almadia_v1::member_health_client::MemberHealthClient;
 use almadia_etcd::proto::almadia_v1::{MemberHealthRequest, MemberHealthResponse};
 use almadia_etcd::proto::etcdserverpb::StatusRequest;
@@ -9,39 +9,40 @@ use almadia_etcd::proto::grpc_health_v1::HealthCheckRequest;
 use almadia_etcd::proto::grpc_health_v1::health_check_response::ServingStatus;
 use almadia_etcd::proto::grpc_health_v1::health_client::HealthClient;
 use almadia_etcd::{Health, HealthProblem};
+use almadia_test_server::BackendFaults;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::transport::Channel;
 
 /// A member whose disk is slow and nearly full. `problem` says whether a majority does better.
-async fn slow_member(problem: Option<HealthProblem>) -> Scene {
+async fn slow_member(problem: Option<HealthProblem>) -> TestServer {
     let mut health = Health::default();
     health.unsynced_age = Duration::from_millis(2500);
     health.sync_latency = Duration::from_secs(3);
     health.low_on_space = true;
     health.leader_priority = 7;
     health.problem = problem;
-    let scene = Scene::new().await;
-    scene.double.set_trouble(Trouble {
+    let server = TestServer::new().await;
+    server.backend.set_faults(BackendFaults {
         health,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    scene
+    server
 }
 
-async fn channel(scene: &Scene) -> Channel {
-    connect(&format!("http://{}", scene.address)).await
+async fn channel(server: &TestServer) -> Channel {
+    server.channel().await
 }
 
-async fn grpc_health(scene: &Scene, service: &str) -> ServingStatus {
-    let mut client = HealthClient::new(channel(scene).await);
+async fn grpc_health(server: &TestServer, service: &str) -> ServingStatus {
+    let mut client = HealthClient::new(channel(server).await);
     let service = service.to_owned();
     let response = client.check(HealthCheckRequest { service }).await.unwrap();
     response.into_inner().status()
 }
 
-async fn member_health(scene: &Scene) -> MemberHealthResponse {
-    let mut client = MemberHealthClient::new(channel(scene).await);
+async fn member_health(server: &TestServer) -> MemberHealthResponse {
+    let mut client = MemberHealthClient::new(channel(server).await);
     client
         .get(MemberHealthRequest::default())
         .await
@@ -49,8 +50,8 @@ async fn member_health(scene: &Scene) -> MemberHealthResponse {
         .into_inner()
 }
 
-async fn status_errors(scene: &mut Scene) -> Vec<String> {
-    scene
+async fn status_errors(server: &mut TestServer) -> Vec<String> {
+    server
         .maintenance
         .status(StatusRequest {})
         .await
@@ -62,26 +63,26 @@ async fn status_errors(scene: &mut Scene) -> Vec<String> {
 #[tokio::test]
 async fn a_stalled_or_full_disk_fails_readiness_at_once_and_never_liveness() {
     for problem in [HealthProblem::DiskStalled, HealthProblem::DiskFull] {
-        let scene = slow_member(Some(problem)).await;
+        let server = slow_member(Some(problem)).await;
         for path in ["/readyz", "/readyz/disk"] {
-            let response = get(scene.address, path).await;
+            let response = get(server.address, path).await;
             let expected = format!("[-]disk failed: {problem}\n\n");
             assert_eq!((response.status, response.body), (503, expected));
         }
-        let health = get(scene.address, "/health").await;
+        let health = get(server.address, "/health").await;
         assert_eq!(health.status, 503);
         assert_eq!(health.json()["reason"], format!("DISK ERROR:{problem}"));
-        assert_eq!(grpc_health(&scene, "").await, ServingStatus::NotServing);
-        let barriers = scene.double.barriers.load(Ordering::Relaxed);
+        assert_eq!(grpc_health(&server, "").await, ServingStatus::NotServing);
+        let barriers = server.backend.barriers.load(Ordering::Relaxed);
         assert_eq!(barriers, 0, "a linearizable read would wait for the disk");
 
         for path in ["/livez", "/health?serializable=true", "/readyz?exclude=disk"] {
-            assert_eq!(get(scene.address, path).await.status, 200, "{path}");
+            assert_eq!(get(server.address, path).await.status, 200, "{path}");
         }
-        assert_eq!(grpc_health(&scene, "liveness").await, ServingStatus::Serving);
+        assert_eq!(grpc_health(&server, "liveness").await, ServingStatus::Serving);
 
-        scene.double.set_trouble(Trouble::default());
-        assert_eq!(get(scene.address, "/readyz").await.status, 200);
+        server.backend.set_faults(BackendFaults::default());
+        assert_eq!(get(server.address, "/readyz").await.status, 200);
     }
 }
 
@@ -93,19 +94,19 @@ async fn other_conditions_leave_a_member_ready() {
         Some(HealthProblem::LowOnSpace),
         Some(HealthProblem::LowOnMemory),
     ] {
-        let scene = slow_member(problem).await;
+        let server = slow_member(problem).await;
         for path in ["/readyz", "/health"] {
-            assert_eq!(get(scene.address, path).await.status, 200, "{path} {problem:?}");
+            assert_eq!(get(server.address, path).await.status, 200, "{path} {problem:?}");
         }
-        assert_eq!(grpc_health(&scene, "").await, ServingStatus::Serving);
-        assert!(!member_health(&scene).await.fails_readiness);
+        assert_eq!(grpc_health(&server, "").await, ServingStatus::Serving);
+        assert!(!member_health(&server).await.fails_readiness);
     }
 }
 
 #[tokio::test]
 async fn the_status_names_the_problem() {
-    let mut scene = slow_member(Some(HealthProblem::DiskStalled)).await;
-    let health = member_health(&scene).await;
+    let mut server = slow_member(Some(HealthProblem::DiskStalled)).await;
+    let health = member_health(&server).await;
     assert_eq!(
         (health.problem.as_str(), health.fails_readiness),
         ("disk_stalled", true)
@@ -117,9 +118,9 @@ async fn the_status_names_the_problem() {
     );
     assert!(health.description.contains("disk"), "{health:?}");
     let expected = format!("member is unhealthy: {}", health.description);
-    assert_eq!(status_errors(&mut scene).await, [expected]);
+    assert_eq!(status_errors(&mut server).await, [expected]);
 
-    let mut scene = slow_member(None).await;
-    assert_eq!(member_health(&scene).await.problem, "");
-    assert!(status_errors(&mut scene).await.is_empty());
+    let mut server = slow_member(None).await;
+    assert_eq!(member_health(&server).await.problem, "");
+    assert!(status_errors(&mut server).await.is_empty());
 }

@@ -4,8 +4,9 @@
 
 use super::client::{ask, get, post};
 use super::identity::{login, with_users};
-use crate::double::{MEMBER, Scene, Trouble};
+use crate::server::TestServer;
 use almadia_etcd::{AuthConfig, Config};
+use almadia_test_server::{BackendFaults, MEMBER};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A member with a threshold so low that every request is slow.
-async fn scene() -> Scene {
-    Scene::with(Config {
+async fn server() -> TestServer {
+    TestServer::with(Config {
         slow_request_threshold: Some(Duration::ZERO),
         auth: AuthConfig {
             // High enough to outweigh the scheduling delays of a busy machine.
@@ -60,8 +61,8 @@ async fn metric(at: SocketAddr, headers: &[(&str, &str)], name: &str) -> f64 {
 /// The time for a password is reported as such: at a login, and where one is set. It does not count as a slow read.
 #[tokio::test]
 async fn m7_4_a_password_takes_long_and_reads_do_not() {
-    let scene = scene().await;
-    let at = scene.address;
+    let server = server().await;
+    let at = server.address;
     with_users(at).await;
     let token = login(at, "root", "r").await;
     let headers = [("Authorization", token.as_str())];
@@ -91,16 +92,16 @@ async fn m7_4_a_password_takes_long_and_reads_do_not() {
 #[tokio::test]
 async fn the_time_in_bcrypt_makes_no_request_slow() {
     let threshold = Duration::from_millis(10);
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         slow_request_threshold: Some(threshold),
         ..Config::default()
     })
     .await;
-    with_users(scene.address).await;
-    let token = login(scene.address, "root", "r").await;
+    with_users(server.address).await;
+    let token = login(server.address, "root", "r").await;
     let headers = [("Authorization", token.as_str())];
     let slow = metric(
-        scene.address,
+        server.address,
         &headers,
         "almadia_slow_requests_total{part=\"password\"} ",
     )
@@ -112,10 +113,10 @@ async fn the_time_in_bcrypt_makes_no_request_slow() {
 /// Changes of the cluster wait for other members, not for a read.
 #[tokio::test]
 async fn m7_4_changes_of_the_cluster_have_words_of_their_own() {
-    let scene = scene().await;
-    let at = scene.address;
+    let server = server().await;
+    let at = server.address;
     let takes = Duration::from_millis(30);
-    scene.double.cluster.take(takes);
+    server.backend.cluster.take(takes);
     let member = MEMBER.get().to_string();
     for (path, json, method) in [
         (
@@ -142,16 +143,16 @@ async fn m7_4_changes_of_the_cluster_have_words_of_their_own() {
 /// The status of a member that has just started waits for it to catch up.
 #[tokio::test]
 async fn waiting_to_catch_up_is_not_reported_as_reading() {
-    let scene = scene().await;
-    scene.double.set_trouble(Trouble {
+    let server = server().await;
+    server.backend.set_faults(BackendFaults {
         behind: true,
         no_leader: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    let response = post(scene.address, "/v3/maintenance/status", "{}").await;
+    let response = post(server.address, "/v3/maintenance/status", "{}").await;
     assert_eq!(response.status, 200, "{response:?}");
-    scene.double.set_trouble(Trouble::default());
-    let request = slow(scene.address, &[], "etcdserverpb.Maintenance/Status")
+    server.backend.set_faults(BackendFaults::default());
+    let request = slow(server.address, &[], "etcdserverpb.Maintenance/Status")
         .await
         .remove(0);
     assert!(micros(&request, "queue") > micros(&request, "read"), "{request}");
@@ -160,8 +161,8 @@ async fn waiting_to_catch_up_is_not_reported_as_reading() {
 /// A client that waits for a lock, an election or the space of a compaction has asked to wait: such a request is never slow.
 #[tokio::test]
 async fn m7_4_waiting_for_a_turn_is_not_slow() {
-    let scene = scene().await;
-    let at = scene.address;
+    let server = server().await;
+    let at = server.address;
     for lease in [1, 2] {
         let json = json!({ "TTL": 100, "ID": lease });
         assert_eq!(post(at, "/v3/lease/grant", &json.to_string()).await.status, 200);

@@ -2,13 +2,13 @@
 
 use super::client::{Talk, ask, post};
 use super::identity::{login, with_users};
-use crate::double::Scene;
+use crate::server::TestServer;
 use serde_json::json;
 
 #[tokio::test]
 async fn b8_1_watch() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
     let create = r#"{"create_request":{"key":"Zm9v","start_revision":"2"}}"#;
     let mut watch = Talk::begin(at, "POST", "/v3/watch", &[], create).await;
@@ -27,15 +27,15 @@ async fn b8_1_watch() {
     let expected = json!([{"type":"DELETE","kv":{"key":"Zm9v","mod_revision":"3"}}]);
     assert_eq!(deleted["result"]["events"], expected);
     drop(watch);
-    scene.stop().await;
+    server.stop().await;
 }
 
 /// Several messages in one request: together, and one after the other.
 #[tokio::test]
 async fn b8_1_watch_requests_one_after_the_other() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let two = r#"{"create_request":{"key":"YQ=="}} {"request_union":{"CreateRequest":{"key":"Yg=="}}}"#;
-    let mut watch = Talk::open(scene.address, "/v3/watch", two).await;
+    let mut watch = Talk::open(server.address, "/v3/watch", two).await;
     assert_eq!(watch.next().await["result"]["created"], true);
     let second = watch.next().await;
     assert_eq!(
@@ -64,9 +64,9 @@ async fn b8_1_watch_requests_one_after_the_other() {
 
 #[tokio::test]
 async fn b8_1_keepalive() {
-    let scene = Scene::new().await;
-    post(scene.address, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;
-    let answer = post(scene.address, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":9}"#).await;
+    let server = TestServer::new().await;
+    post(server.address, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;
+    let answer = post(server.address, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":9}"#).await;
     let lines: Vec<serde_json::Value> = answer
         .body
         .lines()
@@ -81,16 +81,16 @@ async fn b8_1_keepalive() {
         (&lines[1]["result"]["ID"], &lines[1]["result"]["TTL"]),
         (&json!("9"), &json!(null))
     );
-    let nothing = post(scene.address, "/v3/lease/keepalive", "").await;
+    let nothing = post(server.address, "/v3/lease/keepalive", "").await;
     assert_eq!((nothing.status, nothing.body.as_str()), (200, ""));
 }
 
 /// A backup arrives in lines that say how much is left, and ends with its hash.
 #[tokio::test]
 async fn b8_1_snapshot() {
-    let scene = Scene::new().await;
-    post(scene.address, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
-    let backup = post(scene.address, "/v3/maintenance/snapshot", "{}").await;
+    let server = TestServer::new().await;
+    post(server.address, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
+    let backup = post(server.address, "/v3/maintenance/snapshot", "{}").await;
     let lines = backup.body.lines().map(|line| {
         let line: serde_json::Value = serde_json::from_str(line).expect("a line is JSON");
         let text = |name: &str| line["result"][name].as_str().unwrap_or_default().to_owned();
@@ -112,13 +112,13 @@ async fn b8_1_snapshot() {
 /// A stream that cannot begin returns an HTTP status.
 #[tokio::test]
 async fn b8_1_streams_that_do_not_begin() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for (path, json) in [
         ("watch", "{\"create_request\":7}"),
         ("watch", "garbage"),
         ("lease/keepalive", "{"),
     ] {
-        let answer = post(scene.address, &format!("/v3/{path}"), json).await;
+        let answer = post(server.address, &format!("/v3/{path}"), json).await;
         assert_eq!(answer.status, 400, "{path} {json}");
         let error = &answer.json()["error"];
         assert_eq!(
@@ -131,8 +131,8 @@ async fn b8_1_streams_that_do_not_begin() {
 /// Patroni checks the status: in an error below a 200 it finds no TTL, and considers its lease expired.
 #[tokio::test]
 async fn b8_1_a_refusal_before_the_first_message_is_the_status() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     for json in [r#"{"TTL":"100","ID":"5"}"#, r#"{"TTL":"100","ID":"6"}"#] {
         post(at, "/v3/lease/grant", json).await;
     }
@@ -181,8 +181,8 @@ async fn b8_1_a_refusal_before_the_first_message_is_the_status() {
 
 #[tokio::test]
 async fn b8_1_observe_and_stop() {
-    let scene = Scene::new().await;
-    let at = scene.address;
+    let server = TestServer::new().await;
+    let at = server.address;
     post(at, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;
     let campaign = r#"{"name":"ZQ==","lease":"7","value":"bWU="}"#;
     let leader = post(at, "/v3/election/campaign", campaign).await.json();
@@ -190,7 +190,7 @@ async fn b8_1_observe_and_stop() {
     let mut observe = Talk::begin(at, "POST", "/v3/election/observe", &[], r#"{"name":"ZQ=="}"#).await;
     assert_eq!(observe.next().await["result"]["kv"]["value"], "bWU=");
     // A server that stops ends the stream with a line.
-    let stopping = tokio::spawn(scene.stop());
+    let stopping = tokio::spawn(server.stop());
     let error = observe.next().await;
     assert_eq!(error["error"]["grpc_code"], 14, "{error}");
     assert!(observe.piece().await.is_none());

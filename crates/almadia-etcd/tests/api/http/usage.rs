@@ -2,20 +2,20 @@
 
 use super::client::{ask, get, post};
 use super::console::{assert_guarded, enable_auth};
-use crate::double::Scene;
+use crate::server::TestServer;
 use almadia_command::{Control, ControlKind, Quota};
 use serde_json::json;
 
 #[tokio::test]
 async fn usage_is_reported_to_root_only() {
-    let scene = Scene::new().await;
-    let at = scene.address;
-    scene.double.begin_history(1000);
+    let server = TestServer::new().await;
+    let at = server.address;
+    server.backend.begin_history(1000);
     for (prefix, keys) in [("0/", 5), ("a/", 2)] {
         let mut quota = Quota::default();
         (quota.prefix, quota.keys) = (prefix.into(), Some(keys));
-        let applied = scene
-            .double
+        let applied = server
+            .backend
             .apply(Control::from(ControlKind::SetQuota(quota)).into());
         applied.outcome.result.unwrap();
     }

@@ -255,8 +255,8 @@ async fn b7_2_observe() {
 /// An observer of an election without a leader receives the first leader.
 #[tokio::test]
 async fn b7_2_observe_before_there_is_a_leader() {
-    let scene = Scene::new().await;
-    let mut stage = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    let server = TestServer::new().await;
+    let mut stage = Stage::new(server.channel().await);
     stage.grant(5, 100).await;
     let mut observed = stage.observe().await;
     stage.campaign(5, "a").await;
@@ -268,8 +268,8 @@ async fn b7_2_observe_before_there_is_a_leader() {
 /// Unlike etcd, which reports success for such a campaign: two candidates would believe that they lead.
 #[tokio::test]
 async fn b7_2_a_candidate_whose_lease_ended() {
-    let scene = Scene::new().await;
-    let mut stage = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    let server = TestServer::new().await;
+    let mut stage = Stage::new(server.channel().await);
     stage.grant(5, 100).await;
     stage.grant(6, 100).await;
     stage.campaign(5, "a").await;

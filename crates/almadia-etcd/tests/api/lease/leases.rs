@@ -1,7 +1,7 @@
 //! Tests the Lease service (B3).
 
 use super::*;
-use crate::double::Trouble;
+use almadia_test_server::BackendFaults;
 use tonic::Code;
 
 /// B3.1: ids and TTLs.
@@ -154,8 +154,8 @@ async fn b3_3_keep_alive() {
 /// B3.3: many requests at once on one stream, more than may wait for the leader at a time.
 #[tokio::test]
 async fn b3_3_many_on_one_stream() {
-    let scene = Scene::new().await;
-    let mut stage = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    let server = TestServer::new().await;
+    let mut stage = Stage::new(server.channel().await);
     for id in 1..=10 {
         stage.grant(id, 100 + id).await;
     }
@@ -171,14 +171,14 @@ async fn b3_3_many_on_one_stream() {
 /// B3.3: without a leader a renewal fails, and the stream ends with that error.
 #[tokio::test]
 async fn b3_3_without_a_leader() {
-    let scene = Scene::new().await;
-    let mut stage = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    let server = TestServer::new().await;
+    let mut stage = Stage::new(server.channel().await);
     stage.grant(5, 100).await;
-    let no_leader = Trouble {
+    let no_leader = BackendFaults {
         no_leader: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     };
-    scene.double.set_trouble(no_leader);
+    server.backend.set_faults(no_leader);
     let (give, requests) = mpsc::channel(4);
     let answers = stage.lease.lease_keep_alive(Requests(requests)).await;
     let mut answers = answers.expect("the stream begins").into_inner();

@@ -1,9 +1,9 @@
 //! Tests the Lock service (B7.1, B7.3).
 
 use super::*;
-use crate::double::Trouble;
 use almadia_etcd::ProposeError;
 use almadia_etcd::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use almadia_test_server::BackendFaults;
 use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
@@ -185,27 +185,27 @@ async fn b7_1_a_caller_that_goes_away() {
 /// An abandoned key does not block the lock, even if the cluster is at first too busy to delete it.
 #[tokio::test]
 async fn an_abandoned_key_is_deleted_after_an_overload() {
-    let scene = Scene::new().await;
-    let mut stage = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    let server = TestServer::new().await;
+    let mut stage = Stage::new(server.channel().await);
     for lease in [5, 6, 7] {
         stage.grant(lease, 9000).await;
     }
     stage.lock("l", 5).await;
     let second = stage.queue_up("l", 6).await;
     let third = stage.queue_up("l", 7).await;
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         propose: Some(ProposeError::Busy),
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    scene.double.proposals.store(0, Ordering::Relaxed);
+    server.backend.proposals.store(0, Ordering::Relaxed);
     second.abort();
     let rejections = tokio::time::timeout(PATIENCE, async {
-        while scene.double.proposals.load(Ordering::Relaxed) < 3 {
+        while server.backend.proposals.load(Ordering::Relaxed) < 3 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
     rejections.await.expect("the deletion is retried");
-    scene.double.set_trouble(Trouble::default());
+    server.backend.set_faults(BackendFaults::default());
     stage.unlock("l/5").await;
     assert_eq!(outcome(third).await, "lock: l/7, revision 6");
 }
@@ -234,8 +234,8 @@ async fn b7_1_without_a_lease() {
 async fn b7_1_a_lease_of_its_own_lives_while_its_owner_waits() {
     use almadia_command::LeaseId;
     use almadia_etcd::{Backend, LeaseBackend};
-    let scene = Scene::new().await;
-    let mut stage = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    let server = TestServer::new().await;
+    let mut stage = Stage::new(server.channel().await);
     stage.grant(5, 9000).await;
     stage.lock("l", 5).await;
     let campaign = almadia_etcd::proto::v3electionpb::CampaignRequest {
@@ -247,11 +247,11 @@ async fn b7_1_a_lease_of_its_own_lives_while_its_owner_waits() {
     let waiting = tokio::spawn(async move { lock.lock(lock_request("l", 0)).await.map(drop) });
     let standing = tokio::spawn(async move { election.campaign(campaign).await.map(drop) });
     let leases = || {
-        let view = scene.double.view();
+        let view = server.backend.view();
         let ids = view.leases().iter().map(|(id, _)| id);
         ids.filter(|id| *id != LeaseId(5)).collect::<Vec<_>>()
     };
-    while leases().len() < 2 || scene.double.view().sizes().keys < 3 {
+    while leases().len() < 2 || server.backend.view().sizes().keys < 3 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     tokio::time::pause();
@@ -261,7 +261,7 @@ async fn b7_1_a_lease_of_its_own_lives_while_its_owner_waits() {
             tokio::task::yield_now().await;
         }
         for lease in leases() {
-            let left = scene.double.lease_time_left(lease).await.unwrap().unwrap();
+            let left = server.backend.lease_time_left(lease).await.unwrap().unwrap();
             assert!(left.left > Duration::from_secs(30), "{lease:?} has {left:?}");
         }
     }
@@ -282,7 +282,7 @@ async fn b7_1_a_lease_of_its_own_lives_while_its_owner_waits() {
     }
     let mut over = 0;
     for lease in leases() {
-        let left = scene.double.lease_time_left(lease).await.unwrap().unwrap();
+        let left = server.backend.lease_time_left(lease).await.unwrap().unwrap();
         over += usize::from(left.left.is_zero());
     }
     assert_eq!(

@@ -9,8 +9,8 @@ mod elections;
 mod leases;
 mod locks;
 
-use crate::double::Scene;
 use crate::reference_etcd::{Etcd, etcd_or_skip};
+use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::lease_client::LeaseClient;
@@ -134,14 +134,14 @@ fn text(bytes: &[u8]) -> String {
 
 /// Runs a scenario here, and on etcd if there is one.
 async fn play(test: &str, scenario: impl AsyncFn(&mut Stage), expected: &[&str]) {
-    let scene = Scene::new().await;
-    let mut ours = Stage::new(crate::double::connect(&format!("http://{}", scene.address)).await);
+    let server = TestServer::new().await;
+    let mut ours = Stage::new(server.channel().await);
     scenario(&mut ours).await;
     assert_eq!(ours.heard, expected, "left is this edge's");
     let Some(program) = etcd_or_skip(test) else { return };
     let etcd = Etcd::start(&program).await;
     drop(etcd.connect().await);
-    let mut theirs = Stage::new(crate::double::connect(&etcd.url).await);
+    let mut theirs = Stage::new(crate::server::connect(&etcd.url).await);
     scenario(&mut theirs).await;
     assert_eq!(theirs.heard, expected, "left is etcd's");
 }

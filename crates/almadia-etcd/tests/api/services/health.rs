@@ -1,8 +1,8 @@
 //! Tests gRPC's health service (B9.1).
 
 use super::*;
-use crate::double::Trouble;
 use almadia_etcd::proto::grpc_health_v1::{self as pb, health_client::HealthClient};
+use almadia_test_server::BackendFaults;
 use pb::health_check_response::ServingStatus;
 use tonic::Code;
 
@@ -15,12 +15,12 @@ fn asking(service: &str) -> pb::HealthCheckRequest {
 /// A liveness probe must not restart a member that has lost its quorum.
 #[tokio::test]
 async fn liveness_needs_no_leader() {
-    let scene = Scene::new().await;
-    scene.double.set_trouble(Trouble {
+    let server = TestServer::new().await;
+    server.backend.set_faults(BackendFaults {
         no_leader: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    let mut client = HealthClient::new(scene.channel().await);
+    let mut client = HealthClient::new(server.channel().await);
     let checked = client.check(asking("liveness")).await.unwrap().into_inner();
     assert_eq!(checked.status(), ServingStatus::Serving);
     let mut watch = client.watch(asking("liveness")).await.unwrap().into_inner();
@@ -30,8 +30,8 @@ async fn liveness_needs_no_leader() {
 /// Under the empty name, a member serves while it knows a leader. gRPC services have no names of their own, as in etcd.
 #[tokio::test]
 async fn serving_with_a_leader() {
-    let scene = Scene::new().await;
-    let mut client = HealthClient::new(scene.channel().await);
+    let server = TestServer::new().await;
+    let mut client = HealthClient::new(server.channel().await);
     let mut watching = client.watch(asking("")).await.expect("it is served").into_inner();
     let mut stranger = client
         .watch(asking("other"))
@@ -45,9 +45,9 @@ async fn serving_with_a_leader() {
         (true, ServingStatus::NotServing),
         (false, ServingStatus::Serving),
     ] {
-        scene.double.set_trouble(Trouble {
+        server.backend.set_faults(BackendFaults {
             no_leader,
-            ..Trouble::default()
+            ..BackendFaults::default()
         });
         let answer = client.check(asking("")).await.expect("it answers").into_inner();
         assert_eq!(answer.status(), expected);
@@ -63,17 +63,17 @@ async fn serving_with_a_leader() {
         (Code::NotFound, "unknown service")
     );
     drop(client);
-    scene.stop().await;
+    server.stop().await;
     assert!(watching.message().await.is_err(), "a stop ends it");
 }
 
 #[tokio::test]
 async fn a_new_voter_is_live_but_not_ready_until_it_votes() {
-    let scene = Scene::new().await;
-    let mut client = HealthClient::new(scene.channel().await);
-    let passes = async |path| crate::http::client::get(scene.address, path).await.status == 200;
+    let server = TestServer::new().await;
+    let mut client = HealthClient::new(server.channel().await);
+    let passes = async |path| crate::http::client::get(server.address, path).await.status == 200;
     for votes in [false, true] {
-        scene.double.cluster.await_vote(!votes);
+        server.backend.cluster.await_vote(!votes);
         let checked = client.check(asking("")).await.unwrap().into_inner();
         assert_eq!(checked.status() == ServingStatus::Serving, votes);
         assert_eq!([passes("/readyz").await, passes("/health").await], [votes; 2]);

@@ -1,12 +1,12 @@
 //! Tests the History service: order, pages, positions, compaction and the end of a stream.
 
 use super::*;
-use crate::double::{CLUSTER, Trouble};
 use almadia_command::{Compact, DeleteRange, Entry, Kind, LeaseGrant, LeaseRevoke, Put};
 use almadia_etcd::proto::almadia_v1::{self as pb, history_client::HistoryClient};
 use almadia_etcd::proto::etcdserverpb::PutRequest;
 use almadia_etcd::{ApiError, Backend, Config, ReadError};
 use almadia_proto::message;
+use almadia_test_server::{BackendFaults, CLUSTER};
 use bytes::Bytes;
 use prost::Message;
 use std::sync::atomic::Ordering;
@@ -15,16 +15,16 @@ use tonic::{Code, Status, Streaming};
 
 type Stream = Streaming<pb::ChangesResponse>;
 
-impl Scene {
+impl TestServer {
     async fn with_history() -> Self {
-        let scene = Self::new().await;
-        scene.double.begin_history(1000);
-        scene
+        let server = Self::new().await;
+        server.backend.begin_history(1000);
+        server
     }
 
     fn apply(&self, kind: Kind) {
         let entry = Entry::from(almadia_command::Command::from(kind));
-        self.double.apply(entry).outcome.result.unwrap();
+        self.backend.apply(entry).outcome.result.unwrap();
     }
 
     fn write(&self, key: &str, value: &str, lease: i64) {
@@ -100,21 +100,21 @@ async fn error_of(mut stream: Stream) -> Status {
 
 #[tokio::test]
 async fn a_change_has_a_time_and_an_author_unless_it_is_old() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let put = |value: &'static str| PutRequest {
         key: "k".into(),
         value: value.into(),
         ..PutRequest::default()
     };
-    scene.kv.put(put("old")).await.unwrap();
-    scene.double.begin_history(1000);
-    scene.kv.put(put("newer")).await.unwrap();
+    server.kv.put(put("old")).await.unwrap();
+    server.backend.begin_history(1000);
+    server.kv.put(put("newer")).await.unwrap();
     for values in [true, false] {
         let request = message!(pb::ChangesRequest {
             values,
             previous: true
         });
-        let responses = scene.changes(request).await.unwrap();
+        let responses = server.changes(request).await.unwrap();
         let [old, new] = revisions(&responses).try_into().unwrap();
         assert_eq!((old.revision, old.time_ms, old.author), (2, 0, None));
         assert_eq!((new.revision, new.time_ms), (3, 1000));
@@ -132,9 +132,9 @@ async fn a_change_has_a_time_and_an_author_unless_it_is_old() {
 
 #[tokio::test]
 async fn revisions_are_selected_by_key_and_number() {
-    let scene = Scene::with_history().await;
+    let server = TestServer::with_history().await;
     for key in ["a/1", "b", "a/x/1", "a/2", "a/3"] {
-        scene.write(key, "v", 0);
+        server.write(key, "v", 0);
     }
     let check = async |start_revision, end_revision| {
         let request = message!(pb::ChangesRequest {
@@ -144,7 +144,7 @@ async fn revisions_are_selected_by_key_and_number() {
             start_revision,
             end_revision,
         });
-        let found = scene.changes(request).await;
+        let found = server.changes(request).await;
         found
             .map(|responses| numbers(&responses))
             .map_err(|status| status.code())
@@ -155,7 +155,7 @@ async fn revisions_are_selected_by_key_and_number() {
     assert_eq!(check(7, 0).await, Ok(vec![]));
     assert_eq!(check(8, 0).await, Err(Code::OutOfRange));
     assert_eq!(check(-1, 0).await, Err(Code::InvalidArgument));
-    scene.compact_at(5);
+    server.compact_at(5);
     assert_eq!(check(0, 0).await, Ok(vec![6]));
     assert_eq!(check(5, 0).await, Ok(vec![5, 6]));
     assert_eq!(check(4, 0).await, Err(Code::OutOfRange));
@@ -163,19 +163,19 @@ async fn revisions_are_selected_by_key_and_number() {
         start_revision: 5,
         previous: true
     });
-    let status = scene.changes(with_previous).await.unwrap_err();
+    let status = server.changes(with_previous).await.unwrap_err();
     assert_eq!(status.message(), ApiError::Compacted.code_and_text().1);
 }
 
 /// The client has gRPC's default limit of 4 MiB.
 #[tokio::test]
 async fn a_large_revision_is_split() {
-    let scene = Scene::with_history().await;
+    let server = TestServer::with_history().await;
     let large = "v".repeat(1 << 20);
     for number in 0..5 {
-        scene.write(&format!("a{number}"), &large, 0);
+        server.write(&format!("a{number}"), &large, 0);
     }
-    scene.apply(Kind::DeleteRange(DeleteRange {
+    server.apply(Kind::DeleteRange(DeleteRange {
         key: "a".into(),
         range_end: "b".into(),
         ..DeleteRange::default()
@@ -185,7 +185,7 @@ async fn a_large_revision_is_split() {
         values: true,
         previous: true
     });
-    let responses = scene.changes(request).await.unwrap();
+    let responses = server.changes(request).await.unwrap();
     let parts = revisions(&responses);
     let shape = |part: &pb::RevisionChanges| (part.changes[0].sub, part.is_partial, part.time_ms);
     let expected: Vec<_> = (0..5).map(|sub| (sub, sub < 4, 1000)).collect();
@@ -196,13 +196,13 @@ async fn a_large_revision_is_split() {
 
 #[tokio::test]
 async fn events_and_revisions_keep_their_order_across_responses() {
-    let scene = Scene::with_history().await;
+    let server = TestServer::with_history().await;
     let value = "v".repeat(700);
     for id in 1..=900_i64 {
-        scene.double.set_time(1000 + id.unsigned_abs() / 7);
-        scene.grant(id);
-        scene.write("k", if id < 450 { &value } else { "" }, id);
-        scene.apply(Kind::LeaseRevoke(LeaseRevoke {
+        server.backend.set_time(1000 + id.unsigned_abs() / 7);
+        server.grant(id);
+        server.write("k", if id < 450 { &value } else { "" }, id);
+        server.apply(Kind::LeaseRevoke(LeaseRevoke {
             id,
             ..LeaseRevoke::default()
         }));
@@ -211,7 +211,7 @@ async fn events_and_revisions_keep_their_order_across_responses() {
         events: true,
         values: true
     });
-    let responses = scene.changes(request).await.unwrap();
+    let responses = server.changes(request).await.unwrap();
     assert!(responses.len() > 3);
     assert_eq!(numbers(&responses), (2..=1801).collect::<Vec<_>>());
     let mut before = pb::HistoryPosition::default();
@@ -243,20 +243,20 @@ async fn events_and_revisions_keep_their_order_across_responses() {
 
 #[tokio::test]
 async fn a_requested_event_is_never_skipped() {
-    let scene = Scene::with_history().await;
+    let server = TestServer::with_history().await;
     let mut id = 0;
-    while scene.double.view().journal().complete_from() == 1 {
+    while server.backend.view().journal().complete_from() == 1 {
         id += 1;
-        scene.grant(id);
+        server.grant(id);
     }
-    let last = scene.double.view().journal().last_sequence();
+    let last = server.backend.view().journal().last_sequence();
     let from = async |start_sequence| {
         let request = message!(pb::ChangesRequest {
             events: true,
             event_payloads: true,
             start_sequence
         });
-        let responses = scene.changes(request).await.map_err(|status| status.code())?;
+        let responses = server.changes(request).await.map_err(|status| status.code())?;
         Ok::<Vec<_>, Code>(
             responses
                 .into_iter()
@@ -274,12 +274,12 @@ async fn a_requested_event_is_never_skipped() {
 /// The test and the server share one thread, so the stream cannot run between the put and the compaction.
 #[tokio::test]
 async fn a_compaction_at_the_current_revision_does_not_overtake_a_following_stream() {
-    let scene = Scene::with_history().await;
-    let mut stream = scene.follow().await;
+    let server = TestServer::with_history().await;
+    let mut stream = server.follow().await;
     for value in ["a", "b", "c"] {
-        scene.write("k", value, 0);
+        server.write("k", value, 0);
     }
-    scene.compact_at(4);
+    server.compact_at(4);
     let response = first(&mut stream, |response| !response.revisions.is_empty()).await;
     assert_eq!(response.compact_revision, 4);
     let previous = response.revisions[2].changes[0].previous.as_ref();
@@ -289,45 +289,45 @@ async fn a_compaction_at_the_current_revision_does_not_overtake_a_following_stre
 
 #[tokio::test]
 async fn the_time_of_an_idle_stream_advances_only_through_the_log() {
-    let scene = Scene::with_history().await;
-    let mut stream = scene.follow().await;
-    scene.double.set_time(5000);
+    let server = TestServer::with_history().await;
+    let mut stream = server.follow().await;
+    server.backend.set_time(5000);
     first(&mut stream, |response| response.position.unwrap().time_ms == 4999).await;
     // A write that was stamped earlier and delayed does not get a time that the stream has declared complete.
-    scene.double.set_time(2000);
-    scene.write("late", "v", 0);
+    server.backend.set_time(2000);
+    server.write("late", "v", 0);
     let response = first(&mut stream, |response| !response.revisions.is_empty()).await;
     assert_eq!(response.revisions[0].time_ms, 5000);
 }
 
 #[tokio::test]
 async fn a_following_stream_ends_on_a_member_that_cannot_serve_it() {
-    let check = async |change: fn(&mut Trouble), expected: ApiError| {
+    let check = async |change: fn(&mut BackendFaults), expected: ApiError| {
         let config = Config {
             leaderless_max: Duration::from_millis(50),
             ..Config::default()
         };
-        let scene = Scene::with(config).await;
-        let stream = scene.follow().await;
-        let mut trouble = Trouble::default();
-        change(&mut trouble);
-        scene.double.set_trouble(trouble);
+        let server = TestServer::with(config).await;
+        let stream = server.follow().await;
+        let mut faults = BackendFaults::default();
+        change(&mut faults);
+        server.backend.set_faults(faults);
         let status = error_of(stream).await;
         assert_eq!((status.code(), status.message()), expected.code_and_text());
-        assert_eq!(scene.double.proposals.load(Ordering::Relaxed), 0);
+        assert_eq!(server.backend.proposals.load(Ordering::Relaxed), 0);
     };
     let stopping = async {
-        let scene = Scene::new().await;
-        let stream = scene.follow().await;
-        let (status, ()) = tokio::join!(error_of(stream), scene.stop());
+        let server = TestServer::new().await;
+        let stream = server.follow().await;
+        let (status, ()) = tokio::join!(error_of(stream), server.stop());
         assert_eq!(status.message(), ApiError::Stopped.code_and_text().1);
     };
     tokio::join!(
-        check(|trouble| trouble.fenced = true, ApiError::Unhealthy),
-        check(|trouble| trouble.no_leader = true, ApiError::NoLeader),
-        check(|trouble| trouble.stuck = true, ApiError::TimedOut),
+        check(|faults| faults.fenced = true, ApiError::Unhealthy),
+        check(|faults| faults.no_leader = true, ApiError::NoLeader),
+        check(|faults| faults.stuck = true, ApiError::TimedOut),
         check(
-            |trouble| trouble.read = Some(ReadError::TimedOut),
+            |faults| faults.read = Some(ReadError::TimedOut),
             ApiError::TimedOut
         ),
         stopping,
@@ -336,13 +336,13 @@ async fn a_following_stream_ends_on_a_member_that_cannot_serve_it() {
 
 #[tokio::test]
 async fn a_time_is_resolved_to_a_revision() {
-    let scene = Scene::with_history().await;
+    let server = TestServer::with_history().await;
     for time_ms in [2000, 3000, 3000, 4000] {
-        scene.double.set_time(time_ms);
-        scene.write("k", "v", 0);
+        server.backend.set_time(time_ms);
+        server.write("k", "v", 0);
     }
-    scene.double.set_time(5000);
-    let mut client = HistoryClient::new(scene.channel().await);
+    server.backend.set_time(5000);
+    let mut client = HistoryClient::new(server.channel().await);
     let mut at = async |time_ms, age_ms| {
         let request = message!(pb::RevisionAtRequest { time_ms, age_ms });
         let found = client.revision_at(request).await.unwrap().into_inner();
@@ -352,6 +352,6 @@ async fn a_time_is_resolved_to_a_revision() {
     assert_eq!(at(0, 2001).await, (2, 2999, 1000));
     assert_eq!(at(0, 0).await, (5, 5000, 1000));
     assert_eq!(at(0, u64::MAX).await, (0, 0, 1000));
-    scene.compact_at(4);
+    server.compact_at(4);
     assert_eq!(at(2999, 0).await, (0, 2999, 3000));
 }

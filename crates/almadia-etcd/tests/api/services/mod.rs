@@ -8,11 +8,4 @@ mod reflection;
 
 pub use reflection::served_methods;
 
-use crate::double::Scene;
-use tonic::transport::Channel;
-
-impl Scene {
-    async fn channel(&self) -> Channel {
-        crate::double::connect(&format!("http://{}", self.address)).await
-    }
-}
+use crate::server::TestServer;

@@ -20,8 +20,8 @@ fn put(key: &'static str) -> PutRequest {
 
 #[tokio::test]
 async fn a_write_over_its_quota_names_the_prefix_until_the_quota_is_deleted() {
-    let mut scene = Scene::new().await;
-    let mut quotas = QuotasClient::new(scene.channel().await);
+    let mut server = TestServer::new().await;
+    let mut quotas = QuotasClient::new(server.channel().await);
     let quota = message!(pb::Quota {
         prefix: "/a/".into(),
         keys: Some(1)
@@ -29,8 +29,8 @@ async fn a_write_over_its_quota_names_the_prefix_until_the_quota_is_deleted() {
     let early = quotas.set(setting(quota.clone())).await.unwrap_err();
     assert_eq!(early.code(), Code::FailedPrecondition);
 
-    scene.double.begin_history(1000);
-    scene.kv.put(put("/a/1")).await.unwrap();
+    server.backend.begin_history(1000);
+    server.kv.put(put("/a/1")).await.unwrap();
     let status = quotas
         .set(setting(quota))
         .await
@@ -41,9 +41,9 @@ async fn a_write_over_its_quota_names_the_prefix_until_the_quota_is_deleted() {
     assert_eq!((status.used_keys, status.used_bytes), (1, 9));
     let listed = quotas.list(pb::QuotaListRequest::default()).await.unwrap();
     assert_eq!(listed.into_inner().quotas, [status]);
-    let applied = || almadia_etcd::Backend::view(&*scene.double).applied();
+    let applied = || almadia_etcd::Backend::view(&*server.backend).applied();
     let before = applied();
-    let rejected = scene.kv.put(put("/a/2")).await.unwrap_err();
+    let rejected = server.kv.put(put("/a/2")).await.unwrap_err();
     assert_eq!(applied(), before, "the write took no log entry");
     assert_eq!(rejected.code(), Code::ResourceExhausted);
     assert!(
@@ -54,14 +54,14 @@ async fn a_write_over_its_quota_names_the_prefix_until_the_quota_is_deleted() {
     let deletion = message!(pb::QuotaDeleteRequest { prefix: "/a/".into() });
     quotas.delete(deletion.clone()).await.unwrap();
     assert_eq!(quotas.delete(deletion).await.unwrap_err().code(), Code::NotFound);
-    scene.kv.put(put("/a/2")).await.unwrap();
+    server.kv.put(put("/a/2")).await.unwrap();
 }
 
 #[tokio::test]
 async fn invalid_requests_are_rejected() {
-    let scene = Scene::new().await;
-    scene.double.begin_history(1000);
-    let mut quotas = QuotasClient::new(scene.channel().await);
+    let server = TestServer::new().await;
+    server.backend.begin_history(1000);
+    let mut quotas = QuotasClient::new(server.channel().await);
     for request in [
         pb::QuotaSetRequest::default(),
         setting(message!(pb::Quota {
@@ -80,6 +80,6 @@ async fn invalid_requests_are_rejected() {
     let request = message!(pb::DiskUsageRequest {
         separator: "::".into()
     });
-    let rejected = UsageClient::new(scene.channel().await).disk_usage(request).await;
+    let rejected = UsageClient::new(server.channel().await).disk_usage(request).await;
     assert_eq!(rejected.unwrap_err().code(), Code::InvalidArgument);
 }

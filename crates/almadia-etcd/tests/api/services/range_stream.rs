@@ -6,17 +6,17 @@ use almadia_etcd::proto::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use tonic::{Code, Status};
 
-async fn put(scene: &Scene, key: String, value: String) {
+async fn put(server: &TestServer, key: String, value: String) {
     let request = pb::PutRequest {
         key: key.into(),
         value: value.into(),
         ..Default::default()
     };
-    scene.kv.clone().put(request).await.expect("it is well formed");
+    server.kv.clone().put(request).await.expect("it is well formed");
 }
 
-async fn pieces(scene: &Scene, request: pb::RangeRequest) -> Result<Vec<pb::RangeResponse>, Status> {
-    let mut stream = scene.kv.clone().range_stream(request).await?.into_inner();
+async fn pieces(server: &TestServer, request: pb::RangeRequest) -> Result<Vec<pb::RangeResponse>, Status> {
+    let mut stream = server.kv.clone().range_stream(request).await?.into_inner();
     let mut pieces = Vec::new();
     while let Some(piece) = stream.message().await? {
         pieces.push(piece.range_response.expect("every piece has content"));
@@ -35,12 +35,12 @@ fn all() -> pb::RangeRequest {
 /// For every request, the chunks together are the answer of Range; only the last has header, count and more.
 #[tokio::test]
 async fn the_pieces_are_the_answer() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for number in 0..300 {
-        put(&scene, format!("{number:03}"), "old".to_owned()).await;
+        put(&server, format!("{number:03}"), "old".to_owned()).await;
     }
     for number in 0..100 {
-        put(&scene, format!("{number:03}"), "new".to_owned()).await;
+        put(&server, format!("{number:03}"), "new".to_owned()).await;
     }
     let some = |key: &str, range_end: &str| pb::RangeRequest {
         key: key.to_owned().into(),
@@ -72,9 +72,9 @@ async fn the_pieces_are_the_answer() {
                     count_only,
                     ..base.clone()
                 };
-                let expected = scene.kv.clone().range(request.clone()).await;
+                let expected = server.kv.clone().range(request.clone()).await;
                 let expected = expected.expect("it is well formed").into_inner();
-                let mut pieces = pieces(&scene, request.clone()).await.expect("it is well formed");
+                let mut pieces = pieces(&server, request.clone()).await.expect("it is well formed");
                 let last = pieces.pop().expect("there is one at least");
                 let mut kvs = Vec::new();
                 for piece in pieces {
@@ -94,9 +94,14 @@ async fn the_pieces_are_the_answer() {
 /// Range sorts by another target than the key even without an order; so do the chunks, together and with any limit.
 #[tokio::test]
 async fn another_target_without_an_order_sorts() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for number in 0..50 {
-        put(&scene, format!("{number:03}"), format!("{:03}", number * 37 % 50)).await;
+        put(
+            &server,
+            format!("{number:03}"),
+            format!("{:03}", number * 37 % 50),
+        )
+        .await;
     }
     for target in [SortTarget::Value, SortTarget::Version, SortTarget::Mod] {
         for (limit, keys_only) in [
@@ -113,9 +118,9 @@ async fn another_target_without_an_order_sorts() {
                 keys_only,
                 ..all()
             };
-            let expected = scene.kv.clone().range(request.clone()).await;
+            let expected = server.kv.clone().range(request.clone()).await;
             let expected = expected.expect("it is well formed").into_inner();
-            let pieces = pieces(&scene, request).await.expect("it is well formed");
+            let pieces = pieces(&server, request).await.expect("it is well formed");
             let last = pieces.last().expect("there is one at least").clone();
             assert!(pieces.iter().all(|piece| piece.kvs.len() <= 20));
             let kvs = pieces.into_iter().flat_map(|piece| piece.kvs).collect();
@@ -125,26 +130,26 @@ async fn another_target_without_an_order_sorts() {
 }
 
 /// Keys with small values, of which a chunk holds many, and large ones, on a server that accepts requests of 16 KiB.
-async fn small_and_large() -> Scene {
+async fn small_and_large() -> TestServer {
     let config = Config {
         request_bytes_max: 16 * 1024,
         ..Config::default()
     };
-    let scene = Scene::with(config).await;
+    let server = TestServer::with(config).await;
     for number in 0..100 {
-        put(&scene, format!("a{number:03}"), "v".to_owned()).await;
+        put(&server, format!("a{number:03}"), "v".to_owned()).await;
     }
     for number in 0..200 {
-        put(&scene, format!("b{number:03}"), "v".repeat(8 * 1024)).await;
+        put(&server, format!("b{number:03}"), "v".repeat(8 * 1024)).await;
     }
-    scene
+    server
 }
 
 /// Chunks grow to the size of the largest request, and none is longer than two of them.
 #[tokio::test]
 async fn pieces_have_about_the_size_of_a_request() {
-    let scene = small_and_large().await;
-    let pieces = pieces(&scene, all()).await.expect("it is well formed");
+    let server = small_and_large().await;
+    let pieces = pieces(&server, all()).await.expect("it is well formed");
     let counts: Vec<usize> = pieces.iter().map(|piece| piece.kvs.len()).collect();
     // The fourth chunk would have 80 keys. It has the last 30 small ones and as many large ones as fit, and so have those after it.
     let mut expected = vec![10, 20, 40, 33];
@@ -157,15 +162,15 @@ async fn pieces_have_about_the_size_of_a_request() {
 /// All chunks are of the revision of the first one, whatever is written between two of them.
 #[tokio::test]
 async fn what_is_written_meanwhile_is_not_in_it() {
-    let scene = small_and_large().await;
-    let before = scene
+    let server = small_and_large().await;
+    let before = server
         .kv
         .clone()
         .range(all())
         .await
         .expect("it is well formed")
         .into_inner();
-    let stream = scene.kv.clone().range_stream(all()).await;
+    let stream = server.kv.clone().range_stream(all()).await;
     let mut stream = stream.expect("it is well formed").into_inner();
     let mut kvs = Vec::new();
     let mut last = None;
@@ -173,13 +178,13 @@ async fn what_is_written_meanwhile_is_not_in_it() {
         let mut piece = piece.range_response.expect("every piece has content");
         if kvs.is_empty() {
             // Far more than a connection accepts before it is read is still to come.
-            put(&scene, "b199".to_owned(), "new".to_owned()).await;
-            put(&scene, "c".to_owned(), "new".to_owned()).await;
+            put(&server, "b199".to_owned(), "new".to_owned()).await;
+            put(&server, "c".to_owned(), "new".to_owned()).await;
             let delete = pb::DeleteRangeRequest {
                 key: "b198".into(),
                 ..Default::default()
             };
-            scene
+            server
                 .kv
                 .clone()
                 .delete_range(delete)
@@ -196,8 +201,8 @@ async fn what_is_written_meanwhile_is_not_in_it() {
 /// Requests that cannot be streamed fail as in etcd 3.7; malformed ones as with Range.
 #[tokio::test]
 async fn refusals() {
-    let scene = Scene::new().await;
-    put(&scene, "k".to_owned(), "v".to_owned()).await;
+    let server = TestServer::new().await;
+    put(&server, "k".to_owned(), "v".to_owned()).await;
     let ordered = |order: SortOrder, target: SortTarget| pb::RangeRequest {
         sort_order: order as i32,
         sort_target: target as i32,
@@ -208,7 +213,7 @@ async fn refusals() {
         ordered(SortOrder::None, SortTarget::Mod),
     ] {
         assert_eq!(
-            pieces(&scene, good).await.expect("key order is served")[0].count,
+            pieces(&server, good).await.expect("key order is served")[0].count,
             1
         );
     }
@@ -242,7 +247,7 @@ async fn refusals() {
             "etcdserver: mvcc: required revision is a future revision",
         ),
     ] {
-        let status = pieces(&scene, request).await.expect_err("it is refused");
+        let status = pieces(&server, request).await.expect_err("it is refused");
         assert_eq!((status.code(), status.message()), (code, text));
     }
 }
@@ -250,15 +255,15 @@ async fn refusals() {
 /// Long values after many short ones: how many keys fit into a message is known only after reading them.
 #[tokio::test]
 async fn no_piece_is_much_longer_than_others() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for number in 0..6000 {
-        put(&scene, format!("a{number:05}"), String::new()).await;
+        put(&server, format!("a{number:05}"), String::new()).await;
     }
     let long = "v".repeat(100_000);
     for number in 0..100 {
-        put(&scene, format!("b{number:05}"), long.clone()).await;
+        put(&server, format!("b{number:05}"), long.clone()).await;
     }
-    let pieces = pieces(&scene, all()).await.unwrap();
+    let pieces = pieces(&server, all()).await.unwrap();
     let bytes = pieces.iter().map(prost::Message::encoded_len).max().unwrap();
     assert!(
         bytes <= 2 * Config::default().request_bytes_max + long.len(),

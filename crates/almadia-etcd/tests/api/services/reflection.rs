@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use tonic::Code;
 use tonic::codegen::tokio_stream;
 
-async fn ask(scene: &Scene, questions: Vec<MessageRequest>) -> Vec<MessageResponse> {
+async fn ask(server: &TestServer, questions: Vec<MessageRequest>) -> Vec<MessageResponse> {
     let requests: Vec<_> = questions
         .into_iter()
         .map(|question| pb::ServerReflectionRequest {
@@ -18,7 +18,7 @@ async fn ask(scene: &Scene, questions: Vec<MessageRequest>) -> Vec<MessageRespon
             message_request: Some(question),
         })
         .collect();
-    let mut client = ServerReflectionClient::new(scene.channel().await);
+    let mut client = ServerReflectionClient::new(server.channel().await);
     let answers = client
         .server_reflection_info(tokio_stream::iter(requests.clone()))
         .await;
@@ -48,15 +48,15 @@ fn refusal(answer: &MessageResponse) -> i32 {
 }
 
 /// The names of all served methods, `package.Service/Method`, as the server describes them.
-pub async fn served_methods(scene: &Scene) -> BTreeSet<String> {
-    let listed = ask(scene, vec![MessageRequest::ListServices(String::new())]).await;
+pub async fn served_methods(server: &TestServer) -> BTreeSet<String> {
+    let listed = ask(server, vec![MessageRequest::ListServices(String::new())]).await;
     let MessageResponse::ListServicesResponse(listed) = &listed[0] else {
         panic!("a list was asked for");
     };
     let mut methods = BTreeSet::new();
     for service in &listed.service {
         let question = MessageRequest::FileContainingSymbol(service.name.clone());
-        let MessageResponse::FileDescriptorResponse(files) = &ask(scene, vec![question]).await[0] else {
+        let MessageResponse::FileDescriptorResponse(files) = &ask(server, vec![question]).await[0] else {
             panic!("{} is listed", service.name);
         };
         let mut pool = DescriptorPool::new();
@@ -78,8 +78,8 @@ pub async fn served_methods(scene: &Scene) -> BTreeSet<String> {
 /// Every listed service can be described, with everything that its messages need.
 #[tokio::test]
 async fn every_service_can_be_described() {
-    let scene = Scene::new().await;
-    let listed = ask(&scene, vec![MessageRequest::ListServices(String::new())]).await;
+    let server = TestServer::new().await;
+    let listed = ask(&server, vec![MessageRequest::ListServices(String::new())]).await;
     let MessageResponse::ListServicesResponse(listed) = &listed[0] else {
         panic!("a list was asked for");
     };
@@ -104,7 +104,7 @@ async fn every_service_can_be_described() {
     let questions = names
         .iter()
         .map(|name| MessageRequest::FileContainingSymbol((*name).to_owned()));
-    for (name, answer) in names.iter().zip(ask(&scene, questions.collect()).await) {
+    for (name, answer) in names.iter().zip(ask(&server, questions.collect()).await) {
         let MessageResponse::FileDescriptorResponse(files) = answer else {
             panic!("{name}: {answer:?}");
         };
@@ -120,7 +120,7 @@ async fn every_service_can_be_described() {
 /// Finds files by name, by message and by method; unknown ones give an error.
 #[tokio::test]
 async fn files_are_found_by_what_they_hold() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let symbol = |name: &str| MessageRequest::FileContainingSymbol(name.to_owned());
     let questions = vec![
         MessageRequest::FileByFilename("mvccpb/kv.proto".to_owned()),
@@ -131,7 +131,7 @@ async fn files_are_found_by_what_they_hold() {
         symbol("none"),
         MessageRequest::AllExtensionNumbersOfType("mvccpb.KeyValue".to_owned()),
     ];
-    let answers = ask(&scene, questions).await;
+    let answers = ask(&server, questions).await;
     for (answer, file) in answers
         .iter()
         .zip(["mvccpb/kv.proto", "mvccpb/kv.proto", "mvccpb/kv.proto"])

@@ -6,9 +6,9 @@ use super::*;
 /// chosen twice; a client may choose any other id.
 #[tokio::test]
 async fn ids_are_chosen_or_taken() {
-    let scene = Scene::new().await;
-    scene.put("k", "1").await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    server.put("k", "1").await;
+    let mut client = server.client().await;
     for (asked, given) in [
         (0, 0),
         (2, 2),
@@ -26,8 +26,8 @@ async fn ids_are_chosen_or_taken() {
         assert_eq!((answer.watch_id, answer.canceled), (given, false));
         let header = answer.header.expect("every answer has a header");
         assert_eq!(header.revision, 2);
-        assert_eq!(header.cluster_id, crate::double::CLUSTER.get());
-        assert_eq!(header.member_id, crate::double::MEMBER.get());
+        assert_eq!(header.cluster_id, almadia_test_server::CLUSTER.get());
+        assert_eq!(header.member_id, almadia_test_server::MEMBER.get());
     }
     client.cancel(1).await;
     let gone = client.next().await;
@@ -56,8 +56,8 @@ async fn ids_are_chosen_or_taken() {
 /// B2.2, B2.3, B2.9: a rejected watch does not affect the stream and its other watches.
 #[tokio::test]
 async fn refusals_say_why() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     client
         .watch(pb::WatchCreateRequest {
             watch_id: 5,
@@ -86,15 +86,15 @@ async fn refusals_say_why() {
         assert_eq!(answer.cancel_reason, reason);
         assert_eq!((revision(answer.header), answer.compact_revision), (1, 0));
     }
-    scene.put("k", "v").await;
+    server.put("k", "v").await;
     assert_eq!(shorts(&client.next().await), ["k=v@2"]);
 }
 
 /// B2.1: cancelling an unknown watch, and empty requests, get no answer.
 #[tokio::test]
 async fn what_means_nothing_gets_no_answer() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     client.cancel(3).await;
     let nothing = pb::WatchRequest { request_union: None };
     let requests = client.requests.as_ref().expect("it is open");
@@ -105,7 +105,7 @@ async fn what_means_nothing_gets_no_answer() {
 /// An empty key means the first possible one, and the four kinds of ranges (B1.1) are those of reads.
 #[tokio::test]
 async fn ranges_are_those_of_reads() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let cases = [
         (one("b"), vec!["b"]),
         (all_between("b", "d"), vec!["b", "c"]),
@@ -117,12 +117,12 @@ async fn ranges_are_those_of_reads() {
     ];
     let mut clients = Vec::new();
     for (request, keys) in cases {
-        let mut client = scene.client().await;
+        let mut client = server.client().await;
         client.watch(request).await;
         clients.push((client, keys));
     }
     for key in ["\0", "a", "b", "c", "d"] {
-        scene.put(key, "v").await;
+        server.put(key, "v").await;
     }
     for (mut client, keys) in clients {
         let mut seen = Vec::new();
@@ -140,12 +140,12 @@ async fn ranges_are_those_of_reads() {
 /// A client that has closed its side still receives events.
 #[tokio::test]
 async fn half_closing_ends_nothing() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     client.watch(one("k")).await;
     client.requests = None;
     for number in 2..5 {
-        scene.put("k", "v").await;
+        server.put("k", "v").await;
         assert_eq!(shorts(&client.next().await), [format!("k=v@{number}")]);
     }
 }
@@ -153,12 +153,12 @@ async fn half_closing_ends_nothing() {
 /// B2.1: no event of a watch comes after the answer to its cancel.
 #[tokio::test]
 async fn nothing_comes_after_a_cancel() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     for round in 0..20 {
         let id = client.watch(all()).await.watch_id;
         for number in 0..10 {
-            scene.put("k", &format!("{round}/{number}")).await;
+            server.put("k", &format!("{round}/{number}")).await;
         }
         client.cancel(id).await;
         loop {
@@ -168,7 +168,7 @@ async fn nothing_comes_after_a_cancel() {
                 break;
             }
         }
-        scene.put("k", "unseen").await;
+        server.put("k", "unseen").await;
     }
     client.says_nothing().await;
 }

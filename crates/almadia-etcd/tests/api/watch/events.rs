@@ -22,18 +22,18 @@ async fn gather(client: &mut Client, count: usize) -> Vec<String> {
 /// except a key's creation.
 #[tokio::test]
 async fn history_then_live_with_previous_values() {
-    let scene = Scene::new().await;
-    scene.put("a", "1").await;
-    scene.put("b", "1").await;
-    scene.put("a", "2").await;
-    scene.delete("a", "c").await;
-    scene.put("a", "3").await;
+    let server = TestServer::new().await;
+    server.put("a", "1").await;
+    server.put("b", "1").await;
+    server.put("a", "2").await;
+    server.delete("a", "c").await;
+    server.put("a", "3").await;
     let expected = [
         "a=1@2", "b=1@3", "a=2@4(1)", "-a@5(2)", "-b@5(1)", "a=3@6", "a=4@7(3)", "-a@8(4)",
     ];
     let mut clients = Vec::new();
     for start in 1..=6 {
-        let mut client = scene.client().await;
+        let mut client = server.client().await;
         let request = pb::WatchCreateRequest {
             prev_kv: true,
             ..from(start, all())
@@ -41,8 +41,8 @@ async fn history_then_live_with_previous_values() {
         client.watch(request).await;
         clients.push((start, client));
     }
-    scene.put("a", "4").await;
-    scene.delete("a", "").await;
+    server.put("a", "4").await;
+    server.delete("a", "").await;
     for (start, mut client) in clients {
         let skipped = [0, 0, 0, 1, 2, 3, 5][start as usize];
         assert_eq!(
@@ -57,9 +57,9 @@ async fn history_then_live_with_previous_values() {
 /// B2.10 (atomic), B1.17: all changes of a transaction come together, in the order of its writes, on a live watch and from history.
 #[tokio::test]
 async fn a_transaction_comes_whole_and_in_order() {
-    let scene = Scene::new().await;
-    scene.put("b", "old").await;
-    let mut live = scene.client().await;
+    let server = TestServer::new().await;
+    server.put("b", "old").await;
+    let mut live = server.client().await;
     live.watch(all()).await;
     let put = |key: &str| {
         let request = pb::PutRequest {
@@ -83,11 +83,11 @@ async fn a_transaction_comes_whole_and_in_order() {
         success: vec![put("z"), delete, put("a"), put("m")],
         ..Default::default()
     };
-    scene.kv.clone().txn(txn).await.expect("it is well formed");
+    server.kv.clone().txn(txn).await.expect("it is well formed");
     let expected = ["z=t@3", "-b@3", "a=t@3", "m=t@3"];
     assert_eq!(shorts(&live.next().await), expected);
     for start in [2, 3] {
-        let mut client = scene.client().await;
+        let mut client = server.client().await;
         client.watch(from(start, all_between("a", "zz"))).await;
         let answer = client.next().await;
         assert!(shorts(&answer).ends_with(&expected.map(str::to_owned)));
@@ -97,8 +97,8 @@ async fn a_transaction_comes_whole_and_in_order() {
 /// B2.5: the server applies filters; an empty response is not sent.
 #[tokio::test]
 async fn filters_leave_out() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     for (id, filters) in [(1, vec![0]), (2, vec![1]), (3, vec![0, 1]), (4, vec![7])] {
         let request = pb::WatchCreateRequest {
             watch_id: id,
@@ -107,8 +107,8 @@ async fn filters_leave_out() {
         };
         client.watch(request).await;
     }
-    scene.put("k", "1").await;
-    scene.delete("k", "").await;
+    server.put("k", "1").await;
+    server.delete("k", "").await;
     let mut seen: Vec<(i64, String)> = Vec::new();
     while seen.len() < 4 {
         let answer = client.next().await;
@@ -123,15 +123,15 @@ async fn filters_leave_out() {
 /// B2.3: a watch from a future revision receives nothing before it, neither events nor progress.
 #[tokio::test]
 async fn a_future_revision_is_waited_for() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     client.watch(from(5, all())).await;
     for value in ["2", "3", "4"] {
-        scene.put("k", value).await;
+        server.put("k", value).await;
         client.ask_progress().await;
         client.says_nothing().await;
     }
-    scene.put("k", "5").await;
+    server.put("k", "5").await;
     assert_eq!(shorts(&client.next().await), ["k=5@5"]);
     client.ask_progress().await;
     let answer = client.next().await;
@@ -142,12 +142,12 @@ async fn a_future_revision_is_waited_for() {
 /// in use, and the stream sends no more progress until the client cancels it.
 #[tokio::test]
 async fn a_compacted_start_ends_with_the_compacted_revision() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for value in ["2", "3", "4"] {
-        scene.put("k", value).await;
+        server.put("k", value).await;
     }
-    scene.compact(3).await;
-    let mut client = scene.client().await;
+    server.compact(3).await;
+    let mut client = server.client().await;
     let created = client.watch(from(2, all())).await;
     assert_eq!((created.watch_id, created.canceled), (0, false));
     let ended = client.next().await;
@@ -176,18 +176,18 @@ async fn a_compacted_start_ends_with_the_compacted_revision() {
 /// B2.4: a watch from exactly the compacted revision works, deletions included, whatever is compacted later.
 #[tokio::test]
 async fn the_compacted_revision_is_served() {
-    let scene = Scene::new().await;
-    scene.put("a", "2").await;
-    scene.put("b", "3").await;
-    scene.delete("a", "c").await;
-    scene.put("c", "5").await;
+    let server = TestServer::new().await;
+    server.put("a", "2").await;
+    server.put("b", "3").await;
+    server.delete("a", "c").await;
+    server.put("c", "5").await;
     for (compacted, expected) in [
         (3, vec!["b=3@3", "-a@4(2)", "-b@4(3)", "c=5@5"]),
         (4, vec!["-a@4", "-b@4", "c=5@5"]),
         (5, vec!["c=5@5"]),
     ] {
-        scene.compact(compacted).await;
-        let mut client = scene.client().await;
+        server.compact(compacted).await;
+        let mut client = server.client().await;
         let request = pb::WatchCreateRequest {
             prev_kv: true,
             ..from(compacted, all())
@@ -198,7 +198,7 @@ async fn the_compacted_revision_is_served() {
             expected,
             "compacted at {compacted}"
         );
-        let mut below = scene.client().await;
+        let mut below = server.client().await;
         below.watch(from(compacted - 1, all())).await;
         assert_eq!(below.next().await.compact_revision, compacted);
     }
@@ -207,12 +207,12 @@ async fn the_compacted_revision_is_served() {
 /// A compaction never affects a watcher that is up to date (B2.4).
 #[tokio::test]
 async fn compaction_leaves_those_alone_who_are_up_to_date() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     client.watch(all()).await;
     for number in 2..40 {
-        let at = scene.put("k", "v").await;
-        scene.compact(at).await;
+        let at = server.put("k", "v").await;
+        server.compact(at).await;
         assert_eq!(gather(&mut client, 1).await, [format!("k=v@{number}")]);
     }
 }
@@ -221,12 +221,12 @@ async fn compaction_leaves_those_alone_who_are_up_to_date() {
 /// event by event; others get it whole.
 #[tokio::test]
 async fn large_answers_are_cut_for_those_who_want_it() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let value = "v".repeat(600 * 1024);
     for key in ["a", "b", "c", "d", "e"] {
-        scene.put(key, &value).await;
+        server.put(key, &value).await;
     }
-    let mut client = scene.client().await;
+    let mut client = server.client().await;
     for (id, fragment) in [(1, true), (2, false)] {
         let request = pb::WatchCreateRequest {
             watch_id: id,
@@ -237,7 +237,7 @@ async fn large_answers_are_cut_for_those_who_want_it() {
         };
         client.watch(request).await;
     }
-    scene.delete("a", "f").await;
+    server.delete("a", "f").await;
     let mut pieces: Vec<(i64, usize, bool)> = Vec::new();
     let mut events: Vec<(i64, String)> = Vec::new();
     while events.len() < 10 {
@@ -263,11 +263,11 @@ async fn large_answers_are_cut_for_those_who_want_it() {
 /// After a client has received a revision in an event, it can read it here (B2.12).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_told_can_be_read() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     client.watch(all()).await;
     let writer = {
-        let mut kv = scene.kv.clone();
+        let mut kv = server.kv.clone();
         tokio::spawn(async move {
             for number in 0..300 {
                 let request = pb::PutRequest {
@@ -279,7 +279,7 @@ async fn what_was_told_can_be_read() {
             }
         })
     };
-    let mut kv = scene.kv.clone();
+    let mut kv = server.kv.clone();
     let mut seen = 1;
     while seen < 301 {
         let answer = client.next().await;

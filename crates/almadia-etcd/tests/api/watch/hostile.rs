@@ -81,8 +81,8 @@ impl Stream for Lines {
 /// Streams of requests with unusual values and damaged bytes, during writes and compactions; after that a normal client is served.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn noise_harms_nobody() {
-    let scene = Scene::new().await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let server = TestServer::new().await;
+    let channel = server.channel().await;
     let mut noise = Noise(0x5eed_1234_5678_9abc);
     for round in 0..150 {
         let lines: Vec<Bytes> = (0..noise.below(60)).map(|_| noise.request()).collect();
@@ -91,9 +91,9 @@ async fn noise_harms_nobody() {
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
         let request = Request::new(Lines(lines.into_iter()));
         let answers = client.streaming(request, path, crate::raw::Raw).await;
-        let at = scene.put(&format!("{round}"), "v").await;
+        let at = server.put(&format!("{round}"), "v").await;
         if round % 10 == 9 {
-            scene.compact(at - 3).await;
+            server.compact(at - 3).await;
         }
         let Ok(answers) = answers else { continue };
         let mut answers = answers.into_inner();
@@ -108,8 +108,8 @@ async fn noise_harms_nobody() {
             }
         }
     }
-    let mut honest = scene.client().await;
+    let mut honest = server.client().await;
     honest.watch(one("honest")).await;
-    scene.put("honest", "v").await;
+    server.put("honest", "v").await;
     assert_eq!(honest.next().await.events.len(), 1);
 }

@@ -12,9 +12,9 @@ fn value(number: usize) -> String {
 /// One deletion of 3.3 MB reaches live and late watchers as one response, or as fragments, and nothing overtakes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_revision_is_split_only_into_fragments() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for number in 0..KEYS {
-        scene.put(&format!("{number:03}"), &value(number)).await;
+        server.put(&format!("{number:03}"), &value(number)).await;
     }
     let request = |fragment| pb::WatchCreateRequest {
         prev_kv: true,
@@ -23,13 +23,13 @@ async fn a_large_revision_is_split_only_into_fragments() {
     };
     let mut clients = Vec::new();
     for fragment in [false, true] {
-        let mut live = scene.client().await;
+        let mut live = server.client().await;
         live.watch(request(fragment)).await;
         clients.push((live, fragment));
     }
-    let at = scene.delete("\0", "\0").await;
+    let at = server.delete("\0", "\0").await;
     for fragment in [false, true] {
-        let mut late = scene.client().await;
+        let mut late = server.client().await;
         late.watch(from(at, request(fragment))).await;
         clients.push((late, fragment));
     }
@@ -46,7 +46,7 @@ async fn a_large_revision_is_split_only_into_fragments() {
         assert!(responses.iter().all(|response| revision(response.header) == at));
         assert!(responses.iter().flat_map(shorts).eq(expected.iter().cloned()));
     }
-    let after = scene.put("after", "v").await;
+    let after = server.put("after", "v").await;
     for (client, _) in &mut clients {
         let mut response = client.next().await;
         if response.watch_id == -1 {

@@ -4,8 +4,8 @@
 //! program.
 
 use super::*;
-use crate::double::kv_client;
 use crate::reference_etcd::{self, Etcd};
+use crate::server::kv_client;
 use Step::{Compact, Delete, Hear, Txn};
 use pb::kv_client::KvClient;
 
@@ -416,9 +416,9 @@ async fn every_course_goes_as_on_etcd() {
     for (name, course) in courses() {
         let etcd = Etcd::start(&program).await;
         drop(etcd.connect().await);
-        let mut theirs = Side::open(crate::double::connect(&etcd.url).await).await;
-        let scene = Scene::new().await;
-        let mut ours = Side::open(crate::double::connect(&format!("http://{}", scene.address)).await).await;
+        let mut theirs = Side::open(crate::server::connect(&etcd.url).await).await;
+        let server = TestServer::new().await;
+        let mut ours = Side::open(server.channel().await).await;
         let (expected, found) = tokio::join!(theirs.run(&course), ours.run(&course));
         assert_eq!(found, expected, "{name}: left is ours, right is etcd's");
         println!("{name}: {} answers", found.len());

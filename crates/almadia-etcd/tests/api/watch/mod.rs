@@ -12,7 +12,7 @@ mod random;
 mod slow;
 mod termination;
 
-use crate::double::Scene;
+use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::proto::mvccpb;
 use pb::watch_client::WatchClient;
@@ -133,9 +133,9 @@ impl Client {
     }
 }
 
-impl Scene {
+impl TestServer {
     async fn client(&self) -> Client {
-        let channel = crate::double::connect(&format!("http://{}", self.address)).await;
+        let channel = self.channel().await;
         Client::open(&channel, false).await.expect("a stream is opened")
     }
 

@@ -6,8 +6,8 @@ use almadia_etcd::Config;
 /// B0.12: one answer for all watches of the stream; it shows the current revision, and comes after every event up to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn progress_on_request_never_overtakes_events() {
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     for _ in 0..20 {
         let request = pb::WatchCreateRequest {
             prev_kv: true,
@@ -19,7 +19,7 @@ async fn progress_on_request_never_overtakes_events() {
     for _ in 0..50 {
         let mut written = 0;
         for _ in 0..5 {
-            written = scene.put("k", "v").await;
+            written = server.put("k", "v").await;
         }
         client.ask_progress().await;
         loop {
@@ -46,9 +46,9 @@ async fn progress_on_request_never_overtakes_events() {
 /// No answer without a watch, or while one has not caught up (B0.12); the client asks again.
 #[tokio::test]
 async fn progress_on_request_needs_watches_that_are_there() {
-    let scene = Scene::new().await;
-    scene.put("k", "v").await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    server.put("k", "v").await;
+    let mut client = server.client().await;
     client.ask_progress().await;
     client.says_nothing().await;
     client.watch(one("k")).await;
@@ -64,13 +64,13 @@ async fn progress_on_request_needs_watches_that_are_there() {
 /// B2.6: a watch that asked for it gets a notification from time to time when there were no events; other watches never do.
 #[tokio::test]
 async fn quiet_watches_are_told_so_now_and_then() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         progress_interval: Duration::from_millis(100),
         ..Config::default()
     })
     .await;
-    scene.put("k", "v").await;
-    let mut client = scene.client().await;
+    server.put("k", "v").await;
+    let mut client = server.client().await;
     for (id, progress_notify) in [(1, true), (2, false)] {
         let request = pb::WatchCreateRequest {
             watch_id: id,
@@ -80,7 +80,7 @@ async fn quiet_watches_are_told_so_now_and_then() {
         client.watch(request).await;
     }
     // Another stream's watch of a future revision receives nothing before that revision.
-    let mut early = scene.client().await;
+    let mut early = server.client().await;
     let request = pb::WatchCreateRequest {
         progress_notify: true,
         ..from(10, one("k"))
@@ -93,7 +93,7 @@ async fn quiet_watches_are_told_so_now_and_then() {
             (1, 0, false)
         );
         assert_eq!(revision(answer.header), expected);
-        scene.put("other", "v").await;
+        server.put("other", "v").await;
     }
     early.says_nothing().await;
 }

@@ -91,13 +91,13 @@ fn draw_question(random: &mut Random, revision: i64) -> RequestUnion {
 async fn course(program: &str, seed: u64) {
     let etcd = Etcd::start(program).await;
     drop(etcd.connect().await);
-    let mut theirs = Side::open(crate::double::connect(&etcd.url).await).await;
-    let scene = Scene::new().await;
-    let mut ours = Side::open(crate::double::connect(&format!("http://{}", scene.address)).await).await;
+    let mut theirs = Side::open(crate::server::connect(&etcd.url).await).await;
+    let server = TestServer::new().await;
+    let mut ours = Side::open(server.channel().await).await;
     let mut random = Random::new(seed);
     let (mut compacted, mut events) = (0, 0);
     for round in 0..ROUNDS {
-        let revision = scene.double.view().revision().get();
+        let revision = server.backend.view().revision().get();
         let mut writes = draw_writes(&mut random);
         if random.one_in(6) && revision > compacted + 1 {
             compacted += 1 + random.below((revision - compacted) as u64) as i64;

@@ -7,8 +7,8 @@ use super::*;
 async fn a_stream_that_starves_misses_nothing() {
     const WATCHES: usize = 300;
     const PUTS: i64 = 200;
-    let scene = Scene::new().await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let mut client = server.client().await;
     for _ in 0..WATCHES {
         let request = pb::WatchCreateRequest {
             prev_kv: true,
@@ -18,7 +18,7 @@ async fn a_stream_that_starves_misses_nothing() {
     }
     let value = "v".repeat(2000);
     for _ in 0..PUTS {
-        scene.put("k", &value).await;
+        server.put("k", &value).await;
     }
     let mut told = [1i64; WATCHES];
     while told.iter().any(|told| *told < PUTS + 1) {
@@ -37,15 +37,15 @@ async fn a_stream_that_starves_misses_nothing() {
 /// A watch from the first revision over more history than one slice holds receives all of it during other writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_watch_reads_everything() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     for number in 0..3500 {
-        scene.put(&format!("{}", number % 7), "v").await;
+        server.put(&format!("{}", number % 7), "v").await;
     }
-    let mut client = scene.client().await;
+    let mut client = server.client().await;
     client.create(from(1, all())).await;
     client.create(from(1, one("3"))).await;
     for _ in 0..50 {
-        scene.put("3", "w").await;
+        server.put("3", "w").await;
     }
     let (mut next, mut threes) = (2, 0);
     while next < 3552 || threes < 550 {
@@ -68,10 +68,10 @@ async fn a_late_watch_reads_everything() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watches_each_hear_of_their_own_key() {
     const WATCHES: usize = 2000;
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let mut clients = Vec::new();
     for stream in 0..4 {
-        let mut client = scene.client().await;
+        let mut client = server.client().await;
         for number in 0..WATCHES / 4 {
             client.watch(one(&format!("{stream}/{number}"))).await;
         }
@@ -79,7 +79,7 @@ async fn many_watches_each_hear_of_their_own_key() {
     }
     for (stream, client) in clients.iter_mut().enumerate() {
         for number in [0, 17, WATCHES / 4 - 1] {
-            let at = scene.put(&format!("{stream}/{number}"), "v").await;
+            let at = server.put(&format!("{stream}/{number}"), "v").await;
             let answer = client.next().await;
             assert_eq!(answer.watch_id, number as i64);
             assert_eq!(shorts(&answer), [format!("{stream}/{number}=v@{at}")]);

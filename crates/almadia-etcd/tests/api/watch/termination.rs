@@ -1,14 +1,14 @@
 //! Tests how streams end: without a leader, at a stop, after a disconnect.
 
 use super::*;
-use crate::double::Trouble;
 use almadia_etcd::Config;
+use almadia_test_server::BackendFaults;
 use tonic::Code;
 
-fn no_leader(no_leader: bool) -> Trouble {
-    Trouble {
+fn no_leader(no_leader: bool) -> BackendFaults {
+    BackendFaults {
         no_leader,
-        ..Trouble::default()
+        ..BackendFaults::default()
     }
 }
 
@@ -16,17 +16,17 @@ fn no_leader(no_leader: bool) -> Trouble {
 #[tokio::test]
 async fn without_a_leader_streams_that_want_one_end() {
     let limit = Duration::from_millis(60);
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         leaderless_max: limit,
         ..Config::default()
     })
     .await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let channel = server.channel().await;
     let mut wants = Client::open(&channel, true).await.expect("there is a leader");
-    let mut wants_none = scene.client().await;
+    let mut wants_none = server.client().await;
     wants.watch(one("k")).await;
     wants_none.watch(one("k")).await;
-    scene.double.set_trouble(no_leader(true));
+    server.backend.set_faults(no_leader(true));
     let status = wants.end_or_next().await.expect_err("it is cut");
     let refused = Client::open(&channel, true).await.err().expect("it is refused");
     for status in [status, refused] {
@@ -36,8 +36,8 @@ async fn without_a_leader_streams_that_want_one_end() {
     Client::open(&channel, false)
         .await
         .expect("a stream without that requirement is served");
-    scene.double.set_trouble(no_leader(false));
-    scene.put("k", "v").await;
+    server.backend.set_faults(no_leader(false));
+    server.put("k", "v").await;
     assert_eq!(shorts(&wants_none.next().await), ["k=v@2"]);
     Client::open(&channel, true)
         .await
@@ -48,15 +48,15 @@ async fn without_a_leader_streams_that_want_one_end() {
 /// ones until it is repaired.
 #[tokio::test]
 async fn a_fenced_member_ends_streams() {
-    let scene = Scene::new().await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let channel = server.channel().await;
+    let mut client = server.client().await;
     client.watch(all()).await;
-    let fenced = |fenced| Trouble {
+    let fenced = |fenced| BackendFaults {
         fenced,
-        ..Trouble::default()
+        ..BackendFaults::default()
     };
-    scene.double.set_trouble(fenced(true));
+    server.backend.set_faults(fenced(true));
     let status = client.end_or_next().await.expect_err("it is cut");
     let refused = Client::open(&channel, false).await.err().expect("it is refused");
     for status in [status, refused] {
@@ -64,10 +64,10 @@ async fn a_fenced_member_ends_streams() {
         assert_eq!(status.code(), Code::Unavailable);
         assert_eq!(status.message(), "etcdserver: unhealthy cluster");
     }
-    scene.double.set_trouble(fenced(false));
+    server.backend.set_faults(fenced(false));
     let mut client = Client::open(&channel, false).await.expect("it serves again");
     client.watch(one("k")).await;
-    scene.put("k", "v").await;
+    server.put("k", "v").await;
     assert_eq!(shorts(&client.next().await), ["k=v@2"]);
 }
 
@@ -75,7 +75,7 @@ async fn a_fenced_member_ends_streams() {
 /// cancelling it and closing its side, and never cancels the stream: such streams would fill the connection.
 #[tokio::test]
 async fn a_half_closed_stream_ends_with_its_last_watch() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let half_closed = async |client: &mut Client| {
         client.requests = None;
         let status = client.end_or_next().await.expect_err("it ends");
@@ -84,23 +84,23 @@ async fn a_half_closed_stream_ends_with_its_last_watch() {
             (Code::Cancelled, "etcdserver: watch canceled")
         );
     };
-    let mut listening = scene.client().await;
+    let mut listening = server.client().await;
     listening.watch(one("k")).await;
     listening.requests = None;
 
-    let mut cancelled = scene.client().await;
+    let mut cancelled = server.client().await;
     let id = cancelled.watch(one("k")).await.watch_id;
     cancelled.cancel(id).await;
     assert!(cancelled.next().await.canceled);
     half_closed(&mut cancelled).await;
 
-    let mut refused = scene.client().await;
+    let mut refused = server.client().await;
     refused.says_nothing().await;
     half_closed(&mut refused).await;
 
-    scene.put("k", "1").await;
-    scene.compact(scene.put("k", "2").await).await;
-    let mut compacted = scene.client().await;
+    server.put("k", "1").await;
+    server.compact(server.put("k", "2").await).await;
+    let mut compacted = server.client().await;
     compacted.watch(from(1, one("k"))).await;
     assert!(compacted.next().await.compact_revision > 0);
     half_closed(&mut compacted).await;
@@ -115,32 +115,32 @@ async fn a_half_closed_stream_ends_with_its_last_watch() {
 /// A short time without a leader ends nothing.
 #[tokio::test]
 async fn an_election_ends_no_stream() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         leaderless_max: Duration::from_secs(3600),
         ..Config::default()
     })
     .await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let channel = server.channel().await;
     let mut client = Client::open(&channel, true).await.expect("there is a leader");
     client.watch(one("k")).await;
-    scene.double.set_trouble(no_leader(true));
+    server.backend.set_faults(no_leader(true));
     client.says_nothing().await;
-    scene.double.set_trouble(no_leader(false));
-    scene.put("k", "v").await;
+    server.backend.set_faults(no_leader(false));
+    server.put("k", "v").await;
     assert_eq!(shorts(&client.next().await), ["k=v@2"]);
 }
 
 /// A normal stop does not wait for streams that would never end.
 #[tokio::test]
 async fn a_stop_ends_streams() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let mut clients = Vec::new();
     for _ in 0..3 {
-        let mut client = scene.client().await;
+        let mut client = server.client().await;
         client.watch(all()).await;
         clients.push(client);
     }
-    let stopped = tokio::spawn(scene.stop());
+    let stopped = tokio::spawn(server.stop());
     for mut client in clients {
         let status = client.end_or_next().await.expect_err("it ends");
         assert_eq!(status.code(), Code::Unavailable);
@@ -155,9 +155,9 @@ async fn a_stop_ends_streams() {
 /// After a client has disconnected, nothing of it remains (B2.11).
 #[tokio::test]
 async fn a_client_that_is_gone_leaves_nothing_behind() {
-    let scene = Scene::new().await;
-    let hub = almadia_etcd::WatchBackend::watches(scene.double.as_ref());
-    let mut client = scene.client().await;
+    let server = TestServer::new().await;
+    let hub = almadia_etcd::WatchBackend::watches(server.backend.as_ref());
+    let mut client = server.client().await;
     for _ in 0..10 {
         client.watch(all()).await;
     }
@@ -175,17 +175,17 @@ async fn a_client_that_is_gone_leaves_nothing_behind() {
 /// A stop does not wait for clients that do not read their events either.
 #[tokio::test]
 async fn a_stop_does_not_wait_for_those_who_do_not_read() {
-    let scene = Scene::with(Config {
+    let server = TestServer::with(Config {
         request_timeout: Duration::from_millis(300),
         ..Config::default()
     })
     .await;
-    let mut client = scene.client().await;
+    let mut client = server.client().await;
     client.watch(all()).await;
     let value = "v".repeat(1 << 20);
     for _ in 0..20 {
-        scene.put("k", &value).await;
+        server.put("k", &value).await;
     }
-    timeout(PATIENCE, scene.stop()).await.expect("the stop is done");
+    timeout(PATIENCE, server.stop()).await.expect("the stop is done");
     drop(client);
 }

@@ -1,16 +1,16 @@
 //! Tests the errors that clients get from a member in trouble.
 
 use super::*;
-use crate::double::Trouble;
 use crate::wire::connections::metric;
 use almadia_etcd::{Config, ProposeError, ReadError};
+use almadia_test_server::BackendFaults;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// B9.7, B10.3, B10.8, B1.19: an unknown outcome has one text, "request timed out"; all others say that nothing was done.
 #[tokio::test]
 async fn b9_7_b10_3_b10_8_refused_and_undecided_writes() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for (error, code, text) in [
         // B1.19.
         (
@@ -34,32 +34,32 @@ async fn b9_7_b10_3_b10_8_refused_and_undecided_writes() {
             "etcdserver: mvcc: database space exceeded",
         ),
     ] {
-        scene.double.set_trouble(Trouble {
+        server.backend.set_faults(BackendFaults {
             propose: Some(error),
-            ..Trouble::default()
+            ..BackendFaults::default()
         });
         let expected = (code, text.to_owned());
-        assert_eq!(refusal(scene.kv.put(put_request("k", "v")).await), expected);
+        assert_eq!(refusal(server.kv.put(put_request("k", "v")).await), expected);
         assert_eq!(
-            refusal(scene.kv.delete_range(delete_request("k", "")).await),
+            refusal(server.kv.delete_range(delete_request("k", "")).await),
             expected
         );
         assert_eq!(
-            refusal(scene.kv.txn(txn_request(vec![put_op("k", "v")], vec![])).await),
+            refusal(server.kv.txn(txn_request(vec![put_op("k", "v")], vec![])).await),
             expected
         );
         let compaction = pb::CompactionRequest {
             revision: 1,
             physical: false,
         };
-        assert_eq!(refusal(scene.kv.compact(compaction).await), expected);
-        assert!(scene.kv.range(get_request("k")).await.is_ok(), "reads go on");
+        assert_eq!(refusal(server.kv.compact(compaction).await), expected);
+        assert!(server.kv.range(get_request("k")).await.is_ok(), "reads go on");
     }
 }
 
 #[tokio::test]
 async fn b10_8_unconfirmed_reads() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for (error, code, text) in [
         (
             ReadError::Busy,
@@ -78,28 +78,28 @@ async fn b10_8_unconfirmed_reads() {
             "etcdserver: server stopped",
         ),
     ] {
-        scene.double.set_trouble(Trouble {
+        server.backend.set_faults(BackendFaults {
             read: Some(error),
-            ..Trouble::default()
+            ..BackendFaults::default()
         });
         let expected = (code, text.to_owned());
-        assert_eq!(refusal(scene.kv.range(get_request("k")).await), expected);
+        assert_eq!(refusal(server.kv.range(get_request("k")).await), expected);
         assert_eq!(
-            refusal(scene.kv.txn(txn_request(vec![get_op("k")], vec![])).await),
+            refusal(server.kv.txn(txn_request(vec![get_op("k")], vec![])).await),
             expected
         );
         let list = pb::MemberListRequest { linearizable: true };
-        assert_eq!(refusal(scene.cluster.member_list(list).await), expected);
+        assert_eq!(refusal(server.cluster.member_list(list).await), expected);
         let local = pb::RangeRequest {
             serializable: true,
             ..get_request("k")
         };
         assert!(
-            scene.kv.range(local).await.is_ok(),
+            server.kv.range(local).await.is_ok(),
             "a serializable read needs no other member"
         );
         assert!(
-            scene
+            server
                 .cluster
                 .member_list(pb::MemberListRequest { linearizable: false })
                 .await
@@ -115,57 +115,57 @@ async fn b10_8_b10_10_what_is_not_decided_in_time_times_out() {
         request_timeout: Duration::from_millis(30),
         ..Config::default()
     };
-    let mut scene = Scene::with(config).await;
-    scene.double.set_trouble(Trouble {
+    let mut server = TestServer::with(config).await;
+    server.backend.set_faults(BackendFaults {
         stuck: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     let expected = (Code::Unavailable, "etcdserver: request timed out".to_owned());
-    assert_eq!(refusal(scene.kv.put(put_request("k", "v")).await), expected);
-    assert_eq!(refusal(scene.kv.range(get_request("k")).await), expected);
+    assert_eq!(refusal(server.kv.put(put_request("k", "v")).await), expected);
+    assert_eq!(refusal(server.kv.range(get_request("k")).await), expected);
 }
 
 /// B10.9: after a client has cancelled a call, no client would receive "request canceled". The call ends, counts as cancelled, and its
 /// connection serves the next.
 #[tokio::test]
 async fn b10_9_a_call_that_is_given_up() {
-    let scene = Scene::new().await;
-    scene.double.set_trouble(Trouble {
+    let server = TestServer::new().await;
+    server.backend.set_faults(BackendFaults {
         stuck: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    let mut kv = scene.kv.clone();
+    let mut kv = server.kv.clone();
     let put = tokio::spawn({
         let mut kv = kv.clone();
         async move { kv.put(put_request("k", "v")).await }
     });
-    while scene.double.proposals.load(Ordering::Relaxed) == 0 {
+    while server.backend.proposals.load(Ordering::Relaxed) == 0 {
         tokio::task::yield_now().await;
     }
     put.abort();
     let cancelled = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",\
                      grpc_type=\"unary\"}";
-    while metric(&scene, cancelled).await < 1.0 {}
-    scene.double.set_trouble(Trouble::default());
+    while metric(&server, cancelled).await < 1.0 {}
+    server.backend.set_faults(BackendFaults::default());
     assert!(kv.put(put_request("k", "v")).await.is_ok());
-    assert_eq!(metric(&scene, cancelled).await, 1.0, "one, and once");
+    assert_eq!(metric(&server, cancelled).await, 1.0, "one, and once");
 }
 
 #[tokio::test]
 async fn b10_1_a_malformed_request_is_refused_even_in_trouble() {
-    let mut scene = Scene::new().await;
-    let trouble = Trouble {
+    let mut server = TestServer::new().await;
+    let faults = BackendFaults {
         propose: Some(ProposeError::Busy),
         read: Some(ReadError::NoLeader),
-        ..Trouble::default()
+        ..BackendFaults::default()
     };
-    scene.double.set_trouble(trouble);
+    server.backend.set_faults(faults);
     assert_eq!(
-        refusal(scene.kv.put(put_request("", "v")).await),
+        refusal(server.kv.put(put_request("", "v")).await),
         of(ApiError::EmptyKey)
     );
     assert_eq!(
-        refusal(scene.kv.range(get_request("")).await),
+        refusal(server.kv.range(get_request("")).await),
         of(ApiError::EmptyKey)
     );
 }
@@ -192,23 +192,26 @@ async fn b0_13_calls_that_want_a_leader() {
         request.metadata_mut().insert("hasleader", yes);
         request
     }
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let serializable = || pb::RangeRequest {
         serializable: true,
         ..get_request("k")
     };
-    assert!(scene.kv.range(wants_leader(serializable())).await.is_ok());
-    scene.double.set_trouble(Trouble {
+    assert!(server.kv.range(wants_leader(serializable())).await.is_ok());
+    server.backend.set_faults(BackendFaults {
         no_leader: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    let read = scene.kv.range(wants_leader(serializable())).await;
+    let read = server.kv.range(wants_leader(serializable())).await;
     assert_eq!(refusal(read), of(ApiError::NoLeader));
-    let written = scene.kv.put(wants_leader(put_request("k", "v"))).await;
+    let written = server.kv.put(wants_leader(put_request("k", "v"))).await;
     assert_eq!(refusal(written), of(ApiError::NoLeader));
-    let status = scene.maintenance.status(wants_leader(pb::StatusRequest {})).await;
+    let status = server
+        .maintenance
+        .status(wants_leader(pb::StatusRequest {}))
+        .await;
     assert_eq!(refusal(status), of(ApiError::NoLeader));
-    let backup = scene
+    let backup = server
         .maintenance
         .snapshot(wants_leader(pb::SnapshotRequest {}))
         .await;
@@ -217,6 +220,6 @@ async fn b0_13_calls_that_want_a_leader() {
         Some("etcdserver: no leader".to_owned())
     );
     // A client that does not require a leader gets an answer.
-    assert!(scene.kv.range(serializable()).await.is_ok());
-    assert!(scene.maintenance.status(pb::StatusRequest {}).await.is_ok());
+    assert!(server.kv.range(serializable()).await.is_ok());
+    assert!(server.maintenance.status(pb::StatusRequest {}).await.is_ok());
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::wire::connections::{metric, metrics};
-use crate::wire::http2::{
+use almadia_test_server::http2::{
     DATA, END_HEADERS, END_STREAM, HEADERS, PING, Wire, frame, header_block, packed, payload, request,
 };
 use flate2::Compression;
@@ -21,13 +21,13 @@ fn zipped(bytes: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn b9_3_clients_are_counted_by_the_version_they_name() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let mut request = tonic::Request::new(put_request("k", "v"));
     let version = MetadataValue::from_static("3.5.30");
     request.metadata_mut().insert("client-api-version", version);
-    scene.kv.put(request).await.expect("it is a version");
-    scene.must_put("k", "v").await;
-    let text = metrics(&scene).await;
+    server.kv.put(request).await.expect("it is a version");
+    server.must_put("k", "v").await;
+    let text = metrics(&server).await;
     for line in [
         "etcd_server_client_requests_total{client_api_version=\"3.5.30\",type=\"unary\"} 1",
         "etcd_server_client_requests_total{client_api_version=\"unknown\",type=\"unary\"} 1",
@@ -39,7 +39,7 @@ async fn b9_3_clients_are_counted_by_the_version_they_name() {
 
 #[tokio::test]
 async fn b9_3_a_version_that_is_no_text_is_refused() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let mut put = tonic::Request::new(put_request("k", "v"));
     let version = MetadataValue::try_from(&b"\xff\xfe"[..]).expect("a header may hold any bytes");
     put.metadata_mut().insert("client-api-version", version);
@@ -47,11 +47,14 @@ async fn b9_3_a_version_that_is_no_text_is_refused() {
         Code::InvalidArgument,
         "etcdserver: invalid client api version".to_owned(),
     );
-    assert_eq!(refusal(scene.kv.put(put).await), expected);
+    assert_eq!(refusal(server.kv.put(put).await), expected);
     let refused = "grpc_server_handled_total{grpc_code=\"InvalidArgument\",grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}";
-    assert_eq!(metric(&scene, refused).await, 1.0);
+    assert_eq!(metric(&server, refused).await, 1.0);
     assert_eq!(
-        scene.double.proposals.load(std::sync::atomic::Ordering::Relaxed),
+        server
+            .backend
+            .proposals
+            .load(std::sync::atomic::Ordering::Relaxed),
         0
     );
 }
@@ -59,8 +62,8 @@ async fn b9_3_a_version_that_is_no_text_is_refused() {
 /// However many pings, and without any request: the client gets no "too many pings".
 #[tokio::test]
 async fn b9_4_pings_are_answered_and_never_punished() {
-    let scene = Scene::new().await;
-    let mut wire = Wire::open(scene.address).await;
+    let server = TestServer::new().await;
+    let mut wire = Wire::open(server.address).await;
     for number in 0..200u64 {
         wire.say(&frame(PING, 0, 0, &number.to_be_bytes())).await;
         let answer = wire.hear_kind(PING).await.expect("the connection is kept");
@@ -76,7 +79,7 @@ async fn b9_4_pings_are_answered_and_never_punished() {
 /// the value of clientv3 3.5.0.
 #[tokio::test]
 async fn b9_5_authorities() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for authority in [
         &b"localhost:2379"[..],
         b"127.0.0.1:2379",
@@ -88,7 +91,7 @@ async fn b9_5_authorities() {
         b"/tmp/almadia.sock",
         b"",
     ] {
-        let mut wire = Wire::open(scene.address).await;
+        let mut wire = Wire::open(server.address).await;
         let block = header_block(PUT, authority, &[]);
         let key = format!("from {}", String::from_utf8_lossy(authority));
         wire.say(&request(1, &block, &payload(&put_request(&key, "v"))))
@@ -100,7 +103,7 @@ async fn b9_5_authorities() {
                 None => break false,
             }
         };
-        assert_eq!(scene.must_get(get_request(&key)).await.count, 1, "{key:?}");
+        assert_eq!(server.must_get(get_request(&key)).await.count, 1, "{key:?}");
         assert!(answered, "{key:?}");
     }
 }
@@ -108,7 +111,7 @@ async fn b9_5_authorities() {
 /// A list of hosts is not any one of them, and a `host` header does not stand in for it.
 #[tokio::test]
 async fn b9_5_several_hosts_never_match_the_host_whitelist() {
-    let scene = Scene::with(almadia_etcd::Config {
+    let server = TestServer::with(almadia_etcd::Config {
         host_whitelist: ["a", "::1", "!!!!!!!"].map(str::to_owned).to_vec(),
         ..Default::default()
     })
@@ -124,7 +127,7 @@ async fn b9_5_several_hosts_never_match_the_host_whitelist() {
         block.push(u8::try_from(authority.len()).expect("short"));
         block.extend(authority.as_bytes());
         block.extend(b"\x0f\x17\x01a");
-        let mut wire = Wire::open(scene.address).await;
+        let mut wire = Wire::open(server.address).await;
         wire.say(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &block))
             .await;
         let body = wire.hear_kind(DATA).await.expect("it is answered").payload;
@@ -137,8 +140,8 @@ async fn b9_5_several_hosts_never_match_the_host_whitelist() {
 
 #[tokio::test]
 async fn b9_6_packed_requests_are_taken() {
-    let mut scene = Scene::new().await;
-    let mut wire = Wire::open(scene.address).await;
+    let mut server = TestServer::new().await;
+    let mut wire = Wire::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[("grpc-encoding", b"gzip")]);
     let put = put_request("k", &"v".repeat(100_000));
     wire.say(&request(1, &block, &packed(1, &zipped(&put.encode_to_vec()))))
@@ -148,15 +151,15 @@ async fn b9_6_packed_requests_are_taken() {
     wire.say(&request(3, &block, &payload(&put_request("plain", "v"))))
         .await;
     wire.hear_kind(DATA).await.expect("it is carried out");
-    let found = scene.must_get(get_request("k")).await;
+    let found = server.must_get(get_request("k")).await;
     assert_eq!(found.kvs[0].value.len(), 100_000);
 }
 
 /// A few kilobytes that decompress to a gigabyte, and bytes that do not decompress.
 #[tokio::test]
 async fn b9_6_a_packed_message_is_unpacked_within_its_bound() {
-    let scene = Scene::new().await;
-    let mut wire = Wire::open(scene.address).await;
+    let server = TestServer::new().await;
+    let mut wire = Wire::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[("grpc-encoding", b"gzip")]);
     let bomb = zipped(&vec![0; 64 << 20]);
     assert!(bomb.len() < 100 << 10);
@@ -172,6 +175,6 @@ async fn b9_6_a_packed_message_is_unpacked_within_its_bound() {
         let refused = format!(
             "grpc_server_handled_total{{grpc_code=\"{code}\",grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}}"
         );
-        assert_eq!(metric(&scene, &refused).await, 1.0, "{code}");
+        assert_eq!(metric(&server, &refused).await, 1.0, "{code}");
     }
 }

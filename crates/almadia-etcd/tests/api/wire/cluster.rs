@@ -3,10 +3,10 @@
 //! The leader decides which changes are allowed; the member's tests cover that.
 
 use super::*;
-use crate::double::cluster::{ADDED, Asked};
-use crate::double::{CLUSTER, MEMBER, TERM};
 use almadia_command::MemberId;
 use almadia_member::{MemberChangeError, MembershipRefusal};
+use almadia_test_server::{ADDED, MembershipRequest};
+use almadia_test_server::{CLUSTER, MEMBER, TERM};
 
 fn add_request(urls: &[&str], is_learner: bool) -> pb::MemberAddRequest {
     pb::MemberAddRequest {
@@ -33,9 +33,9 @@ fn check_header(header: Option<pb::ResponseHeader>) {
 
 #[tokio::test]
 async fn b4_1_a_member_is_added() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let request = add_request(&["http://b:2380", "http://a:2380"], true);
-    let added = scene
+    let added = server
         .cluster
         .member_add(request)
         .await
@@ -51,12 +51,15 @@ async fn b4_1_a_member_is_added() {
     assert_eq!(ids(&added.members), sorted);
     assert!(sorted.contains(&ADDED.get()) && sorted.len() == 3);
     let urls = vec!["http://a:2380".to_owned(), "http://b:2380".to_owned()];
-    assert_eq!(scene.double.cluster.asked(), [Asked::Add(urls, true)]);
+    assert_eq!(
+        server.backend.cluster.requests(),
+        [MembershipRequest::Add(urls, true)]
+    );
 }
 
 #[tokio::test]
 async fn b4_1_bad_urls_are_refused() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for urls in [
         &[][..],
         &["http://a"],
@@ -65,22 +68,22 @@ async fn b4_1_bad_urls_are_refused() {
         &["unix://"],
         &["http://a:1", ""],
     ] {
-        let refused = scene.cluster.member_add(add_request(urls, false)).await;
+        let refused = server.cluster.member_add(add_request(urls, false)).await;
         assert_eq!(refusal(refused), of(ApiError::BadMemberUrls), "{urls:?}");
         let request = pb::MemberUpdateRequest {
             id: 7,
             peer_ur_ls: urls.iter().map(|url| (*url).to_owned()).collect(),
         };
-        let refused = scene.cluster.member_update(request).await;
+        let refused = server.cluster.member_update(request).await;
         assert_eq!(refusal(refused), of(ApiError::BadMemberUrls), "{urls:?}");
     }
-    assert_eq!(scene.double.cluster.asked(), []);
+    assert_eq!(server.backend.cluster.requests(), []);
 }
 
 #[tokio::test]
 async fn b4_2_b4_3_b4_5_others_are_passed_on() {
-    let mut scene = Scene::new().await;
-    let removed = scene
+    let mut server = TestServer::new().await;
+    let removed = server
         .cluster
         .member_remove(pb::MemberRemoveRequest { id: 7 })
         .await;
@@ -89,7 +92,7 @@ async fn b4_2_b4_3_b4_5_others_are_passed_on() {
         id: 7,
         peer_ur_ls: vec!["http://c:1".to_owned()],
     };
-    let updated = scene
+    let updated = server
         .cluster
         .member_update(request)
         .await
@@ -97,18 +100,18 @@ async fn b4_2_b4_3_b4_5_others_are_passed_on() {
         .into_inner();
     check_header(updated.header);
     assert_eq!(ids(&updated.members), [7, MEMBER.get()]);
-    let promoted = scene
+    let promoted = server
         .cluster
         .member_promote(pb::MemberPromoteRequest { id: 7 })
         .await;
     check_header(promoted.expect("it answers").into_inner().header);
     let (id, url) = (MemberId(7), "http://c:1".to_owned());
     let expected = [
-        Asked::Remove(id),
-        Asked::Update(id, vec![url]),
-        Asked::Promote(id),
+        MembershipRequest::Remove(id),
+        MembershipRequest::Update(id, vec![url]),
+        MembershipRequest::Promote(id),
     ];
-    assert_eq!(scene.double.cluster.asked(), expected);
+    assert_eq!(server.backend.cluster.requests(), expected);
 }
 
 /// The double's errors, and the client's.
@@ -158,34 +161,34 @@ const REFUSALS: [(MembershipRefusal, Code, &str); 8] = [
 /// B10.1, B10.4, B10.5, B10.8: etcd's codes and texts.
 #[tokio::test]
 async fn b10_5_refusals_have_etcd_s_words() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for (reason, code, text) in REFUSALS {
-        scene.double.cluster.refuse(reason.into());
+        server.backend.cluster.refuse(reason.into());
         let expected = (code, format!("etcdserver: {text}"));
-        let refused = scene
+        let refused = server
             .cluster
             .member_add(add_request(&["http://a:1"], false))
             .await;
         assert_eq!(refusal(refused), expected);
-        let refused = scene
+        let refused = server
             .cluster
             .member_remove(pb::MemberRemoveRequest { id: 1 })
             .await;
         assert_eq!(refusal(refused), expected);
-        let refused = scene
+        let refused = server
             .cluster
             .member_promote(pb::MemberPromoteRequest { id: 1 })
             .await;
         assert_eq!(refusal(refused), expected);
     }
-    scene.double.cluster.refuse(MemberChangeError::TimedOut);
-    let refused = scene
+    server.backend.cluster.refuse(MemberChangeError::TimedOut);
+    let refused = server
         .cluster
         .member_remove(pb::MemberRemoveRequest { id: 1 })
         .await;
     assert_eq!(refusal(refused), of(ApiError::TimedOut));
-    scene.double.cluster.refuse(MemberChangeError::NoLeader);
-    let refused = scene
+    server.backend.cluster.refuse(MemberChangeError::NoLeader);
+    let refused = server
         .cluster
         .member_remove(pb::MemberRemoveRequest { id: 1 })
         .await;
@@ -195,46 +198,46 @@ async fn b10_5_refusals_have_etcd_s_words() {
 /// B4.6, B10.5: a learner serves its status, backups and serializable reads, and nothing else.
 #[tokio::test]
 async fn b4_6_b10_5_what_a_learner_serves() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
-    scene.double.cluster.be_learner(true);
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
+    server.backend.cluster.be_learner(true);
     let expected = (
         Code::FailedPrecondition,
         "etcdserver: rpc not supported for learner".to_owned(),
     );
-    assert_eq!(refusal(scene.kv.range(get_request("k")).await), expected);
-    assert_eq!(refusal(scene.kv.put(put_request("k", "w")).await), expected);
-    let listed = scene
+    assert_eq!(refusal(server.kv.range(get_request("k")).await), expected);
+    assert_eq!(refusal(server.kv.put(put_request("k", "w")).await), expected);
+    let listed = server
         .cluster
         .member_list(pb::MemberListRequest { linearizable: false })
         .await;
     assert_eq!(refusal(listed), expected);
-    let added = scene
+    let added = server
         .cluster
         .member_add(add_request(&["http://a:1"], false))
         .await;
     assert_eq!(refusal(added), expected);
-    let alarm = scene.maintenance.alarm(pb::AlarmRequest::default()).await;
+    let alarm = server.maintenance.alarm(pb::AlarmRequest::default()).await;
     assert_eq!(refusal(alarm), expected);
     let serializable = pb::RangeRequest {
         serializable: true,
         ..get_request("k")
     };
-    let read = scene
+    let read = server
         .kv
         .range(serializable)
         .await
         .expect("a learner reads what it has")
         .into_inner();
     assert_eq!(read.count, 1);
-    assert!(scene.maintenance.status(pb::StatusRequest {}).await.is_ok());
-    let snapshot = scene.maintenance.snapshot(pb::SnapshotRequest {}).await;
+    assert!(server.maintenance.status(pb::StatusRequest {}).await.is_ok());
+    let snapshot = server.maintenance.snapshot(pb::SnapshotRequest {}).await;
     let mut snapshot = snapshot.expect("a learner gives backups").into_inner();
     let (mut last, mut pieces) = (Bytes::new(), 0);
     while let Some(piece) = snapshot.message().await.expect("it comes whole") {
         (last, pieces) = (piece.blob, pieces + 1);
     }
     assert!(pieces > 1 && last.len() == 32, "it ends with its checksum");
-    scene.double.cluster.be_learner(false);
-    assert!(scene.kv.range(get_request("k")).await.is_ok());
+    server.backend.cluster.be_learner(false);
+    assert!(server.kv.range(get_request("k")).await.is_ok());
 }

@@ -1,11 +1,10 @@
 //! Tests Compact.
 
 use super::*;
-use crate::double::Double;
 use almadia_command::{Kind, Put};
-use almadia_etcd::{AutoCompaction, Backend, Config, serve};
+use almadia_etcd::{AutoCompaction, Backend, Config};
+use almadia_test_server::{FakeBackend, serve};
 use std::time::Duration;
-use tokio::net::TcpStream;
 
 fn to(revision: i64) -> pb::CompactionRequest {
     pb::CompactionRequest {
@@ -16,37 +15,37 @@ fn to(revision: i64) -> pb::CompactionRequest {
 
 #[tokio::test]
 async fn b1_16_not_above_the_compacted_one_is_compacted() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let compacted = (
         Code::OutOfRange,
         "etcdserver: mvcc: required revision has been compacted".to_owned(),
     );
     for revision in [0, -1, i64::MIN] {
         assert_eq!(
-            refusal(scene.kv.compact(to(revision)).await),
+            refusal(server.kv.compact(to(revision)).await),
             compacted,
             "also when nothing was compacted"
         );
     }
     for _ in 0..5 {
-        scene.must_put("k", "v").await;
+        server.must_put("k", "v").await;
     }
-    scene.kv.compact(to(4)).await.expect("4 is below the present");
+    server.kv.compact(to(4)).await.expect("4 is below the present");
     for revision in [4, 3, 1, 0, -7] {
-        assert_eq!(refusal(scene.kv.compact(to(revision)).await), compacted);
+        assert_eq!(refusal(server.kv.compact(to(revision)).await), compacted);
     }
 }
 
 #[tokio::test]
 async fn b1_16_the_present_once_and_never_the_future() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
     let future = (
         Code::OutOfRange,
         "etcdserver: mvcc: required revision is a future revision".to_owned(),
     );
-    assert_eq!(refusal(scene.kv.compact(to(3)).await), future);
-    let answer = scene
+    assert_eq!(refusal(server.kv.compact(to(3)).await), future);
+    let answer = server
         .kv
         .compact(to(2))
         .await
@@ -57,20 +56,20 @@ async fn b1_16_the_present_once_and_never_the_future() {
         2,
         "a compaction uses no revision"
     );
-    assert_eq!(refusal(scene.kv.compact(to(2)).await), of(ApiError::Compacted));
+    assert_eq!(refusal(server.kv.compact(to(2)).await), of(ApiError::Compacted));
 }
 
 #[tokio::test]
 async fn b1_16_what_was_deleted_before_is_gone() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
-    scene
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
+    server
         .kv
         .delete_range(delete_request("k", ""))
         .await
         .expect("well formed");
-    scene.must_put("other", "v").await;
-    scene
+    server.must_put("other", "v").await;
+    server
         .kv
         .compact(pb::CompactionRequest {
             revision: 3,
@@ -78,7 +77,7 @@ async fn b1_16_what_was_deleted_before_is_gone() {
         })
         .await
         .expect("3 is in the past");
-    let found = scene
+    let found = server
         .must_get(pb::RangeRequest {
             revision: 3,
             ..range_request("\0", "\0")
@@ -87,7 +86,7 @@ async fn b1_16_what_was_deleted_before_is_gone() {
     assert_eq!((found.count, found.kvs.len()), (0, 0));
     assert_eq!(
         refusal(
-            scene
+            server
                 .kv
                 .range(pb::RangeRequest {
                     revision: 2,
@@ -102,22 +101,25 @@ async fn b1_16_what_was_deleted_before_is_gone() {
 /// B11.2: the leader compacts old history by itself, as configured. The paused clock makes the time pass at once.
 #[tokio::test(start_paused = true)]
 async fn b11_2_history_is_dropped_by_itself() {
-    let double = Double::new();
+    let backend = FakeBackend::new();
     let config = Config {
         auto_compaction: AutoCompaction::Revisions(10),
         ..Config::default()
     };
-    let nobody = tonic::codegen::tokio_stream::pending::<std::io::Result<TcpStream>>();
-    let serving = tokio::spawn(serve(double.clone(), config, nobody, std::future::pending()));
+    let (incoming, shutdown) = (
+        Box::pin(futures_util::stream::pending()),
+        Box::pin(std::future::pending()),
+    );
+    let serving = tokio::spawn(serve(backend.clone(), config, incoming, shutdown));
     for _ in 0..30 {
         let put = Kind::Put(Put {
             key: "k".into(),
             ..Put::default()
         });
-        double.propose(put.into()).await.expect("it is taken");
+        backend.propose(put.into()).await.expect("it is taken");
     }
     tokio::time::sleep(Duration::from_secs(301)).await;
-    let view = double.view();
+    let view = backend.view();
     assert_eq!(view.compacted().get(), view.revision().get() - 10);
     serving.abort();
 }

@@ -3,20 +3,20 @@
 //! They end, and other clients are served. Times are real and short.
 
 use super::*;
-use crate::double::Trouble;
-use crate::wire::http2::{
+use almadia_etcd::{Config, Limits};
+use almadia_test_server::BackendFaults;
+use almadia_test_server::http2::{
     ACK, DATA, END_HEADERS, END_STREAM, GO_AWAY, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, Wire,
     frame, header_block, hear, payload, request,
 };
-use almadia_etcd::{Config, Limits};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 
-async fn scene(limits: Limits) -> Scene {
-    Scene::with(Config {
+async fn server(limits: Limits) -> TestServer {
+    TestServer::with(Config {
         limits,
         // A stuck request stays stuck, however slow the machine is.
         request_timeout: Duration::from_secs(600),
@@ -34,8 +34,8 @@ fn impatient() -> Limits {
 }
 
 /// `/metrics`, as a scraper reads it.
-pub async fn metrics(scene: &Scene) -> String {
-    let mut connection = TcpStream::connect(scene.address)
+pub async fn metrics(server: &TestServer) -> String {
+    let mut connection = TcpStream::connect(server.address)
         .await
         .expect("the server listens");
     let request = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
@@ -50,8 +50,8 @@ pub async fn metrics(scene: &Scene) -> String {
 }
 
 /// The value of a metric that occurs once.
-pub async fn metric(scene: &Scene, name: &str) -> f64 {
-    let text = metrics(scene).await;
+pub async fn metric(server: &TestServer, name: &str) -> f64 {
+    let text = metrics(server).await;
     let line = text
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -62,11 +62,11 @@ pub async fn metric(scene: &Scene, name: &str) -> f64 {
 
 #[tokio::test]
 async fn who_says_nothing_or_too_slowly_is_closed_and_others_are_served() {
-    let mut scene = scene(impatient()).await;
-    let mut silent = Wire::silent(scene.address).await;
-    let mut half_a_preface = Wire::silent(scene.address).await;
+    let mut server = server(impatient()).await;
+    let mut silent = Wire::silent(server.address).await;
+    let mut half_a_preface = Wire::silent(server.address).await;
     half_a_preface.say(b"PRI * HTTP/2.0\r\n").await;
-    let slow = TcpStream::connect(scene.address)
+    let slow = TcpStream::connect(server.address)
         .await
         .expect("the server listens");
     let (mut slow_read, mut slow_write) = slow.into_split();
@@ -82,20 +82,20 @@ async fn who_says_nothing_or_too_slowly_is_closed_and_others_are_served() {
             }
         }
     });
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
     silent.hear_end().await;
     half_a_preface.hear_end().await;
     let _ = slow_read.read_to_end(&mut Vec::new()).await;
     drip.await.expect("the server has closed it");
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
     let slow = "almadia_client_connections_ended_total{reason=\"slow_headers\"}";
-    assert_eq!(metric(&scene, slow).await, 3.0);
+    assert_eq!(metric(&server, slow).await, 3.0);
 }
 
 #[tokio::test]
 async fn a_connection_of_http_1_rests_between_requests() {
-    let scene = scene(impatient()).await;
-    let mut connection = TcpStream::connect(scene.address)
+    let server = server(impatient()).await;
+    let mut connection = TcpStream::connect(server.address)
         .await
         .expect("the server listens");
     for _ in 0..2 {
@@ -115,8 +115,8 @@ async fn a_connection_of_http_1_rests_between_requests() {
 
 #[tokio::test]
 async fn a_message_whose_rest_does_not_come_is_given_up() {
-    let mut scene = scene(impatient()).await;
-    let mut wire = Wire::open(scene.address).await;
+    let mut server = server(impatient()).await;
+    let mut wire = Wire::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[]);
     let whole = payload(&put_request("k", &"v".repeat(1000)));
     wire.say(&frame(HEADERS, END_HEADERS, 1, &block)).await;
@@ -126,8 +126,8 @@ async fn a_message_whose_rest_does_not_come_is_given_up() {
         let refused = wire.hear_kind(HEADERS).await.expect("it is answered");
         assert_ne!(refused.flags & END_STREAM, 0, "with nothing but a status");
     }
-    assert_eq!(metric(&scene, "almadia_late_messages_total").await, 2.0);
-    assert_eq!(scene.must_get(get_request("k")).await.count, 0);
+    assert_eq!(metric(&server, "almadia_late_messages_total").await, 2.0);
+    assert_eq!(server.must_get(get_request("k")).await.count, 0);
 }
 
 #[tokio::test]
@@ -136,13 +136,13 @@ async fn an_idle_connection_is_told_to_go_and_one_with_a_watch_stays() {
         idle_timeout: Duration::from_millis(300),
         ..impatient()
     };
-    let mut scene = scene(limits).await;
-    let mut idle = Wire::open(scene.address).await;
-    let mut watching = Wire::open(scene.address).await;
+    let mut server = server(limits).await;
+    let mut idle = Wire::open(server.address).await;
+    let mut watching = Wire::open(server.address).await;
     watch(&mut watching).await;
     assert!(idle.hear_kind(GO_AWAY).await.is_some());
     idle.hear_end().await;
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
     watching.hear_kind(DATA).await.expect("the event comes");
 }
 
@@ -171,17 +171,17 @@ async fn watch(wire: &mut Wire) {
 #[tokio::test]
 async fn b9_4_who_answers_no_ping_is_gone_with_its_watch() {
     const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
-    let mut scene = Scene::with(Config {
+    let mut server = TestServer::with(Config {
         keepalive_interval: Duration::from_millis(100),
         // Answers may be slow on a busy machine.
         keepalive_timeout: Duration::from_secs(2),
         ..Config::default()
     })
     .await;
-    let (mut gone, mut alive) = (Wire::open(scene.address).await, Wire::open(scene.address).await);
+    let (mut gone, mut alive) = (Wire::open(server.address).await, Wire::open(server.address).await);
     watch(&mut gone).await;
     watch(&mut alive).await;
-    assert_eq!(metric(&scene, WATCHES).await, 2.0);
+    assert_eq!(metric(&server, WATCHES).await, 2.0);
     let answering = tokio::spawn(async move {
         let mut answered = 0;
         loop {
@@ -197,14 +197,14 @@ async fn b9_4_who_answers_no_ping_is_gone_with_its_watch() {
         }
     });
     let began = std::time::Instant::now();
-    while metric(&scene, WATCHES).await > 1.0 {
+    while metric(&server, WATCHES).await > 1.0 {
         assert!(
             began.elapsed() < Duration::from_secs(60),
             "the silent one is kept"
         );
     }
     gone.hear_end().await;
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
     let answered: u32 = answering.await.expect("the event comes");
     assert!(
         answered > 2,
@@ -218,15 +218,15 @@ async fn one_connection_too_many_takes_the_place_of_an_idle_one() {
         connections_max: 4,
         ..Limits::default()
     };
-    let mut scene = scene(limits).await;
+    let mut server = server(limits).await;
     let mut idle = Vec::new();
     for _ in 0..10 {
-        let mut wire = Wire::open(scene.address).await;
+        let mut wire = Wire::open(server.address).await;
         wire.hear_kind(SETTINGS).await.expect("it is accepted");
         idle.push(wire);
     }
     // The test's own client reconnects by itself, too.
-    while scene.kv.put(put_request("k", "v")).await.is_err() {}
+    while server.kv.put(put_request("k", "v")).await.is_err() {}
     for wire in &mut idle[..6] {
         wire.hear_end().await;
     }
@@ -234,8 +234,8 @@ async fn one_connection_too_many_takes_the_place_of_an_idle_one() {
 
 #[tokio::test]
 async fn b9_8_a_client_is_told_how_many_streams_there_may_be() {
-    let scene = Scene::new().await;
-    let mut wire = Wire::open(scene.address).await;
+    let server = TestServer::new().await;
+    let mut wire = Wire::open(server.address).await;
     let settings = wire.hear_kind(SETTINGS).await.expect("the server greets");
     let streams = settings.payload.chunks(6).find(|setting| setting[..2] == [0, 3]);
     assert_eq!(streams.expect("it says so")[2..], 100_000u32.to_be_bytes());
@@ -245,8 +245,8 @@ async fn b9_8_a_client_is_told_how_many_streams_there_may_be() {
 #[tokio::test]
 async fn ten_thousand_watch_streams_on_one_connection() {
     const STREAMS: u32 = 10_000;
-    let mut scene = Scene::new().await;
-    let wire = Wire::settled(scene.address).await;
+    let mut server = TestServer::new().await;
+    let wire = Wire::settled(server.address).await;
     let (mut read, mut write) = wire.0.into_split();
     let asking = tokio::spawn(async move {
         let create = payload(&create_watch());
@@ -271,7 +271,7 @@ async fn ten_thousand_watch_streams_on_one_connection() {
         }
     }
     let _open = asking.await.expect("all is said");
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
     for _ in 0..STREAMS {
         while hear(&mut read).await.expect("each hears of it").kind != DATA {}
     }
@@ -283,45 +283,45 @@ async fn ten_thousand_watch_streams_on_one_connection() {
 async fn b9_8_one_stream_too_many_is_refused() {
     const STREAMS_MAX: u32 = 5;
     const REFUSED_STREAM: u32 = 7;
-    let mut scene = scene(Limits {
+    let mut server = server(Limits {
         streams_max: STREAMS_MAX,
         ..Limits::default()
     })
     .await;
-    let stuck = Trouble {
+    let stuck = BackendFaults {
         stuck: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     };
-    scene.double.set_trouble(stuck);
+    server.backend.set_faults(stuck);
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     let ask = |number: u32| request(2 * number + 1, &block, &payload(&get_request("k")));
-    let mut wire = Wire::settled(scene.address).await;
+    let mut wire = Wire::settled(server.address).await;
     for number in 0..STREAMS_MAX {
         wire.say(&ask(number)).await;
     }
-    while metric(&scene, "almadia_client_requests_busiest_connection").await < f64::from(STREAMS_MAX) {}
+    while metric(&server, "almadia_client_requests_busiest_connection").await < f64::from(STREAMS_MAX) {}
     wire.say(&ask(STREAMS_MAX)).await;
     let refused = wire.hear_kind(RST_STREAM).await.expect("it is refused");
     assert_eq!(refused.stream, 2 * STREAMS_MAX + 1);
     assert_eq!(refused.payload[..], REFUSED_STREAM.to_be_bytes());
-    let barriers = scene.double.barriers.load(std::sync::atomic::Ordering::Relaxed);
+    let barriers = server.backend.barriers.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(barriers, u64::from(STREAMS_MAX), "one was not read");
     wire.say(&frame(RST_STREAM, 0, 1, &8u32.to_be_bytes())).await;
-    while metric(&scene, "almadia_client_requests_busiest_connection").await >= f64::from(STREAMS_MAX) {}
-    scene.double.set_trouble(Trouble::default());
+    while metric(&server, "almadia_client_requests_busiest_connection").await >= f64::from(STREAMS_MAX) {}
+    server.backend.set_faults(BackendFaults::default());
     wire.say(&ask(STREAMS_MAX + 1)).await;
     let answered = wire.hear_kind(HEADERS).await.expect("there is room");
     assert_eq!(answered.stream, 2 * (STREAMS_MAX + 1) + 1);
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
 }
 
 /// The windows follow from the size of a message: one arrives without waiting, and a connection holds two. They are enforced: a client that
 /// sends more is disconnected.
 #[tokio::test]
 async fn a_connection_s_windows_are_two_messages() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let message_bytes = Config::default().message_bytes_max() as u32;
-    let mut wire = Wire::open(scene.address).await;
+    let mut wire = Wire::open(server.address).await;
     let settings = wire.hear_kind(SETTINGS).await.expect("the server greets");
     let window = settings.payload.chunks(6).find(|setting| setting[..2] == [0, 4]);
     assert_eq!(window.expect("it says so")[2..], message_bytes.to_be_bytes());
@@ -348,47 +348,47 @@ async fn a_connection_s_windows_are_two_messages() {
 #[tokio::test]
 async fn one_request_too_many_is_refused_on_any_connection() {
     const REFUSED: &str = "almadia_client_requests_refused_total";
-    let mut scene = scene(Limits {
+    let mut server = server(Limits {
         requests_max: 3,
         ..Limits::default()
     })
     .await;
-    let mut watching = [Wire::open(scene.address).await, Wire::open(scene.address).await];
+    let mut watching = [Wire::open(server.address).await, Wire::open(server.address).await];
     for wire in &mut watching {
         watch(wire).await;
     }
-    scene.must_put("k", "v").await;
-    let mut third = Wire::open(scene.address).await;
+    server.must_put("k", "v").await;
+    let mut third = Wire::open(server.address).await;
     watch(&mut third).await;
     assert_eq!(
-        refusal(scene.kv.put(put_request("k", "v")).await),
+        refusal(server.kv.put(put_request("k", "v")).await),
         of(ApiError::TooManyRequests)
     );
-    assert_eq!(metric(&scene, REFUSED).await, 1.0, "one was refused");
+    assert_eq!(metric(&server, REFUSED).await, 1.0, "one was refused");
     drop(third);
-    while scene.kv.put(put_request("k", "v")).await.is_err() {}
+    while server.kv.put(put_request("k", "v")).await.is_err() {}
 }
 
 /// Metrics show how many requests are in flight, on all connections and on the busiest.
 #[tokio::test]
 async fn requests_under_way_are_counted() {
-    let scene = Scene::new().await;
-    scene.double.set_trouble(Trouble {
+    let server = TestServer::new().await;
+    server.backend.set_faults(BackendFaults {
         stuck: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     let ask = |stream| request(stream, &block, &payload(&get_request("k")));
-    let (mut one, mut other) = (Wire::open(scene.address).await, Wire::open(scene.address).await);
+    let (mut one, mut other) = (Wire::open(server.address).await, Wire::open(server.address).await);
     for stream in [1, 3, 5] {
         one.say(&ask(stream)).await;
     }
     other.say(&ask(1)).await;
     // The request for the metrics is in flight itself.
-    while metric(&scene, "almadia_client_requests").await < 5.0 {}
-    assert_eq!(metric(&scene, "almadia_client_requests").await, 5.0);
+    while metric(&server, "almadia_client_requests").await < 5.0 {}
+    assert_eq!(metric(&server, "almadia_client_requests").await, 5.0);
     assert_eq!(
-        metric(&scene, "almadia_client_requests_busiest_connection").await,
+        metric(&server, "almadia_client_requests_busiest_connection").await,
         3.0
     );
 }
@@ -400,15 +400,15 @@ const GIVEN_UP_AT_ONCE: u32 = 9;
 const CANCELLED: &str = "almadia_client_connections_ended_total{reason=\"cancelled\"}";
 
 /// Starts a read, and cancels it once it is in flight; returns true while the connection is open.
-async fn give_up(scene: &Scene, wire: &mut Wire, stream: u32) -> bool {
+async fn give_up(server: &TestServer, wire: &mut Wire, stream: u32) -> bool {
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     wire.say(&request(stream, &block, &payload(&get_request("k"))))
         .await;
     // The request for the metrics counts, too.
-    while metric(scene, "almadia_client_requests").await < 2.0 {}
+    while metric(server, "almadia_client_requests").await < 2.0 {}
     wire.say(&frame(RST_STREAM, 0, stream, &8u32.to_be_bytes())).await;
-    while metric(scene, "almadia_client_requests").await > 1.0 {}
-    metric(scene, CANCELLED).await == 0.0
+    while metric(server, "almadia_client_requests").await > 1.0 {}
+    metric(server, CANCELLED).await == 0.0
 }
 
 /// The deadlines of many requests often pass at the same moment, or the client cancels requests before the server has read them. Neither
@@ -416,13 +416,13 @@ async fn give_up(scene: &Scene, wire: &mut Wire, stream: u32) -> bool {
 #[tokio::test]
 async fn requests_given_up_together_disturb_no_other() {
     const TOGETHER: u32 = 1_500;
-    let scene = Scene::new().await;
-    let mut wire = Wire::settled(scene.address).await;
+    let server = TestServer::new().await;
+    let mut wire = Wire::settled(server.address).await;
     watch(&mut wire).await;
     let set_stuck = |stuck| {
-        scene.double.set_trouble(Trouble {
+        server.backend.set_faults(BackendFaults {
             stuck,
-            ..Trouble::default()
+            ..BackendFaults::default()
         });
     };
     set_stuck(true);
@@ -431,7 +431,7 @@ async fn requests_given_up_together_disturb_no_other() {
     let give_up = |stream| frame(RST_STREAM, 0, stream, &8u32.to_be_bytes());
     let streams = |from: u32| (from..from + TOGETHER).map(|number| 2 * number + 1);
     wire.say(&streams(1).flat_map(ask).collect::<Vec<_>>()).await;
-    while metric(&scene, "almadia_client_requests").await < f64::from(TOGETHER) {}
+    while metric(&server, "almadia_client_requests").await < f64::from(TOGETHER) {}
     wire.say(&streams(1).flat_map(give_up).collect::<Vec<_>>()).await;
     let unseen = streams(1 + TOGETHER).flat_map(|stream| [ask(stream), give_up(stream)].concat());
     wire.say(&unseen.collect::<Vec<_>>()).await;
@@ -439,7 +439,7 @@ async fn requests_given_up_together_disturb_no_other() {
     let last = 4 * TOGETHER + 3;
     wire.say(&ask(last)).await;
     while wire.hear_kind(DATA).await.expect("the connection lives").stream != last {}
-    let mut kv = scene.kv.clone();
+    let mut kv = server.kv.clone();
     kv.put(put_request("k", "v")).await.expect("it is well formed");
     let event = wire.hear_kind(DATA).await.expect("the watch lives");
     assert_eq!(event.stream, 1);
@@ -449,36 +449,39 @@ async fn requests_given_up_together_disturb_no_other() {
 /// the limit nothing happens; above it the connection ends.
 #[tokio::test]
 async fn requests_that_have_begun_may_be_given_up_so_often() {
-    let mut scene = scene(Limits {
+    let mut server = server(Limits {
         cancelled_per_second_max: GIVEN_UP_PER_SECOND,
         streams_max: GIVEN_UP_AT_ONCE,
         ..Limits::default()
     })
     .await;
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         stuck: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
     let began = std::time::Instant::now();
-    let mut wire = Wire::settled(scene.address).await;
+    let mut wire = Wire::settled(server.address).await;
     let mut streams = (1..).step_by(2);
     let mut next = || streams.next().expect("there are many");
     for _ in 0..GIVEN_UP_PER_SECOND + GIVEN_UP_AT_ONCE {
-        assert!(give_up(&scene, &mut wire, next()).await, "as many as are allowed");
+        assert!(
+            give_up(&server, &mut wire, next()).await,
+            "as many as are allowed"
+        );
     }
     wire.say(&frame(PING, 0, 0, &[7; 8])).await;
     wire.hear_kind(PING).await.expect("it lives");
     let mut more = 1;
-    while give_up(&scene, &mut wire, next()).await {
+    while give_up(&server, &mut wire, next()).await {
         more += 1;
         // Each second that has passed has allowed another one.
         let allowed = 1 + began.elapsed().as_secs() * u64::from(GIVEN_UP_PER_SECOND);
         assert!(more <= allowed, "{more} more, where {allowed} are too many");
     }
     wire.hear_end().await;
-    assert_eq!(metric(&scene, CANCELLED).await, 1.0);
-    scene.double.set_trouble(Trouble::default());
-    scene.must_put("k", "v").await;
+    assert_eq!(metric(&server, CANCELLED).await, 1.0);
+    server.backend.set_faults(BackendFaults::default());
+    server.must_put("k", "v").await;
 }
 
 /// CVE-2023-44487: requests that are cancelled at once, without end.
@@ -489,8 +492,8 @@ async fn who_gives_up_requests_without_end_is_closed_and_others_are_served() {
         streams_max: 20,
         ..Limits::default()
     };
-    let mut scene = scene(limits).await;
-    let wire = Wire::open(scene.address).await;
+    let mut server = server(limits).await;
+    let wire = Wire::open(server.address).await;
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     let (mut read, mut write) = wire.0.into_split();
     let flood = tokio::spawn(async move {
@@ -503,10 +506,10 @@ async fn who_gives_up_requests_without_end_is_closed_and_others_are_served() {
         }
         false
     });
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
     let _ = read.read_to_end(&mut Vec::new()).await;
     assert!(flood.await.expect("the flood ends"), "it would have gone on");
-    scene.must_put("k", "v").await;
+    server.must_put("k", "v").await;
 }
 
 /// `:status` by its number in HPACK's table, and "431" in Huffman's code (RFC 7541, appendices A and B).
@@ -515,8 +518,8 @@ const STATUS_431: [u8; 5] = [0x48, 0x83, 0x69, 0x90, 0xff];
 /// Headers above their limit end the request, and reserve no memory.
 #[tokio::test]
 async fn headers_have_a_bound() {
-    let mut scene = Scene::new().await;
-    let mut wire = Wire::open(scene.address).await;
+    let mut server = TestServer::new().await;
+    let mut wire = Wire::open(server.address).await;
     let value = [b'x'; 100];
     let many: Vec<(&str, &[u8])> = (0..2000).map(|_| ("name", &value[..])).collect();
     let block = header_block(PUT, b"localhost", &many);
@@ -539,6 +542,6 @@ async fn headers_have_a_bound() {
             Some(_) => {}
         }
     }
-    assert_eq!(metric(&scene, "almadia_late_messages_total").await, 0.0);
-    scene.must_put("k", "v").await;
+    assert_eq!(metric(&server, "almadia_late_messages_total").await, 0.0);
+    server.must_put("k", "v").await;
 }

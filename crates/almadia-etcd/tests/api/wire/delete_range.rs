@@ -4,9 +4,9 @@ use super::*;
 
 #[tokio::test]
 async fn b10_1_delete_an_empty_key_is_refused() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for range_end in ["", "\0", "z"] {
-        let answer = scene.kv.delete_range(delete_request("", range_end)).await;
+        let answer = server.kv.delete_range(delete_request("", range_end)).await;
         assert_eq!(
             refusal(answer),
             (
@@ -19,13 +19,13 @@ async fn b10_1_delete_an_empty_key_is_refused() {
 
 #[tokio::test]
 async fn b1_12_deleting_nothing_uses_no_revision() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
     let request = pb::DeleteRangeRequest {
         prev_kv: true,
         ..delete_request("a", "b")
     };
-    let answer = scene
+    let answer = server
         .kv
         .delete_range(request)
         .await
@@ -37,15 +37,15 @@ async fn b1_12_deleting_nothing_uses_no_revision() {
 
 #[tokio::test]
 async fn b1_12_many_keys_take_one_revision_and_come_back_in_key_order() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for key in ["c", "a", "b"] {
-        scene.must_put(key, "v").await;
+        server.must_put(key, "v").await;
     }
     let request = pb::DeleteRangeRequest {
         prev_kv: true,
         ..delete_request("a", "\0")
     };
-    let answer = scene
+    let answer = server
         .kv
         .delete_range(request)
         .await
@@ -61,9 +61,9 @@ async fn b1_12_many_keys_take_one_revision_and_come_back_in_key_order() {
 
 #[tokio::test]
 async fn b1_12_prev_kvs_only_when_asked_for() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
-    let answer = scene
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
+    let answer = server
         .kv
         .delete_range(delete_request("k", ""))
         .await
@@ -74,18 +74,18 @@ async fn b1_12_prev_kvs_only_when_asked_for() {
 
 #[tokio::test]
 async fn b1_17_a_key_put_again_begins_anew() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
-    scene.must_put("k", "v").await;
-    scene
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
+    server.must_put("k", "v").await;
+    server
         .kv
         .delete_range(delete_request("k", ""))
         .await
         .expect("well formed");
-    assert_eq!(scene.must_get(get_request("k")).await.count, 0);
-    scene.must_put("k", "w").await;
+    assert_eq!(server.must_get(get_request("k")).await.count, 0);
+    server.must_put("k", "w").await;
     assert_eq!(
-        scene.must_get(get_request("k")).await.kvs,
+        server.must_get(get_request("k")).await.kvs,
         [pair("k", "w", 5, 5, 1)]
     );
 }

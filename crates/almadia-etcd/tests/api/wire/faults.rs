@@ -2,10 +2,10 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
-use crate::double::{MEMBER, connect};
 use almadia_command::MemberId;
 use almadia_etcd::proto::almadia_v1 as own;
 use almadia_etcd::{Config, CutOff, FaultSwitch};
+use almadia_test_server::MEMBER;
 use own::admin_client::AdminClient;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -37,14 +37,14 @@ impl FaultSwitch for Noted {
     }
 }
 
-async fn scene(faults: Option<Arc<dyn FaultSwitch>>) -> (Scene, AdminClient<Channel>) {
-    let scene = Scene::with(Config {
+async fn server(faults: Option<Arc<dyn FaultSwitch>>) -> (TestServer, AdminClient<Channel>) {
+    let server = TestServer::with(Config {
         faults,
         ..Config::default()
     })
     .await;
-    let admin = AdminClient::new(connect(&format!("http://{}", scene.address)).await);
-    (scene, admin)
+    let admin = AdminClient::new(server.channel().await);
+    (server, admin)
 }
 
 fn isolate(peers: &[u64], heal_after_ms: u64) -> own::IsolateRequest {
@@ -57,7 +57,7 @@ fn isolate(peers: &[u64], heal_after_ms: u64) -> own::IsolateRequest {
 #[tokio::test]
 async fn m1_8_what_is_asked_reaches_the_switch() {
     let noted = Arc::new(Noted::default());
-    let (mut scene, mut admin) = scene(Some(noted.clone())).await;
+    let (mut server, mut admin) = server(Some(noted.clone())).await;
     let answer = admin.isolate(isolate(&[OTHER], 1500)).await.unwrap().into_inner();
     assert_eq!(
         (answer.enabled, answer.isolated, answer.cut_from),
@@ -66,7 +66,7 @@ async fn m1_8_what_is_asked_reaches_the_switch() {
     assert_eq!(answer.member_id, MEMBER.get());
     let answer = admin.isolate(isolate(&[], 0)).await.unwrap().into_inner();
     assert_eq!((answer.isolated, answer.cut_from), (true, Vec::new()));
-    let status = scene.maintenance.status(pb::StatusRequest {}).await.unwrap();
+    let status = server.maintenance.status(pb::StatusRequest {}).await.unwrap();
     let told = status.into_inner().errors.join("\n");
     assert!(
         told.contains("cut off from peers") && told.contains("--enable-fault-injection"),
@@ -90,7 +90,7 @@ async fn m1_8_what_is_asked_reaches_the_switch() {
 #[tokio::test]
 async fn m1_8_what_makes_no_sense_is_refused_and_switches_nothing() {
     let noted = Arc::new(Noted::default());
-    let (_scene, mut admin) = scene(Some(noted.clone())).await;
+    let (_scene, mut admin) = server(Some(noted.clone())).await;
     let many: Vec<u64> = (1..=65).collect();
     for (request, code, words) in [
         (isolate(&[99], 0), Code::NotFound, "not found"),
@@ -115,7 +115,7 @@ async fn m1_8_what_makes_no_sense_is_refused_and_switches_nothing() {
 /// Off by default: every request names the flag that allows it, and the status shows no error.
 #[tokio::test]
 async fn m1_8_without_a_switch_everything_is_refused() {
-    let (mut scene, mut admin) = scene(None).await;
+    let (mut server, mut admin) = server(None).await;
     for answer in [
         refusal(admin.isolate(isolate(&[], 0)).await),
         refusal(admin.heal(own::HealRequest {}).await),
@@ -126,6 +126,6 @@ async fn m1_8_without_a_switch_everything_is_refused() {
     }
     let told = admin.faults(own::FaultsRequest {}).await.unwrap().into_inner();
     assert!(!told.enabled && !told.isolated);
-    let status = scene.maintenance.status(pb::StatusRequest {}).await.unwrap();
+    let status = server.maintenance.status(pb::StatusRequest {}).await.unwrap();
     assert_eq!(status.into_inner().errors, Vec::<String>::new());
 }

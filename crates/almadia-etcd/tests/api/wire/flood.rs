@@ -1,7 +1,7 @@
 //! Tests a client that requests much and reads nothing, which no client library allows.
 
 use super::*;
-use crate::wire::http2::{DATA, END_STREAM, HEADERS, Wire, greeting, header_block, payload, request};
+use almadia_test_server::http2::{DATA, END_STREAM, HEADERS, Wire, greeting, header_block, payload, request};
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ async fn read_all(wire: &mut Wire, streams: usize) -> BTreeMap<u32, usize> {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_delays_no_other_and_gets_everything_later() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for number in 0..8 {
         let value = Bytes::from(vec![b'v'; 1 << 20]);
         let request = pb::PutRequest {
@@ -40,18 +40,18 @@ async fn a_client_that_does_not_read_delays_no_other_and_gets_everything_later()
             value,
             ..Default::default()
         };
-        scene.kv.put(request).await.expect("a megabyte is allowed");
+        server.kv.put(request).await.expect("a megabyte is allowed");
     }
-    let mut flooder = Wire::silent(scene.address).await;
+    let mut flooder = Wire::silent(server.address).await;
     let streams = [1, 3, 5];
     let asked = greeting_and_requests(&range_request("big/", "big0"), &streams);
     flooder.say(&asked).await;
     // More than the socket accepts now waits for it; other clients do not wait.
     for _ in 0..50 {
-        scene.must_put("quick", "v").await;
+        server.must_put("quick", "v").await;
     }
     let received = read_all(&mut flooder, streams.len()).await;
-    let expected = scene.must_get(range_request("big/", "big0")).await;
+    let expected = server.must_get(range_request("big/", "big0")).await;
     for stream in streams {
         let message = received[&stream] - 5;
         // The header's revision has grown, but its length has not.

@@ -1,12 +1,12 @@
 //! Tests HTTP/1 clients that close their sending side after the request.
 
-use super::memory_server::{MemoryEdge, assert_ok, get, post};
+use super::memory_server::{MemoryServer, assert_ok, get, post};
 use almadia_etcd::{Limits, Served};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
 async fn each_request_gets_its_whole_response() {
-    let edge = MemoryEdge::new(Limits::default());
+    let edge = MemoryServer::new(Limits::default());
     let exchange = async |request: &str| edge.exchange(Served::Everything, request).await;
     for path in ["/livez", "/readyz", "/version", "/metrics"] {
         assert_ok(&exchange(&get(path)).await);
@@ -23,7 +23,7 @@ async fn each_request_gets_its_whole_response() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_leaves_gives_up_its_place_in_the_queue_of_a_lock() {
-    let edge = MemoryEdge::new(Limits::default());
+    let edge = MemoryServer::new(Limits::default());
     let lock = post("lock/lock", r#"{"name":"YQ=="}"#);
     let keys_after_a_pause = async || {
         tokio::time::sleep(Duration::from_secs(1)).await;

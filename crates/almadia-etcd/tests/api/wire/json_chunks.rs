@@ -1,6 +1,6 @@
 //! Tests that each response of a JSON stream is one chunk, within the memory budget.
 
-use super::memory_server::{MemoryEdge, chunk};
+use super::memory_server::{MemoryServer, chunk};
 use almadia_etcd::Limits;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -9,7 +9,7 @@ const LONG_PAUSE: Duration = Duration::from_secs(500);
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_watcher_gets_each_response_as_one_chunk() {
-    let edge = MemoryEdge::new(Limits::default());
+    let edge = MemoryServer::new(Limits::default());
     let mut watcher = edge.watch().await;
     for len in [4, 60_000, 2_000_000, 4] {
         edge.put(len).await;
@@ -28,7 +28,7 @@ async fn a_paused_watcher_gets_each_response_as_one_chunk() {
 #[tokio::test(start_paused = true)]
 async fn an_unread_chunk_holds_its_memory_until_its_client_is_disconnected() {
     // Memory for one large response at a time.
-    let edge = MemoryEdge::new(Limits {
+    let edge = MemoryServer::new(Limits {
         answer_bytes_max: 1024,
         ..Limits::default()
     });

@@ -28,8 +28,8 @@ fn encoded(request: &Request) -> Vec<u8> {
 /// Sends random bytes, and random requests with some changed bytes, to every method.
 #[tokio::test]
 async fn garbage_is_answered() {
-    let mut scene = Scene::new().await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let mut server = TestServer::new().await;
+    let channel = server.channel().await;
     let mut random = Random::new(7);
     for step in 0..3000 {
         let mut message = if step % 2 == 0 {
@@ -46,18 +46,18 @@ async fn garbage_is_answered() {
         // Any answer is fine, as long as there is one.
         let _ = call(&channel, random.pick(&METHODS), message.into()).await;
     }
-    scene.must_put("alive", "v").await;
+    server.must_put("alive", "v").await;
 }
 
 /// Random requests, valid and invalid, are answered, and the revision in the header never decreases.
 #[tokio::test]
 async fn random_requests_are_answered_and_revisions_never_fall() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let mut random = Random::new(11);
     let mut revision = 1;
     for _ in 0..5000 {
         let request = Request::draw(&mut random, revision);
-        let answer = send(&mut scene.kv, request.clone()).await;
+        let answer = send(&mut server.kv, request.clone()).await;
         if let Some(now) = crate::random::revision_of(&answer) {
             assert!(now >= revision, "{request:?}: {answer:?} after {revision}");
             revision = now;

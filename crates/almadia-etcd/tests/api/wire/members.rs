@@ -1,8 +1,8 @@
 //! Tests Status, MemberList, and the log position of a write.
 
 use super::*;
-use crate::double::{CLUSTER, MEMBER, TERM, Trouble};
 use almadia_etcd::Config;
+use almadia_test_server::{BackendFaults, CLUSTER, MEMBER, TERM};
 use tonic::Request;
 
 #[tokio::test]
@@ -12,9 +12,9 @@ async fn b5_1_status_is_filled() {
         quota_bytes: 99,
         ..Config::default()
     };
-    let mut scene = Scene::with(config).await;
-    scene.must_put("k", "v").await;
-    let status = scene
+    let mut server = TestServer::with(config).await;
+    server.must_put("k", "v").await;
+    let status = server
         .maintenance
         .status(pb::StatusRequest {})
         .await
@@ -41,8 +41,8 @@ async fn b5_1_status_is_filled() {
 
 #[tokio::test]
 async fn b0_14_the_default_version_is_one_that_kubernetes_trusts() {
-    let mut scene = Scene::new().await;
-    let status = scene
+    let mut server = TestServer::new().await;
+    let status = server
         .maintenance
         .status(pb::StatusRequest {})
         .await
@@ -58,13 +58,13 @@ async fn b0_14_the_default_version_is_one_that_kubernetes_trusts() {
 
 #[tokio::test]
 async fn b5_1_status_says_what_is_wrong() {
-    let mut scene = Scene::new().await;
-    scene.double.set_trouble(Trouble {
+    let mut server = TestServer::new().await;
+    server.backend.set_faults(BackendFaults {
         no_leader: true,
         no_space: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    let status = scene
+    let status = server
         .maintenance
         .status(pb::StatusRequest {})
         .await
@@ -77,10 +77,10 @@ async fn b5_1_status_says_what_is_wrong() {
 
 #[tokio::test]
 async fn b4_4_members_by_id_and_no_revision() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for linearizable in [false, true] {
         let request = pb::MemberListRequest { linearizable };
-        let list = scene
+        let list = server
             .cluster
             .member_list(request)
             .await
@@ -112,8 +112,8 @@ fn asking<T>(message: T) -> Request<T> {
 
 #[tokio::test]
 async fn m1_3_a_write_tells_its_position_when_asked() {
-    let mut scene = Scene::new().await;
-    let answer = scene
+    let mut server = TestServer::new().await;
+    let answer = server
         .kv
         .put(asking(put_request("k", "v")))
         .await
@@ -128,7 +128,7 @@ async fn m1_3_a_write_tells_its_position_when_asked() {
     assert_eq!(text("almadia-term").as_deref(), Some("3"));
     assert_eq!(text("almadia-leader"), Some(MEMBER.to_string()));
     assert_eq!(text("almadia-leader-name").as_deref(), Some("almadia-0"));
-    let next = scene
+    let next = server
         .kv
         .txn(asking(txn_request(vec![put_op("k", "v")], vec![])))
         .await
@@ -138,20 +138,20 @@ async fn m1_3_a_write_tells_its_position_when_asked() {
 
 #[tokio::test]
 async fn m1_3_nothing_is_told_unasked_nor_for_reads() {
-    let mut scene = Scene::new().await;
-    let unasked = scene.kv.put(put_request("k", "v")).await.expect("well formed");
+    let mut server = TestServer::new().await;
+    let unasked = server.kv.put(put_request("k", "v")).await.expect("well formed");
     assert!(unasked.metadata().get("almadia-log-index").is_none());
-    let read = scene
+    let read = server
         .kv
         .range(asking(get_request("k")))
         .await
         .expect("well formed");
     assert!(read.metadata().get("almadia-log-index").is_none());
-    scene.double.set_trouble(Trouble {
+    server.backend.set_faults(BackendFaults {
         no_leader: true,
-        ..Trouble::default()
+        ..BackendFaults::default()
     });
-    let leaderless = scene
+    let leaderless = server
         .kv
         .put(asking(put_request("k", "v")))
         .await

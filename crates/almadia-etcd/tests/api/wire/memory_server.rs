@@ -1,7 +1,7 @@
 //! Serves an edge over in-memory connections, so that tests control time and buffer sizes.
 
-use crate::double::Double;
-use almadia_etcd::{Config, Connection, Limits, Served, serve};
+use almadia_etcd::{Config, Connection, Limits, Served};
+use almadia_test_server::{FakeBackend, serve};
 use std::convert::Infallible;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 use tokio::sync::mpsc;
@@ -11,9 +11,9 @@ const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 
 pub type Client = BufReader<DuplexStream>;
 
-pub struct MemoryEdge(mpsc::UnboundedSender<Result<Connection, Infallible>>);
+pub struct MemoryServer(mpsc::UnboundedSender<Result<Connection, Infallible>>);
 
-impl MemoryEdge {
+impl MemoryServer {
     pub fn new(limits: Limits) -> Self {
         let (tx, mut rx) = mpsc::unbounded_channel();
         let incoming = futures_util::stream::poll_fn(move |cx| rx.poll_recv(cx));
@@ -21,7 +21,12 @@ impl MemoryEdge {
             limits,
             ..Config::default()
         };
-        tokio::spawn(serve(Double::new(), config, incoming, std::future::pending()));
+        tokio::spawn(serve(
+            FakeBackend::new(),
+            config,
+            Box::pin(incoming),
+            Box::pin(std::future::pending()),
+        ));
         Self(tx)
     }
 

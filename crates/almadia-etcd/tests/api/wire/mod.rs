@@ -2,8 +2,6 @@
 //!
 //! Codes and texts must be exact. Test names begin with their row of SURFACE.md.
 
-mod http2;
-
 mod backend_errors;
 mod client_quirks;
 mod cluster;
@@ -28,7 +26,7 @@ mod startup;
 mod transport;
 mod txn;
 
-use crate::double::Scene;
+use crate::server::TestServer;
 use almadia_etcd::ApiError;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::proto::mvccpb::KeyValue;
@@ -141,7 +139,7 @@ fn keys(pairs: &[KeyValue]) -> Vec<String> {
         .collect()
 }
 
-impl Scene {
+impl TestServer {
     /// Puts and returns the new revision.
     async fn must_put(&mut self, key: &str, value: &str) -> i64 {
         let answer = self

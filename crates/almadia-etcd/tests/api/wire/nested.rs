@@ -5,8 +5,8 @@ use pb::response_op::Response as OpResponse;
 
 #[tokio::test]
 async fn b1_13_the_header_of_a_nested_transaction_is_there_but_empty() {
-    let mut scene = Scene::new().await;
-    let answer = scene
+    let mut server = TestServer::new().await;
+    let answer = server
         .must_txn(txn_request(
             vec![txn_op(vec![put_op("k", "v"), get_op("k")], vec![])],
             vec![],
@@ -29,7 +29,7 @@ async fn b1_13_the_header_of_a_nested_transaction_is_there_but_empty() {
     );
 }
 
-async fn conflict(scene: &mut Scene, operations: Vec<pb::RequestOp>) -> bool {
+async fn conflict(server: &mut TestServer, operations: Vec<pb::RequestOp>) -> bool {
     let expected = (
         Code::InvalidArgument,
         "etcdserver: duplicate key given in txn request".to_owned(),
@@ -39,7 +39,7 @@ async fn conflict(scene: &mut Scene, operations: Vec<pb::RequestOp>) -> bool {
         failure: operations,
         ..Default::default()
     };
-    match scene.kv.txn(request).await {
+    match server.kv.txn(request).await {
         Ok(_) => false,
         Err(status) => {
             assert_eq!((status.code(), status.message().to_owned()), expected);
@@ -50,7 +50,7 @@ async fn conflict(scene: &mut Scene, operations: Vec<pb::RequestOp>) -> bool {
 
 #[tokio::test]
 async fn b1_14_two_writes_to_one_key_conflict() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let put = || put_op("k", "v");
     for operations in [
         vec![put(), put()],
@@ -74,13 +74,13 @@ async fn b1_14_two_writes_to_one_key_conflict() {
         ],
         vec![delete_op("a", "c"), delete_op("b", "d"), put_op("c", "v")],
     ] {
-        assert!(conflict(&mut scene, operations.clone()).await, "{operations:?}");
+        assert!(conflict(&mut server, operations.clone()).await, "{operations:?}");
     }
 }
 
 #[tokio::test]
 async fn b1_14_what_does_not_conflict() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let put = || put_op("k", "v");
     for operations in [
         vec![put(), put_op("l", "v")],
@@ -97,28 +97,28 @@ async fn b1_14_what_does_not_conflict() {
             txn_op(vec![delete_op("k", "")], vec![]),
         ],
     ] {
-        assert!(!conflict(&mut scene, operations.clone()).await, "{operations:?}");
+        assert!(!conflict(&mut server, operations.clone()).await, "{operations:?}");
     }
     let both_branches = txn_request(vec![put()], vec![put()]);
-    assert!(scene.kv.txn(both_branches).await.is_ok());
+    assert!(server.kv.txn(both_branches).await.is_ok());
 }
 
 #[tokio::test]
 async fn b1_14_a_delete_from_a_key_on_and_a_put_are_done_in_order() {
-    let mut scene = Scene::new().await;
-    scene.must_put("m", "v").await;
-    let answer = scene
+    let mut server = TestServer::new().await;
+    server.must_put("m", "v").await;
+    let answer = server
         .must_txn(txn_request(vec![delete_op("a", "\0"), put_op("k", "v")], vec![]))
         .await;
     assert_eq!(answer.header.expect("there is a header").revision, 3);
-    assert_eq!(keys(&scene.must_get(range_request("a", "\0")).await.kvs), ["k"]);
+    assert_eq!(keys(&server.must_get(range_request("a", "\0")).await.kvs), ["k"]);
 }
 
 /// These requests end an etcd 3.5 process, again at every start. Here each is rejected as a whole, and the server continues.
 #[tokio::test]
 async fn b1_14_keeping_what_the_transaction_deletes_is_refused() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
     let keep = |put: pb::PutRequest| pb::RequestOp {
         request: Some(pb::request_op::Request::RequestPut(put)),
     };
@@ -139,10 +139,10 @@ async fn b1_14_keeping_what_the_transaction_deletes_is_refused() {
             vec![delete(), nested(vec![keep.clone()])],
             vec![nested(vec![delete()]), nested(vec![nested(vec![keep.clone()])])],
         ] {
-            let refused = refusal(scene.kv.txn(txn_request(operations.clone(), vec![])).await);
+            let refused = refusal(server.kv.txn(txn_request(operations.clone(), vec![])).await);
             assert_eq!(refused, of(ApiError::KeyNotFound), "{operations:?}");
-            assert_eq!(scene.must_get(get_request("k")).await.count, 1, "{operations:?}");
+            assert_eq!(server.must_get(get_request("k")).await.count, 1, "{operations:?}");
         }
     }
-    scene.must_put("alive", "v").await;
+    server.must_put("alive", "v").await;
 }

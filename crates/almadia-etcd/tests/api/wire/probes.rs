@@ -1,8 +1,8 @@
 //! Tests that probes are answered when clients have exhausted a limit.
 
-use super::http2::{DATA, END_HEADERS, END_STREAM, HEADERS, frame, greeting, hear, post_block};
-use super::memory_server::{MemoryEdge, assert_ok, chunk, get, post};
+use super::memory_server::{MemoryServer, assert_ok, chunk, get, post};
 use almadia_etcd::{Limits, Served};
+use almadia_test_server::http2::{DATA, END_HEADERS, END_STREAM, HEADERS, frame, greeting, hear, post_block};
 use tokio::io::AsyncRead;
 
 const PROBES: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];
@@ -30,7 +30,7 @@ pub(super) async fn assert_http2_ok(mut client: impl AsyncRead + Unpin) {
 
 #[tokio::test(start_paused = true)]
 async fn only_probes_are_served_at_the_connection_limit() {
-    let edge = MemoryEdge::new(Limits {
+    let edge = MemoryServer::new(Limits {
         connections_max: 1,
         ..Limits::default()
     });
@@ -60,7 +60,7 @@ async fn only_probes_are_served_at_the_connection_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn connections_to_the_metrics_port_take_no_place_from_clients() {
-    let edge = MemoryEdge::new(Limits {
+    let edge = MemoryServer::new(Limits {
         connections_max: 2,
         ..Limits::default()
     });
@@ -76,7 +76,7 @@ async fn connections_to_the_metrics_port_take_no_place_from_clients() {
 
 #[tokio::test(start_paused = true)]
 async fn a_probe_is_served_at_the_request_limit() {
-    let edge = MemoryEdge::new(Limits {
+    let edge = MemoryServer::new(Limits {
         requests_max: 0,
         ..Limits::default()
     });

@@ -5,8 +5,8 @@ use pb::range_request::{SortOrder, SortTarget};
 use std::sync::atomic::Ordering;
 
 /// Keys a to e: revisions 2 to 6, then b again (7) and d again (8, 9); values descend as keys ascend.
-async fn five_keys() -> Scene {
-    let mut scene = Scene::new().await;
+async fn five_keys() -> TestServer {
+    let mut server = TestServer::new().await;
     for (key, value) in [
         ("a", "5"),
         ("b", "4"),
@@ -17,14 +17,14 @@ async fn five_keys() -> Scene {
         ("d", "2"),
         ("d", "2"),
     ] {
-        scene.must_put(key, value).await;
+        server.must_put(key, value).await;
     }
-    scene
+    server
 }
 
 #[tokio::test]
 async fn b10_1_range_an_empty_key_is_refused() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let expected = (
         Code::InvalidArgument,
         "etcdserver: key is not provided".to_owned(),
@@ -35,13 +35,13 @@ async fn b10_1_range_an_empty_key_is_refused() {
             revision: 99,
             ..range_request("", range_end)
         };
-        assert_eq!(refusal(scene.kv.range(request).await), expected);
+        assert_eq!(refusal(server.kv.range(request).await), expected);
     }
 }
 
 #[tokio::test]
 async fn b1_1_range_ends() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     for (key, range_end, expected) in [
         ("b", "", vec!["b"]),
         ("b", "d", vec!["b", "c"]),
@@ -51,7 +51,7 @@ async fn b1_1_range_ends() {
         ("c", "c", vec![]),
         ("x", "", vec![]),
     ] {
-        let found = scene.must_get(range_request(key, range_end)).await;
+        let found = server.must_get(range_request(key, range_end)).await;
         assert_eq!(keys(&found.kvs), expected, "[{key}, {range_end})");
         assert_eq!(found.count, expected.len() as i64);
     }
@@ -59,9 +59,9 @@ async fn b1_1_range_ends() {
 
 #[tokio::test]
 async fn b1_3_revisions_of_the_past_present_and_future() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     for revision in [0, -1, i64::MIN] {
-        let found = scene
+        let found = server
             .must_get(pb::RangeRequest {
                 revision,
                 ..get_request("b")
@@ -69,7 +69,7 @@ async fn b1_3_revisions_of_the_past_present_and_future() {
             .await;
         assert_eq!(found.kvs, [pair("b", "4", 3, 7, 2)]);
     }
-    let past = scene
+    let past = server
         .must_get(pb::RangeRequest {
             revision: 4,
             ..range_request("a", "\0")
@@ -86,7 +86,7 @@ async fn b1_3_revisions_of_the_past_present_and_future() {
 
 #[tokio::test]
 async fn b10_2_future_and_compacted_revisions_are_out_of_range() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     let future = (
         Code::OutOfRange,
         "etcdserver: mvcc: required revision is a future revision".to_owned(),
@@ -95,7 +95,7 @@ async fn b10_2_future_and_compacted_revisions_are_out_of_range() {
         Code::OutOfRange,
         "etcdserver: mvcc: required revision has been compacted".to_owned(),
     );
-    scene
+    server
         .kv
         .compact(pb::CompactionRequest {
             revision: 5,
@@ -115,10 +115,10 @@ async fn b10_2_future_and_compacted_revisions_are_out_of_range() {
             count_only,
             ..range_request("b", range_end)
         };
-        assert_eq!(refusal(scene.kv.range(at(10)).await), future);
-        assert_eq!(refusal(scene.kv.range(at(4)).await), compacted);
+        assert_eq!(refusal(server.kv.range(at(10)).await), future);
+        assert_eq!(refusal(server.kv.range(at(4)).await), compacted);
         assert!(
-            scene.kv.range(at(5)).await.is_ok(),
+            server.kv.range(at(5)).await.is_ok(),
             "exactly at the compaction is readable"
         );
     }
@@ -126,7 +126,7 @@ async fn b10_2_future_and_compacted_revisions_are_out_of_range() {
 
 #[tokio::test]
 async fn b1_2_limit_more_and_count() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     for (limit, shown, more) in [
         (0, 5, false),
         (-1, 5, false),
@@ -134,7 +134,7 @@ async fn b1_2_limit_more_and_count() {
         (5, 5, false),
         (6, 5, false),
     ] {
-        let found = scene
+        let found = server
             .must_get(pb::RangeRequest {
                 limit,
                 ..range_request("a", "\0")
@@ -150,20 +150,20 @@ async fn b1_2_limit_more_and_count() {
 
 #[tokio::test]
 async fn b1_6_count_only_shows_the_count_and_nothing_else() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     let request = pb::RangeRequest {
         count_only: true,
         limit: 2,
         ..range_request("b", "\0")
     };
-    let found = scene.must_get(request).await;
+    let found = server.must_get(request).await;
     assert_eq!((found.kvs.len(), found.more, found.count), (0, false, 4));
 }
 
 #[tokio::test]
 async fn b1_6_keys_only_shows_everything_but_the_value() {
-    let mut scene = five_keys().await;
-    let found = scene
+    let mut server = five_keys().await;
+    let found = server
         .must_get(pb::RangeRequest {
             keys_only: true,
             ..get_request("b")
@@ -174,7 +174,7 @@ async fn b1_6_keys_only_shows_everything_but_the_value() {
 
 #[tokio::test]
 async fn b1_7_filters_are_inclusive_and_leave_the_count_alone() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     let all = || range_request("a", "\0");
     for (request, expected) in [
         (
@@ -220,7 +220,7 @@ async fn b1_7_filters_are_inclusive_and_leave_the_count_alone() {
             vec!["a", "b", "c", "d", "e"],
         ),
     ] {
-        let found = scene.must_get(request).await;
+        let found = server.must_get(request).await;
         assert_eq!(
             (keys(&found.kvs), found.count, found.more),
             (expected.iter().map(|key| (*key).to_owned()).collect(), 5, false)
@@ -230,14 +230,14 @@ async fn b1_7_filters_are_inclusive_and_leave_the_count_alone() {
 
 #[tokio::test]
 async fn b1_7_the_limit_cuts_after_filtering() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     let all = || range_request("a", "\0");
     let request = pb::RangeRequest {
         min_mod_revision: 6,
         limit: 2,
         ..all()
     };
-    let found = scene.must_get(request).await;
+    let found = server.must_get(request).await;
     assert_eq!(
         (keys(&found.kvs).len(), found.more),
         (2, true),
@@ -249,14 +249,14 @@ async fn b1_7_the_limit_cuts_after_filtering() {
         ..all()
     };
     assert!(
-        !scene.must_get(request).await.more,
+        !server.must_get(request).await.more,
         "one is left after filtering, so nothing is cut"
     );
 }
 
 #[tokio::test]
 async fn b1_4_orders() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     for (target, order, expected) in [
         (SortTarget::Key, SortOrder::None, "abcde"),
         (SortTarget::Key, SortOrder::Ascend, "abcde"),
@@ -274,7 +274,7 @@ async fn b1_4_orders() {
             ..range_request("a", "\0")
         };
         assert_eq!(
-            keys(&scene.must_get(request).await.kvs).concat(),
+            keys(&server.must_get(request).await.kvs).concat(),
             expected,
             "{target:?} {order:?}"
         );
@@ -284,7 +284,7 @@ async fn b1_4_orders() {
         limit: 2,
         ..range_request("a", "\0")
     };
-    let found = scene.must_get(request).await;
+    let found = server.must_get(request).await;
     assert_eq!(
         (keys(&found.kvs).concat().as_str(), found.more, found.count),
         ("ed", true, 5),
@@ -294,7 +294,7 @@ async fn b1_4_orders() {
 
 #[tokio::test]
 async fn b1_4_an_unknown_order_or_target_is_refused() {
-    let mut scene = five_keys().await;
+    let mut server = five_keys().await;
     let expected = (
         Code::InvalidArgument,
         "etcdserver: invalid sort option".to_owned(),
@@ -305,32 +305,32 @@ async fn b1_4_an_unknown_order_or_target_is_refused() {
             sort_target,
             ..range_request("a", "\0")
         };
-        assert_eq!(refusal(scene.kv.range(request.clone()).await), expected);
-        let in_txn = scene.kv.txn(txn_request(vec![range_op(request)], vec![])).await;
+        assert_eq!(refusal(server.kv.range(request.clone()).await), expected);
+        let in_txn = server.kv.txn(txn_request(vec![range_op(request)], vec![])).await;
         assert_eq!(refusal(in_txn), expected);
     }
 }
 
 #[tokio::test]
 async fn b1_5_only_linearizable_reads_ask_for_a_barrier() {
-    let mut scene = five_keys().await;
-    let before = scene.double.barriers.load(Ordering::Relaxed);
-    scene
+    let mut server = five_keys().await;
+    let before = server.backend.barriers.load(Ordering::Relaxed);
+    server
         .must_get(pb::RangeRequest {
             serializable: true,
             ..get_request("a")
         })
         .await;
-    assert_eq!(scene.double.barriers.load(Ordering::Relaxed), before);
-    scene.must_get(get_request("a")).await;
-    assert_eq!(scene.double.barriers.load(Ordering::Relaxed), before + 1);
+    assert_eq!(server.backend.barriers.load(Ordering::Relaxed), before);
+    server.must_get(get_request("a")).await;
+    assert_eq!(server.backend.barriers.load(Ordering::Relaxed), before + 1);
 }
 
 #[tokio::test]
 async fn b0_2_pages_of_a_list_fit_together() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for number in 0..25 {
-        scene.must_put(&format!("/pods/{number:03}"), "v").await;
+        server.must_put(&format!("/pods/{number:03}"), "v").await;
     }
     let (mut start, mut revision, mut seen) = ("/pods/".to_owned(), 0, Vec::new());
     loop {
@@ -339,7 +339,7 @@ async fn b0_2_pages_of_a_list_fit_together() {
             revision,
             ..range_request(&start, "/pods0")
         };
-        let page = scene.must_get(request).await;
+        let page = server.must_get(request).await;
         assert_eq!(
             page.count as usize,
             25 - seen.len(),
@@ -353,15 +353,15 @@ async fn b0_2_pages_of_a_list_fit_together() {
             break;
         }
         start = format!("{}\0", seen.last().expect("a page with more has keys"));
-        scene.must_put("/pods/0005", "written between pages").await;
+        server.must_put("/pods/0005", "written between pages").await;
     }
     assert_eq!((seen.len(), revision), (25, 26), "{seen:?}");
 }
 
 #[tokio::test]
 async fn b0_1_a_missing_key_is_an_empty_answer_with_a_header() {
-    let mut scene = five_keys().await;
-    let found = scene
+    let mut server = five_keys().await;
+    let found = server
         .must_get(pb::RangeRequest {
             limit: 1,
             ..get_request("none")
@@ -369,7 +369,7 @@ async fn b0_1_a_missing_key_is_an_empty_answer_with_a_header() {
         .await;
     let header = found.header.expect("there is a header");
     assert_eq!((found.kvs.len(), found.count, header.revision), (0, 0, 9));
-    assert_eq!(header.cluster_id, crate::double::CLUSTER.get());
-    assert_eq!(header.member_id, crate::double::MEMBER.get());
-    assert_eq!(header.raft_term, crate::double::TERM.get());
+    assert_eq!(header.cluster_id, almadia_test_server::CLUSTER.get());
+    assert_eq!(header.member_id, almadia_test_server::MEMBER.get());
+    assert_eq!(header.raft_term, almadia_test_server::TERM.get());
 }

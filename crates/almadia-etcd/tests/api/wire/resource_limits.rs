@@ -5,28 +5,30 @@
 use super::*;
 use crate::http::client::Talk;
 use crate::wire::connections::metric;
-use crate::wire::http2::{DATA, END_HEADERS, HEADERS, Wire, frame, header_block, payload, post_block};
 use almadia_etcd::proto::etcdserverpb::auth_client::AuthClient;
 use almadia_etcd::proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_etcd::proto::etcdserverpb::watch_client::WatchClient;
 use almadia_etcd::{Config, Limits};
+use almadia_test_server::http2::{
+    self, DATA, END_HEADERS, HEADERS, Wire, frame, header_block, payload, post_block,
+};
 use std::ops::RangeBounds;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-async fn scene(limits: Limits) -> (Scene, Channel) {
-    let scene = Scene::with(Config {
+async fn server(limits: Limits) -> (TestServer, Channel) {
+    let server = TestServer::with(Config {
         limits,
         ..Config::default()
     })
     .await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
-    (scene, channel)
+    let channel = server.channel().await;
+    (server, channel)
 }
 
 /// Returns when a metric has the expected value.
-async fn reaches(scene: &Scene, name: &str, expected: impl RangeBounds<f64>) {
-    let reached = async { while !expected.contains(&metric(scene, name).await) {} };
+async fn reaches(server: &TestServer, name: &str, expected: impl RangeBounds<f64>) {
+    let reached = async { while !expected.contains(&metric(server, name).await) {} };
     let reached = tokio::time::timeout(Duration::from_secs(60), reached).await;
     assert!(reached.is_ok(), "{name} does not become what it should");
 }
@@ -70,7 +72,7 @@ async fn watches_have_a_bound_for_each_stream_and_for_the_member() {
         watches_max: 5,
         ..Limits::default()
     };
-    let (scene, channel) = scene(limits).await;
+    let (server, channel) = server(limits).await;
     let (reasons, first) = watch(&channel, 4).await;
     let on_stream = "rpc error: code = ResourceExhausted desc = almadia: too many watches on one stream (--max-watches-per-stream)";
     assert_eq!(reasons, ["", "", "", on_stream]);
@@ -78,9 +80,9 @@ async fn watches_have_a_bound_for_each_stream_and_for_the_member() {
     let on_member =
         "rpc error: code = ResourceExhausted desc = almadia: too many watches on this member (--max-watches)";
     assert_eq!(reasons, ["", "", on_member]);
-    assert_eq!(metric(&scene, "almadia_watches_refused_total").await, 2.0);
+    assert_eq!(metric(&server, "almadia_watches_refused_total").await, 2.0);
     drop((first, second));
-    reaches(&scene, "etcd_debugging_mvcc_watcher_total", ..=0.0).await;
+    reaches(&server, "etcd_debugging_mvcc_watcher_total", ..=0.0).await;
     assert_eq!(watch(&channel, 3).await.0, ["", "", ""]);
 }
 
@@ -90,7 +92,7 @@ async fn leases_have_a_bound() {
         leases_max: 2,
         ..Limits::default()
     };
-    let (scene, channel) = scene(limits).await;
+    let (server, channel) = server(limits).await;
     let mut leases = LeaseClient::new(channel);
     let grant = |id| pb::LeaseGrantRequest { id, ttl: 100 };
     for id in [1, 2] {
@@ -98,7 +100,7 @@ async fn leases_have_a_bound() {
     }
     let refused = refusal(leases.lease_grant(grant(3)).await);
     assert_eq!(refused, of(ApiError::TooManyLeases));
-    assert_eq!(metric(&scene, "almadia_leases_refused_total").await, 1.0);
+    assert_eq!(metric(&server, "almadia_leases_refused_total").await, 1.0);
     leases
         .lease_revoke(pb::LeaseRevokeRequest { id: 1 })
         .await
@@ -116,9 +118,9 @@ async fn a_transaction_reads_no_more_than_there_is() {
         answer_bytes_max: 16 * 10 * KEYS,
         ..Limits::default()
     };
-    let (mut scene, _) = scene(limits).await;
+    let (mut server, _) = server(limits).await;
     for number in 0..KEYS {
-        scene.must_put(&format!("k/{number:03}"), "v").await;
+        server.must_put(&format!("k/{number:03}"), "v").await;
     }
     let all = |limit| {
         range_op(pb::RangeRequest {
@@ -130,13 +132,16 @@ async fn a_transaction_reads_no_more_than_there_is() {
     };
     let nested = |limit, times| txn_op(vec![all(limit); times], vec![]);
     let write = || put_op("w", "v");
-    let proposals = scene.double.proposals.load(std::sync::atomic::Ordering::Relaxed);
+    let proposals = server
+        .backend
+        .proposals
+        .load(std::sync::atomic::Ordering::Relaxed);
     for operations in [
         vec![nested(0, 12)],
         vec![nested(0, 12), write()],
         vec![nested(KEYS as i64, 12), write()],
     ] {
-        let refused = refusal(scene.kv.txn(txn_request(operations, vec![])).await);
+        let refused = refusal(server.kv.txn(txn_request(operations, vec![])).await);
         assert_eq!(refused, of(ApiError::TooMuchToRead));
     }
     let compare = pb::Compare {
@@ -149,15 +154,18 @@ async fn a_transaction_reads_no_more_than_there_is() {
         compare: vec![compare.clone(); times],
         ..txn_request(vec![write()], vec![])
     };
-    let refused = refusal(scene.kv.txn(comparing(12)).await);
+    let refused = refusal(server.kv.txn(comparing(12)).await);
     assert_eq!(refused, of(ApiError::TooMuchToRead));
-    let after = scene.double.proposals.load(std::sync::atomic::Ordering::Relaxed);
+    let after = server
+        .backend
+        .proposals
+        .load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(after, proposals, "nothing of it came to the log");
-    scene.must_txn(comparing(8)).await;
-    scene
+    server.must_txn(comparing(8)).await;
+    server
         .must_txn(txn_request(vec![nested(0, 8), write()], vec![]))
         .await;
-    scene
+    server
         .must_txn(txn_request(vec![nested(1, 100), write()], vec![]))
         .await;
 }
@@ -195,8 +203,8 @@ async fn wrong_passwords_are_looked_at_only_so_often() {
     let mut config = Config::default();
     config.auth.bcrypt_cost = 4;
     config.auth.failed_logins_max = 3;
-    let scene = Scene::with(config).await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let server = TestServer::with(config).await;
+    let channel = server.channel().await;
     enable_auth(&channel).await;
     let mut auth = AuthClient::new(channel);
     for guess in ["one", "two", "three"] {
@@ -217,7 +225,7 @@ async fn wrong_passwords_are_looked_at_only_so_often() {
         of(ApiError::AuthenticationFailed),
         "others are not concerned"
     );
-    assert_eq!(metric(&scene, "almadia_logins_refused_total").await, 2.0);
+    assert_eq!(metric(&server, "almadia_logins_refused_total").await, 2.0);
 }
 
 /// Starts this many large messages on one connection, none of them complete.
@@ -239,15 +247,15 @@ async fn unfinished_messages_have_a_bound_together() {
         unfinished_bytes_max: 3_000_000,
         ..Limits::default()
     };
-    let (mut scene, _channel) = scene(limits).await;
-    let mut wire = Wire::settled(scene.address).await;
+    let (mut server, _channel) = server(limits).await;
+    let mut wire = Wire::settled(server.address).await;
     unfinished(&mut wire, 4, 1_000_000).await;
     wire.hear_kind(HEADERS).await.expect("one of them is refused");
-    assert!(metric(&scene, "almadia_unfinished_messages_refused_total").await >= 1.0);
+    assert!(metric(&server, "almadia_unfinished_messages_refused_total").await >= 1.0);
     drop(wire);
     // The memory that they held is free again.
     let whole = put_request("k", &"v".repeat(1_000_000));
-    while scene.kv.put(whole.clone()).await.is_err() {}
+    while server.kv.put(whole.clone()).await.is_err() {}
 }
 
 /// Where auth is enabled, a client without a login may leave only one message unfinished on a connection.
@@ -255,20 +263,20 @@ async fn unfinished_messages_have_a_bound_together() {
 async fn clients_without_a_login_may_leave_little_unfinished() {
     let mut config = Config::default();
     config.auth.bcrypt_cost = 4;
-    let scene = Scene::with(config).await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
-    let mut known = Wire::settled(scene.address).await;
+    let server = TestServer::with(config).await;
+    let channel = server.channel().await;
+    let mut known = Wire::settled(server.address).await;
     unfinished(&mut known, 3, 1_000_000).await;
     enable_auth(&channel).await;
     assert_eq!(
-        metric(&scene, "almadia_unfinished_messages_refused_total").await,
+        metric(&server, "almadia_unfinished_messages_refused_total").await,
         0.0
     );
-    let mut stranger = Wire::settled(scene.address).await;
+    let mut stranger = Wire::settled(server.address).await;
     unfinished(&mut stranger, 3, 1_000_000).await;
     stranger.hear_kind(HEADERS).await.expect("the third is refused");
     assert_eq!(
-        metric(&scene, "almadia_unfinished_messages_refused_total").await,
+        metric(&server, "almadia_unfinished_messages_refused_total").await,
         1.0
     );
 }
@@ -276,7 +284,7 @@ async fn clients_without_a_login_may_leave_little_unfinished() {
 /// An answer with many keys waits for its share of memory, is built off the request threads, and arrives in chunks, complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_answers_come_whole_however_they_are_asked_for() {
-    let (mut scene, _channel) = scene(Limits {
+    let (mut server, _channel) = server(Limits {
         // Memory for one at a time.
         answer_bytes_max: 1024,
         ..Limits::default()
@@ -285,12 +293,12 @@ async fn large_answers_come_whole_however_they_are_asked_for() {
     let keys = 20_000;
     for hundred in 0..keys / 100 {
         let puts = (0..100).map(|key| put_op(&format!("many/{:06}", hundred * 100 + key), &"v".repeat(50)));
-        scene.must_txn(txn_request(puts.collect(), vec![])).await;
+        server.must_txn(txn_request(puts.collect(), vec![])).await;
     }
     let range = range_request("many/", "many0");
     let mut asked = tokio::task::JoinSet::new();
     for _ in 0..4 {
-        let (mut kv, range) = (scene.kv.clone(), range.clone());
+        let (mut kv, range) = (server.kv.clone(), range.clone());
         asked.spawn(async move { kv.range(range).await.expect("well formed").into_inner() });
     }
     while let Some(found) = asked.join_next().await {
@@ -306,13 +314,13 @@ async fn large_answers_come_whole_however_they_are_asked_for() {
         keys_only: true,
         ..range.clone()
     };
-    let sorted = scene.must_get(sorted).await;
+    let sorted = server.must_get(sorted).await;
     assert_eq!(
         (sorted.kvs.len(), &sorted.kvs[0].key[..]),
         (keys, &b"many/019999"[..])
     );
     assert!(sorted.kvs.iter().all(|pair| pair.value.is_empty()));
-    let limited = scene
+    let limited = server
         .must_get(pb::RangeRequest {
             limit: 17_000,
             ..range.clone()
@@ -323,14 +331,14 @@ async fn large_answers_come_whole_however_they_are_asked_for() {
         (17_000, keys as i64, true)
     );
     let nested = txn_op(vec![range_op(range.clone()), put_op("x", "y")], vec![]);
-    let txn = scene
+    let txn = server
         .must_txn(txn_request(
             vec![range_op(range.clone()), nested, delete_op("many/", "many0")],
             vec![],
         ))
         .await;
     assert_eq!(txn.responses.len(), 3);
-    let read = scene
+    let read = server
         .must_txn(txn_request(vec![get_op("x"), range_op(range)], vec![]))
         .await;
     assert_eq!(read.responses.len(), 2);
@@ -340,7 +348,7 @@ async fn large_answers_come_whole_however_they_are_asked_for() {
 /// budget, and no other such change starts until it is gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_that_read_much_wait_for_their_turn() {
-    let (mut scene, _channel) = scene(Limits {
+    let (mut server, _channel) = server(Limits {
         // Memory for one at a time.
         answer_bytes_max: 1024,
         ..Limits::default()
@@ -349,32 +357,32 @@ async fn changes_that_read_much_wait_for_their_turn() {
     let keys = 20_000;
     for hundred in 0..keys / 100 {
         let puts = (0..100).map(|key| put_op(&format!("many/{:06}", hundred * 100 + key), &"v".repeat(1000)));
-        scene.must_txn(txn_request(puts.collect(), vec![])).await;
+        server.must_txn(txn_request(puts.collect(), vec![])).await;
     }
-    let double = scene.double.clone();
-    let proposals = || double.proposals.load(std::sync::atomic::Ordering::Relaxed);
+    let backend = server.backend.clone();
+    let proposals = || backend.proposals.load(std::sync::atomic::Ordering::Relaxed);
     let reads = || range_op(range_request("many/", "many0"));
     let removal = |key: &str, range_end: &str| pb::DeleteRangeRequest {
         prev_kv: true,
         ..delete_request(key, range_end)
     };
     // More than the sockets hold, and the client reads nothing.
-    let mut wire = Wire::open(scene.address).await;
+    let mut wire = Wire::open(server.address).await;
     let block = header_block("/etcdserverpb.KV/Txn", b"localhost", &[]);
     let first = txn_request(vec![put_op("one", "1"), reads()], vec![]);
     wire.say(&http2::request(1, &block, &payload(&first))).await;
-    reaches(&scene, "almadia_large_answers", 1.0..).await;
+    reaches(&server, "almadia_large_answers", 1.0..).await;
     let before = proposals();
 
     let txn = txn_request(vec![txn_op(vec![reads()], vec![]), put_op("two", "2")], vec![]);
-    let (mut kv, mut other) = (scene.kv.clone(), scene.kv.clone());
+    let (mut kv, mut other) = (server.kv.clone(), server.kv.clone());
     let txn = tokio::spawn(async move { kv.txn(txn).await });
     let removed = removal("many/000000", "many/017000");
     let removed = tokio::spawn(async move { other.delete_range(removed).await });
-    reaches(&scene, "almadia_large_answers_waiting", 2.0..).await;
+    reaches(&server, "almadia_large_answers_waiting", 2.0..).await;
     // A change that returns little does not wait.
-    scene.must_put("three", "3").await;
-    let few = scene.kv.delete_range(delete_request("many/018000", "many0"));
+    server.must_put("three", "3").await;
+    let few = server.kv.delete_range(delete_request("many/018000", "many0"));
     assert_eq!(few.await.expect("it is not large").into_inner().deleted, 2000);
     assert_eq!(proposals(), before + 2, "the large ones have not begun");
 
@@ -386,22 +394,22 @@ async fn changes_that_read_much_wait_for_their_turn() {
         .expect("no client panics")
         .expect("its turn has come");
     assert_eq!(removed.into_inner().prev_kvs.len(), 17_000);
-    reaches(&scene, "almadia_large_answers", ..=0.0).await;
+    reaches(&server, "almadia_large_answers", ..=0.0).await;
 }
 
 /// A client that stops reading its answers loses them, and its connection with them; the memory that they held is free again.
 #[tokio::test]
 async fn an_answer_that_is_not_taken_is_taken_away() {
-    let (mut scene, _channel) = scene(Limits {
+    let (mut server, _channel) = server(Limits {
         body_timeout: Duration::from_millis(200),
         ..Limits::default()
     })
     .await;
     for hundred in 0..200 {
         let puts = (0..100).map(|key| put_op(&format!("many/{:06}", hundred * 100 + key), &"v".repeat(500)));
-        scene.must_txn(txn_request(puts.collect(), vec![])).await;
+        server.must_txn(txn_request(puts.collect(), vec![])).await;
     }
-    let mut wire = Wire::open(scene.address).await;
+    let mut wire = Wire::open(server.address).await;
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     // Ten megabytes each: more than the sockets hold.
     for stream in [1, 3, 5, 7] {
@@ -412,11 +420,11 @@ async fn an_answer_that_is_not_taken_is_taken_away() {
         ))
         .await;
     }
-    reaches(&scene, "almadia_large_answers", 4.0..).await;
-    reaches(&scene, "almadia_large_answers", ..=0.0).await;
+    reaches(&server, "almadia_large_answers", 4.0..).await;
+    reaches(&server, "almadia_large_answers", ..=0.0).await;
     let closed = "almadia_client_connections_ended_total{reason=\"untaken\"}";
-    reaches(&scene, closed, 1.0..).await;
-    scene.must_put("k", "v").await;
+    reaches(&server, closed, 1.0..).await;
+    server.must_put("k", "v").await;
 }
 
 /// The next line of a stream, in however many chunks it arrives.
@@ -431,7 +439,7 @@ async fn line(talk: &mut Talk) -> serde_json::Value {
 /// Long lines of the JSON gateway's streams wait for their turn, and are dropped if the client does not read them. Short ones continue.
 #[tokio::test]
 async fn long_lines_take_turns() {
-    let (mut scene, _channel) = scene(Limits {
+    let (mut server, _channel) = server(Limits {
         // Memory for one at a time.
         answer_bytes_max: 1024,
         body_timeout: Duration::from_secs(1),
@@ -439,20 +447,20 @@ async fn long_lines_take_turns() {
     })
     .await;
     let value = "v".repeat(99_999);
-    scene.must_put("long", &value).await;
-    scene.must_put("short", "v").await;
+    server.must_put("long", &value).await;
+    server.must_put("short", "v").await;
     let watch = |key| format!(r#"{{"create_request":{{"key":"{key}","start_revision":1}}}}"#);
     let (long, short) = (watch("bG9uZw=="), watch("c2hvcnQ="));
-    let mut wire = Wire::narrow(scene.address).await;
+    let mut wire = Wire::narrow(server.address).await;
     let block = post_block("/v3/watch", b"localhost");
     for stream in [1, 3] {
         wire.say(&http2::request(stream, &block, long.as_bytes())).await;
     }
-    reaches(&scene, "almadia_large_answers_waiting", 1.0..).await;
-    assert_eq!(metric(&scene, "almadia_large_answers").await, 1.0);
+    reaches(&server, "almadia_large_answers_waiting", 1.0..).await;
+    assert_eq!(metric(&server, "almadia_large_answers").await, 1.0);
 
-    let mut short = Talk::begin(scene.address, "POST", "/v3/watch", &[], &short).await;
-    let mut long = Talk::begin(scene.address, "POST", "/v3/watch", &[], &long).await;
+    let mut short = Talk::begin(server.address, "POST", "/v3/watch", &[], &short).await;
+    let mut long = Talk::begin(server.address, "POST", "/v3/watch", &[], &long).await;
     for _ in 0..2 {
         line(&mut short).await;
     }
@@ -462,11 +470,11 @@ async fn long_lines_take_turns() {
         .as_str()
         .expect("a value");
     assert_eq!(told, "dnZ2".repeat(value.len() / 3));
-    reaches(&scene, "almadia_large_answers", ..=0.0).await;
-    scene.must_put("long", "now short").await;
+    reaches(&server, "almadia_large_answers", ..=0.0).await;
+    server.must_put("long", "now short").await;
     assert_eq!(line(&mut long).await["result"]["events"][0]["kv"]["version"], "2");
     let closed = "almadia_client_connections_ended_total{reason=\"untaken\"}";
-    reaches(&scene, closed, 1.0..).await;
+    reaches(&server, closed, 1.0..).await;
 }
 
 /// So do long lists of leases, and of the keys of one lease.
@@ -475,7 +483,7 @@ async fn long_lists_of_leases_take_turns() {
     const COUNT: i64 = 3000;
     // Long ids, so that the list is more than is sent at once.
     const FIRST: i64 = 1 << 60;
-    let (mut scene, channel) = scene(Limits {
+    let (mut server, channel) = server(Limits {
         // Memory for one at a time.
         answer_bytes_max: 1024,
         ..Limits::default()
@@ -498,7 +506,7 @@ async fn long_lists_of_leases_take_turns() {
                 request: Some(pb::request_op::Request::RequestPut(put)),
             }
         });
-        scene.must_txn(txn_request(puts.collect(), vec![])).await;
+        server.must_txn(txn_request(puts.collect(), vec![])).await;
     }
     let left = |keys| pb::LeaseTimeToLiveRequest { id: FIRST, keys };
     for (path, payload) in [
@@ -508,14 +516,14 @@ async fn long_lists_of_leases_take_turns() {
             payload(&pb::LeaseLeasesRequest {}),
         ),
     ] {
-        let mut wire = Wire::narrow(scene.address).await;
+        let mut wire = Wire::narrow(server.address).await;
         let block = header_block(path, b"localhost", &[]);
         wire.say(&http2::request(1, &block, &payload)).await;
-        reaches(&scene, "almadia_large_answers", 1.0..).await;
+        reaches(&server, "almadia_large_answers", 1.0..).await;
         let (mut one, mut other) = (leases.clone(), leases.clone());
         let keys = tokio::spawn(async move { one.lease_time_to_live(left(true)).await });
         let all = tokio::spawn(async move { other.lease_leases(pb::LeaseLeasesRequest {}).await });
-        reaches(&scene, "almadia_large_answers_waiting", 2.0..).await;
+        reaches(&server, "almadia_large_answers_waiting", 2.0..).await;
         // A request without the keys does not wait.
         let few = leases.lease_time_to_live(left(false)).await.expect("it is there");
         assert!(few.into_inner().keys.is_empty());
@@ -525,6 +533,6 @@ async fn long_lists_of_leases_take_turns() {
         let found = all.await.expect("no client panics").expect("its turn has come");
         let found = found.into_inner().leases.into_iter().map(|lease| lease.id);
         assert!(found.eq(FIRST..FIRST + COUNT), "soonest to end first");
-        reaches(&scene, "almadia_large_answers", ..=0.0).await;
+        reaches(&server, "almadia_large_answers", ..=0.0).await;
     }
 }

@@ -1,10 +1,10 @@
 //! Tests many concurrent connections, answers that wait, and a normal stop.
 
-use super::http2::{ACK, PING, WINDOW_UPDATE, frame, greeting, hear};
-use super::startup::Incoming;
+use super::startup::accept;
 use super::*;
-use crate::double::Double;
-use almadia_etcd::{Config, serve};
+use almadia_etcd::Config;
+use almadia_test_server::http2::{ACK, PING, WINDOW_UPDATE, frame, greeting, hear};
+use almadia_test_server::{FakeBackend, serve};
 use tokio::io::{AsyncWriteExt, duplex};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -12,12 +12,12 @@ use tokio::task::JoinSet;
 /// Each client reads its own last write, whatever others do on the same connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_clients_on_few_connections_see_their_own_writes() {
-    let scene = Scene::new().await;
+    let server = TestServer::new().await;
     let mut clients = JoinSet::new();
     for connection in 0..4 {
-        let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+        let channel = server.channel().await;
         for number in 0..16 {
-            let mut kv = crate::double::kv_client(channel.clone());
+            let mut kv = crate::server::kv_client(channel.clone());
             clients.spawn(async move {
                 let key = format!("{connection}/{number}");
                 for round in 0..20 {
@@ -43,10 +43,10 @@ async fn many_clients_on_few_connections_see_their_own_writes() {
 
 #[tokio::test]
 async fn a_graceful_stop_ends_idle_connections() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
-    let address = scene.address;
-    scene.stop().await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
+    let address = server.address;
+    server.stop().await;
     assert!(
         tokio::net::TcpStream::connect(address).await.is_err(),
         "the listener is closed"
@@ -61,10 +61,10 @@ async fn a_graceful_stop_waits_for_the_client_to_close() {
     client.write_all(&greeting()).await.unwrap();
     connections.send(connection).unwrap();
     let server = tokio::spawn(serve(
-        Double::new(),
+        FakeBackend::new(),
         Config::default(),
-        Incoming(incoming),
-        async {},
+        accept(incoming),
+        Box::pin(async {}),
     ));
 
     while let Some(received) = hear(&mut client).await {

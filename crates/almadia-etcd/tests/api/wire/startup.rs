@@ -1,33 +1,25 @@
 //! Tests answers of a member that has not started: some come at once, others wait.
 
-use super::http2::{SETTINGS, greeting};
 use super::probes::{assert_http2_ok, http2_probe};
-use crate::double::Double;
-use almadia_etcd::{Config, serve_starting};
+use almadia_etcd::{Config, Connection, Connections};
 use almadia_member::Phase;
-use std::convert::Infallible;
-use std::pin::Pin;
+use almadia_test_server::http2::{SETTINGS, greeting};
+use almadia_test_server::{FakeBackend, serve_starting};
+use futures_util::StreamExt;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use tonic::codegen::tokio_stream::Stream;
 
 const REASON: &str = "this member does not serve yet: it waits for b";
 
 /// Requests and connections wait this long at most.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-pub(super) struct Incoming(pub(super) mpsc::UnboundedReceiver<DuplexStream>);
-
-impl Stream for Incoming {
-    type Item = Result<DuplexStream, Infallible>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_recv(context).map(|stream| stream.map(Ok))
-    }
+pub(super) fn accept(mut rx: mpsc::UnboundedReceiver<DuplexStream>) -> Connections {
+    let streams = futures_util::stream::poll_fn(move |context| rx.poll_recv(context));
+    Box::pin(streams.map(|stream| Ok(Connection::new(Box::new(stream), None, None))))
 }
 
 /// A served edge; the test decides when its member starts.
@@ -44,15 +36,16 @@ impl Starting {
             if started.await.is_err() {
                 std::future::pending::<()>().await;
             }
-            (Double::new(), Config::default())
+            (FakeBackend::new(), Config::default())
         };
         let status = Arc::new(|| (Phase::Founding, REASON.to_owned()));
-        let stop = std::future::pending();
+        let stop = Box::pin(std::future::pending());
         tokio::spawn(serve_starting(
-            member,
+            Box::pin(member),
             status,
             Config::default(),
-            Incoming(incoming),
+            None,
+            accept(incoming),
             stop,
         ));
         Self { connections, start }

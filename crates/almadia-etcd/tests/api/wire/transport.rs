@@ -10,8 +10,8 @@ async fn refused(channel: &Channel, path: &str) -> (Code, String) {
 
 #[tokio::test]
 async fn b10_unknown_methods_and_services() {
-    let scene = Scene::new().await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let server = TestServer::new().await;
+    let channel = server.channel().await;
     for (path, text) in [
         (
             "/etcdserverpb.KV/Nothing",
@@ -36,8 +36,8 @@ async fn b10_unknown_methods_and_services() {
 
 #[tokio::test]
 async fn bytes_that_are_no_message_are_an_internal_error() {
-    let scene = Scene::new().await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let server = TestServer::new().await;
+    let channel = server.channel().await;
     let status = call(
         &channel,
         "/etcdserverpb.KV/Put",
@@ -56,8 +56,8 @@ async fn bytes_that_are_no_message_are_an_internal_error() {
 
 #[tokio::test]
 async fn a_field_of_a_newer_client_is_ignored() {
-    let scene = Scene::new().await;
-    let channel = crate::double::connect(&format!("http://{}", scene.address)).await;
+    let server = TestServer::new().await;
+    let channel = server.channel().await;
     // key "k", field 15 "x".
     let message = Bytes::from_static(b"\x0a\x01k\x7a\x01x");
     call(&channel, "/etcdserverpb.KV/Put", message)

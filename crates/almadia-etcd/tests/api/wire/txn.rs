@@ -45,16 +45,16 @@ fn revisions(answer: &pb::TxnResponse) -> Vec<i64> {
 
 #[tokio::test]
 async fn b0_7_optimistic_put() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let request = |revision, value: &str| pb::TxnRequest {
         compare: vec![if_mod("k", revision)],
         success: vec![put_op("k", value)],
         failure: vec![get_op("k")],
     };
-    let created = scene.must_txn(request(0, "one")).await;
+    let created = server.must_txn(request(0, "one")).await;
     assert!(created.succeeded);
     assert_eq!(revisions(&created), [2]);
-    let lost = scene.must_txn(request(0, "two")).await;
+    let lost = server.must_txn(request(0, "two")).await;
     assert!(!lost.succeeded);
     let Some(OpResponse::ResponseRange(present)) = &lost.responses[0].response else {
         panic!("the failure branch reads: {lost:?}");
@@ -65,20 +65,20 @@ async fn b0_7_optimistic_put() {
         2,
         "nothing was written"
     );
-    assert!(scene.must_txn(request(2, "two")).await.succeeded);
+    assert!(server.must_txn(request(2, "two")).await.succeeded);
 }
 
 #[tokio::test]
 async fn b0_8_optimistic_delete() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
     let request = |revision| pb::TxnRequest {
         compare: vec![if_mod("k", revision)],
         success: vec![delete_op("k", "")],
         failure: vec![get_op("k")],
     };
-    assert!(!scene.must_txn(request(9)).await.succeeded);
-    let done = scene.must_txn(request(2)).await;
+    assert!(!server.must_txn(request(9)).await.succeeded);
+    let done = server.must_txn(request(2)).await;
     assert_eq!(
         (done.succeeded, revisions(&done)),
         (true, vec![3]),
@@ -88,7 +88,7 @@ async fn b0_8_optimistic_delete() {
 
 #[tokio::test]
 async fn b0_9_only_one_compactor_wins() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let request = |version| pb::TxnRequest {
         compare: vec![compare(
             "compact_rev_key",
@@ -99,8 +99,8 @@ async fn b0_9_only_one_compactor_wins() {
         success: vec![put_op("compact_rev_key", "7")],
         failure: vec![get_op("compact_rev_key")],
     };
-    assert!(scene.must_txn(request(0)).await.succeeded);
-    let loser = scene.must_txn(request(0)).await;
+    assert!(server.must_txn(request(0)).await.succeeded);
+    let loser = server.must_txn(request(0)).await;
     let Some(OpResponse::ResponseRange(present)) = &loser.responses[0].response else {
         panic!("the loser reads: {loser:?}");
     };
@@ -112,9 +112,9 @@ async fn b0_9_only_one_compactor_wins() {
 
 #[tokio::test]
 async fn b1_13_headers_show_the_revision_before_and_after_the_first_write() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
-    let answer = scene
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
+    let answer = server
         .must_txn(txn_request(
             vec![
                 get_op("k"),
@@ -131,7 +131,7 @@ async fn b1_13_headers_show_the_revision_before_and_after_the_first_write() {
     let header = answer.header.expect("there is a header");
     assert_eq!(
         (header.revision, header.cluster_id),
-        (3, crate::double::CLUSTER.get())
+        (3, almadia_test_server::CLUSTER.get())
     );
     let Some(OpResponse::ResponseRange(inside)) = &answer.responses[3].response else {
         panic!("the fourth operation reads");
@@ -146,7 +146,7 @@ async fn b1_13_headers_show_the_revision_before_and_after_the_first_write() {
         0,
         "only the revision"
     );
-    let both = scene.must_get(range_request("a", "c")).await;
+    let both = server.must_get(range_request("a", "c")).await;
     assert_eq!(
         both.kvs.iter().map(|pair| pair.mod_revision).collect::<Vec<_>>(),
         [3, 3]
@@ -155,8 +155,8 @@ async fn b1_13_headers_show_the_revision_before_and_after_the_first_write() {
 
 #[tokio::test]
 async fn b1_13_an_empty_transaction_succeeds() {
-    let mut scene = Scene::new().await;
-    let answer = scene.must_txn(pb::TxnRequest::default()).await;
+    let mut server = TestServer::new().await;
+    let answer = server.must_txn(pb::TxnRequest::default()).await;
     assert_eq!((answer.succeeded, answer.responses.len()), (true, 0));
     assert_eq!(answer.header.expect("there is a header").revision, 1);
 }
@@ -164,9 +164,9 @@ async fn b1_13_an_empty_transaction_succeeds() {
 #[tokio::test]
 async fn b1_13_compares_on_every_target_and_result() {
     use CompareResult::{Equal, Greater, Less, NotEqual};
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "m").await;
-    scene.must_put("k", "m").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "m").await;
+    server.must_put("k", "m").await;
     let value = |text: &str| Some(TargetUnion::Value(bytes(text)));
     for (target, result, union, expected) in [
         (CompareTarget::Version, Equal, Some(TargetUnion::Version(2)), true),
@@ -202,14 +202,14 @@ async fn b1_13_compares_on_every_target_and_result() {
             compare: vec![compare("k", target, result, union.clone())],
             ..Default::default()
         };
-        let answer = scene.must_txn(request).await;
+        let answer = server.must_txn(request).await;
         assert_eq!(answer.succeeded, expected, "{target:?} {result:?} {union:?}");
     }
 }
 
 #[tokio::test]
 async fn b1_13_a_missing_key_counts_as_zero_and_has_no_value() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for (target, union) in [
         (CompareTarget::Version, TargetUnion::Version(0)),
         (CompareTarget::Create, TargetUnion::CreateRevision(0)),
@@ -221,7 +221,7 @@ async fn b1_13_a_missing_key_counts_as_zero_and_has_no_value() {
             compare: vec![holds],
             ..Default::default()
         };
-        assert!(scene.must_txn(request).await.succeeded, "{target:?}");
+        assert!(server.must_txn(request).await.succeeded, "{target:?}");
     }
     for result in [CompareResult::Equal, CompareResult::NotEqual] {
         let never = compare(
@@ -234,14 +234,14 @@ async fn b1_13_a_missing_key_counts_as_zero_and_has_no_value() {
             compare: vec![never],
             ..Default::default()
         };
-        assert!(!scene.must_txn(request).await.succeeded, "{result:?}");
+        assert!(!server.must_txn(request).await.succeeded, "{result:?}");
     }
 }
 
 #[tokio::test]
 async fn b1_13_unknown_results_hold_and_unknown_targets_compare_zero_with_zero() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
     let base = if_mod("k", 99);
     for (result, target, expected) in [
         (9, CompareTarget::Mod as i32, true),
@@ -258,7 +258,7 @@ async fn b1_13_unknown_results_hold_and_unknown_targets_compare_zero_with_zero()
             ..Default::default()
         };
         assert_eq!(
-            scene.must_txn(request).await.succeeded,
+            server.must_txn(request).await.succeeded,
             expected,
             "result {result}, target {target}"
         );
@@ -267,9 +267,9 @@ async fn b1_13_unknown_results_hold_and_unknown_targets_compare_zero_with_zero()
 
 #[tokio::test]
 async fn b1_13_a_range_compare_needs_every_key() {
-    let mut scene = Scene::new().await;
-    scene.must_put("a1", "v").await;
-    scene.must_put("a2", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("a1", "v").await;
+    server.must_put("a2", "v").await;
     let over = |range_end: &str, version| {
         let mut condition = compare(
             "a",
@@ -283,19 +283,19 @@ async fn b1_13_a_range_compare_needs_every_key() {
             ..Default::default()
         }
     };
-    assert!(scene.must_txn(over("b", 1)).await.succeeded);
-    assert!(scene.must_txn(over("\0", 1)).await.succeeded);
-    scene.must_put("a2", "v").await;
-    assert!(!scene.must_txn(over("b", 1)).await.succeeded);
+    assert!(server.must_txn(over("b", 1)).await.succeeded);
+    assert!(server.must_txn(over("\0", 1)).await.succeeded);
+    server.must_put("a2", "v").await;
+    assert!(!server.must_txn(over("b", 1)).await.succeeded);
     assert!(
-        scene.must_txn(over("a1", 0)).await.succeeded,
+        server.must_txn(over("a1", 0)).await.succeeded,
         "an empty range is like a missing key"
     );
 }
 
 #[tokio::test]
 async fn b1_13_compares_see_the_state_before() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let request = pb::TxnRequest {
         success: vec![
             put_op("k", "v"),
@@ -303,8 +303,8 @@ async fn b1_13_compares_see_the_state_before() {
         ],
         ..Default::default()
     };
-    scene.must_txn(request).await;
-    assert_eq!(scene.must_get(get_request("seen")).await.count, 1);
+    server.must_txn(request).await;
+    assert_eq!(server.must_get(get_request("seen")).await.count, 1);
 }
 
 fn txn_op_if(condition: pb::Compare, success: Vec<pb::RequestOp>) -> pb::RequestOp {
@@ -320,7 +320,7 @@ fn txn_op_if(condition: pb::Compare, success: Vec<pb::RequestOp>) -> pb::Request
 
 #[tokio::test]
 async fn b10_1_txn_empty_keys_and_empty_operations() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let empty_key = (
         Code::InvalidArgument,
         "etcdserver: key is not provided".to_owned(),
@@ -331,7 +331,7 @@ async fn b10_1_txn_empty_keys_and_empty_operations() {
             txn_request(vec![], vec![operation.clone()]),
         ] {
             assert_eq!(
-                refusal(scene.kv.txn(request).await),
+                refusal(server.kv.txn(request).await),
                 empty_key,
                 "both branches are checked"
             );
@@ -341,17 +341,17 @@ async fn b10_1_txn_empty_keys_and_empty_operations() {
         compare: vec![if_mod("", 0)],
         ..Default::default()
     };
-    assert_eq!(refusal(scene.kv.txn(compare).await), empty_key);
+    assert_eq!(refusal(server.kv.txn(compare).await), empty_key);
     let nothing = txn_request(vec![], vec![pb::RequestOp { request: None }]);
     assert_eq!(
-        refusal(scene.kv.txn(nothing).await),
+        refusal(server.kv.txn(nothing).await),
         (Code::InvalidArgument, "etcdserver: key not found".to_owned())
     );
 }
 
 #[tokio::test]
 async fn b1_14_checks_come_in_etcds_order() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     let bad_put = || {
         let put = pb::PutRequest {
             ignore_value: true,
@@ -368,7 +368,7 @@ async fn b1_14_checks_come_in_etcds_order() {
         failure: vec![],
     };
     assert_eq!(
-        refusal(scene.kv.txn(too_many).await),
+        refusal(server.kv.txn(too_many).await),
         of(ApiError::TooManyOperations)
     );
     let compare_first = pb::TxnRequest {
@@ -376,26 +376,29 @@ async fn b1_14_checks_come_in_etcds_order() {
         success: vec![bad_put()],
         failure: vec![],
     };
-    assert_eq!(refusal(scene.kv.txn(compare_first).await), of(ApiError::EmptyKey));
+    assert_eq!(
+        refusal(server.kv.txn(compare_first).await),
+        of(ApiError::EmptyKey)
+    );
     let success_first = txn_request(vec![bad_put()], vec![get_op("")]);
     assert_eq!(
-        refusal(scene.kv.txn(success_first).await),
+        refusal(server.kv.txn(success_first).await),
         of(ApiError::ValueProvided)
     );
     let duplicates_last = txn_request(vec![put_op("k", "1"), put_op("k", "2")], vec![get_op("")]);
     assert_eq!(
-        refusal(scene.kv.txn(duplicates_last).await),
+        refusal(server.kv.txn(duplicates_last).await),
         of(ApiError::EmptyKey)
     );
 }
 
 #[tokio::test]
 async fn b1_13_a_failing_operation_undoes_everything_but_only_in_the_branch_taken() {
-    let mut scene = Scene::new().await;
+    let mut server = TestServer::new().await;
     for _ in 0..4 {
-        scene.must_put("k", "v").await;
+        server.must_put("k", "v").await;
     }
-    scene
+    server
         .kv
         .compact(pb::CompactionRequest {
             revision: 3,
@@ -428,27 +431,27 @@ async fn b1_13_a_failing_operation_undoes_everything_but_only_in_the_branch_take
         (put(lease), ApiError::LeaseNotFound),
     ] {
         let taken = txn_request(vec![put_op("new", "v"), operation.clone()], vec![]);
-        assert_eq!(refusal(scene.kv.txn(taken).await), of(fault));
+        assert_eq!(refusal(server.kv.txn(taken).await), of(fault));
         let not_taken = txn_request(vec![], vec![operation]);
-        assert!(scene.must_txn(not_taken).await.succeeded);
+        assert!(server.must_txn(not_taken).await.succeeded);
     }
     assert_eq!(
-        scene.must_get(get_request("new")).await.count,
+        server.must_get(get_request("new")).await.count,
         0,
         "nothing of the transactions is done"
     );
-    assert_eq!(scene.revision().await, 5);
+    assert_eq!(server.revision().await, 5);
 }
 
 #[tokio::test]
 async fn b1_13_a_range_at_the_present_revision_does_not_see_the_own_writes() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "old").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "old").await;
     let present = range_op(pb::RangeRequest {
         revision: 2,
         ..get_request("k")
     });
-    let answer = scene
+    let answer = server
         .must_txn(txn_request(
             vec![put_op("k", "new"), present, get_op("k")],
             vec![],
@@ -466,8 +469,8 @@ async fn b1_13_a_range_at_the_present_revision_does_not_see_the_own_writes() {
 
 #[tokio::test]
 async fn b1_6_keys_only_inside_a_transaction() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
     let only = || {
         range_op(pb::RangeRequest {
             keys_only: true,
@@ -483,7 +486,7 @@ async fn b1_6_keys_only_inside_a_transaction() {
         ],
         vec![get_op("k"), get_op("k")],
     );
-    let answer = scene.must_txn(request).await;
+    let answer = server.must_txn(request).await;
     let value_of = |operation: &pb::ResponseOp| match &operation.response {
         Some(OpResponse::ResponseRange(answer)) => answer.kvs[0].value.clone(),
         other => panic!("a range was answered with {other:?}"),
@@ -503,11 +506,11 @@ async fn b1_6_keys_only_inside_a_transaction() {
 
 #[tokio::test]
 async fn b1_15_read_only_transactions_leave_no_trace_in_the_log() {
-    let mut scene = Scene::new().await;
-    scene.must_put("k", "v").await;
+    let mut server = TestServer::new().await;
+    server.must_put("k", "v").await;
     let (proposals, barriers) = (
-        scene.double.proposals.load(Ordering::Relaxed),
-        scene.double.barriers.load(Ordering::Relaxed),
+        server.backend.proposals.load(Ordering::Relaxed),
+        server.backend.barriers.load(Ordering::Relaxed),
     );
     let serializable = || {
         range_op(pb::RangeRequest {
@@ -515,11 +518,11 @@ async fn b1_15_read_only_transactions_leave_no_trace_in_the_log() {
             ..get_request("k")
         })
     };
-    scene
+    server
         .must_txn(txn_request(vec![serializable()], vec![serializable()]))
         .await;
     assert_eq!(
-        scene.double.barriers.load(Ordering::Relaxed),
+        server.backend.barriers.load(Ordering::Relaxed),
         barriers,
         "all reads are serializable"
     );
@@ -528,22 +531,22 @@ async fn b1_15_read_only_transactions_leave_no_trace_in_the_log() {
         compare: vec![if_mod("k", 2)],
         ..Default::default()
     };
-    assert!(scene.must_txn(still_there).await.succeeded);
-    assert_eq!(scene.double.barriers.load(Ordering::Relaxed), barriers + 1);
-    scene
+    assert!(server.must_txn(still_there).await.succeeded);
+    assert_eq!(server.backend.barriers.load(Ordering::Relaxed), barriers + 1);
+    server
         .must_txn(txn_request(vec![serializable()], vec![get_op("k")]))
         .await;
-    assert_eq!(scene.double.barriers.load(Ordering::Relaxed), barriers + 2);
+    assert_eq!(server.backend.barriers.load(Ordering::Relaxed), barriers + 2);
     // Compares of a nested transaction read as well, and the request does not allow stale answers.
     let inside = txn_op(vec![], vec![]);
-    scene.must_txn(txn_request(vec![inside], vec![])).await;
-    assert_eq!(scene.double.barriers.load(Ordering::Relaxed), barriers + 3);
-    assert_eq!(scene.double.proposals.load(Ordering::Relaxed), proposals);
-    scene
+    server.must_txn(txn_request(vec![inside], vec![])).await;
+    assert_eq!(server.backend.barriers.load(Ordering::Relaxed), barriers + 3);
+    assert_eq!(server.backend.proposals.load(Ordering::Relaxed), proposals);
+    server
         .must_txn(txn_request(vec![], vec![delete_op("k", "")]))
         .await;
     assert_eq!(
-        scene.double.proposals.load(Ordering::Relaxed),
+        server.backend.proposals.load(Ordering::Relaxed),
         proposals + 1,
         "one branch could write"
     );

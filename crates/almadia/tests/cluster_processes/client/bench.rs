@@ -4,7 +4,8 @@
 
 use std::process::{Child, Command, Stdio};
 
-use crate::client::fake::{Fake, Mood, almadia, outcome, unused_address};
+use crate::client::process::{almadia, outcome, unused_address};
+use almadia_test_server::{FakeBehavior, FakeMember};
 use almadia_test_support::skipped;
 
 fn json(text: &str) -> serde_json::Value {
@@ -12,7 +13,7 @@ fn json(text: &str) -> serde_json::Value {
 }
 
 /// Runs a short measurement; again if a stall of this machine covered all of it, so that it has neither results nor failures.
-fn measure(member: &Fake, words: &[&str]) -> (String, i32) {
+fn measure(member: &FakeMember, words: &[&str]) -> (String, i32) {
     let is_empty =
         |side: &serde_json::Value| side["operations"] == 0 && side["failures"] == serde_json::json!({});
     let has_empty_side = |load: &serde_json::Value| load["sides"].as_array().unwrap().iter().any(is_empty);
@@ -24,7 +25,7 @@ fn measure(member: &Fake, words: &[&str]) -> (String, i32) {
 
 #[test]
 fn writes_are_counted_and_none_fails() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let words = [
         "bench",
         "put",
@@ -55,13 +56,13 @@ fn writes_are_counted_and_none_fails() {
         assert_eq!(side["failures"], serde_json::json!({}));
         assert!(side["figures"]["p99_ms"].as_f64().unwrap() >= side["figures"]["p50_ms"].as_f64().unwrap());
     }
-    assert!(member.puts() as u64 >= report["loads"][1]["sides"][0]["operations"].as_u64().unwrap());
+    assert!(member.count("Put") as u64 >= report["loads"][1]["sides"][0]["operations"].as_u64().unwrap());
 }
 
 /// Promise: at a fixed rate no more calls are sent than are due.
 #[test]
 fn a_fixed_rate_is_kept() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let words = [
         "bench",
         "put",
@@ -93,7 +94,7 @@ fn a_fixed_rate_is_kept() {
 /// due depends on the machine, so the test expects this delay for as many as were sent.
 #[test]
 fn latency_counts_from_when_a_call_was_due() {
-    let member = Fake::start(Mood::Slow);
+    let member = FakeMember::with(FakeBehavior::Slow);
     let words = [
         "bench",
         "put",
@@ -114,7 +115,7 @@ fn latency_counts_from_when_a_call_was_due() {
         "json",
     ];
     let (text, _) = measure(&member, &words);
-    let sent = member.puts();
+    let sent = member.count("Put");
     assert!((20..=60).contains(&sent), "{text}");
     let latest = json(&text)["loads"][0]["sides"][0]["figures"]["max_ms"]
         .as_f64()
@@ -125,7 +126,7 @@ fn latency_counts_from_when_a_call_was_due() {
 
 #[test]
 fn failures_are_told() {
-    let leaderless = Fake::start(Mood::NoLeader);
+    let leaderless = FakeMember::with(FakeBehavior::NoLeader);
     let words = [
         "bench",
         "put",
@@ -153,7 +154,7 @@ fn failures_are_told() {
 /// Promise: long-lived streams work with a server written by others; every event arrives, and renewals are counted.
 #[test]
 fn watchers_and_renewals_are_counted() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let words = [
         "bench",
         "watch",
@@ -190,7 +191,7 @@ fn watchers_and_renewals_are_counted() {
 /// Promise: missing events fail the measurement.
 #[test]
 fn lost_events_are_a_failure() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.break_watch_after(2);
     let words = [
         "bench",
@@ -374,7 +375,7 @@ fn wrong_command_lines_say_what_is_right() {
 /// Two clusters are measured in turn, with the ratio of each pair of results.
 #[test]
 fn two_clusters_are_measured_in_turn() {
-    let (ours, theirs) = (Fake::start(Mood::Serving), Fake::start(Mood::Serving));
+    let (ours, theirs) = (FakeMember::start(), FakeMember::start());
     let words = [
         "bench",
         "put",
@@ -399,7 +400,7 @@ fn two_clusters_are_measured_in_turn() {
     let load = &json(&text)["loads"][0];
     for (side, member) in [(0, &ours), (1, &theirs)] {
         let operations = load["sides"][side]["operations"].as_u64().unwrap();
-        assert!((1..=member.puts() as u64).contains(&operations), "{text}");
+        assert!((1..=member.count("Put") as u64).contains(&operations), "{text}");
     }
     assert!(load["ratios"]["ops_per_second"].as_f64().unwrap() > 0.0, "{text}");
 }

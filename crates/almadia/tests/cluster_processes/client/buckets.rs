@@ -4,15 +4,15 @@
 
 use std::process::Command;
 
-use crate::client::fake::s3::FakeS3;
-use crate::client::fake::{Fake, Mood};
+use crate::client::fake_s3::FakeS3;
+use almadia_test_server::FakeMember;
 
 const SNAPSHOT: &[u8] = b"a snapshot";
 
 /// Runs `backup create`; returns all that it printed, as an error if it failed.
 fn create(store: &FakeS3, arguments: &str, variables: &[(&str, &str)]) -> Result<String, String> {
-    let member = Fake::start(Mood::Serving);
-    member.hold_snapshot(SNAPSHOT, true);
+    let member = FakeMember::start();
+    member.set_snapshot(SNAPSHOT, Some(SNAPSHOT));
     let output = Command::new(env!("CARGO_BIN_EXE_almadia"))
         .args([
             "--endpoints",

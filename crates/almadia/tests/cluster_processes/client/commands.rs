@@ -1,6 +1,7 @@
 //! Runs the client commands as a user does, against fake members.
 
-use crate::client::fake::{Fake, Mood, almadia, outcome, unused_address};
+use crate::client::process::{almadia, outcome, unused_address};
+use almadia_test_server::{FakeBehavior, FakeMember};
 
 /// The one line on standard error, and the exit code.
 fn complaint(endpoints: &[&str], words: &[&str]) -> (String, i32) {
@@ -12,12 +13,12 @@ fn complaint(endpoints: &[&str], words: &[&str]) -> (String, i32) {
 
 #[test]
 fn write_read_delete() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let run = |words: &[&str]| outcome(&almadia(&[&member.address], words));
     assert_eq!(
         run(&["put", "color", "red"]),
         (
-            "OK: revision 2, log index 17, term 94, leader almadia-1\n".to_owned(),
+            "OK: revision 2, log index 17, term 3, leader almadia-1\n".to_owned(),
             0
         )
     );
@@ -41,18 +42,18 @@ fn write_read_delete() {
 /// Promise: the check prints exactly these lines, with the ordinal of the leader's pod (M3).
 #[test]
 fn check_prints_the_fixed_lines() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let (text, code) = outcome(&almadia(&[&member.address], &["check", "--lang", "es"]));
     let expected = "\
 --- INICIO DE PRUEBAS DE CLIENTE ---
--> Escritura OK: idx=17, mandato=94, lider=1
+-> Escritura OK: idx=17, mandato=3, lider=1
 -> Lectura OK: 'valor_inicial_1' == 'valor_inicial_1' (Esperado)
--> Escritura OK: idx=18, mandato=94, lider=1
+-> Escritura OK: idx=18, mandato=3, lider=1
 -> Lectura OK: 'valor_inicial_2' == 'valor_inicial_2' (Esperado)
--> Escritura OK: idx=19, mandato=94, lider=1
+-> Escritura OK: idx=19, mandato=3, lider=1
 -> Lectura OK: 'valor_inicial_3' == 'valor_inicial_3' (Esperado)
 PRUEBA DE SOBRESCRITURA
--> Escritura OK: idx=20, mandato=94, lider=1
+-> Escritura OK: idx=20, mandato=3, lider=1
 -> Lectura OK: 'VALOR_ACTUALIZADO' == 'VALOR_ACTUALIZADO' (Esperado)
 --- TODAS LAS PRUEBAS COMPLETADAS CON ÉXITO ---
 ";
@@ -74,8 +75,8 @@ fn a_failed_check_shows_no_success() {
 /// Promise: the client skips members that are down or have no leader, for writes too.
 #[test]
 fn the_next_member_is_asked() {
-    let (down, leaderless) = (unused_address(), Fake::start(Mood::NoLeader));
-    let serving = Fake::start(Mood::Serving);
+    let (down, leaderless) = (unused_address(), FakeMember::with(FakeBehavior::NoLeader));
+    let serving = FakeMember::start();
     let endpoints = [
         down.as_str(),
         leaderless.address.as_str(),
@@ -86,16 +87,19 @@ fn the_next_member_is_asked() {
         outcome(&almadia(&endpoints, &["get", "a"])),
         ("1\n".to_owned(), 0)
     );
-    assert_eq!((leaderless.puts(), serving.puts()), (0, 1));
+    assert_eq!((leaderless.count("Put"), serving.count("Put")), (0, 1));
 }
 
 /// Promise: a write with an unknown outcome is never repeated, and the user learns of it.
 #[test]
 fn an_unknown_fate_is_told_and_not_repeated() {
-    let (forgetful, serving) = (Fake::start(Mood::Forgetful), Fake::start(Mood::Serving));
-    let (text, code) = complaint(&[&forgetful.address, &serving.address], &["put", "a", "1"]);
+    let (failing, serving) = (
+        FakeMember::with(FakeBehavior::UnknownOutcome),
+        FakeMember::start(),
+    );
+    let (text, code) = complaint(&[&failing.address, &serving.address], &["put", "a", "1"]);
     assert!(code == 5 && text.contains("unknown"), "{text}");
-    assert_eq!((forgetful.puts(), serving.puts()), (1, 0));
+    assert_eq!((failing.count("Put"), serving.count("Put")), (1, 0));
 }
 
 #[test]
@@ -106,13 +110,13 @@ fn complaints_are_one_line_with_an_exit_code() {
         "{text}"
     );
     // Each rejection takes 62 ms, plus the client's pauses: after three seconds a ninth attempt would be under way.
-    let leaderless = Fake::start(Mood::NoLeader);
+    let leaderless = FakeMember::with(FakeBehavior::NoLeader);
     let (text, code) = complaint(&[&leaderless.address], &["put", "a", "1", "--timeout", "3s"]);
     assert!(
         code == 3 && text.contains("no leader") && text.contains("nothing was changed"),
         "{text}"
     );
-    let serving = Fake::start(Mood::Serving);
+    let serving = FakeMember::start();
     let (text, code) = complaint(&[&serving.address], &["compact", "99"]);
     assert!(code == 1 && text.contains("future revision"), "{text}");
     for words in [

@@ -4,5 +4,6 @@ mod bench;
 mod buckets;
 mod commands;
 mod error_classes;
-mod fake;
+mod fake_s3;
+mod process;
 mod services;

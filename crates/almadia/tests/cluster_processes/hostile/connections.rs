@@ -1,6 +1,7 @@
 //! Opens silent connections, and cancels requests as fast as it can send them.
 
-use super::{KIB, MIB, Victim, headers, is_measured, range_headers, sized};
+use super::{KIB, MIB, Victim, headers, is_measured, sized};
+use almadia_test_server::http2::{DATA, RST_STREAM, frame, preface};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -66,15 +67,13 @@ async fn half_open_connections() {
 async fn slow_bodies() {
     let victim = Victim::with(&["--client-body-timeout", sized("1s", "10s")]).await;
     let count = sized(500, 5_000);
-    let mut start = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
-    start.extend(headers(b"/etcdserverpb.KV/Put", 1));
+    let mut start = preface(&[]);
+    start.extend(headers("/etcdserverpb.KV/Put", 1));
     let mut body = vec![0];
     body.extend(ANNOUNCED_BYTES.to_be_bytes());
     body.resize(BODY_BYTES, 0);
     for chunk in body.chunks(16 * 1024) {
-        start.extend(&(chunk.len() as u32).to_be_bytes()[1..]);
-        start.extend([0, 0, 0, 0, 0, 1]);
-        start.extend(chunk);
+        start.extend(frame(DATA, 0, 1, chunk));
     }
     let address = victim.address();
     let attack = async {
@@ -161,9 +160,7 @@ async fn reset_until_thrown_out(address: &str, counts: &Counts, until: Instant) 
     let Ok(mut connection) = TcpStream::connect(address).await else {
         return;
     };
-    let _ = connection
-        .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
-        .await;
+    let _ = connection.write_all(&preface(&[])).await;
     let mut next = 0;
     while Instant::now() < until {
         let numbers = next..next + RESETS_AT_ONCE;
@@ -180,9 +177,6 @@ async fn reset_until_thrown_out(address: &str, counts: &Counts, until: Instant) 
 
 /// The headers of a read, and its cancellation.
 fn reset_request(stream: u32) -> Vec<u8> {
-    let mut bytes = range_headers(stream);
-    bytes.extend([0, 0, 4, 3, 0]);
-    bytes.extend(stream.to_be_bytes());
-    bytes.extend(8u32.to_be_bytes());
-    bytes
+    let cancel = frame(RST_STREAM, 0, stream, &8u32.to_be_bytes());
+    [headers("/etcdserverpb.KV/Range", stream), cancel].concat()
 }

@@ -4,9 +4,12 @@
 
 use super::{MIB, Victim, headers, sized};
 use crate::deployment::succeeded;
+use almadia_test_server::http2::{
+    ACK, DATA, HEADERS, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame, hear, preface,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -67,8 +70,7 @@ struct Unknown {
 impl Unknown {
     async fn connect(address: &str) -> Self {
         let mut connection = TcpStream::connect(address).await.unwrap();
-        let greeting = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-        connection.write_all(greeting).await.unwrap();
+        connection.write_all(&preface(&[])).await.unwrap();
         Self {
             connection,
             window: 65_535,
@@ -112,7 +114,7 @@ impl Unknown {
     async fn begin(&mut self, stream: u32) {
         let _ = self
             .connection
-            .write_all(&headers(b"/etcdserverpb.KV/Put", stream))
+            .write_all(&headers("/etcdserverpb.KV/Put", stream))
             .await;
         self.open
             .insert(stream, self.stream_window.min(i64::from(MESSAGE_BYTES)));
@@ -122,11 +124,7 @@ impl Unknown {
     }
 
     async fn send(&mut self, stream: u32, payload: &[u8]) {
-        let mut bytes = (payload.len() as u32).to_be_bytes()[1..].to_vec();
-        bytes.extend([0, 0]);
-        bytes.extend(stream.to_be_bytes());
-        bytes.extend(payload);
-        let _ = self.connection.write_all(&bytes).await;
+        let _ = self.connection.write_all(&frame(DATA, 0, stream, payload)).await;
         self.window -= payload.len() as i64;
         if let Some(left) = self.open.get_mut(&stream) {
             *left -= payload.len() as i64;
@@ -136,32 +134,26 @@ impl Unknown {
 
     /// Reads the frames that have arrived; returns false at the end of the connection.
     async fn hear(&mut self) -> bool {
-        let mut head = [0; 9];
         // Until the member has accepted a good part of a message, silence more likely means a busy machine.
         let limit = if self.sent < u64::from(MESSAGE_BYTES) / 2 {
             5 * STALLED
         } else {
             STALLED
         };
-        let heard = timeout(limit, self.connection.read_exact(&mut head)).await;
-        if !heard.is_ok_and(|heard| heard.is_ok()) {
+        let Ok(Some(received)) = timeout(limit, hear(&mut self.connection)).await else {
             return false;
-        }
-        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
-        if self.connection.read_exact(&mut payload).await.is_err() {
-            return false;
-        }
-        let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
+        };
+        let (stream, payload) = (received.stream, received.payload);
         let number = |bytes: &[u8]| i64::from(u32::from_be_bytes(bytes[..4].try_into().unwrap()));
-        match head[3] {
-            4 if head[4] == 0 => {
+        match received.kind {
+            SETTINGS if received.flags == 0 => {
                 let initial = payload.chunks(6).find(|setting| setting[..2] == [0, 4]);
                 self.stream_window = initial.map_or(self.stream_window, |setting| number(&setting[2..]));
-                let _ = self.connection.write_all(&[0, 0, 0, 4, 1, 0, 0, 0, 0]).await;
+                let _ = self.connection.write_all(&frame(SETTINGS, ACK, 0, &[])).await;
             }
-            8 if stream == 0 => self.window += number(&payload),
+            WINDOW_UPDATE if stream == 0 => self.window += number(&payload),
             // Answered or cancelled: nothing more is sent on this stream.
-            1 | 3 => drop(self.open.remove(&stream)),
+            HEADERS | RST_STREAM => drop(self.open.remove(&stream)),
             _ => {}
         }
         true

@@ -19,6 +19,7 @@ use almadia_etcd::proto::etcdserverpb::auth_client::AuthClient;
 use almadia_etcd::proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
 };
+use almadia_test_server::http2::{self, END_HEADERS, HEADERS, content_block, frame, payload};
 use almadia_testbed::client::MemberClient;
 use bystander::{Bystander, Identity};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -205,45 +206,14 @@ fn resident_bytes(pid: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
 }
 
-/// The headers of a read.
-fn range_headers(stream: u32) -> Vec<u8> {
-    headers(b"/etcdserverpb.KV/Range", stream)
-}
-
 /// The headers of a call.
-fn headers(path: &[u8], stream: u32) -> Vec<u8> {
-    headers_of(path, b"application/grpc", stream)
-}
-
-/// The headers of a POST: names by number, values spelled out.
-fn headers_of(path: &[u8], content: &[u8], stream: u32) -> Vec<u8> {
-    let mut block = vec![0x83, 0x86, 0x04, path.len() as u8];
-    block.extend(path);
-    block.extend([0x01, 1, b'x', 0x0f, 0x10, content.len() as u8]);
-    block.extend(content);
-    let mut bytes = vec![0, 0, block.len() as u8, 1, 4];
-    bytes.extend(stream.to_be_bytes());
-    bytes.extend(block);
-    bytes
-}
-
-/// A complete request to the JSON gateway.
-fn json_request(path: &[u8], stream: u32, json: &str) -> Vec<u8> {
-    let mut bytes = headers_of(path, b"application/json", stream);
-    bytes.extend([0, 0, json.len() as u8, 0, 1]);
-    bytes.extend(stream.to_be_bytes());
-    bytes.extend(json.as_bytes());
-    bytes
+fn headers(path: &str, stream: u32) -> Vec<u8> {
+    let block = content_block(path, b"x", b"application/grpc");
+    frame(HEADERS, END_HEADERS, stream, &block)
 }
 
 /// A complete request with one short message.
-fn request(path: &[u8], stream: u32, message: &impl prost::Message) -> Vec<u8> {
-    let mut bytes = headers(path, stream);
-    let message = message.encode_to_vec();
-    bytes.extend([0, 0, message.len() as u8 + 5, 0, 1]);
-    bytes.extend(stream.to_be_bytes());
-    bytes.push(0);
-    bytes.extend((message.len() as u32).to_be_bytes());
-    bytes.extend(message);
-    bytes
+fn request(path: &str, stream: u32, message: &impl prost::Message) -> Vec<u8> {
+    let block = content_block(path, b"x", b"application/grpc");
+    http2::request(stream, &block, &payload(message))
 }

@@ -3,8 +3,11 @@
 use super::{KIB, Victim, request, sized};
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
+use almadia_test_server::http2::{
+    DATA, END_STREAM, HEADERS, RST_STREAM, WINDOW_UPDATE, frame, greeting, hear,
+};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -110,7 +113,7 @@ async fn readers_of_everything() {
     let crowd = Crowd::new();
     let victim = crowd.victim().await;
     let what = format!("{} readers of {} keys of 1 kB", crowd.readers, crowd.keys);
-    let request = |_| request(b"/etcdserverpb.KV/Range", 1, &everything());
+    let request = |_| request("/etcdserverpb.KV/Range", 1, &everything());
     crowd.attacks(&victim, &what, request).await;
 }
 
@@ -131,7 +134,7 @@ async fn writers_that_read_everything() {
             success: vec![put_op(format!("written/{reader}"), b"v".to_vec()), read],
             ..Default::default()
         };
-        request(b"/etcdserverpb.KV/Txn", 1, &txn)
+        request("/etcdserverpb.KV/Txn", 1, &txn)
     };
     crowd.attacks(&victim, &what, request).await;
 }
@@ -139,36 +142,22 @@ async fn writers_that_read_everything() {
 /// Sends a request on a new connection with the widest windows and drops the response; returns its length in bytes.
 async fn read_and_drop(address: &str, request: &[u8]) -> u64 {
     let mut connection = TcpStream::connect(address).await.unwrap();
-    let mut greeting =
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x06\x04\0\0\0\0\0\0\x04\x7f\xff\xff\xff".to_vec();
-    greeting.extend([0, 0, 4, 8, 0, 0, 0, 0, 0]);
-    greeting.extend((0x7fff_ffffu32 - 65_535).to_be_bytes());
+    let mut greeting = greeting();
     greeting.extend(request);
     connection.write_all(&greeting).await.unwrap();
     let mut total = 0;
     loop {
-        let mut head = [0; 9];
-        connection
-            .read_exact(&mut head)
-            .await
-            .expect("the answer comes whole");
-        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
-        connection
-            .read_exact(&mut payload)
-            .await
-            .expect("the answer comes whole");
-        match head[3] {
-            0 => total += payload.len() as u64,
-            1 if head[4] & 1 != 0 => return total,
-            3 => panic!("the answer is taken away"),
+        let received = hear(&mut connection).await.expect("the answer comes whole");
+        let len = received.payload.len() as u32;
+        match received.kind {
+            DATA if len > 0 => {
+                total += u64::from(len);
+                let updates = [0, 1].map(|stream| frame(WINDOW_UPDATE, 0, stream, &len.to_be_bytes()));
+                connection.write_all(&updates.concat()).await.unwrap();
+            }
+            HEADERS if received.flags & END_STREAM != 0 => return total,
+            RST_STREAM => panic!("the answer is taken away"),
             _ => {}
-        }
-        if head[3] == 0 && !payload.is_empty() {
-            let mut update = vec![0, 0, 4, 8, 0, 0, 0, 0, 0];
-            update.extend((payload.len() as u32).to_be_bytes());
-            update.extend([0, 0, 4, 8, 0, 0, 0, 0, 1]);
-            update.extend((payload.len() as u32).to_be_bytes());
-            connection.write_all(&update).await.unwrap();
         }
     }
 }

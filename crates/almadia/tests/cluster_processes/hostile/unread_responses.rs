@@ -1,8 +1,9 @@
 //! Requests large responses on as many streams as allowed, and reads nothing.
 
-use super::{KIB, MIB, Victim, json_request, request, sized};
+use super::{KIB, MIB, Victim, request, sized};
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
+use almadia_test_server::http2::{self, content_block, greeting, initial_window, preface};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -25,13 +26,6 @@ const LINES_BYTES_MAX: u64 = 16 * MIB;
 const PATIENCE: &str = "3s";
 const CLOSED_WITHIN: Duration = Duration::from_secs(60);
 
-/// No window on any stream: nothing can be sent.
-const NO_WINDOWS: &[u8] = b"\0\0\x06\x04\0\0\0\0\0\0\x04\0\0\0\0";
-
-/// The widest windows, on the streams and on the connection: everything can be sent, but the client does not read the socket.
-const WIDE_WINDOWS: &[u8] =
-    b"\0\0\x06\x04\0\0\0\0\0\0\x04\x7f\xff\xff\xff\0\0\x04\x08\0\0\0\0\0\x7f\xff\x00\x00";
-
 /// All events of the key "large".
 const WATCH: &str = r#"{"create_request":{"key":"bGFyZ2U=","start_revision":1}}"#;
 
@@ -45,16 +39,16 @@ fn read(key: &str, range_end: &str) -> RangeRequest {
 
 /// All data that the client sends: one request per stream, for one large value or many small ones, complete or as a stream, or for
 /// lines of JSON.
-fn greed(windows: &[u8], streams: usize) -> Vec<u8> {
-    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-    bytes.extend(windows);
+fn greed(preface: &[u8], streams: usize) -> Vec<u8> {
+    let mut bytes = preface.to_vec();
+    let watch = content_block("/v3/watch", b"x", b"application/json");
     for stream in 0..streams {
         let id = 2 * stream as u32 + 1;
         let read = [read("large", ""), read("small/", "small0")][stream / 3 % 2].clone();
         bytes.extend(match stream % 3 {
-            0 => request(b"/etcdserverpb.KV/Range", id, &read),
-            1 => request(b"/etcdserverpb.KV/RangeStream", id, &read),
-            _ => json_request(b"/v3/watch", id, WATCH),
+            0 => request("/etcdserverpb.KV/Range", id, &read),
+            1 => request("/etcdserverpb.KV/RangeStream", id, &read),
+            _ => http2::request(id, &watch, WATCH.as_bytes()),
         });
     }
     bytes
@@ -81,11 +75,13 @@ async fn streams_that_read_nothing() {
         put(format!("small/{number}"), SMALL_VALUE_BYTES).await;
     }
     let address = victim.address();
+    // Without a window nothing can be sent. With the largest windows everything can, but the socket is not read.
+    let prefaces = [preface(&initial_window(0)), greeting()];
     let attack = async {
         let mut open = Vec::new();
         for number in 0..connections {
             let mut connection = TcpStream::connect(&address).await.unwrap();
-            let greed = greed([NO_WINDOWS, WIDE_WINDOWS][number % 2], streams);
+            let greed = greed(&prefaces[number % 2], streams);
             connection.write_all(&greed).await.unwrap();
             open.push(connection);
         }

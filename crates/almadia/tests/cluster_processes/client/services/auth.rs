@@ -4,9 +4,10 @@ use std::io::Write;
 use std::process::Stdio;
 
 use super::{done, json, refused};
-use crate::client::fake::{Fake, HASHING, Mood, Running, command};
+use crate::client::process::{Running, command};
+use almadia_test_server::{FakeBehavior, FakeMember, HASHING};
 
-fn with_input(member: &Fake, words: &[&str], input: &str) -> String {
+fn with_input(member: &FakeMember, words: &[&str], input: &str) -> String {
     let mut child = command(&[&member.address], words)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -20,7 +21,7 @@ fn with_input(member: &Fake, words: &[&str], input: &str) -> String {
 
 #[test]
 fn users() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     assert_eq!(
         with_input(&member, &["user", "add", "ann"], "red fox\n"),
         "user ann created\n"
@@ -35,6 +36,7 @@ fn users() {
         "password of ann changed\n"
     );
     assert_eq!(member.password("ann"), "blue");
+    done(&member, &["role", "add", "reader"]);
     done(&member, &["user", "grant-role", "ann", "reader"]);
     assert_eq!(done(&member, &["user", "get", "ann"]), "reader\n");
     assert_eq!(
@@ -56,7 +58,7 @@ fn users() {
 /// Promise: a write that waits for the hashing of other passwords does not end with an unknown outcome.
 #[test]
 fn passwords_may_take_their_time() {
-    let member = Fake::start(Mood::Slow);
+    let member = FakeMember::with(FakeBehavior::Slow);
     let limit = HASHING * 3 / 4;
     let words = ["user", "add", "ann:pw", "--timeout", &format!("{limit:?}")];
     assert_eq!(done(&member, &words), "user ann created\n");
@@ -64,7 +66,7 @@ fn passwords_may_take_their_time() {
 
 #[test]
 fn roles() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     done(&member, &["role", "add", "r"]);
     assert_eq!(
         done(&member, &["role", "grant", "r", "read", "--prefix", "app/"]),
@@ -73,7 +75,7 @@ fn roles() {
     done(&member, &["role", "grant-permission", "r", "READWRITE", "a", "c"]);
     assert_eq!(
         done(&member, &["role", "get", "r"]),
-        "ACCESS     KEYS\nread       prefix app/\nreadwrite  range [a, c)\n"
+        "ACCESS     KEYS\nreadwrite  range [a, c)\nread       prefix app/\n"
     );
     done(&member, &["role", "revoke", "r", "--prefix", "app/"]);
     let role = json(&done(&member, &["role", "get", "r", "-o", "json"]));
@@ -86,21 +88,20 @@ fn roles() {
 
 #[test]
 fn access_control_on_and_off() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let (text, code) = refused(&member, &["auth", "enable"]);
     assert!(code == 1 && text.contains("root user does not exist"), "{text}");
     done(&member, &["user", "add", "root:pw"]);
-    assert!(done(&member, &["auth", "enable"]).contains("authentication is enabled"));
     assert_eq!(
         done(&member, &["auth", "status"]),
-        "authentication is disabled (auth revision 3)\n"
+        "authentication is disabled (auth revision 2)\n"
     );
-    member.require_login("root", "pw");
+    assert!(done(&member, &["auth", "enable"]).contains("authentication is enabled"));
     assert_eq!(
         json(&done(&member, &["auth", "status", "-o", "json"]))["enabled"],
         true
     );
-    done(&member, &["auth", "disable"]);
+    done(&member, &["auth", "disable", "--user", "root:pw"]);
     assert_eq!(
         json(&done(&member, &["auth", "status", "-o", "json"]))["enabled"],
         false
@@ -110,11 +111,12 @@ fn access_control_on_and_off() {
 /// Promise: a user logs in once per command, by flag or environment, and the error for a missing password is clear.
 #[test]
 fn a_user_logs_in() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.put("a", "1");
     // Without access control a login has no effect.
     assert_eq!(done(&member, &["get", "a", "--user", "ann:pw"]), "1\n");
     member.require_login("ann", "pw");
+    let logins = member.count("Authenticate");
     for words in [&["--user", "ann:pw"][..], &["--user", "ann", "--password", "pw"]] {
         assert_eq!(done(&member, &[&["get", "a"], words].concat()), "1\n");
     }
@@ -123,7 +125,7 @@ fn a_user_logs_in() {
         .env("ALMADIA_USER", "ann")
         .env("ALMADIA_PASSWORD", "pw");
     assert!(by_environment.output().unwrap().status.success());
-    assert_eq!(member.logins(), 3);
+    assert_eq!(member.count("Authenticate"), logins + 3);
     let (text, code) = refused(&member, &["get", "a"]);
     assert!(code == 1 && text.contains("log in with --user"), "{text}");
     let (text, code) = refused(&member, &["get", "a", "--user", "ann:wrong"]);
@@ -140,23 +142,25 @@ fn a_user_logs_in() {
 /// Promise: the client renews an expired token, for a call and for a watch that it must open again.
 #[test]
 fn a_user_logs_in_again() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.require_login("ann", "pw");
     let words = ["watch", "a", "--rev", "1", "--user", "ann:pw"];
     let mut watch = Running::start(&[&member.address], &words);
     member.put("a", "1");
     assert_eq!(watch.line(), "2\tPUT\ta\t1\n");
-    member.outdate_tokens();
+    // Setting the password again invalidates the token.
+    member.require_login("ann", "pw");
     member.break_watch_after(0);
     member.put("a", "2");
     // The broken stream was the previous one: this one is opened with the old token first.
     assert_eq!(watch.line(), "3\tPUT\ta\t2\n");
+    assert_eq!(member.count("Authenticate"), 2);
     watch.interrupt();
 }
 
 #[test]
 fn a_password_needs_a_terminal_or_a_variable() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     // A new session has no terminal for the password prompt, wherever the test runs.
     let output = std::process::Command::new("setsid")
         .arg("--wait")

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::process::Command;
 
 use super::{done, json};
-use crate::client::fake::{Fake, Mood, unused_address};
+use crate::client::process::unused_address;
+use almadia_test_server::FakeMember;
 
 /// Standard output, standard error and the exit code.
 type Outcome = (String, String, i32);
@@ -42,7 +43,7 @@ fn run(endpoints: &str, line: &str, input: &str) -> Outcome {
 }
 
 #[track_caller]
-fn succeeds(member: &Fake, line: &str, input: &str) -> String {
+fn succeeds(member: &FakeMember, line: &str, input: &str) -> String {
     let (output, errors, code) = run(&member.address, line, input);
     assert_eq!((code, errors.as_str()), (0, ""), "{line}");
     output
@@ -51,7 +52,7 @@ fn succeeds(member: &Fake, line: &str, input: &str) -> String {
 /// Promise: a value is stored as it is written; under the name almadia a dash still means standard input.
 #[test]
 fn values_are_stored_as_written() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     for (line, key, value) in [
         ("etcdctl put a -", "a", "-"),
         ("etcdctl put a -- -", "a", "-"),
@@ -79,7 +80,7 @@ fn a_cut_off_transaction_is_not_sent() {
 /// Promise: each endpoint has its line, on standard error if it failed, even when all failed.
 #[test]
 fn failed_endpoints_are_listed_on_standard_error() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let down = unused_address();
     for (command, failure) in [
         ("endpoint health", format!("{down} is unhealthy: ")),
@@ -112,7 +113,7 @@ fn failed_endpoints_are_listed_on_standard_error() {
 /// Promise: flags may stand before their command, be repeated, and have `=true`; an endpoint may lack its host.
 #[test]
 fn flags_have_etcdctls_forms() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.put("a", "1");
     member.put("ab", "2");
     let port = member.address.rsplit_once(':').unwrap().1;
@@ -144,7 +145,7 @@ fn flags_have_etcdctls_forms() {
 /// Promise: a password may come through a pipe, before the value; a new one must not be empty or differ from its confirmation.
 #[test]
 fn passwords_come_through_a_pipe() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     for (input, error) in [
         ("\n\n", "empty password"),
         ("a\nb\n", "given passwords are different"),

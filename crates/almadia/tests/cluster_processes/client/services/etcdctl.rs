@@ -1,12 +1,13 @@
 //! Tests commands, flags and variables as users and scripts of etcdctl write them.
 
 use super::{done, json, refused};
-use crate::client::fake::{Fake, Mood, Running, almadia, command, outcome};
+use crate::client::process::{Running, almadia, command, outcome};
+use almadia_test_server::FakeMember;
 
 /// Promise: `--write-out` prints what etcdctl prints, also where `almadia` itself prints something else.
 #[test]
 fn scripts_of_etcdctl_read_it() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     assert_eq!(done(&member, &["put", "a", "1", "-w", "simple"]), "OK\n");
     assert_eq!(
         done(&member, &["put", "a", "2", "--prev-kv", "-w", "simple"]),
@@ -16,10 +17,12 @@ fn scripts_of_etcdctl_read_it() {
         done(&member, &["get", "a", "-w=simple", "--hex"]),
         "\\x61\n\\x32\n"
     );
+    // Makes the revision differ from the term.
+    member.put("other", "1");
     let read = json(&done(&member, &["get", "a", "--write-out=json"]));
     assert_eq!(
         (&read["kvs"][0]["key"], &read["header"]["raft_term"]),
-        (&"YQ==".into(), &94.into())
+        (&"YQ==".into(), &3.into())
     );
     // A missing key is a valid result.
     assert_eq!(done(&member, &["get", "b", "-w", "simple"]), "");
@@ -27,7 +30,7 @@ fn scripts_of_etcdctl_read_it() {
     assert_eq!(gone["ttl"], -1);
     assert_eq!(done(&member, &["get", "a", "--print-value-only"]), "2\n");
     let members = json(&done(&member, &["member", "list", "-w", "json", "--hex"]));
-    assert_eq!(members["members"][0]["ID"], "2");
+    assert_eq!(members["members"][0]["ID"], "8e9e05c52164694d");
     let status = done(&member, &["endpoint", "status", "-w", "table"]);
     assert!(status.contains(&format!("│ {} │", member.address)), "{status}");
     for words in [
@@ -42,7 +45,7 @@ fn scripts_of_etcdctl_read_it() {
 /// Promise: when started as `etcdctl`, the program prints etcdctl's format by default.
 #[test]
 fn a_link_named_etcdctl_is_one() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let directory = tempfile::tempdir().unwrap();
     let link = directory.path().join("etcdctl");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_almadia"), &link).unwrap();
@@ -62,11 +65,11 @@ fn a_link_named_etcdctl_is_one() {
 /// Promise: addresses, times and variables may be written in the usual ways; an empty variable counts as unset.
 #[test]
 fn variables_and_endpoints_as_people_write_them() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.put("a", "1");
     let (host, port) = member.address.split_once(':').unwrap();
     let upper = format!("HTTP://{host}:{port}/");
-    let spaced = format!("{}, {}", crate::client::fake::unused_address(), member.address);
+    let spaced = format!("{}, {}", crate::client::process::unused_address(), member.address);
     for endpoints in [&upper, &spaced, &format!("{},", member.address)] {
         let output = almadia(&[endpoints], &["get", "a", "--command-timeout", "1m30s"]);
         assert_eq!(outcome(&output), ("1\n".to_owned(), 0), "{endpoints}");
@@ -90,7 +93,7 @@ fn variables_and_endpoints_as_people_write_them() {
 /// Promise: a command runs for each change, in order, with the same variables as from etcdctl.
 #[test]
 fn a_command_runs_at_each_change() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.put("a", "1 \"");
     member.delete("a");
     let script = "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE";
@@ -110,7 +113,7 @@ fn a_command_runs_at_each_change() {
 /// Promise: the program does not panic when the reader of its output closes the pipe.
 #[test]
 fn readers_may_go_away() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     for number in 0..2000 {
         member.put(&format!("k{number}"), "a value that fills pipes");
     }
@@ -136,7 +139,7 @@ fn readers_may_go_away() {
 #[test]
 fn keys_that_are_no_text() {
     use std::os::unix::ffi::OsStrExt;
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let key = std::ffi::OsStr::from_bytes(b"\xff\xfe");
     let run = |verb: &str, value: &[&str]| {
         let mut run = command(&[&member.address], &[verb]);

@@ -1,19 +1,26 @@
 //! Tests `lease`: grant, renew, list, revoke.
 
 use super::{almadia, done, json, outcome, refused};
-use crate::client::fake::{Fake, Mood, Running};
+use crate::client::process::Running;
+use almadia_etcd::proto::etcdserverpb::LeaseKeepAliveRequest;
+use almadia_test_server::FakeMember;
+
+fn renewals(member: &FakeMember, id: i64) -> usize {
+    let requests = member.requests::<LeaseKeepAliveRequest>("LeaseKeepAlive");
+    requests.iter().filter(|request| request.id == id).count()
+}
 
 #[test]
 fn a_lease_from_beginning_to_end() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     assert_eq!(done(&member, &["lease", "grant", "1m", "--id", "5b"]), "5b\n");
-    assert_eq!(done(&member, &["lease", "list"]), "5b\n");
     assert_eq!(done(&member, &["lease", "ttl", "5b"]), "59 of 60 seconds left\n");
+    assert_eq!(done(&member, &["lease", "list"]), "5b\n");
     assert_eq!(
         done(&member, &["lease", "keep-alive", "5b", "--once"]),
         "lease 5b renewed for 60 seconds\n"
     );
-    assert_eq!(member.renewals(0x5b), 1);
+    assert_eq!(renewals(&member, 0x5b), 1);
     assert_eq!(done(&member, &["lease", "revoke", "0x5b"]), "lease 5b revoked\n");
     for words in [
         &["lease", "ttl", "5b"][..],
@@ -30,7 +37,7 @@ fn a_lease_from_beginning_to_end() {
 /// Promise: standard output has only the ID; a message on standard error says that the lease lives longer than requested.
 #[test]
 fn a_lifetime_that_was_raised_is_told() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let output = almadia(&[&member.address], &["lease", "grant", "1"]);
     let id = outcome(&output).0;
     assert_eq!((id.trim(), output.status.code()), ("5b00", Some(0)));
@@ -42,8 +49,8 @@ fn a_lifetime_that_was_raised_is_told() {
 /// Promise: a lease is kept alive although members stop, until it ends or Ctrl-C.
 #[test]
 fn it_is_kept_alive() {
-    let mut first = Fake::start(Mood::Serving);
-    let second = first.beside();
+    let mut first = FakeMember::start();
+    let second = first.start_peer();
     done(&first, &["lease", "grant", "6", "--id", "5b"]);
     done(&first, &["lease", "grant", "6", "--id", "5c"]);
     let endpoints = [first.address.clone(), second.address.clone()];
@@ -53,9 +60,9 @@ fn it_is_kept_alive() {
     assert_eq!(json(&keeping.line())["ttl"], 6);
     assert_eq!(other.line(), "lease 5c renewed for 6 seconds\n");
     first.stop();
-    let before = second.renewals(0x5b);
+    let before = renewals(&second, 0x5b);
     keeping.line();
-    assert!(second.renewals(0x5b) > before);
+    assert!(renewals(&second, 0x5b) > before);
     let (_, complaint, code) = keeping.interrupt();
     assert_eq!((complaint.as_str(), code), ("", 0));
     assert_eq!(second.leases(), [0x5b, 0x5c]);

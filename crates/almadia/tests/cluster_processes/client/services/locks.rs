@@ -2,17 +2,22 @@
 
 use rustix::process::Signal;
 
-use super::{json, refused};
-use crate::client::fake::{Fake, Mood, Running};
+use super::{done, json, refused};
+use crate::client::process::Running;
+use almadia_test_server::FakeMember;
 
-fn lock(member: &Fake, words: &[&str]) -> Running {
+fn has_keys(member: &FakeMember, prefix: &str) -> bool {
+    done(member, &["get", "--prefix", prefix, "--count"]) != "0\n"
+}
+
+fn lock(member: &FakeMember, words: &[&str]) -> Running {
     Running::start(&[&member.address], &[&["lock", "deploy"], words].concat())
 }
 
 /// Promise: one client holds the lock until Ctrl-C, then the next one gets it, and no key remains.
 #[test]
 fn a_lock_is_passed_on() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let mut first = lock(&member, &[]);
     assert_eq!(first.line(), "deploy/5b00\n");
     let (text, code) = refused(&member, &["lock", "deploy", "--wait", "50ms"]);
@@ -26,14 +31,14 @@ fn a_lock_is_passed_on() {
         format!("deploy/{}", held["lease"].as_str().unwrap())
     );
     second.interrupt();
-    assert_eq!(member.given_back(), (2, 0));
-    assert!(member.leases().is_empty() && !member.has("deploy/"));
+    assert_eq!((member.count("Unlock"), member.count("Resign")), (2, 0));
+    assert!(member.leases().is_empty() && !has_keys(&member, "deploy/"));
 }
 
 /// Promise: the exit code of the command is passed on, and the lock is released whatever the command did.
 #[test]
 fn a_command_runs_while_it_is_held() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let script = "echo \"$ETCD_LOCK_KEY $ETCD_LOCK_REV\"; exit 7";
     let (text, complaint, code) = lock(&member, &["--", "sh", "-c", script]).end();
     assert_eq!(
@@ -42,14 +47,14 @@ fn a_command_runs_while_it_is_held() {
     );
     let (text, code) = refused(&member, &["lock", "deploy", "--", "/no/such/program"]);
     assert!(code == 1 && text.contains("/no/such/program"), "{text}");
-    assert_eq!(member.given_back(), (2, 0));
-    assert!(member.leases().is_empty() && !member.has("deploy/"));
+    assert_eq!((member.count("Unlock"), member.count("Resign")), (2, 0));
+    assert!(member.leases().is_empty() && !has_keys(&member, "deploy/"));
 }
 
 /// Promise: the exit code is no success when the command never ran.
 #[test]
 fn a_client_that_gives_up_waiting_has_not_run_anything() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let mut first = lock(&member, &[]);
     first.line();
     let second = lock(&member, &["--", "echo", "ran"]);
@@ -60,26 +65,26 @@ fn a_client_that_gives_up_waiting_has_not_run_anything() {
     // Its place in the queue is free too.
     assert_eq!(member.leases().len(), 1);
     first.interrupt();
-    assert!(!member.has("deploy/"));
+    assert!(!has_keys(&member, "deploy/"));
 }
 
 /// Promise: a supervisor's signal reaches the command, which can end in its own way.
 #[test]
 fn a_command_is_asked_to_end() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let script = "trap 'echo cleaned; exit 3' TERM; echo ready; while :; do sleep 0.01; done";
     let mut running = lock(&member, &["--", "sh", "-c", script]);
     assert_eq!(running.line(), "ready\n");
     running.signal(Signal::TERM);
     let (text, _, code) = running.end();
     assert_eq!((text.as_str(), code), ("cleaned\n", 3));
-    assert!(!member.has("deploy/"));
+    assert!(!has_keys(&member, "deploy/"));
 }
 
 /// Promise: the command is stopped when the lock is lost: it never runs without the lock.
 #[test]
 fn a_command_ends_when_the_lock_is_lost() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let mut running = lock(
         &member,
         &["--ttl", "2s", "--", "sh", "-c", "echo ready; exec sleep 600"],
@@ -93,7 +98,7 @@ fn a_command_ends_when_the_lock_is_lost() {
 /// Promise: a candidate that loses leadership reports it.
 #[test]
 fn a_leadership_that_is_lost_is_told() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let words = ["elect", "boss", "ann", "--ttl", "2s"];
     let mut ann = Running::start(&[&member.address], &words);
     assert_eq!(ann.line(), "boss/5b00\tann\n");
@@ -105,7 +110,7 @@ fn a_leadership_that_is_lost_is_told() {
 /// Promise: a candidate leads until Ctrl-C and then resigns; an observer sees each leader once.
 #[test]
 fn elections() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let mut listening = Running::start(&[&member.address], &["elect", "boss", "--listen"]);
     let mut ann = Running::start(&[&member.address], &["elect", "boss", "ann"]);
     assert_eq!(ann.line(), "boss/5b00\tann\n");
@@ -117,12 +122,12 @@ fn elections() {
     assert_eq!(listening.line(), "boss/5b01\tbob\n");
     bob.interrupt();
     assert_eq!(listening.interrupt(), (String::new(), String::new(), 0));
-    assert_eq!(member.given_back(), (0, 2));
-    assert!(member.leases().is_empty() && !member.has("boss/"));
+    assert_eq!((member.count("Unlock"), member.count("Resign")), (0, 2));
+    assert!(member.leases().is_empty() && !has_keys(&member, "boss/"));
     assert_eq!(refused_by_usage(&member), 2);
 }
 
-fn refused_by_usage(member: &Fake) -> i32 {
+fn refused_by_usage(member: &FakeMember) -> i32 {
     let output = super::almadia(&[&member.address], &["elect", "boss"]);
     output.status.code().unwrap()
 }

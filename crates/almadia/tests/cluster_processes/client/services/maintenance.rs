@@ -1,11 +1,16 @@
 //! Tests members, alarms, hashes and snapshots.
 
 use super::{done, json, refused};
-use crate::client::fake::{Fake, Mood, almadia, outcome, unused_address};
+use crate::client::process::{almadia, outcome, unused_address};
+use almadia_command::Revision;
+use almadia_etcd::Backend;
+use almadia_etcd::proto::etcdserverpb::DowngradeRequest;
+use almadia_test_server::MembershipRequest::{MoveLeader, Promote, Remove, Update};
+use almadia_test_server::{ADDED, BackendFaults, FakeBehavior, FakeMember, MEMBER};
 
 #[test]
 fn members_come_and_go() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let words = [
         "member",
         "add",
@@ -16,12 +21,12 @@ fn members_come_and_go() {
     ];
     assert_eq!(
         done(&member, &words),
-        "member add added as a learner; start it with an empty data directory:\n  almadia server --name almadia-2 \
+        "member feed000000000001 added as a learner; start it with an empty data directory:\n  almadia server --name almadia-2 \
          --initial-cluster-state existing --initial-cluster almadia-1=http://p1:2380,almadia-2=http://p2:2380 \
          --initial-advertise-peer-urls http://p2:2380 --listen-peer-urls http://0.0.0.0:2380 \
          --listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://p2:2379\n"
     );
-    done(&member, &["member", "promote", "add"]);
+    done(&member, &["member", "promote", "feed000000000001"]);
     done(
         &member,
         &[
@@ -32,10 +37,11 @@ fn members_come_and_go() {
             "http://x:1,http://y:1",
         ],
     );
-    done(&member, &["member", "remove", "0xadd"]);
+    done(&member, &["member", "remove", "0xfeed000000000001"]);
+    let urls = vec!["http://x:1".to_owned(), "http://y:1".to_owned()];
     assert_eq!(
-        member.acts(),
-        ["promote add", "update 2 http://x:1,http://y:1", "remove add"]
+        member.backend.cluster.requests()[1..],
+        [Promote(ADDED), Update(MEMBER, urls), Remove(ADDED)]
     );
     assert_eq!(done(&member, &["member", "list"]), done(&member, &["members"]));
     let (text, code) = refused(&member, &["member", "remove", "almadia-9"]);
@@ -48,33 +54,33 @@ fn members_come_and_go() {
 /// Promise: the client finds the leader and sends it the request; a member that leads already stays leader.
 #[test]
 fn another_member_leads() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     assert_eq!(
         done(&member, &["move-leader", "almadia-1"]),
         "almadia-1 is now the leader\n"
     );
-    assert!(member.acts().is_empty());
+    assert!(member.backend.cluster.requests().is_empty());
     done(
         &member,
         &["member", "add", "almadia-2", "--peer-urls", "http://p2:2380"],
     );
-    done(&member, &["move-leader", "add"]);
-    assert_eq!(member.acts(), ["lead add"]);
+    done(&member, &["move-leader", "feed000000000001"]);
+    assert_eq!(member.backend.cluster.requests()[1..], [MoveLeader(ADDED)]);
 }
 
 #[test]
 fn alarms_are_shown_and_cleared() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     assert_eq!(done(&member, &["alarm", "list"]), "no alarms\n");
     assert!(done(&member, &["health"]).contains("  yes  "));
     member.raise_alarm();
     assert_eq!(
         done(&member, &["alarm", "list"]),
-        "ALARM    MEMBER  NAME\nNOSPACE  2       almadia-1\n"
+        "ALARM    MEMBER            NAME\nNOSPACE  8e9e05c52164694d  almadia-1\n"
     );
     let (text, code) = outcome(&almadia(&[&member.address], &["health"]));
     assert!(
-        code == 1 && text.contains("alarm NOSPACE is active on member 2"),
+        code == 1 && text.contains("alarm NOSPACE is active on member 8e9e05c52164694d"),
         "{text}"
     );
     assert!(done(&member, &["alarm", "disarm"]).starts_with("cleared:\n"));
@@ -86,12 +92,15 @@ fn alarms_are_shown_and_cleared() {
 
 #[test]
 fn an_alarm_whose_cause_persists_is_not_reported_as_cleared() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.raise_alarm();
-    member.keep_alarms();
+    member.backend.set_faults(BackendFaults {
+        no_space: true,
+        ..BackendFaults::default()
+    });
     assert_eq!(
         done(&member, &["alarm", "disarm"]),
-        "still active; fix the cause:\nALARM    MEMBER  NAME\nNOSPACE  2       almadia-1\n"
+        "still active; fix the cause:\nALARM    MEMBER            NAME\nNOSPACE  8e9e05c52164694d  almadia-1\n"
     );
     let report = json(&done(&member, &["alarm", "disarm", "-o", "json"]));
     assert_eq!(report["cleared"], json("[]"));
@@ -100,7 +109,7 @@ fn an_alarm_whose_cause_persists_is_not_reported_as_cleared() {
 
 #[test]
 fn health_of_each() {
-    let (well, leaderless) = (Fake::start(Mood::Serving), Fake::start(Mood::NoLeader));
+    let (well, leaderless) = (FakeMember::start(), FakeMember::with(FakeBehavior::NoLeader));
     let (text, code) = outcome(&almadia(
         &[&well.address, &leaderless.address, &unused_address()],
         &["health", "-o", "json"],
@@ -116,27 +125,34 @@ fn health_of_each() {
 
 #[test]
 fn hashes_defragmentation_and_downgrades() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
+    let diverged = FakeMember::start();
+    for _ in 2..=8 {
+        member.put("a", "1");
+        diverged.put("a", "2");
+    }
+    let hash = member.backend.view().hash_at(Revision(7)).unwrap().folded();
     let address = member.address.as_str();
     let (text, code) = outcome(&almadia(&[address, address], &["hashkv", "--rev", "7"]));
     assert!(
-        code == 0 && text.ends_with("SAME\n") && text.contains("000000ab  7"),
+        code == 0 && text.ends_with("SAME\n") && text.contains(&format!("{hash:08x}  7")),
         "{text}"
     );
-    member.differ_in_hashes();
-    let (text, code) = outcome(&almadia(&[address, address], &["hashkv", "--rev", "7"]));
+    let (text, code) = outcome(&almadia(&[address, &diverged.address], &["hashkv", "--rev", "7"]));
     assert!(code == 1 && text.ends_with("DIFFERENT\n"), "{text}");
     assert!(done(&member, &["defrag", "--cluster"]).contains(": defragmented in "));
     assert_eq!(
-        done(&member, &["downgrade", "validate", "3.4"]),
-        "downgrade to 3.4 is possible; cluster version is 3.5.0\n"
+        done(&member, &["downgrade", "validate", "3.6"]),
+        "downgrade to 3.6 is possible; cluster version is 3.7\n"
     );
-    done(&member, &["downgrade", "enable", "3.4"]);
+    done(&member, &["downgrade", "enable", "3.6"]);
     done(&member, &["downgrade", "cancel"]);
-    assert_eq!(
-        member.acts(),
-        ["defragment", "downgrade 0 3.4", "downgrade 1 3.4", "downgrade 2 "]
-    );
+    assert_eq!(member.count("Defragment"), 1);
+    let expected = [(0, "3.6"), (1, "3.6"), (2, "")].map(|(action, version)| DowngradeRequest {
+        action,
+        version: version.to_owned(),
+    });
+    assert_eq!(member.requests::<DowngradeRequest>("Downgrade"), expected);
 }
 
 /// Promise: a file gets its name only when it is complete and has the right checksum; otherwise an existing file stays.
@@ -145,17 +161,17 @@ fn snapshots_are_whole_or_not_there() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.db");
     let path = file.to_str().unwrap();
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     let content: Vec<u8> = (0..2500_u32).map(|number| number as u8).collect();
-    member.hold_snapshot(&content, true);
+    member.set_snapshot(&content, Some(&content));
     let saved = json(&done(&member, &["snapshot", "save", path, "-o", "json"]));
     assert_eq!(saved["bytes"], 2532);
     let bytes = std::fs::read(&file).unwrap();
     assert_eq!((bytes.len(), &bytes[..2500]), (2532, &content[..]));
-    member.hold_snapshot(&content, false);
+    member.set_snapshot(&content, None);
     let (text, code) = refused(&member, &["snapshot", "save", path]);
     assert!(code == 1 && text.contains("transfer failed"), "{text}");
-    member.hold_rotten_snapshot(&content);
+    member.set_snapshot(&[&[0; 1000], &content[1000..]].concat(), Some(&content));
     let (text, code) = refused(&member, &["snapshot", "save", path]);
     assert!(code == 1 && text.contains("SHA-256 does not match"), "{text}");
     assert_eq!(std::fs::read(&file).unwrap(), bytes);
@@ -177,7 +193,7 @@ fn a_damaged_snapshot_of_etcd_is_called_one() {
     content[8] = 4;
     content[16..24].copy_from_slice(b"\xed\xda\x0c\xed\x02\0\0\0");
     std::fs::write(&file, content).unwrap();
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     for words in [
         &["snapshot", "status", path][..],
         &["snapshot", "restore", path, "--data-dir", data_dir],

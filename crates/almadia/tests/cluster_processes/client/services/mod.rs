@@ -8,11 +8,12 @@ mod locks;
 mod maintenance;
 mod streams;
 
-use crate::client::fake::{Fake, almadia, outcome};
+use crate::client::process::{almadia, outcome};
+use almadia_test_server::FakeMember;
 
 /// Runs a command that must succeed; returns standard output.
 #[track_caller]
-fn done(member: &Fake, words: &[&str]) -> String {
+fn done(member: &FakeMember, words: &[&str]) -> String {
     let output = almadia(&[&member.address], words);
     let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
     let (text, code) = outcome(&output);
@@ -22,7 +23,7 @@ fn done(member: &Fake, words: &[&str]) -> String {
 
 /// Runs a command that must fail; returns its one line and the exit code.
 #[track_caller]
-fn refused(member: &Fake, words: &[&str]) -> (String, i32) {
+fn refused(member: &FakeMember, words: &[&str]) -> (String, i32) {
     let output = almadia(&[&member.address], words);
     let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(complaint.lines().count(), 1, "one line, not: {complaint}");

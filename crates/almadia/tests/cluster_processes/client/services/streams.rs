@@ -1,12 +1,15 @@
 //! Tests that `watch` and `get --stream` print everything once, although members fail.
 
+use std::iter::repeat_with;
+
 use super::{done, json, refused};
-use crate::client::fake::{Fake, Mood, Running};
+use crate::client::process::Running;
+use almadia_test_server::{FakeBehavior, FakeMember};
 
 /// Promise: changes are printed as they happen, and Ctrl-C counts as success.
 #[test]
 fn changes_are_printed_as_they_come() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.put("app/a", "old");
     let mut watch = Running::start(
         &[&member.address],
@@ -25,7 +28,7 @@ fn changes_are_printed_as_they_come() {
 
 #[test]
 fn filters_limits_and_json() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.put("a", "1");
     member.delete("a");
     member.put("a", "2");
@@ -53,7 +56,7 @@ fn filters_limits_and_json() {
 
 #[test]
 fn progress_is_shown_on_request() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     member.put("other", "1");
     let mut watch = Running::start(&[&member.address], &["watch", "a", "--progress-notify"]);
     assert_eq!(watch.line(), "2\tPROGRESS\n");
@@ -61,15 +64,18 @@ fn progress_is_shown_on_request() {
     let mut programs = Running::start(&[&member.address], &words);
     assert_eq!(json(&programs.line())["type"], "progress");
     member.put("a", "1");
-    assert_eq!(watch.line(), "3\tPUT\ta\t1\n");
-    assert_eq!(json(&programs.line())["revision"], 3);
+    // The notification repeats while the watch is idle.
+    let event = repeat_with(|| watch.line()).find(|line| line != "2\tPROGRESS\n");
+    assert_eq!(event.unwrap(), "3\tPUT\ta\t1\n");
+    let event = repeat_with(|| json(&programs.line())).find(|line| line["type"] != "progress");
+    assert_eq!(event.unwrap()["revision"], 3);
 }
 
 /// Promise: when a member stops, the client continues at another one: no change twice, none missing.
 #[test]
 fn another_member_goes_on() {
-    let mut first = Fake::start(Mood::Serving);
-    let second = first.beside();
+    let mut first = FakeMember::start();
+    let second = first.start_peer();
     let mut watch = Running::start(
         &[&first.address, &second.address],
         &["watch", "--prefix", "k", "--rev", "1"],
@@ -90,7 +96,7 @@ fn another_member_goes_on() {
 /// Promise: a stream that breaks within the history continues after the last printed change.
 #[test]
 fn history_is_taken_up_again() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     for number in 0..20 {
         member.put("k", &number.to_string());
     }
@@ -105,15 +111,17 @@ fn history_is_taken_up_again() {
 
 #[test]
 fn history_that_is_gone_is_told() {
-    let member = Fake::start(Mood::Serving);
-    member.put("a", "1");
+    let member = FakeMember::start();
+    for _ in 2..=5 {
+        member.put("a", "1");
+    }
     member.compact(5);
     let (text, code) = refused(&member, &["watch", "a", "--rev", "2"]);
     assert!(
         code == 1 && text.contains("compacted up to revision 5") && text.contains("--rev 5"),
         "{text}"
     );
-    let leaderless = Fake::start(Mood::NoLeader);
+    let leaderless = FakeMember::with(FakeBehavior::NoLeader);
     let (text, code) = refused(&leaderless, &["watch", "a", "--timeout", "3s"]);
     assert!(code == 3 && text.contains("no leader"), "{text}");
     assert_eq!(refused(&member, &["watch", "b", "a"]).1, 2);
@@ -122,7 +130,7 @@ fn history_that_is_gone_is_told() {
 /// Promise: `get --stream` prints the same as a range request, whether the server has RangeStream or not.
 #[test]
 fn keys_are_streamed() {
-    let member = Fake::start(Mood::Serving);
+    let member = FakeMember::start();
     // More than one page.
     for number in 0..2500 {
         member.put(&format!("k{number:04}"), "v");

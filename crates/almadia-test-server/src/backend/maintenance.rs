@@ -1,6 +1,6 @@
 //! Implements the Maintenance service's part of the double, with real backups from memory.
 
-use super::Double;
+use super::FakeBackend;
 use almadia_consensus::{KeeperHandle, NewestView};
 use almadia_disk::MemDisk;
 use almadia_etcd::MaintenanceBackend;
@@ -8,7 +8,7 @@ use almadia_member::backup::Backup;
 use almadia_store::disk::{Keeper, Options};
 use std::sync::Arc;
 
-impl MaintenanceBackend for Double {
+impl MaintenanceBackend for FakeBackend {
     async fn backup(&self) -> Result<Backup, String> {
         let opened = Keeper::open(Arc::new(MemDisk::new()), Options::deterministic());
         let (keeper, _) = opened.map_err(|error| error.to_string())?;

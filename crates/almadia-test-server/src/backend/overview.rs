@@ -1,6 +1,6 @@
 //! Implements the console's part of the double: a leader that answers, and an unreachable member.
 
-use super::{Double, MEMBER, TERM};
+use super::{FakeBackend, MEMBER, TERM};
 use almadia_etcd::{
     Backend, ClusterMonitor, EventKind, Looking, MemberObservation, OverviewBackend, Report, ReportedEvent,
     Status,
@@ -11,22 +11,24 @@ use std::time::Duration;
 
 /// Counts the requests for the cluster's state, and the monitors.
 #[derive(Debug, Default)]
-pub struct Lookouts {
+pub struct MonitorCounts {
+    /// The number of polls of the cluster state.
     pub looks: AtomicU64,
+    /// The number of open monitors.
     pub open: AtomicU64,
 }
 
-struct DoubleLookout {
-    counts: Arc<Lookouts>,
+struct FakeMonitor {
+    counts: Arc<MonitorCounts>,
     status: Status,
     events: Vec<ReportedEvent>,
 }
 
-impl OverviewBackend for Double {
+impl OverviewBackend for FakeBackend {
     fn cluster_monitor(&self) -> Box<dyn ClusterMonitor> {
-        self.lookouts.open.fetch_add(1, Ordering::SeqCst);
-        Box::new(DoubleLookout {
-            counts: self.lookouts.clone(),
+        self.monitors.open.fetch_add(1, Ordering::SeqCst);
+        Box::new(FakeMonitor {
+            counts: self.monitors.clone(),
             status: self.status(),
             events: vec![elected()],
         })
@@ -44,7 +46,7 @@ fn elected() -> ReportedEvent {
     }
 }
 
-impl ClusterMonitor for DoubleLookout {
+impl ClusterMonitor for FakeMonitor {
     fn look(&mut self) -> Looking<'_> {
         self.counts.looks.fetch_add(1, Ordering::SeqCst);
         let events = std::mem::take(&mut self.events);
@@ -73,7 +75,7 @@ impl ClusterMonitor for DoubleLookout {
     }
 }
 
-impl Drop for DoubleLookout {
+impl Drop for FakeMonitor {
     fn drop(&mut self) {
         self.counts.open.fetch_sub(1, Ordering::SeqCst);
     }

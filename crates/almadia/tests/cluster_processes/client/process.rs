@@ -1,11 +1,41 @@
-//! Runs a program in the background of a test.
+//! Runs the `almadia` binary, to completion or in the background.
 
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, ChildStdout, Stdio};
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::command;
+/// An address where no member listens.
+pub fn unused_address() -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.local_addr().unwrap().to_string()
+}
+
+/// Runs the program until it ends.
+pub fn almadia(endpoints: &[&str], words: &[&str]) -> Output {
+    command(endpoints, words).output().unwrap()
+}
+
+/// The program, not started yet. The flags come first: after `--` they would belong to the command that `almadia` starts.
+pub fn command(endpoints: &[&str], words: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_almadia"));
+    command
+        .args(["--endpoints", &endpoints.join(",")])
+        .args(words)
+        .stdin(std::process::Stdio::null());
+    for name in ["ALMADIA_ENDPOINTS", "ALMADIA_USER", "ALMADIA_PASSWORD"] {
+        command.env_remove(name);
+    }
+    command
+}
+
+/// Standard output and exit code.
+pub fn outcome(output: &Output) -> (String, i32) {
+    (
+        String::from_utf8_lossy(&output.stdout).into_owned(),
+        output.status.code().unwrap(),
+    )
+}
 
 /// A running `almadia`; killed when the test ends.
 pub struct Running {

@@ -1,26 +1,26 @@
 //! Implements the Watch service's part of the double.
 
-use super::{Double, Trouble};
+use super::{BackendFaults, FakeBackend};
 use almadia_etcd::WatchBackend;
 use almadia_store::WatchHub;
 use std::time::Duration;
 
-impl WatchBackend for Double {
+impl WatchBackend for FakeBackend {
     fn watches(&self) -> WatchHub {
         self.store.lock().expect("applying does not panic").0.watches()
     }
 
     fn has_leader(&self) -> bool {
-        !self.trouble().no_leader
+        !self.faults().no_leader
     }
 
     fn leaderless(&self, limit: Duration) -> impl Future<Output = ()> + Send + 'static {
-        let mut trouble = self.troubles.subscribe();
-        let lost = |trouble: &Trouble| trouble.no_leader;
+        let mut faults = self.faults.subscribe();
+        let lost = |faults: &BackendFaults| faults.no_leader;
         async move {
             loop {
-                trouble.wait_for(lost).await.expect("the double is there");
-                let returns = trouble.wait_for(|trouble| !lost(trouble));
+                faults.wait_for(lost).await.expect("the double is there");
+                let returns = faults.wait_for(|faults| !lost(faults));
                 let returned = tokio::time::timeout(limit, returns).await.is_ok();
                 if !returned {
                     return;
@@ -30,13 +30,13 @@ impl WatchBackend for Double {
     }
 
     fn is_fenced(&self) -> bool {
-        self.trouble().fenced
+        self.faults().fenced
     }
 
     fn fenced(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut trouble = self.troubles.subscribe();
+        let mut faults = self.faults.subscribe();
         async move {
-            let fenced = trouble.wait_for(|trouble| trouble.fenced).await;
+            let fenced = faults.wait_for(|faults| faults.fenced).await;
             fenced.map(drop).expect("the double is there");
         }
     }

@@ -1,6 +1,6 @@
 //! Implements the Lease service's part of the double: tokio's clock, no expiry.
 
-use super::Double;
+use super::FakeBackend;
 use almadia_command::LeaseId;
 use almadia_etcd::{Backend, LeaderRequestError, LeaseBackend, TimeLeft};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The first generated id. Two generated ids are the same, so that the edge must generate another.
-pub const FIRST_DRAWN: i64 = 1000;
+const FIRST_DRAWN: i64 = 0x5b00;
 
 /// The times of renewals, and the generated ids.
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub struct Leases {
     draws: AtomicI64,
 }
 
-impl Double {
+impl FakeBackend {
     fn ended_at(&self, lease: LeaseId) -> Option<(i64, Instant)> {
         let ttl = self.view().leases().get(lease)?.ttl;
         let mut renewed = self.leases.renewed.lock().expect("no test panics holding it");
@@ -37,14 +37,14 @@ impl Double {
     }
 
     fn check_leader(&self) -> Result<(), LeaderRequestError> {
-        if self.trouble().no_leader {
+        if self.faults().no_leader {
             return Err(LeaderRequestError::NoLeader);
         }
         Ok(())
     }
 }
 
-impl LeaseBackend for Double {
+impl LeaseBackend for FakeBackend {
     fn draw_lease_id(&self) -> LeaseId {
         LeaseId(FIRST_DRAWN + self.leases.draws.fetch_add(1, Ordering::Relaxed) / 2)
     }

@@ -6,16 +6,27 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// Frame type that carries a header block.
 pub const HEADERS: u8 = 1;
+/// Frame type that carries part of a body.
 pub const DATA: u8 = 0;
+/// Frame type that cancels a stream.
 pub const RST_STREAM: u8 = 3;
+/// Frame type that sets connection parameters.
 pub const SETTINGS: u8 = 4;
+/// Frame type that checks whether the peer responds.
 pub const PING: u8 = 6;
+/// Frame type that starts closing the connection.
 pub const GO_AWAY: u8 = 7;
+/// Frame type that enlarges a flow-control window.
 pub const WINDOW_UPDATE: u8 = 8;
+/// Flag of the sender's last frame on a stream.
 pub const END_STREAM: u8 = 1;
+/// Flag that acknowledges a SETTINGS or PING frame.
 pub const ACK: u8 = 1;
+/// Flag of the last frame of a header block.
 pub const END_HEADERS: u8 = 4;
+/// The maximum size of a flow-control window.
 pub const WINDOW_MAX: u32 = 0x7fff_ffff;
 
 /// One frame.
@@ -42,11 +53,17 @@ pub fn post_block(path: &str, authority: &[u8]) -> Vec<u8> {
     block
 }
 
-/// The header block of a gRPC call.
-pub fn header_block(path: &str, authority: &[u8], more: &[(&str, &[u8])]) -> Vec<u8> {
+/// Encodes the header block of a POST with a content type.
+pub fn content_block(path: &str, authority: &[u8], content_type: &[u8]) -> Vec<u8> {
     let mut block = post_block(path, authority);
     block.extend([0x0f, 0x10]);
-    spell(&mut block, b"application/grpc");
+    spell(&mut block, content_type);
+    block
+}
+
+/// The header block of a gRPC call.
+pub fn header_block(path: &str, authority: &[u8], more: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut block = content_block(path, authority, b"application/grpc");
     for (name, value) in [("te", &b"trailers"[..])].iter().chain(more) {
         block.push(0x00);
         spell(&mut block, name.as_bytes());
@@ -55,12 +72,20 @@ pub fn header_block(path: &str, authority: &[u8], more: &[(&str, &[u8])]) -> Vec
     block
 }
 
+/// Encodes the client's connection preface with these settings.
+pub fn preface(settings: &[u8]) -> Vec<u8> {
+    let settings = frame(SETTINGS, 0, 0, settings);
+    [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..]].concat()
+}
+
+/// Encodes the setting for the initial window of each stream.
+pub fn initial_window(bytes: u32) -> Vec<u8> {
+    [&[0, 4], &bytes.to_be_bytes()[..]].concat()
+}
+
 /// The first bytes of every connection; with the largest windows.
 pub fn greeting() -> Vec<u8> {
-    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-    let mut window = vec![0, 4];
-    window.extend(WINDOW_MAX.to_be_bytes());
-    bytes.extend(frame(SETTINGS, 0, 0, &window));
+    let mut bytes = preface(&initial_window(WINDOW_MAX));
     bytes.extend(frame(WINDOW_UPDATE, 0, 0, &(WINDOW_MAX - 65_535).to_be_bytes()));
     bytes
 }
@@ -92,6 +117,8 @@ pub fn request(stream: u32, block: &[u8], payload: &[u8]) -> Vec<u8> {
 
 /// A received frame.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "RFC 9113, section 4.1, defines the fields")]
 pub struct Frame {
     pub kind: u8,
     pub flags: u8,
@@ -133,9 +160,7 @@ impl Wire {
     /// Connected, with the preface sent, and with a very small window on each stream.
     pub async fn narrow(address: SocketAddr) -> Self {
         let mut wire = Self::open(address).await;
-        let mut window = vec![0, 4];
-        window.extend(1000u32.to_be_bytes());
-        wire.say(&frame(SETTINGS, 0, 0, &window)).await;
+        wire.say(&frame(SETTINGS, 0, 0, &initial_window(1000))).await;
         wire
     }
 

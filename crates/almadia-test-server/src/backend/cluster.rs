@@ -1,0 +1,192 @@
+//! Implements the Cluster service's part of the double: notes requests, answers as configured.
+
+use super::{FakeBackend, MEMBER};
+use almadia_command::MemberId;
+use almadia_etcd::{ClusterBackend, ClusterMember, MemberInfo};
+use almadia_member::{Changed, MemberChangeError, MoveLeaderError};
+use bytes::Bytes;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// The id of an added member.
+pub const ADDED: MemberId = MemberId(0xfeed_0000_0000_0001);
+
+/// A request of the service to the member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the variants mirror the methods of `ClusterBackend`")]
+#[non_exhaustive]
+pub enum MembershipRequest {
+    Add(Vec<String>, bool),
+    Remove(MemberId),
+    Update(MemberId, Vec<String>),
+    Promote(MemberId),
+    MoveLeader(MemberId),
+}
+
+/// The double's part for the Cluster service.
+pub struct FakeMembership {
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    members: Vec<ClusterMember>,
+    asked: Vec<MembershipRequest>,
+    refusal: Option<MemberChangeError>,
+    is_learner: bool,
+    awaits_vote: bool,
+    takes: Duration,
+    removal_author: Bytes,
+}
+
+impl FakeMembership {
+    /// Creates a cluster of one voter and one learner.
+    pub(super) fn new() -> Self {
+        let members = vec![
+            member(MEMBER, "almadia-0", "127.0.0.1:2380", "127.0.0.1:2379"),
+            member(MemberId(7), "almadia-1", "127.0.0.1:12380", "127.0.0.1:12379"),
+        ];
+        let state = Mutex::new(State {
+            members,
+            ..State::default()
+        });
+        Self { state }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub(super) fn members(&self) -> Vec<ClusterMember> {
+        self.state().members.clone()
+    }
+
+    /// Replaces the member list with one member that clients can reach at `address`.
+    pub(crate) fn set_only_member(&self, address: &str) {
+        self.state().members = vec![member(MEMBER, "almadia-1", "p1:2380", address)];
+    }
+
+    /// From now on every change fails with this error.
+    pub fn refuse(&self, refusal: MemberChangeError) {
+        self.state().refusal = Some(refusal);
+    }
+
+    /// From now on a promotion and a transfer of leadership take this long.
+    pub fn take(&self, time: Duration) {
+        self.state().takes = time;
+    }
+
+    async fn work(&self) {
+        let takes = self.state().takes;
+        tokio::time::sleep(takes).await;
+    }
+
+    /// Makes the double a learner, or a voter again.
+    pub fn be_learner(&self, is_learner: bool) {
+        self.state().is_learner = is_learner;
+    }
+
+    /// Makes the double a new voter that does not vote yet, or ends that.
+    pub fn await_vote(&self, awaits_vote: bool) {
+        self.state().awaits_vote = awaits_vote;
+    }
+
+    /// The encoded author of the last removal.
+    pub fn removal_author(&self) -> Bytes {
+        self.state().removal_author.clone()
+    }
+
+    /// The requests so far.
+    pub fn requests(&self) -> Vec<MembershipRequest> {
+        self.state().asked.clone()
+    }
+}
+
+fn member(id: MemberId, name: &str, peer_address: &str, client_address: &str) -> ClusterMember {
+    ClusterMember {
+        id,
+        info: MemberInfo {
+            name: name.to_owned(),
+            peer_urls: vec![format!("http://{peer_address}")],
+            client_urls: vec![format!("http://{client_address}")],
+            ..MemberInfo::default()
+        },
+        is_learner: id != MEMBER,
+        votes: id == MEMBER,
+    }
+}
+
+impl FakeBackend {
+    fn changed(&self, member: MemberId, asked: MembershipRequest) -> Result<Changed, MemberChangeError> {
+        let mut state = self.cluster.state();
+        if let Some(refusal) = &state.refusal {
+            return Err(refusal.clone());
+        }
+        if let MembershipRequest::Add(urls, is_learner) = &asked {
+            state.members.retain(|other| other.id != member);
+            state.members.push(ClusterMember {
+                id: member,
+                info: MemberInfo {
+                    peer_urls: urls.clone(),
+                    ..MemberInfo::default()
+                },
+                is_learner: *is_learner,
+                votes: false,
+            });
+        }
+        state.asked.push(asked);
+        let members = state.members.clone();
+        Ok(Changed { member, members })
+    }
+}
+
+impl ClusterBackend for FakeBackend {
+    async fn add_member(
+        &self,
+        peer_urls: Vec<String>,
+        is_learner: bool,
+    ) -> Result<Changed, MemberChangeError> {
+        self.changed(ADDED, MembershipRequest::Add(peer_urls, is_learner))
+    }
+
+    async fn remove_member(&self, id: MemberId) -> Result<Changed, MemberChangeError> {
+        self.changed(id, MembershipRequest::Remove(id))
+    }
+
+    async fn remove_member_by(&self, author: Bytes, id: MemberId) -> Result<Changed, MemberChangeError> {
+        self.cluster.state().removal_author = author;
+        self.remove_member(id).await
+    }
+
+    async fn update_member(
+        &self,
+        id: MemberId,
+        peer_urls: Vec<String>,
+    ) -> Result<Changed, MemberChangeError> {
+        self.changed(id, MembershipRequest::Update(id, peer_urls))
+    }
+
+    async fn promote_member(&self, id: MemberId) -> Result<Changed, MemberChangeError> {
+        self.cluster.work().await;
+        self.changed(id, MembershipRequest::Promote(id))
+    }
+
+    async fn move_leader(&self, to: MemberId) -> Result<(), MoveLeaderError> {
+        self.cluster.work().await;
+        let mut state = self.cluster.state();
+        state.asked.push(MembershipRequest::MoveLeader(to));
+        if to == MEMBER || to == ADDED {
+            Ok(())
+        } else {
+            Err(MoveLeaderError::BadTransferee)
+        }
+    }
+
+    fn awaits_vote(&self) -> bool {
+        self.cluster.state().awaits_vote
+    }
+
+    fn is_learner(&self) -> bool {
+        self.cluster.state().is_learner
+    }
+}

@@ -1,0 +1,220 @@
+//! Implements a backend that is only a store and applies every proposal immediately.
+
+pub mod cluster;
+mod lease;
+mod maintenance;
+pub mod overview;
+mod watches;
+
+use almadia_command::{
+    ClusterId, ClusterVersion, Command, Control, ControlKind, Entry, LogIndex, MemberId, Term,
+};
+use almadia_etcd::{Applied, Backend, Health, Identity, ProposeError, ReadError, Status};
+use almadia_member::{ClientId, SubmitError};
+use almadia_store::{Store, View, Views};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::watch;
+
+/// The cluster: above 2^63, as etcd's ids often are.
+pub const CLUSTER: ClusterId = ClusterId(0xcdf8_18b6_2fa0_6a50);
+/// The member: above 2^63 too.
+pub const MEMBER: MemberId = MemberId(0x8e9e_05c5_2164_694d);
+/// The term of every entry.
+pub const TERM: Term = Term(3);
+
+/// The failures of the double.
+#[derive(Clone, Debug, Default)]
+pub struct BackendFaults {
+    /// Every proposal fails with this error.
+    pub propose: Option<ProposeError>,
+    /// Every read barrier fails with this error.
+    pub read: Option<ReadError>,
+    /// No request is ever decided.
+    pub stuck: bool,
+    /// There is no leader.
+    pub no_leader: bool,
+    /// The member is in quarantine.
+    pub fenced: bool,
+    /// The member has not caught up since its start.
+    pub behind: bool,
+    /// There is no space.
+    pub no_space: bool,
+    /// The health that the member reports.
+    pub health: Health,
+}
+
+/// The store behind the edge.
+pub struct FakeBackend {
+    store: Mutex<(Store, LogIndex)>,
+    views: Views,
+    faults: watch::Sender<BackendFaults>,
+    leases: lease::Leases,
+    /// The cluster clock; 0 if it has no reading.
+    time_ms: AtomicU64,
+    /// The part for the Cluster service.
+    pub cluster: cluster::FakeMembership,
+    /// Requested read barriers.
+    pub barriers: AtomicU64,
+    /// Commands proposed.
+    pub proposals: AtomicU64,
+    /// The console's requests for the cluster's state.
+    pub monitors: Arc<overview::MonitorCounts>,
+}
+
+impl FakeBackend {
+    /// An empty store, with the blank entry that a new leader writes.
+    pub fn new() -> Arc<Self> {
+        Self::at_index(1)
+    }
+
+    /// Creates an empty store that has applied blank entries up to `index`.
+    pub(crate) fn at_index(index: u64) -> Arc<Self> {
+        let mut store = Store::empty();
+        for index in 1..=index {
+            store.note_applied(LogIndex(index), TERM);
+        }
+        store.publish();
+        let views = store.views();
+        tokio::spawn(store.watches().run());
+        Arc::new(Self {
+            store: Mutex::new((store, LogIndex(index))),
+            views,
+            faults: watch::Sender::new(BackendFaults::default()),
+            leases: lease::Leases::default(),
+            time_ms: AtomicU64::new(0),
+            cluster: cluster::FakeMembership::new(),
+            barriers: AtomicU64::new(0),
+            proposals: AtomicU64::new(0),
+            monitors: Arc::default(),
+        })
+    }
+
+    /// Sets the failures from now on.
+    pub fn set_faults(&self, faults: BackendFaults) {
+        self.faults.send_replace(faults);
+    }
+
+    fn faults(&self) -> BackendFaults {
+        self.faults.borrow().clone()
+    }
+
+    /// Sets the cluster clock, which does not advance by itself.
+    pub fn set_time(&self, time_ms: u64) {
+        self.time_ms.store(time_ms, Ordering::Relaxed);
+    }
+
+    /// Sets the cluster clock, and raises the cluster version to the one that keeps times and authors.
+    pub fn begin_history(&self, time_ms: u64) {
+        self.set_time(time_ms);
+        let mut entry = Entry::from(Control::from(ControlKind::RaiseVersion(
+            ClusterVersion::HISTORY.0,
+        )));
+        entry.command.actor = Some(almadia_command::Actor::internal());
+        self.apply(entry)
+            .outcome
+            .result
+            .expect("the version is supported");
+    }
+
+    async fn decide(&self, entry: Entry) -> Result<Applied, ProposeError> {
+        self.proposals.fetch_add(1, Ordering::Relaxed);
+        if self.faults().stuck {
+            std::future::pending::<()>().await;
+        }
+        match self.faults().propose {
+            Some(error) => Err(error),
+            None => Ok(self.apply(entry)),
+        }
+    }
+
+    /// Applies an entry with the time of the cluster clock.
+    pub fn apply(&self, mut entry: Entry) -> Applied {
+        entry.time_ms = self.time_ms.load(Ordering::Relaxed);
+        let mut guard = self.store.lock().expect("applying does not panic");
+        let (store, last) = &mut *guard;
+        *last = last.next();
+        let outcome = store.apply_entry(*last, TERM, &entry);
+        while store.compact_slice(1000) {}
+        store.publish();
+        Applied {
+            outcome,
+            index: *last,
+            term: TERM,
+        }
+    }
+}
+
+impl Backend for FakeBackend {
+    async fn log(
+        &self,
+        _from: almadia_command::LogIndex,
+        _limit: usize,
+    ) -> Result<almadia_member::log::LogPage, String> {
+        Err("a double has no log".to_owned())
+    }
+
+    async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
+        self.decide(command.into()).await
+    }
+
+    async fn submit(&self, entry: Entry, _client: ClientId) -> Result<Applied, SubmitError> {
+        self.decide(entry).await.map_err(SubmitError::Propose)
+    }
+
+    fn cluster_time_ms(&self) -> Option<u64> {
+        Some(self.time_ms.load(Ordering::Relaxed)).filter(|time_ms| *time_ms > 0)
+    }
+
+    async fn read_barrier(&self) -> Result<(), ReadError> {
+        self.barriers.fetch_add(1, Ordering::Relaxed);
+        if self.faults().stuck {
+            std::future::pending::<()>().await;
+        }
+        self.faults().read.map_or(Ok(()), Err)
+    }
+
+    async fn recovered(&self) -> Result<(), ReadError> {
+        let mut faults = self.faults.subscribe();
+        let caught_up = faults.wait_for(|faults| !faults.behind).await;
+        drop(caught_up.expect("the double is there"));
+        Ok(())
+    }
+
+    fn view(&self) -> Arc<View> {
+        self.views.load()
+    }
+
+    fn status(&self) -> Status {
+        let faults = self.faults();
+        let applied = self.view().applied().0;
+        Status {
+            cluster: CLUSTER,
+            member: MEMBER,
+            name: "almadia-0".to_owned(),
+            term: TERM,
+            leader: (!faults.no_leader).then_some(MEMBER),
+            is_leader: !faults.no_leader,
+            is_learner: false,
+            last_log: applied,
+            committed: applied,
+            applied,
+            disk_bytes: 4096,
+            live_bytes: 1024,
+            no_space: faults.no_space,
+            corrupt: false,
+            members: self.cluster.members(),
+        }
+    }
+
+    fn health(&self) -> Health {
+        self.faults().health
+    }
+
+    fn identity(&self) -> Identity {
+        Identity {
+            cluster: CLUSTER,
+            member: MEMBER,
+        }
+    }
+}
