@@ -28,6 +28,16 @@ impl TestRng {
         self.below(len as u64) as usize
     }
 
+    /// Returns true with a probability of one in `count`.
+    pub fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    /// Returns a random element of a non-empty slice.
+    pub fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.index(items.len())].clone()
+    }
+
     /// Returns `len` incompressible bytes.
     pub fn bytes(&mut self, len: usize) -> Vec<u8> {
         let mut bytes = vec![0; len];

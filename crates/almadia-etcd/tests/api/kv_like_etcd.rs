@@ -7,10 +7,11 @@
 //! `ignore_value` or `ignore_lease`), and one that it answers only once. That is the first compaction to revision 0 of a store that was
 //! never compacted: etcd accepts it without effect, Almadia rejects it like all later ones.
 
-use crate::random::{Answer, Random, Request};
+use crate::random::{Answer, Request};
 use crate::reference_etcd::{Etcd, Otherwise, does, etcd_or_skip, number_from_environment};
 use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
+use almadia_test_support::TestRng;
 
 const STEPS: u64 = 3000;
 
@@ -31,7 +32,7 @@ async fn every_answer_is_etcds() {
     theirs.compact(nothing).await.expect("etcd takes this one once");
     let known_orders = does(&program, Otherwise::UnknownOrders);
     let puts_first = does(&program, Otherwise::PutsFirst);
-    let mut random = Random::new(seed);
+    let mut random = TestRng::new(seed);
     let (mut revision, mut ok) = (1, 0);
     for step in 0..number_from_environment("ALMADIA_ETCD_STEPS", STEPS) {
         let mut request = Request::draw(&mut random, revision);

@@ -2,44 +2,10 @@
 
 use almadia_etcd::proto::etcdserverpb::{self as pb, kv_client::KvClient};
 use almadia_etcd::proto::mvccpb::KeyValue;
+use almadia_test_support::TestRng;
 use bytes::Bytes;
 use tonic::Code;
 use tonic::transport::Channel;
-
-/// SplitMix64: small, and the same on every machine.
-pub struct Random(u64);
-
-impl Random {
-    /// Everything follows from `seed`.
-    pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// The next number.
-    pub fn number(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// A number from 0 to `bound` - 1.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.number() % bound
-    }
-
-    /// True in one of `of` cases.
-    pub fn one_in(&mut self, of: u64) -> bool {
-        self.below(of) == 0
-    }
-
-    /// One of `from`, which is not empty.
-    pub fn pick<T: Clone>(&mut self, from: &[T]) -> T {
-        let at = self.below(from.len() as u64) as usize;
-        from[at].clone()
-    }
-}
 
 /// At most eleven keys: etcd's order among equals is only defined up to twelve.
 const KEYS: [&[u8]; 11] = [
@@ -80,7 +46,7 @@ pub enum Answer {
 
 /// Generates requests; knows which fields must not be combined.
 struct Drawer<'a> {
-    random: &'a mut Random,
+    random: &'a mut TestRng,
     revision: i64,
     /// Puts may keep the value or the lease. Not together with deletes up to the end of the key space: that breaks etcd.
     may_keep: bool,
@@ -88,7 +54,7 @@ struct Drawer<'a> {
 
 impl Request {
     /// Generates a request; `revision` is the store's current one.
-    pub fn draw(random: &mut Random, revision: i64) -> Self {
+    pub fn draw(random: &mut TestRng, revision: i64) -> Self {
         let may_keep = random.one_in(2);
         let mut drawer = Drawer {
             random,

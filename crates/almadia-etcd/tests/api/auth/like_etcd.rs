@@ -8,8 +8,9 @@
 //! AuthStatus without a login, a second permission for the same first key, and empty transactions.
 
 use super::*;
-use crate::random::{Random, Request as Ask};
+use crate::random::Request as Ask;
 use crate::reference_etcd::{Otherwise, does, number_from_environment};
+use almadia_test_support::TestRng;
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 
@@ -195,7 +196,7 @@ enum Call {
 }
 
 impl Call {
-    fn draw(random: &mut Random, revision: i64) -> Self {
+    fn draw(random: &mut TestRng, revision: i64) -> Self {
         if random.one_in(2) {
             loop {
                 match Ask::draw(random, revision) {
@@ -222,7 +223,7 @@ impl Call {
         Self::Manage(method, request.encode_to_vec())
     }
 
-    fn of_user(random: &mut Random) -> Self {
+    fn of_user(random: &mut TestRng) -> Self {
         let (user, role) = (random.pick(&USERS).to_owned(), random.pick(&ROLES).to_owned());
         match random.below(12) {
             0 => Self::manage("Auth/AuthEnable", &pb::AuthEnableRequest {}),
@@ -256,7 +257,7 @@ impl Call {
         }
     }
 
-    fn of_role(random: &mut Random) -> Self {
+    fn of_role(random: &mut TestRng) -> Self {
         let role = random.pick(&ROLES).to_owned();
         let (key, range_end) = random.pick(&RANGES);
         let (key, range_end) = (
@@ -322,7 +323,7 @@ async fn every_answer_is_etcds() {
     let known_orders = does(&program, Otherwise::UnknownOrders);
     let puts_first = does(&program, Otherwise::PutsFirst);
     let shows_roots = does(&program, Otherwise::RootRole);
-    let mut random = Random::new(seed);
+    let mut random = TestRng::new(seed);
     let (mut answered, mut refused) = (0, BTreeMap::<String, u64>::new());
     for step in 0..number_from_environment("ALMADIA_ETCD_STEPS", STEPS) {
         let revision = scene_revision(&server);

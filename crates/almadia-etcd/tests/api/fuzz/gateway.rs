@@ -2,10 +2,11 @@
 //!
 //! The JSON comes from random messages of the protocol files, in the forms that clients use, and is then damaged as text.
 
-use super::generate::{Chance, Protocol, pool};
+use super::generate::{Protocol, pool};
 use super::{ANSWERS_MAX, PATIENCE, REQUESTS_PER_STORE, listen_for_panics, number_from, take_panic};
 use almadia_etcd::Config;
 use almadia_test_server::{FakeApi, FakeBackend};
+use almadia_test_support::TestRng;
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use std::pin::Pin;
 use std::time::{Duration, Instant, SystemTime};
@@ -74,7 +75,7 @@ fn gateway() {
     let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64);
     let end = Instant::now() + Duration::from_secs(number_from("ALMADIA_FUZZ_SECONDS").unwrap_or(1));
     let (protocol, pool) = (Protocol::read(), pool());
-    let mut chance = Chance::new(seed);
+    let mut rng = TestRng::new(seed);
     let (mut requests, mut served) = (0, 0);
     while Instant::now() < end {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -85,7 +86,7 @@ fn gateway() {
         runtime.block_on(async {
             let mut edge = FakeApi::new(FakeBackend::new(), Config::default());
             for _ in 0..REQUESTS_PER_STORE {
-                let (path, body) = draw(&protocol, &pool, &mut chance);
+                let (path, body) = draw(&protocol, &pool, &mut rng);
                 served += usize::from(call(&mut edge, &path, &body).await);
                 requests += 1;
                 if let Some(panic) = take_panic() {
@@ -102,27 +103,27 @@ fn gateway() {
     println!("gateway: {requests} requests, {served} carried out, seed {seed}");
 }
 
-fn draw(protocol: &Protocol, pool: &DescriptorPool, chance: &mut Chance) -> (String, Vec<u8>) {
-    let (path, name) = PATHS[chance.below(PATHS.len() as u64) as usize];
+fn draw(protocol: &Protocol, pool: &DescriptorPool, rng: &mut TestRng) -> (String, Vec<u8>) {
+    let (path, name) = PATHS[rng.below(PATHS.len() as u64) as usize];
     let mut path = format!("/v3/{path}").into_bytes();
-    if chance.below(20) == 0 {
-        damage(&mut path, &PATH_PIECES, chance);
+    if rng.below(20) == 0 {
+        damage(&mut path, &PATH_PIECES, rng);
     }
     let mut body = Vec::new();
-    for _ in 0..=chance.below(3) {
-        let bytes = protocol.message(name, chance);
+    for _ in 0..=rng.below(3) {
+        let bytes = protocol.message(name, rng);
         let kind = pool
             .get_message_by_name(name)
             .expect("the protocol files have it");
         match DynamicMessage::decode(kind, bytes.as_slice()) {
-            Ok(message) => write(&message, chance, &mut body),
+            Ok(message) => write(&message, rng, &mut body),
             Err(_) => body.extend(bytes),
         }
-        if chance.below(3) == 0 {
-            damage(&mut body, &PIECES, chance);
+        if rng.below(3) == 0 {
+            damage(&mut body, &PIECES, rng);
         }
-        if chance.below(200) == 0 {
-            let nest = ["{\"success\":[{\"request_txn\":", "[", "{\"\":"][chance.below(3) as usize];
+        if rng.below(200) == 0 {
+            let nest = ["{\"success\":[{\"request_txn\":", "[", "{\"\":"][rng.below(3) as usize];
             body.extend(nest.repeat(DEEP).bytes());
         }
     }
@@ -130,27 +131,27 @@ fn draw(protocol: &Protocol, pool: &DescriptorPool, chance: &mut Chance) -> (Str
 }
 
 /// The message in one of the forms that clients send.
-fn write(message: &DynamicMessage, chance: &mut Chance, into: &mut Vec<u8>) {
+fn write(message: &DynamicMessage, rng: &mut TestRng, into: &mut Vec<u8>) {
     let options = SerializeOptions::new()
-        .use_proto_field_name(chance.below(2) == 0)
-        .use_enum_numbers(chance.below(2) == 0)
-        .stringify_64_bit_integers(chance.below(2) == 0)
-        .skip_default_fields(chance.below(2) == 0);
+        .use_proto_field_name(rng.below(2) == 0)
+        .use_enum_numbers(rng.below(2) == 0)
+        .stringify_64_bit_integers(rng.below(2) == 0)
+        .skip_default_fields(rng.below(2) == 0);
     let mut writer = serde_json::Serializer::new(into);
     message
         .serialize_with_options(&mut writer, &options)
         .expect("it goes into memory");
 }
 
-fn damage(bytes: &mut Vec<u8>, pieces: &[&str], chance: &mut Chance) {
-    for _ in 0..=chance.below(3) {
-        let at = chance.below(bytes.len() as u64 + 1) as usize;
-        match chance.below(4) {
+fn damage(bytes: &mut Vec<u8>, pieces: &[&str], rng: &mut TestRng) {
+    for _ in 0..=rng.below(3) {
+        let at = rng.below(bytes.len() as u64 + 1) as usize;
+        match rng.below(4) {
             0 => bytes.truncate(at),
             1 if at < bytes.len() => drop(bytes.remove(at)),
             1 => {}
             _ => {
-                let piece = pieces[chance.below(pieces.len() as u64) as usize];
+                let piece = pieces[rng.below(pieces.len() as u64) as usize];
                 bytes.splice(at..at, piece.bytes()).for_each(drop);
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! Most have the right form, with values that matter and unusual ones. Some have damaged bytes.
 
+use almadia_test_support::TestRng;
 use prost_reflect::DescriptorPool;
 use std::collections::BTreeMap;
 
@@ -71,31 +72,6 @@ const KEYS: [&[u8]; 15] = [
     b"etcdserverpb/rpc.proto",
 ];
 
-/// A stream of numbers from a seed (SplitMix64).
-pub struct Chance(u64);
-
-impl Chance {
-    pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ mixed >> 31
-    }
-
-    /// A number from 0 to `bound` - 1.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.draw() % bound
-    }
-
-    fn is_lucky(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
-
 /// A method.
 #[derive(Clone)]
 pub struct Method {
@@ -160,72 +136,72 @@ impl Protocol {
     }
 
     /// A message of this name.
-    pub fn message(&self, name: &str, chance: &mut Chance) -> Vec<u8> {
+    pub fn message(&self, name: &str, rng: &mut TestRng) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.put(name, chance, 0, &mut bytes);
-        if chance.is_lucky(DAMAGED_PERCENT) {
-            damage(&mut bytes, chance);
+        self.put(name, rng, 0, &mut bytes);
+        if rng.below(100) < DAMAGED_PERCENT {
+            damage(&mut bytes, rng);
         }
         bytes
     }
 
-    fn put(&self, name: &str, chance: &mut Chance, depth: u32, into: &mut Vec<u8>) {
+    fn put(&self, name: &str, rng: &mut TestRng, depth: u32, into: &mut Vec<u8>) {
         let fields = self.messages.get(name).map_or(&[][..], Vec::as_slice);
         // Small messages find as much as full ones.
-        let filled = [15, 40, 80][chance.below(3) as usize];
+        let filled = [15, 40, 80][rng.below(3) as usize];
         for field in fields {
             let count = match field.is_repeated {
-                true => chance.below(4),
+                true => rng.below(4),
                 false => 1,
             };
             for _ in 0..count {
-                if chance.is_lucky(filled) {
-                    self.put_field(field, chance, depth, into);
+                if rng.below(100) < filled {
+                    self.put_field(field, rng, depth, into);
                 }
             }
         }
     }
 
-    fn put_field(&self, field: &Field, chance: &mut Chance, depth: u32, into: &mut Vec<u8>) {
+    fn put_field(&self, field: &Field, rng: &mut TestRng, depth: u32, into: &mut Vec<u8>) {
         match field.kind {
             kind::MESSAGE if depth >= DEPTH_MAX => {}
             kind::MESSAGE => {
                 let mut inner = Vec::new();
-                self.put(&field.message, chance, depth + 1, &mut inner);
+                self.put(&field.message, rng, depth + 1, &mut inner);
                 put_bytes(field.number, &inner, into);
             }
             kind::BYTES | kind::STRING => {
-                let mut key = KEYS[chance.below(KEYS.len() as u64) as usize];
-                if field.kind == kind::STRING && std::str::from_utf8(key).is_err() && !chance.is_lucky(5) {
+                let mut key = KEYS[rng.below(KEYS.len() as u64) as usize];
+                if field.kind == kind::STRING && std::str::from_utf8(key).is_err() && rng.below(100) >= 5 {
                     key = b"a";
                 }
                 put_bytes(field.number, key, into);
             }
             kind::FIXED64 | kind::SFIXED64 | kind::DOUBLE => {
                 put_varint(field.number << 3 | 1, into);
-                into.extend_from_slice(&number(chance).to_le_bytes());
+                into.extend_from_slice(&number(rng).to_le_bytes());
             }
             kind::FIXED32 | kind::SFIXED32 | kind::FLOAT => {
                 put_varint(field.number << 3 | 5, into);
-                into.extend_from_slice(&number(chance).to_le_bytes()[..4]);
+                into.extend_from_slice(&number(rng).to_le_bytes()[..4]);
             }
             kind::BOOL => {
                 put_varint(field.number << 3, into);
-                put_varint(chance.below(2), into);
+                put_varint(rng.below(2), into);
             }
             _ => {
                 put_varint(field.number << 3, into);
-                put_varint(number(chance), into);
+                put_varint(number(rng), into);
             }
         }
     }
 }
 
-fn number(chance: &mut Chance) -> u64 {
-    if chance.is_lucky(3) {
-        return chance.draw();
+fn number(rng: &mut TestRng) -> u64 {
+    if rng.below(100) < 3 {
+        return rng.next_u64();
     }
-    NUMBERS[chance.below(NUMBERS.len() as u64) as usize].cast_unsigned()
+    NUMBERS[rng.below(NUMBERS.len() as u64) as usize].cast_unsigned()
 }
 
 fn put_bytes(number: u64, bytes: &[u8], into: &mut Vec<u8>) {
@@ -242,13 +218,13 @@ fn put_varint(mut number: u64, into: &mut Vec<u8>) {
     into.push(number as u8);
 }
 
-fn damage(bytes: &mut Vec<u8>, chance: &mut Chance) {
-    for _ in 0..=chance.below(3) {
-        let at = chance.below(bytes.len() as u64 + 1) as usize;
-        match chance.below(4) {
+fn damage(bytes: &mut Vec<u8>, rng: &mut TestRng) {
+    for _ in 0..=rng.below(3) {
+        let at = rng.below(bytes.len() as u64 + 1) as usize;
+        match rng.below(4) {
             0 => bytes.truncate(at),
-            1 => bytes.insert(at, chance.draw() as u8),
-            2 if at < bytes.len() => bytes[at] ^= 1 << chance.below(8),
+            1 => bytes.insert(at, rng.next_u64() as u8),
+            2 if at < bytes.len() => bytes[at] ^= 1 << rng.below(8),
             2 => {}
             _ => bytes.splice(at..at, [0xff; 11]).for_each(drop),
         }

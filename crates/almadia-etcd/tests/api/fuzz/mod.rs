@@ -13,8 +13,9 @@ use crate::raw::Raw;
 use almadia_etcd::{Config, Edge};
 use almadia_test_cluster::TestCluster;
 use almadia_test_server::{FakeApi, FakeBackend};
+use almadia_test_support::TestRng;
 use bytes::Bytes;
-use generate::{Chance, Method, Protocol};
+use generate::{Method, Protocol};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant, SystemTime};
@@ -82,7 +83,7 @@ impl<T: GrpcService<Body, ResponseBody = Body, Error = Infallible> + Clone> Api 
 struct Attack {
     protocol: Protocol,
     methods: Vec<Method>,
-    chance: Chance,
+    rng: TestRng,
     seed: u64,
     requests: usize,
     served: usize,
@@ -92,8 +93,8 @@ impl Attack {
     /// Sends as many requests as one store gets.
     async fn on(&mut self, edge: impl Api) {
         for _ in 0..REQUESTS_PER_STORE {
-            let method = &self.methods[self.chance.below(self.methods.len() as u64) as usize];
-            let messages = messages_for(&self.protocol, method, &mut self.chance);
+            let method = &self.methods[self.rng.below(self.methods.len() as u64) as usize];
+            let messages = messages_for(&self.protocol, method, &mut self.rng);
             self.served += usize::from(call(&edge, method, &messages).await);
             self.requests += 1;
             if let Some(panic) = take_panic() {
@@ -117,7 +118,7 @@ fn fuzz(service: &str, behind: Behind) {
     let mut attack = Attack {
         protocol,
         methods,
-        chance: Chance::new(seed),
+        rng: TestRng::new(seed),
         seed,
         requests: 0,
         served: 0,
@@ -155,14 +156,14 @@ fn fuzz(service: &str, behind: Behind) {
     println!("{service} of a {behind:?}: {requests} requests, {served} carried out, seed {seed}");
 }
 
-fn messages_for(protocol: &Protocol, method: &Method, chance: &mut Chance) -> Vec<Bytes> {
+fn messages_for(protocol: &Protocol, method: &Method, rng: &mut TestRng) -> Vec<Bytes> {
     let count = if method.takes_stream {
-        1 + chance.below(MESSAGES_MAX)
+        1 + rng.below(MESSAGES_MAX)
     } else {
         1
     };
     (0..count)
-        .map(|_| protocol.message(&method.input, chance).into())
+        .map(|_| protocol.message(&method.input, rng).into())
         .collect()
 }
 

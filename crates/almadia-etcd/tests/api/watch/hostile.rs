@@ -1,68 +1,53 @@
 //! Tests that no bytes on a watch stream stop the server or harm other clients.
 
 use super::*;
+use almadia_test_support::TestRng;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 
-/// Random numbers, the same in every run.
-struct Noise(u64);
+fn random_bytes(rng: &mut TestRng, len_max: usize) -> Bytes {
+    let len = rng.index(len_max);
+    rng.bytes(len).into()
+}
 
-impl Noise {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
+/// A request with unusual values, sometimes truncated or with changed bytes.
+fn random_request(rng: &mut TestRng) -> Bytes {
+    let number = |rng: &mut TestRng| match rng.below(6) {
+        0 => i64::MIN,
+        1 => i64::MAX,
+        2 => -1,
+        _ => rng.below(8) as i64,
+    };
+    let union = match rng.below(6) {
+        0 => RequestUnion::CancelRequest(pb::WatchCancelRequest {
+            watch_id: number(rng),
+        }),
+        1 => RequestUnion::ProgressRequest(pb::WatchProgressRequest {}),
+        _ => RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key: random_bytes(rng, 3),
+            range_end: random_bytes(rng, 3),
+            start_revision: number(rng),
+            progress_notify: rng.below(2) == 0,
+            filters: vec![rng.below(4) as i32],
+            prev_kv: rng.below(2) == 0,
+            watch_id: number(rng),
+            fragment: rng.below(2) == 0,
+        }),
+    };
+    let request = pb::WatchRequest {
+        request_union: Some(union),
+    };
+    let mut bytes = BytesMut::from(&request.encode_to_vec()[..]);
+    if rng.below(8) == 0 && !bytes.is_empty() {
+        let at = rng.below(bytes.len() as u64) as usize;
+        bytes[at] = rng.next_u64() as u8;
     }
-
-    fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
+    if rng.below(16) == 0 {
+        bytes.put_slice(&random_bytes(rng, 9));
     }
-
-    fn bytes(&mut self, len_max: u64) -> Bytes {
-        let len = self.below(len_max);
-        (0..len).map(|_| self.next() as u8).collect::<Vec<u8>>().into()
-    }
-
-    /// A request with unusual values, sometimes truncated or with changed bytes.
-    fn request(&mut self) -> Bytes {
-        let number = |noise: &mut Self| match noise.below(6) {
-            0 => i64::MIN,
-            1 => i64::MAX,
-            2 => -1,
-            _ => noise.below(8) as i64,
-        };
-        let union = match self.below(6) {
-            0 => RequestUnion::CancelRequest(pb::WatchCancelRequest {
-                watch_id: number(self),
-            }),
-            1 => RequestUnion::ProgressRequest(pb::WatchProgressRequest {}),
-            _ => RequestUnion::CreateRequest(pb::WatchCreateRequest {
-                key: self.bytes(3),
-                range_end: self.bytes(3),
-                start_revision: number(self),
-                progress_notify: self.below(2) == 0,
-                filters: vec![self.below(4) as i32],
-                prev_kv: self.below(2) == 0,
-                watch_id: number(self),
-                fragment: self.below(2) == 0,
-            }),
-        };
-        let request = pb::WatchRequest {
-            request_union: Some(union),
-        };
-        let mut bytes = BytesMut::from(&request.encode_to_vec()[..]);
-        if self.below(8) == 0 && !bytes.is_empty() {
-            let at = self.below(bytes.len() as u64) as usize;
-            bytes[at] = self.next() as u8;
-        }
-        if self.below(16) == 0 {
-            bytes.put_slice(&self.bytes(9));
-        }
-        bytes.freeze()
-    }
+    bytes.freeze()
 }
 
 struct Lines(std::vec::IntoIter<Bytes>);
@@ -83,9 +68,9 @@ impl Stream for Lines {
 async fn noise_harms_nobody() {
     let server = TestServer::new().await;
     let channel = server.channel().await;
-    let mut noise = Noise(0x5eed_1234_5678_9abc);
+    let mut rng = TestRng::new(0x5eed_1234_5678_9abc);
     for round in 0..150 {
-        let lines: Vec<Bytes> = (0..noise.below(60)).map(|_| noise.request()).collect();
+        let lines: Vec<Bytes> = (0..rng.below(60)).map(|_| random_request(&mut rng)).collect();
         let mut client = Grpc::new(channel.clone());
         client.ready().await.expect("the connection lives");
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
@@ -97,7 +82,7 @@ async fn noise_harms_nobody() {
         }
         let Ok(answers) = answers else { continue };
         let mut answers = answers.into_inner();
-        for _ in 0..noise.below(20) {
+        for _ in 0..rng.below(20) {
             let soon = Duration::from_millis(5);
             match timeout(soon, answers.message()).await {
                 Ok(Ok(Some(bytes))) => {

@@ -5,9 +5,9 @@
 
 use super::like_etcd::{Side, Step, bare};
 use super::*;
-use crate::random::Random;
 use crate::reference_etcd::{Etcd, etcd_or_skip, number_from_environment};
 use almadia_etcd::Backend;
+use almadia_test_support::TestRng;
 use std::collections::BTreeMap;
 
 /// Requests on the stream, each after some writes.
@@ -48,7 +48,7 @@ fn by_watch(answers: Vec<pb::WatchResponse>) -> BTreeMap<i64, Heard> {
     heard
 }
 
-fn draw_writes(random: &mut Random) -> Vec<Step> {
+fn draw_writes(random: &mut TestRng) -> Vec<Step> {
     let value = random.below(1000).to_string();
     (0..random.below(5))
         .map(|_| match random.below(8) {
@@ -60,7 +60,7 @@ fn draw_writes(random: &mut Random) -> Vec<Step> {
         .collect()
 }
 
-fn draw_question(random: &mut Random, revision: i64) -> RequestUnion {
+fn draw_question(random: &mut TestRng, revision: i64) -> RequestUnion {
     // Few ids, so that they conflict; 0 lets the server choose.
     let watch_id = random.pick(&[0, 0, 0, 1, 2, 3, 7, -2]);
     match random.below(10) {
@@ -94,7 +94,7 @@ async fn course(program: &str, seed: u64) {
     let mut theirs = Side::open(crate::server::connect(&etcd.url).await).await;
     let server = TestServer::new().await;
     let mut ours = Side::open(server.channel().await).await;
-    let mut random = Random::new(seed);
+    let mut random = TestRng::new(seed);
     let (mut compacted, mut events) = (0, 0);
     for round in 0..ROUNDS {
         let revision = server.backend.view().revision().get();

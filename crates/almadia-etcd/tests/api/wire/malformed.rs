@@ -1,8 +1,9 @@
 //! Tests that no bytes and no requests stop the server.
 
 use super::*;
-use crate::random::{Random, Request, send};
+use crate::random::{Request, send};
 use crate::raw::call;
+use almadia_test_support::TestRng;
 use prost::Message;
 
 const METHODS: [&str; 7] = [
@@ -30,17 +31,17 @@ fn encoded(request: &Request) -> Vec<u8> {
 async fn garbage_is_answered() {
     let mut server = TestServer::new().await;
     let channel = server.channel().await;
-    let mut random = Random::new(7);
+    let mut random = TestRng::new(7);
     for step in 0..3000 {
         let mut message = if step % 2 == 0 {
-            (0..random.below(40)).map(|_| random.number() as u8).collect()
+            (0..random.below(40)).map(|_| random.next_u64() as u8).collect()
         } else {
             encoded(&Request::draw(&mut random, 20))
         };
         for _ in 0..random.below(4) {
             if !message.is_empty() {
                 let at = random.below(message.len() as u64) as usize;
-                message[at] = random.number() as u8;
+                message[at] = random.next_u64() as u8;
             }
         }
         // Any answer is fine, as long as there is one.
@@ -53,7 +54,7 @@ async fn garbage_is_answered() {
 #[tokio::test]
 async fn random_requests_are_answered_and_revisions_never_fall() {
     let mut server = TestServer::new().await;
-    let mut random = Random::new(11);
+    let mut random = TestRng::new(11);
     let mut revision = 1;
     for _ in 0..5000 {
         let request = Request::draw(&mut random, revision);

@@ -4,7 +4,7 @@
 //! output says so.
 
 use super::harness::{Load, Soak, seconds};
-use super::workload::Chance;
+use super::workload::new_rng;
 use crate::deployment::{Deployment, PATIENCE};
 use almadia::demo::client::MemberClient;
 use almadia_etcd::proto::etcdserverpb::PutRequest;
@@ -37,12 +37,12 @@ async fn a_member_whose_disk_is_full_for_a_while() {
     soak.deployment.cluster.start_all().unwrap();
     soak.deployment.leader_above(0).await;
     let load = Load::begin(&soak.deployment.urls, &soak.recorder);
-    let mut chance = Chance::from_entropy();
+    let mut rng = new_rng();
     let end = Instant::now() + Duration::from_secs(seconds());
     while Instant::now() < end {
         let begun = soak.recorder.now_us();
         let filled = fill(&data_dir.join("filler"));
-        super::faults::nap(&mut chance, FULL_MS_MAX).await;
+        super::faults::nap(&mut rng, FULL_MS_MAX).await;
         std::fs::remove_file(data_dir.join("filler")).unwrap();
         soak.deployment.leader_above(0).await;
         // It waits for room, and needs no restart.
@@ -53,7 +53,7 @@ async fn a_member_whose_disk_is_full_for_a_while() {
         );
         soak.recorder
             .disturbed(begun, format!("disk full by {filled} bytes"));
-        super::faults::nap(&mut chance, FULL_MS_MAX).await;
+        super::faults::nap(&mut rng, FULL_MS_MAX).await;
     }
     soak.finish(load).await;
     drop(volume);

@@ -1,7 +1,7 @@
 //! Kills and pauses members, and waits until they run again.
 
-use super::workload::Chance;
 use crate::deployment::Deployment;
+use almadia_test_support::TestRng;
 use std::process::Command;
 use std::time::Duration;
 
@@ -26,35 +26,35 @@ pub enum Fault {
 }
 
 /// Injects a fault, ends it, and waits a little. Returns what was done.
-pub async fn inflict(deployment: &mut Deployment, fault: Fault, chance: &mut Chance) -> String {
+pub async fn inflict(deployment: &mut Deployment, fault: Fault, rng: &mut TestRng) -> String {
     let members = deployment.urls.len();
-    let first = chance.below(members as u64) as usize;
+    let first = rng.below(members as u64) as usize;
     let two = [first, (first + 1) % members];
     match fault {
-        Fault::Kill => kill(deployment, &[first], chance).await,
-        Fault::KillTwo => kill(deployment, &two, chance).await,
-        Fault::KillAll => kill(deployment, &(0..members).collect::<Vec<_>>(), chance).await,
-        Fault::Pause => pause(deployment, &[first], chance).await,
-        Fault::PauseTwo => pause(deployment, &two, chance).await,
+        Fault::Kill => kill(deployment, &[first], rng).await,
+        Fault::KillTwo => kill(deployment, &two, rng).await,
+        Fault::KillAll => kill(deployment, &(0..members).collect::<Vec<_>>(), rng).await,
+        Fault::Pause => pause(deployment, &[first], rng).await,
+        Fault::PauseTwo => pause(deployment, &two, rng).await,
     }
-    nap(chance, CALM_MS_MAX).await;
+    nap(rng, CALM_MS_MAX).await;
     format!("{fault:?} from member {first} on")
 }
 
-async fn kill(deployment: &mut Deployment, ordinals: &[usize], chance: &mut Chance) {
+async fn kill(deployment: &mut Deployment, ordinals: &[usize], rng: &mut TestRng) {
     deployment.cluster.kill(ordinals);
-    nap(chance, AWAY_MS_MAX).await;
+    nap(rng, AWAY_MS_MAX).await;
     deployment.cluster.start_all().unwrap();
 }
 
-async fn pause(deployment: &mut Deployment, ordinals: &[usize], chance: &mut Chance) {
+async fn pause(deployment: &mut Deployment, ordinals: &[usize], rng: &mut TestRng) {
     let pids: Vec<String> = ordinals
         .iter()
         .filter_map(|ordinal| deployment.cluster.pid(*ordinal))
         .map(|pid| pid.to_string())
         .collect();
     signal("-STOP", &pids);
-    nap(chance, AWAY_MS_MAX).await;
+    nap(rng, AWAY_MS_MAX).await;
     signal("-CONT", &pids);
 }
 
@@ -64,6 +64,6 @@ fn signal(name: &str, pids: &[String]) {
 }
 
 /// A time by chance.
-pub async fn nap(chance: &mut Chance, ms_max: u64) {
-    tokio::time::sleep(Duration::from_millis(chance.below(ms_max))).await;
+pub async fn nap(rng: &mut TestRng, ms_max: u64) {
+    tokio::time::sleep(Duration::from_millis(rng.below(ms_max))).await;
 }

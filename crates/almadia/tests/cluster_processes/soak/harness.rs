@@ -3,7 +3,7 @@
 use super::faults::{self, Fault};
 use super::recorder::Recorder;
 use super::watchers;
-use super::workload::{self, Chance};
+use super::workload::{self, new_rng};
 use crate::deployment::Deployment;
 use almadia_sim::checks::{Finding, LeaseBounds, check_all};
 use almadia_sim::history::{self, History, Outcome};
@@ -45,12 +45,12 @@ impl Soak {
         self.deployment.cluster.start_all().unwrap();
         self.deployment.leader_above(0).await;
         let load = Load::begin(&self.deployment.urls, &self.recorder);
-        let mut chance = Chance::from_entropy();
+        let mut rng = new_rng();
         let end = Instant::now() + Duration::from_secs(seconds());
         while Instant::now() < end {
-            let fault = faults[chance.below(faults.len() as u64) as usize];
+            let fault = faults[rng.below(faults.len() as u64) as usize];
             let begun = self.recorder.now_us();
-            let what = faults::inflict(&mut self.deployment, fault, &mut chance).await;
+            let what = faults::inflict(&mut self.deployment, fault, &mut rng).await;
             self.deployment.leader_above(0).await;
             self.recorder.disturbed(begun, what);
         }

@@ -7,8 +7,9 @@ use super::disks::run;
 use super::faults::nap;
 use super::harness::{Load, Soak, seconds};
 use super::recorder::Recorder;
-use super::workload::Chance;
+use super::workload::new_rng;
 use crate::deployment::Deployment;
+use almadia_test_support::TestRng;
 use almadia_test_support::skipped;
 use std::process::Command;
 use std::sync::Arc;
@@ -109,11 +110,11 @@ async fn inside() {
         recorder: Arc::new(Recorder::new(MEMBERS)),
     };
     let load = Load::begin(&soak.deployment.urls, &soak.recorder);
-    let mut chance = Chance::from_entropy();
+    let mut rng = new_rng();
     let end = Instant::now() + Duration::from_secs(seconds());
     while Instant::now() < end {
         let begun = soak.recorder.now_us();
-        let what = cut(&spaces, &mut chance).await;
+        let what = cut(&spaces, &mut rng).await;
         soak.deployment.leader_above(0).await;
         soak.recorder.disturbed(begun, what);
     }
@@ -150,30 +151,30 @@ fn start_in(spaces: &Spaces, deployment: &mut Deployment) {
 }
 
 /// Cuts a member off, wholly or in one direction or from one other member, and heals it.
-async fn cut(spaces: &Spaces, chance: &mut Chance) -> String {
-    let member = chance.below(MEMBERS as u64) as usize;
+async fn cut(spaces: &Spaces, rng: &mut TestRng) -> String {
+    let member = rng.below(MEMBERS as u64) as usize;
     let other = (member + 1) % MEMBERS;
-    match chance.below(4) {
+    match rng.below(4) {
         0 => {
             let link = |state: &str| ip(&spaces.hub(), &format!("link set v{member} {state}")).unwrap();
             link("down");
-            nap(chance, CUT_MS_MAX).await;
+            nap(rng, CUT_MS_MAX).await;
             link("up");
-            nap(chance, CUT_MS_MAX).await;
+            nap(rng, CUT_MS_MAX).await;
             format!("member {member} cut off")
         }
         1 => {
             let silenced: Vec<(usize, usize)> = others(member).map(|other| (member, other)).collect();
-            silence(spaces, &silenced, chance).await;
+            silence(spaces, &silenced, rng).await;
             format!("member {member} not heard by its peers")
         }
         2 => {
             let silenced: Vec<(usize, usize)> = others(member).map(|other| (other, member)).collect();
-            silence(spaces, &silenced, chance).await;
+            silence(spaces, &silenced, rng).await;
             format!("member {member} does not hear its peers")
         }
         _ => {
-            silence(spaces, &[(member, other), (other, member)], chance).await;
+            silence(spaces, &[(member, other), (other, member)], rng).await;
             format!("members {member} and {other} cut off from each other")
         }
     }
@@ -184,7 +185,7 @@ fn others(member: usize) -> impl Iterator<Item = usize> {
 }
 
 /// Drops everything that the first of each pair sends to the second, for a while.
-async fn silence(spaces: &Spaces, pairs: &[(usize, usize)], chance: &mut Chance) {
+async fn silence(spaces: &Spaces, pairs: &[(usize, usize)], rng: &mut TestRng) {
     let routes = |what: &str| {
         for (from, to) in pairs {
             let route = format!("route {what} blackhole {}/32", address(*to));
@@ -192,7 +193,7 @@ async fn silence(spaces: &Spaces, pairs: &[(usize, usize)], chance: &mut Chance)
         }
     };
     routes("add");
-    nap(chance, CUT_MS_MAX).await;
+    nap(rng, CUT_MS_MAX).await;
     routes("del");
-    nap(chance, CUT_MS_MAX).await;
+    nap(rng, CUT_MS_MAX).await;
 }

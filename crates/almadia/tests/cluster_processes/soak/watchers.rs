@@ -3,7 +3,7 @@
 //! What they are sent is recorded as it comes. A broken stream ends a watcher, and the next one resumes.
 
 use super::recorder::Recorder;
-use super::workload::{Chance, channel};
+use super::workload::{channel, new_rng};
 use almadia_sim::clients::call::WatchStream;
 use almadia_sim::history::{FilterType, Received, Revision, Watch, WatchCreateRequest};
 use std::sync::Arc;
@@ -49,17 +49,17 @@ pub async fn witness(
 /// Watches this and that at one member for a while, again and again.
 pub async fn some(recorder: Arc<Recorder>, member: usize, url: String, mut stopped: watch::Receiver<bool>) {
     let channel = channel(&url);
-    let mut chance = Chance::from_entropy();
+    let mut rng = new_rng();
     while !*stopped.borrow() {
         let newest = recorder.told(member) as u64;
-        let start = match chance.below(3) {
+        let start = match rng.below(3) {
             0 => 0,
             _ => (newest + REVISIONS_BACK / 2)
-                .saturating_sub(chance.below(REVISIONS_BACK))
+                .saturating_sub(rng.below(REVISIONS_BACK))
                 .max(1),
         };
-        let (key, range_end) = match chance.below(2) {
-            0 => (format!("k{}", chance.below(8)), ""),
+        let (key, range_end) = match rng.below(2) {
+            0 => (format!("k{}", rng.below(8)), ""),
             _ => ("k".to_owned(), "k5"),
         };
         let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
@@ -67,11 +67,11 @@ pub async fn some(recorder: Arc<Recorder>, member: usize, url: String, mut stopp
             key: key.into(),
             range_end: range_end.into(),
             start_revision: start as Revision,
-            prev_kv: chance.below(2) == 0,
-            filters: filters.into_iter().filter(|_| chance.below(6) == 0).collect(),
+            prev_kv: rng.below(2) == 0,
+            filters: filters.into_iter().filter(|_| rng.below(6) == 0).collect(),
             ..WatchCreateRequest::default()
         };
-        let life = Duration::from_millis(chance.below(LIFE_MS_MAX));
+        let life = Duration::from_millis(rng.below(LIFE_MS_MAX));
         let mut watcher = Watcher::new(&recorder, member, request);
         tokio::select! {
             biased;

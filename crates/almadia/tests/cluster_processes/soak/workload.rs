@@ -9,6 +9,7 @@ use almadia_sim::clients::call::call;
 use almadia_sim::history::compare::{CompareResult, TargetUnion};
 use almadia_sim::history::request_op::Request::{RequestPut, RequestRange};
 use almadia_sim::history::*;
+use almadia_test_support::TestRng;
 use bytes::Bytes;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -43,22 +44,9 @@ const KEYS: u64 = 8;
 const KEPT_REVISIONS: i64 = 60;
 const LEASE_TTL_S: i64 = 3;
 
-/// Chance that differs from run to run: processes cannot be repeated anyway.
-pub struct Chance(u64);
-
-impl Chance {
-    /// From the system.
-    pub fn from_entropy() -> Chance {
-        Chance(RandomState::new().hash_one(0) | 1)
-    }
-
-    /// Below a number.
-    pub fn below(&mut self, below: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 16) % below
-    }
+/// Returns a randomly seeded generator, because a run of real processes cannot be reproduced anyway.
+pub fn new_rng() -> TestRng {
+    TestRng::new(RandomState::new().hash_one(0))
 }
 
 /// A connection that is made when it is needed.
@@ -81,7 +69,7 @@ pub async fn run(
     let mut client = Client {
         number: recorder.unique(),
         channel: channel(&url),
-        chance: Chance::from_entropy(),
+        rng: new_rng(),
         newest: 1,
         recorder,
         member,
@@ -93,7 +81,7 @@ pub async fn run(
             Kind::Locks => client.locks().await,
             Kind::Compacts => client.compacts().await,
         }
-        let pause = client.chance.below(PAUSE_MS_MAX);
+        let pause = client.rng.below(PAUSE_MS_MAX);
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 }
@@ -112,7 +100,7 @@ struct Client {
     recorder: Arc<Recorder>,
     member: usize,
     channel: Channel,
-    chance: Chance,
+    rng: TestRng,
     /// The newest revision it has seen.
     newest: Revision,
 }
@@ -136,7 +124,7 @@ impl Client {
     }
 
     fn key(&mut self) -> Bytes {
-        format!("k{}", self.chance.below(KEYS)).into()
+        format!("k{}", self.rng.below(KEYS)).into()
     }
 
     fn put(&mut self, lease: Lease) -> PutRequest {
@@ -144,20 +132,20 @@ impl Client {
             key: self.key(),
             value: format!("v{}", self.recorder.unique()).into(),
             lease,
-            prev_kv: self.chance.below(2) == 0,
+            prev_kv: self.rng.below(2) == 0,
             ..PutRequest::default()
         }
     }
 
     fn range(&mut self) -> RangeRequest {
-        match self.chance.below(4) {
+        match self.rng.below(4) {
             0 => range_of("k", "l"),
             _ => range_of(self.key(), ""),
         }
     }
 
     async fn keys(&mut self) {
-        let request: Request = match self.chance.below(12) {
+        let request: Request = match self.rng.below(12) {
             0..=3 => self.put(0).into(),
             4..=5 => self.range().into(),
             6 => RangeRequest {
@@ -166,7 +154,7 @@ impl Client {
             }
             .into(),
             7 => RangeRequest {
-                revision: (self.newest - self.chance.below(100) as i64).max(1),
+                revision: (self.newest - self.rng.below(100) as i64).max(1),
                 ..self.range()
             }
             .into(),
@@ -176,7 +164,7 @@ impl Client {
                 ..DeleteRangeRequest::default()
             }
             .into(),
-            9 if self.chance.below(10) == 0 => DeleteRangeRequest {
+            9 if self.rng.below(10) == 0 => DeleteRangeRequest {
                 key: "k".into(),
                 range_end: "l".into(),
                 prev_kv: false,
@@ -222,17 +210,17 @@ impl Client {
         let Some(id) = self.grant().await else {
             return;
         };
-        for _ in 0..1 + self.chance.below(2) {
+        for _ in 0..1 + self.rng.below(2) {
             let put = self.put(id);
             self.ask(put).await;
         }
-        for _ in 0..self.chance.below(4) {
-            let nap = self.chance.below(1000);
+        for _ in 0..self.rng.below(4) {
+            let nap = self.rng.below(1000);
             tokio::time::sleep(Duration::from_millis(nap)).await;
             self.ask(LeaseKeepAliveRequest { id }).await;
         }
         self.ask(LeaseTimeToLiveRequest { id, keys: false }).await;
-        if self.chance.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             self.ask(LeaseRevokeRequest { id }).await;
         }
     }
@@ -247,9 +235,9 @@ impl Client {
             ..
         }) = self.ask(LockRequest { name, lease }).await
         {
-            let hold = self.chance.below(50);
+            let hold = self.rng.below(50);
             tokio::time::sleep(Duration::from_millis(hold)).await;
-            if self.chance.below(4) > 0 {
+            if self.rng.below(4) > 0 {
                 self.ask(UnlockRequest { key: locked.key }).await;
             }
         }
@@ -257,7 +245,7 @@ impl Client {
     }
 
     async fn compacts(&mut self) {
-        let nap = self.chance.below(400);
+        let nap = self.rng.below(400);
         tokio::time::sleep(Duration::from_millis(nap)).await;
         let revision = self.recorder.told_by_all() - KEPT_REVISIONS;
         if revision > 1 {
