@@ -35,6 +35,7 @@ const SERVER: &[Row] = &[
     ("server", "command disk metrics pacing wal store identity data-dir pem net consensus member"),
     ("etcd", "command metrics pacing store pem proto snapshot member"),
     ("test-cluster", "command disk wal store identity consensus member"),
+    ("test-server", "command disk store consensus member etcd"),
     ("sim", "command model disk wal store identity consensus member etcd"),
 ];
 
@@ -66,8 +67,8 @@ const OTHERS: &[Row] = &[
 const GRANTED_TO_TESTS: &[Row] = &[
     ("store", "model"),
     ("member", "test-cluster"),
-    ("etcd", "consensus disk wal test-cluster"),
-    ("almadia", "model sim"),
+    ("etcd", "consensus test-cluster test-server"),
+    ("almadia", "model sim test-server"),
 ];
 
 /// Libraries that only some crates may import, with the reason.
@@ -79,7 +80,7 @@ const RESERVED: &[(&str, &str, &str)] = &[
     ),
     (
         "tonic",
-        "proto etcd sim client undo backup testbed almadia",
+        "proto etcd test-server sim client undo backup testbed almadia",
         "only the API layer and its clients use gRPC",
     ),
     (

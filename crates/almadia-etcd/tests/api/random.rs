@@ -1,7 +1,6 @@
 //! Generates random KV requests over few keys, so that they conflict; all from one seed.
 
 use almadia_etcd::proto::etcdserverpb::{self as pb, kv_client::KvClient};
-use almadia_etcd::proto::mvccpb::KeyValue;
 use almadia_test_support::TestRng;
 use bytes::Bytes;
 use tonic::Code;
@@ -340,22 +339,4 @@ fn header_of(answer: &mut Answer) -> Option<&mut pb::ResponseHeader> {
 /// The store's revision after an answer.
 pub fn revision_of(answer: &Answer) -> Option<i64> {
     header_of(&mut answer.clone()).map(|header| header.revision)
-}
-
-/// A key-value pair, for tests.
-pub fn key_value(
-    key: &'static str,
-    value: &'static str,
-    create: i64,
-    modified: i64,
-    version: i64,
-) -> KeyValue {
-    KeyValue {
-        key: key.into(),
-        value: value.into(),
-        create_revision: create,
-        mod_revision: modified,
-        version,
-        lease: 0,
-    }
 }
