@@ -1,9 +1,9 @@
-//! Makes the files of a release, through `scripts/dist.sh`.
+//! Builds the release artifacts with `scripts/dist.sh`.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
-/// Becomes the script; returns only if that cannot start.
+/// Replaces this process with the script. Returns only if it cannot be executed.
 pub fn run(architectures: &[&str]) -> ExitCode {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/dist.sh");
     let error = Command::new(script).args(architectures).exec();

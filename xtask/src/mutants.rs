@@ -2,7 +2,7 @@
 
 use std::process::{Command, ExitCode};
 
-/// Runs it with these arguments.
+/// Runs `cargo sim mutants` with these arguments.
 pub fn run(arguments: &[&str]) -> ExitCode {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)

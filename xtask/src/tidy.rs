@@ -21,11 +21,11 @@ use checkout::Checkout;
 use std::fmt;
 use std::process::ExitCode;
 
-/// One violation of a rule: its place, and what to do about it.
+/// A rule violation, with its location and remedy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
     path: String,
-    /// From 1; 1 also for the whole file.
+    /// Line number, starting at 1. Problems with a whole file use 1.
     line: usize,
     message: String,
 }

@@ -1,4 +1,4 @@
-//! Defines the user of a command, and changes of users and roles, as log entries.
+//! Defines the actor of a command, and the commands that change users and roles.
 //!
 //! The log never contains passwords, only their hashes.
 
@@ -12,16 +12,16 @@ pub struct Actor {
     /// The user's name, as the member that received the request has authenticated it.
     #[prost(string, tag = "1")]
     pub user: String,
-    /// The auth revision at that time.
+    /// The auth revision at the time of authentication.
     #[prost(uint64, tag = "2")]
     pub auth_revision: u64,
-    /// The cluster itself sent it: an expired lease, an alarm. Never set for a client.
+    /// Whether the cluster issued the command, as for a lease expiry or an alarm. Never set for a client.
     #[prost(bool, tag = "3")]
     pub internal: bool,
 }
 
 impl Actor {
-    /// The cluster itself.
+    /// Returns the actor for commands that the cluster issues.
     pub fn internal() -> Self {
         Self {
             internal: true,
@@ -33,7 +33,7 @@ impl Actor {
 /// Changes users, roles, or whether auth is enabled.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AuthChange {
-    /// The change. Absent only in bytes of a newer format.
+    /// The change. `None` only if it was written by a newer release.
     #[prost(oneof = "AuthChangeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: Option<AuthChangeKind>,
 }
@@ -56,22 +56,22 @@ pub enum AuthChangeKind {
     /// Changes a user's password; its tokens become invalid.
     #[prost(message, tag = "5")]
     UserChangePassword(UserChangePassword),
-    /// Gives a role to a user.
+    /// Grants a role to a user.
     #[prost(message, tag = "6")]
     UserGrantRole(UserRole),
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     #[prost(message, tag = "7")]
     UserRevokeRole(UserRole),
     /// Adds a role without permissions.
     #[prost(message, tag = "8")]
     RoleAdd(RoleName),
-    /// Deletes a role, also from its users.
+    /// Deletes a role and revokes it from all users.
     #[prost(message, tag = "9")]
     RoleDelete(RoleName),
-    /// Gives a permission to a role; it replaces one for the same keys.
+    /// Grants a permission to a role, replacing any for the same key range.
     #[prost(message, tag = "10")]
     RoleGrantPermission(RoleGrantPermission),
-    /// Takes the permission for exactly these keys from a role.
+    /// Revokes a role's permission for exactly this key range.
     #[prost(message, tag = "11")]
     RoleRevokePermission(RoleRevokePermission),
     /// Set the token secret, unless there is one. Users imported from etcd have none.
@@ -89,7 +89,7 @@ pub struct AuthEnable {
     pub token_secret: Bytes,
 }
 
-/// Written by hand, so that the secret appears in no log.
+/// Omits the secret, so that it is never logged.
 impl fmt::Debug for AuthEnable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("AuthEnable").finish_non_exhaustive()
@@ -104,18 +104,18 @@ pub struct AuthDisable {}
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub struct UserAdd {
-    /// Its name.
+    /// The user's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The bcrypt hash of its password; empty when it has none.
+    /// The bcrypt hash of the password, or empty if there is none.
     #[prost(bytes = "bytes", tag = "2")]
     pub password_hash: Bytes,
-    /// It has no password and can authenticate by certificate only.
+    /// Whether the user has no password and can authenticate only by certificate.
     #[prost(bool, tag = "3")]
     pub no_password: bool,
 }
 
-/// Written by hand, so that the hash appears in no log.
+/// Omits the hash, so that it is never logged.
 impl fmt::Debug for UserAdd {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -126,10 +126,10 @@ impl fmt::Debug for UserAdd {
     }
 }
 
-/// A user.
+/// Identifies a user.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct UserName {
-    /// Its name.
+    /// The user's name.
     #[prost(string, tag = "1")]
     pub name: String,
 }
@@ -146,7 +146,7 @@ pub struct UserChangePassword {
     pub password_hash: Bytes,
 }
 
-/// Written by hand, so that the hash appears in no log.
+/// Omits the hash, so that it is never logged.
 impl fmt::Debug for UserChangePassword {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -167,21 +167,21 @@ pub struct UserRole {
     pub role: String,
 }
 
-/// A role.
+/// Identifies a role.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RoleName {
-    /// Its name.
+    /// The role's name.
     #[prost(string, tag = "1")]
     pub name: String,
 }
 
-/// What a role may do with the keys of a range.
+/// A role's access to a key range.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Permission {
     /// Read, write or both, by etcd's numbers (0, 1, 2); other numbers are stored and permit nothing.
     #[prost(int32, tag = "1")]
     pub kind: i32,
-    /// First key.
+    /// Start of the key range.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
     /// Empty: only `key`. One zero byte: from `key` on. Otherwise the first key after the range.
@@ -206,10 +206,10 @@ pub struct RoleRevokePermission {
     /// The role's name.
     #[prost(string, tag = "1")]
     pub role: String,
-    /// As in the grant.
+    /// Start of the granted range.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
-    /// As in the grant.
+    /// End of the granted range.
     #[prost(bytes = "bytes", tag = "3")]
     pub range_end: Bytes,
 }

@@ -8,17 +8,17 @@ use crate::lease::{LeaseCheckpoint, LeaseGrant, LeaseRevoke};
 use bytes::Bytes;
 use prost::Message;
 
-/// Grows when a release adds kinds of commands. Version 2 adds those of an import.
+/// Incremented when a release adds command kinds. Version 2 adds imports.
 pub const COMMANDS_VERSION: u32 = 2;
 
 /// The content of one log entry.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    /// The kind of command. Absent only in bytes of a newer format, which [`Command::decode_bytes`] rejects.
+    /// The kind of command. `None` only in a newer format, which [`Command::decode_bytes`] rejects.
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<Kind>,
-    /// The user that sent it; absent for a client without a name. Permissions are checked when the command is applied, the same way on
-    /// every member.
+    /// The user that sent the command, or `None` for an anonymous client. Every member checks permissions identically
+    /// at apply time.
     #[prost(message, optional, tag = "15")]
     pub actor: Option<Actor>,
 }
@@ -56,18 +56,18 @@ pub enum Kind {
     /// Prepare or cancel a downgrade.
     #[prost(message, tag = "10")]
     Downgrade(DowngradeChange),
-    /// Add data of another cluster.
+    /// Import data from another cluster.
     #[prost(message, tag = "11")]
     Import(Import),
 }
 
-/// Why bytes are not a command that this release knows.
+/// An error from decoding a command.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes are not valid protobuf.
     #[error("failed to decode a Raft log command, which may be corrupt: {0}")]
     Damaged(#[from] prost::DecodeError),
-    /// Valid, but of a kind that only a newer release knows.
+    /// The command kind is from a newer release.
     #[error("unknown command type; upgrade this member to a newer release")]
     Unknown,
 }
@@ -81,7 +81,7 @@ impl Command {
     /// Decodes a command. Keys and values are slices of `bytes`, not copies.
     ///
     /// # Errors
-    /// [`DecodeError`] for damaged bytes or a kind of a newer release; never panics, whatever the bytes.
+    /// [`DecodeError`] for corrupt bytes or a kind from a newer release. Never panics.
     pub fn decode_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
         let command = Self::decode(bytes)?;
         if command.kind.is_none() {
@@ -103,10 +103,10 @@ impl From<Kind> for Command {
 /// Store a value under a key.
 #[derive(Clone, PartialEq, Message)]
 pub struct Put {
-    /// Never empty.
+    /// The key, which is never empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// May be empty.
+    /// The value, which may be empty.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
     /// The lease to attach the key to, 0 for none.
@@ -164,21 +164,21 @@ pub struct Range {
     /// Return only the count.
     #[prost(bool, tag = "8")]
     pub count_only: bool,
-    /// Leave out records modified before this revision; 0 is off.
+    /// Exclude records modified before this revision. 0 disables the filter.
     #[prost(int64, tag = "9")]
     pub min_mod_revision: i64,
-    /// Leave out records modified after this revision; 0 is off.
+    /// Exclude records modified after this revision. 0 disables the filter.
     #[prost(int64, tag = "10")]
     pub max_mod_revision: i64,
-    /// Leave out records created before this revision; 0 is off.
+    /// Exclude records created before this revision. 0 disables the filter.
     #[prost(int64, tag = "11")]
     pub min_create_revision: i64,
-    /// Leave out records created after this revision; 0 is off.
+    /// Exclude records created after this revision. 0 disables the filter.
     #[prost(int64, tag = "12")]
     pub max_create_revision: i64,
 }
 
-/// The order of a range answer.
+/// The sort order of a range response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum SortOrder {
@@ -190,13 +190,13 @@ pub enum SortOrder {
     Descend = 2,
 }
 
-/// The field that a range answer is sorted by.
+/// The field by which a range response is sorted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum SortTarget {
     /// The key's bytes.
     Key = 0,
-    /// Puts since creation.
+    /// The key's version.
     Version = 1,
     /// Revision of creation.
     Create = 2,
@@ -209,13 +209,13 @@ pub enum SortTarget {
 /// Evaluate compares, then execute one of two lists of operations.
 #[derive(Clone, PartialEq, Message)]
 pub struct Txn {
-    /// `success` is executed only if all of them succeed.
+    /// Conditions that must all hold for `success` to be executed.
     #[prost(message, repeated, tag = "1")]
     pub compares: Vec<Compare>,
     /// Executed when all compares succeed.
     #[prost(message, repeated, tag = "2")]
     pub success: Vec<Operation>,
-    /// Executed otherwise.
+    /// Executed if any compare fails.
     #[prost(message, repeated, tag = "3")]
     pub failure: Vec<Operation>,
 }
@@ -223,7 +223,7 @@ pub struct Txn {
 /// One operation of a transaction.
 #[derive(Clone, PartialEq, Message)]
 pub struct Operation {
-    /// Never absent after the API layer's validation; the store rejects an absent one.
+    /// The operation. API validation ensures that it is set, and the store rejects `None`.
     #[prost(oneof = "OperationKind", tags = "1, 2, 3, 4")]
     pub kind: Option<OperationKind>,
 }
@@ -231,16 +231,16 @@ pub struct Operation {
 /// The kinds of operations.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum OperationKind {
-    /// Read.
+    /// Read a range of keys.
     #[prost(message, tag = "1")]
     Range(Range),
-    /// Store.
+    /// Write a key.
     #[prost(message, tag = "2")]
     Put(Put),
-    /// Delete.
+    /// Delete a range of keys.
     #[prost(message, tag = "3")]
     DeleteRange(DeleteRange),
-    /// A transaction inside this one.
+    /// A nested transaction.
     #[prost(message, tag = "4")]
     Txn(Txn),
 }
@@ -251,7 +251,7 @@ pub struct Compare {
     /// The required relation between current and expected; an unknown number always succeeds (as in etcd).
     #[prost(enumeration = "CompareResult", tag = "1")]
     pub result: i32,
-    /// First key.
+    /// Start of the key range.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
     /// As in [`DeleteRange::range_end`].
@@ -279,7 +279,7 @@ pub enum CompareResult {
 /// The compared field, with the expected number or value. Absent: an unknown target, which compares 0 with 0 (as in etcd).
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum CompareTarget {
-    /// Puts since creation, 0 for a missing key.
+    /// The key's version, or 0 for a missing key.
     #[prost(int64, tag = "4")]
     Version(i64),
     /// Revision of creation, 0 for a missing key.
@@ -299,10 +299,10 @@ pub enum CompareTarget {
 /// Drop revisions that are superseded at `revision`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Compact {
-    /// Everything before it becomes unreadable.
+    /// The compaction revision. Earlier revisions become unreadable.
     #[prost(int64, tag = "1")]
     pub revision: i64,
-    /// Answer only after memory and disk space are freed.
+    /// Respond only after memory and disk space are freed.
     #[prost(bool, tag = "2")]
     pub physical: bool,
 }
@@ -310,13 +310,13 @@ pub struct Compact {
 /// Raise or clear an alarm of one member. Every member stores the alarm until it is cleared.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AlarmChange {
-    /// Raise it; otherwise clear it.
+    /// True to raise the alarm, false to clear it.
     #[prost(bool, tag = "1")]
     pub raise: bool,
-    /// The member it is about.
+    /// ID of the affected member.
     #[prost(uint64, tag = "2")]
     pub member: u64,
-    /// Which alarm, by etcd's numbers; unknown numbers are stored unchanged.
+    /// The alarm type, as etcd's enum value. Unknown values are stored unchanged.
     #[prost(enumeration = "AlarmKind", tag = "3")]
     pub kind: i32,
 }
@@ -333,7 +333,7 @@ pub struct DowngradeChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum AlarmKind {
-    /// None: raising it does nothing.
+    /// No alarm. Raising it has no effect.
     None = 0,
     /// No space for new data.
     NoSpace = 1,
@@ -367,7 +367,7 @@ mod tests {
         .into()
     }
 
-    /// Released bytes keep their meaning: these are from version 0.1.
+    /// The encoding from version 0.1 must remain stable.
     #[test]
     fn golden_bytes() {
         let bytes = sample().encode_bytes();
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_command_is_refused() {
+    fn decode_rejects_empty_command() {
         assert!(matches!(
             Command::decode_bytes(Bytes::new()),
             Err(DecodeError::Unknown)
@@ -388,15 +388,13 @@ mod tests {
     }
 
     proptest! {
-        /// No bytes make the decoder panic.
         #[test]
-        fn garbage_is_an_error_or_a_command(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decode_never_panics_on_random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = Command::decode_bytes(bytes.into());
         }
 
-        /// Nor do damaged bytes of a real command.
         #[test]
-        fn damage_is_an_error_or_a_command(at in 0usize..30, with in any::<u8>()) {
+        fn decode_never_panics_on_corrupt_command(at in 0usize..30, with in any::<u8>()) {
             let mut bytes = sample().encode_bytes().to_vec();
             let at = at % bytes.len();
             bytes[at] = with;

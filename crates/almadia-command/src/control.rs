@@ -35,7 +35,7 @@ impl fmt::Display for ClusterVersion {
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct Control {
-    /// The kind of command. Absent only in bytes of a newer format.
+    /// The kind of command. `None` only if it was written by a newer release.
     #[prost(oneof = "ControlKind", tags = "1, 2, 3, 4, 5, 9")]
     pub kind: Option<ControlKind>,
 }
@@ -79,11 +79,11 @@ pub struct MembershipAnnouncement {
     pub member: u64,
 }
 
-/// Several quotas.
+/// A list of quotas.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct QuotaList {
-    /// The quotas.
+    /// The quotas to set.
     #[prost(message, repeated, tag = "1")]
     pub quotas: Vec<Quota>,
 }

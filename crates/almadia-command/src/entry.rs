@@ -81,7 +81,7 @@ impl From<Control> for Entry {
     }
 }
 
-/// Written by hand, because the fields of the command are not nested.
+/// Implemented manually, because the command's fields are not nested.
 impl Message for Entry {
     fn encode_raw(&self, buf: &mut impl BufMut) {
         self.command.encode_raw(buf);
@@ -180,9 +180,9 @@ pub enum Cause {
     Request = 0,
     /// A lease expired.
     LeaseExpiry = 1,
-    /// It was imported from another cluster.
+    /// The change was imported from another cluster.
     Import = 2,
-    /// The cluster made it by itself, for example an automatic compaction.
+    /// The cluster initiated the change, as in an automatic compaction.
     Cluster = 3,
 }
 
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamped_command_has_golden_bytes_and_is_the_same_command_to_earlier_releases() {
+    fn timestamped_command_is_stable_and_backward_compatible() {
         let author = Author::client("al", "", "h:1").encode_bytes();
         let entry = Entry::from(compact()).with_author(author);
         let proposal = Proposal::with_time(MemberId(1), Ticket(2), &entry.encode_bytes(), 0x0102);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_control_command_is_unknown_to_earlier_releases() {
+    fn earlier_releases_reject_control_command() {
         let entry = Entry::from(Control::from(ControlKind::RaiseVersion(
             ClusterVersion::HISTORY.0,
         )));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_control_command_of_a_newer_release_is_rejected() {
+    fn rejects_control_command_from_newer_release() {
         let newer = Entry::decode_bytes(Bytes::from_static(b"\x72\x02\x78\x01"));
         assert!(matches!(newer, Err(DecodeError::Unknown)));
         let raise = Control::from(ControlKind::RaiseVersion(ClusterVersion::LATEST.0 + 1));

@@ -1,6 +1,6 @@
-//! Gives each kind of number its own type, so that they cannot be confused.
+//! Defines newtypes for IDs and counters, so that they cannot be confused.
 //!
-//! They have only the arithmetic that makes sense for them.
+//! Each supports only the arithmetic that makes sense for it.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The plain number.
+            /// Returns the underlying integer.
             pub const fn get(self) -> $inner {
                 self.0
             }
@@ -47,7 +47,7 @@ macro_rules! hexadecimal {
 }
 
 number!(
-    /// A period with at most one leader.
+    /// A Raft term, which has at most one leader.
     Term(u64)
 );
 number!(
@@ -59,15 +59,15 @@ number!(
     Revision(i64)
 );
 number!(
-    /// A lease; 0 means "no lease". Negative ids are legal, as in etcd.
+    /// A lease ID, or 0 for no lease. Negative IDs are valid, as in etcd.
     LeaseId(i64)
 );
 number!(
-    /// One member of a cluster. Assigned once, never reused, never derived from a name. 0 means no member.
+    /// A member ID, or 0 for no member. It is assigned once, never reused and never derived from a name.
     MemberId(u64)
 );
 number!(
-    /// The members that share one log. 0 means "not bootstrapped yet".
+    /// A cluster ID, or 0 before bootstrap.
     ClusterId(u64)
 );
 

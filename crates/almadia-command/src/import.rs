@@ -1,4 +1,4 @@
-//! Defines the command that fills a cluster with the data of another, at its revisions.
+//! Defines the command that imports another cluster's data while preserving its revisions.
 
 use crate::auth::{Permission, UserAdd};
 use bytes::Bytes;
@@ -12,21 +12,21 @@ pub struct Import {
     /// The id of the cluster that the data comes from.
     #[prost(fixed64, tag = "1")]
     pub source: u64,
-    /// Drawn by the client each time it starts.
+    /// Random ID that the client generates at each start.
     #[prost(fixed64, tag = "2")]
     pub importer: u64,
-    /// Counts this importer's steps. Step 0 has no data; from then on the steps of earlier importers are rejected.
+    /// Sequence number of this step. Step 0 has no data and fences off earlier importers.
     #[prost(uint64, tag = "3")]
     pub step: u64,
     /// The next bytes of an [`ImportBatch`]: one revision may be larger than a log entry.
     #[prost(bytes = "bytes", tag = "4")]
     pub part: Bytes,
-    /// The batch is complete, and is applied.
+    /// Whether this part completes the batch, which is then applied.
     #[prost(bool, tag = "5")]
     pub is_last_part: bool,
 }
 
-/// Written by hand: a part may contain password hashes.
+/// Omits the data, which may contain password hashes.
 impl fmt::Debug for Import {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -39,7 +39,7 @@ impl fmt::Debug for Import {
 /// Whole revisions of the source, applied together or not at all.
 #[derive(Clone, PartialEq, Message)]
 pub struct ImportBatch {
-    /// In the order of the changes, all after the store's revision.
+    /// The records in order of change, all newer than the store's revision.
     #[prost(message, repeated, tag = "1")]
     pub records: Vec<ImportedRecord>,
     /// The store's revision afterwards.
@@ -51,7 +51,7 @@ pub struct ImportBatch {
     /// Replaces all users and roles.
     #[prost(message, optional, tag = "4")]
     pub auth: Option<ImportedAuth>,
-    /// Ends the import: the store takes writes, and `leases` begin.
+    /// Whether this batch ends the import, which enables writes and starts `leases`.
     #[prost(bool, tag = "5")]
     pub is_final: bool,
     /// All leases, in the final batch.
@@ -62,7 +62,7 @@ pub struct ImportBatch {
 /// A version of a key, or a tombstone.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ImportedRecord {
-    /// Its position among the changes of its revision.
+    /// Position of the record within its revision.
     #[prost(uint32, tag = "1")]
     pub sub: u32,
     /// The `mvccpb.KeyValue` of its watch event.
@@ -73,13 +73,13 @@ pub struct ImportedRecord {
 /// A lease, with the fields of etcd's `leasepb.Lease`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ImportedLease {
-    /// Never 0.
+    /// Lease ID, which is never 0.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Seconds.
+    /// Granted TTL in seconds.
     #[prost(int64, tag = "2")]
     pub ttl: i64,
-    /// Seconds at its last checkpoint; 0 for the whole TTL.
+    /// Remaining seconds at the last checkpoint, or 0 for the full TTL.
     #[prost(int64, tag = "3")]
     pub remaining_ttl: i64,
 }
@@ -87,16 +87,16 @@ pub struct ImportedLease {
 /// Users and roles.
 #[derive(Clone, PartialEq, Message)]
 pub struct ImportedAuth {
-    /// Access control is on.
+    /// Whether authentication is enabled.
     #[prost(bool, tag = "1")]
     pub enabled: bool,
     /// The auth revision.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// In any order.
+    /// The users, in any order.
     #[prost(message, repeated, tag = "3")]
     pub users: Vec<ImportedUser>,
-    /// In any order.
+    /// The roles, in any order.
     #[prost(message, repeated, tag = "4")]
     pub roles: Vec<ImportedRole>,
 }
@@ -107,7 +107,7 @@ pub struct ImportedUser {
     /// Name and password.
     #[prost(message, required, tag = "1")]
     pub user: UserAdd,
-    /// By name.
+    /// Names of the user's roles.
     #[prost(string, repeated, tag = "2")]
     pub roles: Vec<String>,
 }
@@ -115,10 +115,10 @@ pub struct ImportedUser {
 /// A role with its permissions.
 #[derive(Clone, PartialEq, Message)]
 pub struct ImportedRole {
-    /// Never empty.
+    /// The role's name, which is never empty.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// In the order in which etcd lists them.
+    /// The permissions, in the order in which etcd lists them.
     #[prost(message, repeated, tag = "2")]
     pub permissions: Vec<Permission>,
 }

@@ -7,10 +7,10 @@ use prost::Message;
 /// Grant a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LeaseGrant {
-    /// Never 0: if the client gives no id, the server chooses one before it makes the command.
+    /// Lease ID, which is never 0. If the client omits it, the server chooses one before proposing.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Seconds until it expires without a keep-alive, already raised to the minimum.
+    /// TTL in seconds, already raised to the minimum.
     #[prost(int64, tag = "2")]
     pub ttl: i64,
 }
@@ -18,15 +18,15 @@ pub struct LeaseGrant {
 /// Revoke a lease and delete its keys, in one revision.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LeaseRevoke {
-    /// The lease.
+    /// Lease ID.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// 0 when a client sent it. Otherwise the term of the leader that saw the lease expire. In another term the command is rejected,
-    /// because only the leader of a term knows which leases were kept alive.
+    /// The term in which the leader expired the lease, or 0 for a client request. The command is rejected in any other
+    /// term, because only that term's leader knows which leases were renewed.
     #[prost(uint64, tag = "2")]
     pub expired_in_term: u64,
-    /// The entry that granted the expired lease; 0 for any lease with the id. Meanwhile a client may have revoked the lease and granted
-    /// another one with its id.
+    /// Log index of the expired lease's grant, or 0 to match any. A client may since have revoked the lease and reused
+    /// its ID.
     #[prost(uint64, tag = "3")]
     pub granted: u64,
 }
@@ -37,7 +37,7 @@ pub struct LeaseCheckpoint {
     /// The leases; unknown ones are skipped.
     #[prost(message, repeated, tag = "1")]
     pub leases: Vec<LeaseRemaining>,
-    /// The term of the leader that measured. In another term the command changes nothing.
+    /// Term of the leader that measured the times. The command has no effect in any other term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
@@ -45,13 +45,13 @@ pub struct LeaseCheckpoint {
 /// The remaining time of one lease.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LeaseRemaining {
-    /// The lease.
+    /// Lease ID.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Milliseconds; 0 means the whole TTL again.
+    /// Remaining time in milliseconds, or 0 for the full TTL.
     #[prost(int64, tag = "2")]
     pub remaining_ms: i64,
-    /// The entry that granted it; 0 for any lease with the id.
+    /// Log index of the lease's grant, or 0 to match any.
     #[prost(uint64, tag = "3")]
     pub granted: u64,
 }

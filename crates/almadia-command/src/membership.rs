@@ -5,26 +5,26 @@ use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeMap;
 
-/// A member as the log knows it.
+/// A member's name and addresses, as stored in the log.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MemberInfo {
-    /// Its name (`--name`, the pod's name).
+    /// Member name (`--name`, or the pod name).
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Where its peers reach it.
+    /// URLs for peer traffic.
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// URLs for client traffic.
     #[prost(string, repeated, tag = "3")]
     pub client_urls: Vec<String>,
-    /// The one data directory that was given this id, by the number drawn for it; 0 while none was, and for the first
-    /// members, which have their drawn number as their id.
+    /// Random ID of the data directory to which this member ID was assigned. It is 0 if unassigned, and for initial
+    /// members, which use the random ID as their member ID.
     #[prost(fixed64, tag = "4")]
     pub instance: u64,
-    /// It was added as a voter, and is given its vote once it has caught up. Means nothing after that.
+    /// Whether the member was added as a voter and is promoted once it has caught up. Ignored after promotion.
     #[prost(bool, tag = "5")]
     pub voter_to_be: bool,
-    /// It joined as a learner without an operator, and gets a vote once it has caught up. Means nothing after that.
+    /// Whether the member joined automatically as a learner, to be promoted once caught up. Ignored after promotion.
     #[prost(bool, tag = "6")]
     pub is_unattended: bool,
 }
@@ -70,13 +70,13 @@ pub struct WireStored {
     pub removed: Vec<u64>,
 }
 
-/// Where the log of a cluster begins that was restored from a backup: as if bootstrap had written the membership there.
+/// Position of the first membership in a cluster restored from a backup, as if bootstrap had written it.
 pub const BOOTSTRAP_POSITION: (LogIndex, Term) = (LogIndex(1), Term(0));
 
-/// The membership of these voters at [`BOOTSTRAP_POSITION`], as a store keeps it.
+/// Encodes a stored membership with these voters at [`BOOTSTRAP_POSITION`].
 ///
 /// # Panics
-/// Without any member.
+/// If `members` is empty.
 pub fn bootstrap_membership(members: &[(MemberId, MemberInfo)]) -> Bytes {
     assert!(!members.is_empty(), "a cluster has at least one voter");
     let members: BTreeMap<u64, &MemberInfo> = members.iter().map(|(id, info)| (id.0, info)).collect();

@@ -1,7 +1,7 @@
-//! Plants bugs on purpose, so that the simulator can prove that it finds them.
+//! Defines deliberate bugs, so that the simulator can prove that it detects them.
 //!
-//! The feature `planted` compiles them in; the product never has it. Without it [`planted`] is a constant, and no code of a bug is left in
-//! the program. With it every bug is off until it is planted.
+//! They are compiled only with the `planted` feature, which production builds never enable. Without it, [`planted`] is
+//! constant and the bugs are compiled out. With it, each bug is inactive until it is planted.
 
 macro_rules! bug_enum {
     ($(#[$attribute:meta])* $type:ident { $($(#[$doc:meta])* $name:ident = $text:literal,)* }) => {
@@ -13,10 +13,10 @@ macro_rules! bug_enum {
         }
 
         impl $type {
-            /// All of them.
+            /// All variants.
             pub const ALL: &[$type] = &[$($type::$name),*];
 
-            /// Its name on the command line.
+            /// Returns the name used on the command line.
             pub const fn name(self) -> &'static str {
                 match self {
                     $($type::$name => $text),*
@@ -50,15 +50,15 @@ bugs! {
         SyncErrorIgnored = "sync-error-ignored",
         /// A failed write counts as successful.
         WriteErrorIgnored = "write-error-ignored",
-        /// A new log file gets its name without a sync of the directory (dqlite#309).
+        /// A new log file is renamed without syncing the directory (dqlite#309).
         LogNameNotSynced = "log-name-not-synced",
         /// A truncation of the log is not written to disk.
         TruncationForgotten = "truncation-forgotten",
-        /// Damage in the log counts as its torn end (etcd#14102).
+        /// Log corruption is treated as a torn tail (etcd#14102).
         DamageIsTorn = "damage-is-torn",
-        /// The torn end of a log counts as damage: a member does not start after a power loss (etcd#11488).
+        /// A torn tail is treated as corruption, so a member fails to start after a power loss (etcd#11488).
         TornIsDamage = "torn-is-damage",
-        /// A vote is given before it is durable.
+        /// A vote is granted before it is durable.
         VoteBeforeSync = "vote-before-sync",
         /// A vote is forgotten at a restart.
         VoteForgotten = "vote-forgotten",
@@ -74,19 +74,19 @@ bugs! {
         ReadUnconfirmed = "read-unconfirmed",
         /// A read does not wait until its index is applied (etcd#7331).
         ReadNotWaited = "read-not-waited",
-        /// After a restart a member answers reads when it has applied its own log, which may lack entries that it had answered from.
+        /// A restarted member serves reads after applying its own log, which may lack entries that it served before.
         RecoveredByOwnLog = "recovered-by-own-log",
-        /// One member skips an entry now and then (etcd#11651).
+        /// One member occasionally skips an entry (etcd#11651).
         ApplySkips = "apply-skips",
-        /// An entry is applied twice now and then.
+        /// An entry is occasionally applied twice.
         ApplyTwice = "apply-twice",
-        /// The applied index in a checkpoint is not that of its data (etcd#13766).
+        /// A checkpoint's applied index does not match its data (etcd#13766).
         AppliedApart = "applied-apart",
-        /// A segment gets its name before it is synced (etcd#14685).
+        /// A segment is renamed before it is synced (etcd#14685).
         SegmentNotSynced = "segment-not-synced",
-        /// A manifest gets its name before it is synced.
+        /// A manifest is renamed before it is synced.
         ManifestNotSynced = "manifest-not-synced",
-        /// A checkpoint counts, and the log before it is purged, before the keeper has written it.
+        /// The log is purged up to a checkpoint that the storage thread has not written yet.
         CheckpointNotAwaited = "checkpoint-not-awaited",
         /// Checksums of segments are not verified.
         ChecksumIgnored = "checksum-ignored",
@@ -106,7 +106,7 @@ bugs! {
         FollowerExpires = "follower-expires",
         /// Leases are kept alive without checking that this member still leads.
         KeepAliveUnconfirmed = "keep-alive-unconfirmed",
-        /// A follower's answer also counts for later requests.
+        /// A follower's response is also counted for later requests.
         OldAnswerCounted = "old-answer-counted",
         /// A leader without a majority continues to send heartbeats, so that no other member becomes a candidate (openraft#2080).
         LeaderNeverDoubts = "leader-never-doubts",
@@ -120,9 +120,9 @@ bugs! {
         LeaseTooLong = "lease-too-long",
         /// A member's id is derived from its name: after its data is wiped it has its old id.
         IdReused = "id-reused",
-        /// A member bootstraps a cluster without an answer from all others.
+        /// A member bootstraps a cluster without a response from all others.
         FoundsAlone = "founds-alone",
-        /// Before bootstrap only the bootstrap members are asked, not the other members of the target size.
+        /// Bootstrap queries only the initial members, not the others within the target size.
         WitnessesUnasked = "witnesses-unasked",
         /// An id is given to any member with the right address, also to a second data directory.
         IdGivenByAddress = "id-given-by-address",
@@ -130,7 +130,7 @@ bugs! {
         SwapNotJoint = "swap-not-joint",
         /// When several members leave, one entry removes two voters.
         ShrinksAtOnce = "shrinks-at-once",
-        /// The leader acts on an old list of members.
+        /// The leader acts on a stale member list.
         StaleRoster = "stale-roster",
         /// A member that is reachable is replaced by an empty member of the same name.
         NamesakeNotAwaited = "namesake-not-awaited",
@@ -140,7 +140,7 @@ bugs! {
         DeadStays = "dead-stays",
         /// No member learns that it was removed.
         RemovedNotTold = "removed-not-told",
-        /// A member that has left for good keeps its data and joins again as the same member.
+        /// A member that has left permanently keeps its data and rejoins with the same identity.
         RetiresNothing = "retires-nothing",
         /// A store without its log gets a new, empty one.
         LostLogIgnored = "lost-log-ignored",
@@ -152,7 +152,7 @@ bugs! {
         WatchDrops = "watch-drops",
         /// A watcher that becomes live receives its last event again (etcd#17247).
         WatchTwice = "watch-twice",
-        /// A watcher that has read on after a snapshot receives no more events and no error.
+        /// A watcher that has caught up after a snapshot receives no more events and no error.
         WatchStaysBehind = "watch-stays-behind",
         /// A watch from a future revision receives earlier events (etcd#20221).
         WatchFuture = "watch-future",
@@ -170,9 +170,9 @@ bugs! {
         CompactedReadable = "compacted-readable",
         /// A put does not increment the version of its key.
         VersionStays = "version-stays",
-        /// A compare takes a value that cannot be read from disk for a different one.
+        /// A compare treats a value that cannot be read from disk as unequal.
         UnreadableDiffers = "unreadable-differs",
-        /// A read of past changes skips a damaged block.
+        /// A read of past changes skips a corrupt block.
         DamagedBlockSkipped = "damaged-block-skipped",
         /// Records are evicted although their checkpoint failed on a full disk.
         EvictsUnsaved = "evicts-unsaved",
@@ -241,7 +241,7 @@ impl From<Bug> for Mutant {
 
 #[cfg(not(feature = "planted"))]
 impl Mutant {
-    /// Whether this bug is planted: never, in a build without the feature.
+    /// Always returns false, because the `planted` feature is disabled.
     #[inline(always)]
     pub const fn is_planted(self) -> bool {
         false
@@ -258,7 +258,7 @@ mod active {
     }
 
     impl Mutant {
-        /// From now on this thread's members have this bug, and no other.
+        /// Activates only this bug for the members on the current thread.
         pub fn plant(self) {
             PLANTED.set(Some(self));
         }
@@ -270,7 +270,7 @@ mod active {
         }
     }
 
-    /// From now on this thread's members have this bug, and no other.
+    /// Activates only this bug, or none, for the members on the current thread.
     pub fn plant(bug: Option<Bug>) {
         PLANTED.set(bug.map(Mutant::from));
     }
@@ -281,7 +281,7 @@ mod active {
         Mutant::from(bug).is_planted()
     }
 
-    /// Runs `work` as a member without bugs does.
+    /// Runs `work` with all bugs disabled.
     pub fn without_bugs<T>(work: impl FnOnce() -> T) -> T {
         let before = PLANTED.replace(None);
         let done = work();
@@ -293,14 +293,14 @@ mod active {
 #[cfg(feature = "planted")]
 pub use active::{plant, planted, without_bugs};
 
-/// Whether a bug is planted: never, in a build without the feature.
+/// Always returns false, because the `planted` feature is disabled.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub const fn planted(_: Bug) -> bool {
     false
 }
 
-/// Runs `work` as a member without bugs does.
+/// Runs `work` with all bugs disabled.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub fn without_bugs<T>(work: impl FnOnce() -> T) -> T {
@@ -313,7 +313,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_bug_has_a_name_of_its_own_and_none_is_planted() {
+    fn bug_names_are_unique_and_none_is_active_by_default() {
         let names: BTreeSet<&str> = Mutant::ALL.iter().map(|bug| bug.name()).collect();
         assert_eq!(names.len(), Mutant::ALL.len());
         assert!(Mutant::ALL.iter().all(|bug| !bug.is_planted()));

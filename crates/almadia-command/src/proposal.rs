@@ -1,20 +1,21 @@
 //! Wraps a command for the log, with the member that proposed it and a checksum.
 //!
-//! Layout, little-endian: `origin u64, ticket u64, command bytes`. The proposer computes the checksum (CRC-32C over all of it) once. Log
-//! files, peers and recovery verify that same number, so damage at any step is detected. The command's bytes are never interpreted here.
+//! Layout, little-endian: `origin u64, ticket u64, command bytes`. The proposer computes the checksum (CRC-32C over all
+//! of it) once. Log files, peers and recovery verify that same number, so corruption at any step is detected. The
+//! command's bytes are never interpreted here.
 
 use crate::{Entry, MemberId};
 use bytes::{BufMut, Bytes, BytesMut};
 
 const HEADER_BYTES: usize = 16;
 
-/// Identifies a proposal, so that its proposer recognizes it when it applies the entry. Unique for one member id: the high 24 bits are
-/// random at each start, the low 40 count.
+/// Identifies a proposal, so that its proposer recognizes the applied entry. It is unique per member: the high 24 bits
+/// are random at each start, and the low 40 are a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
 impl Ticket {
-    /// The random part: all tickets of one run of the process share it.
+    /// Returns the random part, which all tickets of one incarnation share.
     pub const fn life(self) -> u32 {
         (self.0 >> 40) as u32
     }
@@ -27,18 +28,18 @@ pub struct Proposal {
     checksum: u32,
 }
 
-/// Why bytes are not a proposal.
+/// An error from decoding a proposal.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
-    /// Fewer bytes than the fixed part.
+    /// The input is shorter than the header.
     #[error("proposal of {0} bytes is shorter than its header")]
     Short(usize),
     /// The checksum does not match the bytes.
     #[error("proposal checksum mismatch: stored {found:08x}, computed {computed:08x}")]
     Checksum {
-        /// The checksum that came with the bytes.
+        /// The stored checksum.
         found: u32,
-        /// The checksum of the bytes.
+        /// The computed checksum.
         computed: u32,
     },
 }
@@ -67,10 +68,10 @@ impl Proposal {
         }
     }
 
-    /// Takes bytes from a disk or a peer.
+    /// Verifies and wraps bytes from a disk or a peer.
     ///
     /// # Errors
-    /// [`ProposalError`] when they are too short or do not match `checksum`.
+    /// [`ProposalError`] if they are too short or do not match `checksum`.
     pub fn from_parts(bytes: Bytes, checksum: u32) -> Result<Self, ProposalError> {
         let proposal = Self::from_verified_parts(bytes, checksum)?;
         let computed = crc32c::crc32c(&proposal.bytes);
@@ -94,7 +95,7 @@ impl Proposal {
         Ok(Self { bytes, checksum })
     }
 
-    /// The member that proposed it.
+    /// Returns the ID of the proposing member.
     pub fn origin(&self) -> MemberId {
         MemberId(self.number_at(0))
     }
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn golden_bytes_and_back() {
+    fn proposal_matches_golden_bytes_and_round_trips() {
         let proposal = Proposal::new(MemberId(0x0102), Ticket(3), b"cmd");
         let golden = [2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, b'c', b'm', b'd'];
         assert_eq!(proposal.bytes().as_ref(), golden);
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_is_noticed() {
+    fn detects_any_flipped_bit() {
         let proposal = Proposal::new(MemberId(1), Ticket(2), b"a command");
         for bit in 0..proposal.bytes().len() * 8 {
             let mut bytes = proposal.bytes().to_vec();
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn short_bytes_are_refused() {
+    fn rejects_short_input() {
         assert_eq!(
             Proposal::from_parts(Bytes::from_static(b"x"), 0),
             Err(ProposalError::Short(1))

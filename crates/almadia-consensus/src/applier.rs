@@ -19,30 +19,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The [cost](Store::cost) of one batch that the Raft thread bears: about a millisecond, and no read from disk.
+/// Maximum [cost](Store::cost) of a batch applied on the Raft thread: about a millisecond, with no disk reads.
 const RAFT_THREAD_COST_MAX: u64 = 256;
 
 /// The [cost](Store::cost) of a write in a transaction with one comparison, as Kubernetes sends it.
 const COST_PER_WRITE: u64 = 4;
 
-/// Between two attempts to apply a command that needs a damaged block.
+/// Retry interval for a command that needs a corrupt block.
 const UNREADABLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Without a repair in this time consensus ends: the member may not skip the command, and its state grows old.
+/// Consensus stops if the block is not repaired in this time, because the member cannot skip the command and its state
+/// becomes stale.
 const UNREADABLE_MAX: Duration = Duration::from_secs(60);
 
 /// The outcome of one of this member's own proposals.
 #[derive(Clone, Debug)]
 pub struct OwnOutcome {
-    /// Which proposal.
+    /// Identifies the proposal.
     pub ticket: Ticket,
-    /// The checksum of the proposal: an entry of an earlier run of the process with the same ticket has a different one.
+    /// Checksum of the proposal. It distinguishes entries with the same ticket from an earlier incarnation.
     pub checksum: u32,
-    /// Its log index.
+    /// Index of the log entry.
     pub index: LogIndex,
-    /// The term of its entry.
+    /// Term of the log entry.
     pub term: Term,
-    /// The result of applying it.
+    /// The result of applying the command.
     pub outcome: Outcome,
 }
 
@@ -51,22 +52,20 @@ pub struct OwnOutcome {
 pub struct AppliedBatch {
     /// The last applied position.
     pub index: LogIndex,
-    /// Its term. A proposal meant for an earlier term that is neither in this batch nor in one before will
-    /// never be applied.
+    /// Term of the last applied entry. A proposal for an earlier term that has not been applied by now never will be.
     pub term: Term,
     /// This member's own proposals among the entries.
     pub outcomes: Vec<OwnOutcome>,
-    /// A snapshot took the place of entries: outcomes may have been skipped.
+    /// Whether a snapshot replaced entries, so that outcomes may have been skipped.
     pub skipped: bool,
 }
 
-/// Receives applied batches, in order, after their view is published. Applying waits for it: it must return at once.
+/// Receives applied batches in order, after their view is published. Implementations must not block the applier.
 pub trait ApplySink: Send + Sync + 'static {
-    /// A batch was applied.
+    /// Called after a batch has been applied.
     fn applied(&self, batch: AppliedBatch);
 
-    /// Whether a caller may wait for the outcome of this member's proposal with that ticket: not if an earlier run of the process
-    /// made it.
+    /// Returns whether a caller may be waiting for this ticket, which is false for proposals of an earlier incarnation.
     fn may_await(&self, ticket: Ticket) -> bool;
 }
 
@@ -80,7 +79,7 @@ pub enum ApplyThread {
     Apply,
 }
 
-/// Lets the time pass that an entry of this [cost](Store::cost) takes. For simulations, in which work takes no time.
+/// Simulates the time needed to apply an entry of this [cost](Store::cost). Work otherwise takes no simulated time.
 pub type ApplyPace = Arc<dyn Fn(u64, ApplyThread) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A batch of committed entries, which may be partly applied.
@@ -137,7 +136,7 @@ impl Applier {
         }
     }
 
-    /// Applies as much of a batch as `thread` may. It waits only while a value that a command needs is repaired.
+    /// Applies as much of the batch as is allowed on `thread`. Waits only while a required value is being repaired.
     pub(crate) async fn apply(&mut self, batch: &mut PendingBatch, thread: ApplyThread) -> io::Result<()> {
         let is_limited = thread == ApplyThread::Raft && !Mutant::CostlyApplyOnRaftThread.is_planted();
         let mut total_cost: u64 = 0;
@@ -192,7 +191,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Drops a slice of what a compaction left behind, and publishes; true when there is more.
+    /// Drops a slice of compacted versions and publishes the view. Returns true if more remain.
     pub(crate) fn compact_slice(&mut self, revisions_max: usize) -> bool {
         let more = self.store.compact_slice(revisions_max);
         self.store.publish();
@@ -274,9 +273,9 @@ mod tests {
         4000 - applier.store.publish().sizes().revisions
     }
 
-    /// Promise: sweeps keep pace with writes, and many small batches do not fill the Raft thread with sweeping.
+    /// Sweeps keep pace with writes, but many small batches must not saturate the Raft thread with sweeping.
     #[tokio::test]
-    async fn a_batch_sweeps_in_proportion_to_its_size() {
+    async fn sweep_work_is_proportional_to_batch_size() {
         let (small, large) = (dropped_by(1).await, dropped_by(256).await);
         assert!(
             small >= 1 && (256..=4 * 256).contains(&large) && large >= 8 * small,

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-/// Fewer concurrent writes than this never wait.
+/// Minimum number of concurrent writes before any delay applies.
 const WRITES_MIN: usize = 4;
 
-/// From this many concurrent writes on, the whole delay applies.
+/// Number of concurrent writes at which the full delay applies.
 const WRITES_FULL: usize = 16;
 
 /// The value of `--max-batch-delay`. It applies once on a write's member, and once on the leader.
@@ -22,7 +22,7 @@ impl Default for BatchDelay {
 }
 
 impl BatchDelay {
-    /// The highest value. A longer wait saves no further processor time.
+    /// The maximum delay. A longer one saves no further CPU time.
     pub const MAX: Duration = Duration::from_millis(50);
 
     /// Zero disables waiting. `None` above [`BatchDelay::MAX`].

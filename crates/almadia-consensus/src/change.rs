@@ -1,8 +1,8 @@
-//! Writes membership changes, each only while the membership is unchanged since its decision.
+//! Proposes membership changes, conditional on the membership on which they were decided.
 //!
-//! The caller decides. openraft rejects a change while the one before it is not committed, or before the leader has committed an
-//! entry of its own term. Two majorities always share a member, because at most one vote comes or goes at a time, or both sets of
-//! voters decide together.
+//! The caller chooses the change. openraft rejects it while the previous change is uncommitted, or before the leader
+//! has committed an entry of its own term. Majorities always overlap, because voters change one at a time or through
+//! joint consensus.
 
 use crate::error::Ended;
 use crate::membership::{self, ClusterMember};
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The members by the newest membership entry, committed or not, with their progress, which only a leader knows.
+/// The latest membership, committed or not, with replication progress if this member is the leader.
 #[derive(Clone, Debug)]
 pub struct MembershipView {
     /// The members in order of their ids.
@@ -34,12 +34,12 @@ pub struct MembershipView {
     stored: RaftStoredMembership,
 }
 
-/// A member with its progress.
+/// A member and its replication progress.
 #[derive(Clone, Debug)]
 pub struct MemberProgress {
-    /// The member.
+    /// The member's ID, addresses and role.
     pub member: ClusterMember,
-    /// The last entry that its log shares with the leader's.
+    /// Highest index known to match the leader's log.
     pub matched: Option<LogIndex>,
     /// The time since its last response to the leader; `None` when it never responded. Zero for the leader itself.
     pub silent_for: Option<Duration>,
@@ -48,58 +48,57 @@ pub struct MemberProgress {
 /// A membership entry as it was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedMembership {
-    /// Its log index; the bootstrap membership comes first.
+    /// Index of the entry. The bootstrap membership has the lowest.
     pub index: LogIndex,
-    /// Two sets of voters decide together: a [`MemberChange::Swap`] that has not been settled.
+    /// Whether a [`MemberChange::Swap`] has left the cluster in joint consensus.
     pub is_joint: bool,
     /// The members in order of their ids.
     pub members: Vec<ClusterMember>,
 }
 
-/// One change of the membership.
+/// A single membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// A new member, without a vote.
+    /// Adds a member as a non-voter.
     Add(MemberId, MemberInfo),
     /// Removes a member. The leader must not remove itself: it transfers its leadership first.
     Remove(MemberId),
     /// Replaces a member's name and addresses.
     SetInfo(MemberId, MemberInfo),
-    /// Gives a vote to a member that has none.
+    /// Promotes a non-voter to voter.
     GiveVote(MemberId),
-    /// `new` gets a vote and `dead` loses its own, in one joint change: from now on a majority is one by either count, until
-    /// [`MemberChange::Settle`].
+    /// Replaces voter `dead` with `new` through joint consensus, which lasts until [`MemberChange::Settle`].
     Swap {
-        /// Has no vote yet.
+        /// The non-voter to promote.
         new: MemberId,
-        /// Votes, and is not this leader.
+        /// The voter to replace, which must not be the leader.
         dead: MemberId,
     },
-    /// Ends the joint change: only the new voters count, and the member that lost its vote is removed.
+    /// Leaves joint consensus and removes the replaced voter.
     Settle,
 }
 
-/// Why a change was not applied, or may not have been.
+/// An error from a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// This member does not lead, or not any more: the change may or may not be applied.
+    /// This member is not, or no longer, the leader. The change may still be applied.
     #[error("this member is not the leader, or lost leadership during the membership change")]
     NotLeader,
     /// Nothing was written: another change came before it, or is in progress. Read the membership again and retry.
     #[error("another membership change is in progress; retry later: {0}")]
     Again(String),
-    /// Consensus has ended.
+    /// Consensus has stopped.
     #[error(transparent)]
     Ended(#[from] Ended),
 }
 
 impl MembershipView {
-    /// Two sets of voters decide together: a [`MemberChange::Swap`] that has not been settled.
+    /// Returns whether a [`MemberChange::Swap`] has left the cluster in joint consensus.
     pub fn is_joint(&self) -> bool {
         self.stored.membership().get_joint_config().len() > 1
     }
 
-    /// Whether both were seen in the same term.
+    /// Returns whether both views were taken in the same term.
     pub fn is_of_term_of(&self, other: &MembershipView) -> bool {
         self.term == other.term
     }

@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The time between two rounds of the leader, and the same before its first result.
+/// Intervals between the leader's clock comparisons, normally and before the first result.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_ROUND_INTERVAL: Duration = Duration::from_millis(10);
 

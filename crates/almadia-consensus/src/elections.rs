@@ -16,9 +16,9 @@ use openraft::metrics::RaftMetrics;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// From the end of the lease to the first campaign: the other voters may have received the last heartbeat a little later.
+/// Delay between lease expiry and the first campaign, because other voters may have received the last heartbeat later.
 const CAMPAIGN_MARGIN: Duration = Duration::from_millis(10);
-/// From one campaign to the next, so that votes do not split: longer than an election takes on a healthy disk.
+/// Delay between the campaigns of successive voters, to avoid split votes. It exceeds an election on a healthy disk.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(50);
 
 /// Delays votes by one lease after a restart: a leader may still rely on a response that this member sent before it stopped.
@@ -29,14 +29,14 @@ pub struct RestartVoteDelay {
 }
 
 impl RestartVoteDelay {
-    /// For a member that has voted before; any other has never responded to a leader.
+    /// Creates the delay. It applies only if the member has voted before; otherwise it never responded to a leader.
     pub fn after_start(voted: Option<almadia_wal::Vote>, now: Instant, election_max: Duration) -> Self {
         Self {
             until: voted.map(|_| now + election_max),
         }
     }
 
-    /// Returns when votes may be granted again.
+    /// Waits until votes may be granted again.
     pub async fn wait(&self) {
         if let Some(until) = self.until {
             tokio::time::sleep_until(until).await;
@@ -62,7 +62,7 @@ pub fn campaign_after(raft: &Raft, own: MemberId, voted: Option<almadia_wal::Vot
     });
 }
 
-/// Returns once this member is known to be the only voter. The voters are known when openraft has read the log.
+/// Waits until this member is known to be the only voter, which requires openraft to have read the log.
 async fn is_only_voter(mut metrics: MetricsReceiver, own: MemberId) {
     while !metrics
         .borrow_and_update()
@@ -111,7 +111,7 @@ fn led_by(peer: MemberId, metrics: &RaftMetrics<Types>) -> Option<u64> {
     (metrics.current_leader == Some(peer.0)).then_some(metrics.current_term)
 }
 
-/// The number of voters that campaign before this member when `leader` has exited; none when this member does not vote.
+/// The number of voters that campaign before this member when `leader` has exited; `None` if this member does not vote.
 fn campaign_rank(leader: MemberId, metrics: &RaftMetrics<Types>) -> Option<u32> {
     let mut others = metrics.membership_config.voter_ids().filter(|id| *id != leader.0);
     others

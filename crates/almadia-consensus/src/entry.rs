@@ -4,7 +4,7 @@ use crate::raft::{Payload, RaftEntry, from_position, to_index};
 use almadia_command::{LogIndex, Proposal, ProposalError, Term};
 use openraft::EntryPayload;
 
-/// One of openraft's entries as the log keeps it. Cheap: the proposal's bytes are shared.
+/// Converts an openraft entry to a WAL entry without copying the proposal's bytes.
 pub fn to_entry(entry: &RaftEntry) -> almadia_wal::Entry {
     use almadia_wal::EntryKind;
     let (kind, data, checksum) = match &entry.payload {
@@ -35,7 +35,7 @@ pub fn from_entry(entry: almadia_wal::Entry) -> Result<RaftEntry, BadEntry> {
     convert(entry, Proposal::from_parts)
 }
 
-/// The same for entries from the WAL, which verifies those that it reads from disk.
+/// Like `from_entry`, but skips the checksum, which the WAL verifies when it reads from disk.
 ///
 /// # Errors
 /// When the bytes cannot be decoded.
@@ -68,12 +68,12 @@ fn convert(
     Ok(RaftEntry { log_id, payload })
 }
 
-/// An entry with other bytes than its proposer wrote.
+/// A corrupt log entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("log entry {index} is corrupt: {reason}")]
 pub struct BadEntry {
-    /// Its position.
+    /// Index of the entry.
     pub index: LogIndex,
-    /// The mismatch, as text.
+    /// Description of the corruption.
     pub reason: String,
 }

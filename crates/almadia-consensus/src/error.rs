@@ -1,6 +1,6 @@
 //! Defines the errors that several parts of consensus return.
 
-/// Consensus has ended: the member is stopping, or its log failed.
+/// Consensus has stopped because the member is shutting down or its log failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Raft has stopped: {0}")]
 pub struct Ended(pub String);
@@ -11,7 +11,7 @@ pub enum ReadIndexError {
     /// This member does not lead, or could not confirm it; send the read to the leader, or retry.
     #[error("failed to confirm leadership for a linearizable read; retry the request")]
     NotLeader,
-    /// Consensus has ended.
+    /// Consensus has stopped.
     #[error(transparent)]
     Ended(#[from] Ended),
 }

@@ -22,7 +22,7 @@ const QUEUED_BATCHES_MAX: usize = 8;
 /// A group of this size is appended at once: its entries cost far more than its round.
 const FULL_BYTES: usize = 256 * 1024;
 
-/// Any proposal costs about as much as this many bytes.
+/// Minimum cost of a proposal, expressed in bytes.
 const PROPOSAL_BYTES_MIN: usize = 1024;
 
 /// After a pause of this length, no member counts as busy.
@@ -82,7 +82,7 @@ async fn run(raft: Raft, mut rx: mpsc::Receiver<ProposalBatch>, mut rule: GroupR
     }
 }
 
-/// `None` when consensus has ended.
+/// Appends a group to the log. Returns `None` if consensus has stopped.
 async fn append(raft: &Raft, group: &mut Vec<ProposalBatch>) -> Option<()> {
     for batch in group.drain(..) {
         for proposal in batch.proposals {
@@ -102,7 +102,7 @@ struct GroupRule {
     delay: BatchDelay,
     /// The number of proposals of each member in this group.
     present: BTreeMap<MemberId, usize>,
-    /// The same for the members of the previous group that are missing from this one.
+    /// Proposal counts of the members that were in the previous group but are missing from this one.
     awaited: BTreeMap<MemberId, usize>,
     /// The size of each member's last batch, and how often it has been repeated.
     repeats: BTreeMap<MemberId, (usize, u32)>,
@@ -133,7 +133,7 @@ impl GroupRule {
         });
     }
 
-    /// Adds a batch, and returns how long after its beginning the group ends.
+    /// Adds a batch and returns the group's deadline, relative to its start.
     fn add(&mut self, proposals: &[Proposal]) -> Duration {
         if let Some(origin) = proposals.first().map(Proposal::origin) {
             self.awaited.remove(&origin);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_waits_for_the_members_that_were_busy_in_the_previous_one() {
+    fn group_waits_for_members_busy_in_previous_group() {
         let rule = &mut GroupRule::new(BatchDelay::default());
         let all = [(1, 20), (2, 20), (3, 4), (4, 3)];
         for _ in 0..=REPEATS_MIN {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_does_not_wait_when_full_or_after_a_pause_or_without_a_delay() {
+    fn group_does_not_wait_if_full_idle_or_delay_is_zero() {
         for (delay_ms, pause_ms, count, expected) in
             [(4, 1, 20, 4), (4, 1, 256, 0), (4, 50, 20, 0), (0, 1, 20, 0)]
         {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_does_not_wait_for_batches_of_varying_size() {
+    fn group_does_not_wait_for_irregular_batches() {
         let rule = &mut GroupRule::new(BatchDelay::default());
         for size in [20, 14, 15, 22, 22, 17, 25] {
             assert_eq!(waits(rule, 1, &[(1, size), (2, size)]), [0, 0]);

@@ -1,4 +1,4 @@
-//! Checks this member's health periodically, and transfers leadership when the placement says so.
+//! Checks this member's health periodically and transfers leadership when the placement policy requires it.
 
 use crate::consensus::Consensus;
 use crate::error::Ended;
@@ -11,10 +11,10 @@ use almadia_command::planted::Mutant;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A disk counts as stalled for this long after it last was, so that readiness does not flap with each slow sync.
+/// Time for which a disk still counts as stalled after recovering, so that readiness does not flap.
 const STALL_HOLD: Duration = Duration::from_secs(3);
 
-/// Between two requests to a successor that has not taken over.
+/// Retry interval for a leadership transfer.
 const TRANSFER_RETRY: Duration = Duration::from_millis(500);
 
 /// Evaluates the health of one member. Call [`HealthMonitor::check`] every [`HealthMonitor::INTERVAL`].
@@ -31,7 +31,7 @@ impl HealthMonitor {
     /// The time between two checks.
     pub const INTERVAL: Duration = Duration::from_millis(100);
 
-    /// A monitor of this member.
+    /// Creates a monitor for this member.
     pub fn new(consensus: Consensus) -> Self {
         Self {
             handle: consensus.handle,

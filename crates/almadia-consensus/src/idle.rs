@@ -1,4 +1,4 @@
-//! Keeps an idle member from waking more often than it must.
+//! Minimizes the wake-ups of an idle member.
 //!
 //! A wake-up costs far more than the check that follows it. Periodic tasks therefore share one phase, and the only
 //! member of a cluster runs without openraft's ticks.

@@ -1,6 +1,6 @@
 //! Handles openraft's requests from peers, in one task per connection.
 //!
-//! A frame that cannot be read ends its connection with one warning, and nothing else.
+//! A malformed frame only closes its connection and logs one warning.
 
 mod control_lane;
 
@@ -102,7 +102,7 @@ pub struct SnapshotReceptions {
 }
 
 impl SnapshotReceptions {
-    /// True once a minute at most: the leader offers a snapshot that does not fit every second.
+    /// Returns true at most once a minute, because the leader retries an oversized snapshot every second.
     fn may_log_shortage(&self) -> bool {
         let mut logged = self
             .shortage_logged
@@ -116,14 +116,14 @@ impl SnapshotReceptions {
         is_due
     }
 
-    /// A ticket for a new reception: it sees when a newer one comes.
+    /// Registers a new transfer. The returned receiver is notified when a newer one starts.
     fn begin(&self) -> watch::Receiver<u64> {
         self.newest.send_modify(|newest| *newest += 1);
         self.newest.subscribe()
     }
 }
 
-/// Receives one snapshot, writes its files through the keeper and installs it.
+/// Receives one snapshot, writes its files on the storage thread and installs it.
 pub async fn serve_snapshot(
     raft: Raft,
     keeper: KeeperHandle,
@@ -160,7 +160,7 @@ pub async fn serve_snapshot(
             }
         }
     };
-    // The sender may be gone; then it sends again.
+    // If the sender has disconnected, it will retry.
     let _ = reply(&pipe, receipt).await;
 }
 
@@ -219,7 +219,7 @@ async fn receive_snapshot(
     };
     reply(pipe, receipt).await?;
     let mut sink = receive_files(keeper, pipe, sink).await?;
-    // openraft treats damage that is found during the installation as fatal.
+    // openraft treats corruption found during installation as fatal.
     let verify = move |_: &mut Keeper| sink.verify_resumed_files().map(|()| sink);
     Ok((vote, keeper.run(verify).await.map_err(to_text)?.map_err(to_text)?))
 }

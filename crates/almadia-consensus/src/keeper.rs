@@ -1,7 +1,7 @@
-//! Runs file work on segments and checkpoints on one thread, one job after the other.
+//! Runs segment and checkpoint I/O sequentially on the storage thread.
 //!
-//! Jobs are closures over the store's `Keeper`. They may block on the disk, and no request waits for them. In a simulation the
-//! same jobs run in a task.
+//! Jobs are closures over the store's `Keeper`. They may block on the disk, and no request waits for them. In a
+//! simulation the same jobs run in a task.
 
 use crate::background::BackgroundScheduler;
 use almadia_store::View;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Jobs waiting at most; a caller that finds the queue full waits.
+/// Maximum number of queued jobs. Callers wait while the queue is full.
 const JOBS_MAX: usize = 64;
 
 /// Loads the newest view at any time, for long jobs. Cheap to clone.
@@ -20,12 +20,12 @@ const JOBS_MAX: usize = 64;
 pub struct NewestView(Arc<dyn Fn() -> Arc<View> + Send + Sync>);
 
 impl NewestView {
-    /// Loads it with this function.
+    /// Creates a handle that calls `load`.
     pub fn new(load: impl Fn() -> Arc<View> + Send + Sync + 'static) -> Self {
         Self(Arc::new(load))
     }
 
-    /// The newest view.
+    /// Returns the latest view.
     pub fn load(&self) -> Arc<View> {
         (self.0)()
     }
@@ -44,24 +44,24 @@ type JobFn = Box<dyn FnOnce(&mut Keeper) -> Completion + Send>;
 
 enum Job {
     Do(JobFn),
-    /// The last job. The response is sent when the thread has ended.
+    /// Stops the thread and responds once it has stopped.
     End(oneshot::Sender<()>),
 }
 
-/// Queues jobs for the keeper. Cheap to clone. The keeper ends when it is asked to, or when all handles are dropped.
+/// Queues jobs for the storage thread, which stops on request or when all handles are dropped. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct KeeperHandle {
     jobs: mpsc::Sender<Job>,
     scheduler: BackgroundScheduler,
 }
 
-/// The keeper has ended: the member is stopping.
+/// The storage thread has stopped because the member is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the storage thread has stopped because the member is shutting down")]
 pub struct KeeperGone;
 
 impl KeeperHandle {
-    /// Starts a thread of its own for the keeper.
+    /// Spawns the storage thread.
     ///
     /// # Errors
     /// When the thread cannot be created.
@@ -84,13 +84,13 @@ impl KeeperHandle {
         })
     }
 
-    /// Runs the jobs in a task of the current runtime: for simulation, where a thread would break the order.
+    /// Runs the jobs in a task on the current runtime. Used in simulations, where a thread would break determinism.
     pub fn spawn_inline(keeper: Keeper) -> Self {
         Self::spawn_slow(keeper, || Duration::ZERO)
     }
 
-    /// Like [`KeeperHandle::spawn_inline`], and each job takes as long as `pace` returns. Its work on the disk is done in the
-    /// middle of that time: a member that is killed in the second half has it on the disk, and no caller knows.
+    /// Like [`KeeperHandle::spawn_inline`], but each job takes the time that `pace` returns. The I/O happens halfway
+    /// through, so a member can be killed after the write but before the caller is notified.
     pub fn spawn_slow(keeper: Keeper, mut pace: impl FnMut() -> Duration + Send + 'static) -> Self {
         let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
         tokio::spawn(async move {
@@ -114,7 +114,7 @@ impl KeeperHandle {
         }
     }
 
-    /// Paces the long jobs of this keeper, and the member's other background work.
+    /// Returns the scheduler that paces long storage jobs and other background work.
     pub fn scheduler(&self) -> &BackgroundScheduler {
         &self.scheduler
     }
@@ -122,7 +122,7 @@ impl KeeperHandle {
     /// Runs a job and waits for its result.
     ///
     /// # Errors
-    /// [`KeeperGone`] when the keeper has ended.
+    /// [`KeeperGone`] if the storage thread has stopped.
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Keeper) -> T + Send + 'static,
@@ -168,10 +168,10 @@ impl KeeperHandle {
         read.map_err(|error| error.to_string())
     }
 
-    /// Stops the keeper after the queued jobs. When this returns no file is touched any more, although handles may be left.
+    /// Stops the storage thread after the queued jobs. No file is accessed after this returns, even if handles remain.
     pub async fn end(&self) {
         let (tx, rx) = oneshot::channel();
-        // A keeper that is gone has ended.
+        // If the send fails, the thread has already stopped.
         if self.jobs.send(Job::End(tx)).await.is_ok() {
             let _ = rx.await;
         }
@@ -185,7 +185,7 @@ async fn sleep_unless_zero(time: Duration) {
     }
 }
 
-/// Rejects further jobs, then reports that the keeper has stopped.
+/// Rejects further jobs, and then reports that the storage thread has stopped.
 fn end(keeper: Keeper, queue: mpsc::Receiver<Job>, ended: oneshot::Sender<()>) {
     drop((keeper, queue));
     // The caller may have given up.
@@ -199,9 +199,8 @@ mod tests {
     use almadia_store::disk::Options;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// Jobs that were queued before are done before the end is reported, and none afterwards.
     #[tokio::test]
-    async fn nothing_is_done_after_its_end() {
+    async fn end_finishes_queued_jobs_and_rejects_later_ones() {
         let open = || {
             Keeper::open(Arc::new(MemDisk::new()), Options::deterministic())
                 .unwrap()
@@ -233,9 +232,8 @@ mod tests {
         }
     }
 
-    /// A slow job is on the disk before its caller gets the result.
     #[tokio::test(start_paused = true)]
-    async fn a_slow_job_is_done_before_it_is_reported() {
+    async fn slow_job_runs_before_its_result_is_reported() {
         let (keeper, _) = Keeper::open(Arc::new(MemDisk::new()), Options::deterministic()).unwrap();
         let keeper = KeeperHandle::spawn_slow(keeper, || Duration::from_millis(100));
         let done = Arc::new(AtomicUsize::new(0));

@@ -29,9 +29,9 @@ const LEASE_DIVISOR: u32 = 2;
 /// Proof that this member was the leader at the moment of the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leads {
-    /// In this term; no member led a later one.
+    /// The leader's term. No later term had a leader.
     pub term: Term,
-    /// Once this position is applied here, so is everything that any client got an acknowledgement for.
+    /// An index that covers every acknowledged write. Reads must wait until it is applied.
     pub committed: LogIndex,
 }
 
@@ -46,7 +46,7 @@ struct AnnouncementsInner {
 }
 
 impl Announcements {
-    /// Call it before a peer learns that everything up to `index` is committed.
+    /// Records a commit index. Must be called before it is sent to a peer.
     pub fn record_commit(&self, index: LogIndex) {
         self.0.committed.fetch_max(index.0, Ordering::SeqCst);
     }
@@ -56,7 +56,7 @@ impl Announcements {
         LogIndex(self.0.committed.load(Ordering::SeqCst))
     }
 
-    /// Call it before a peer is asked to take over from the leader of `term`.
+    /// Records a leadership transfer in `term`. Must be called before the request is sent.
     pub fn record_transfer(&self, term: Term) {
         self.0.transfer_term.fetch_max(term.0, Ordering::SeqCst);
     }
@@ -67,7 +67,7 @@ impl Announcements {
     }
 }
 
-/// Reads openraft's metrics and sends nothing. Cheap to clone.
+/// Checks the leader lease from openraft's metrics, without sending messages. Cheap to clone.
 #[derive(Clone)]
 pub struct LeaderLease {
     own: MemberId,
@@ -78,7 +78,7 @@ pub struct LeaderLease {
 }
 
 impl LeaderLease {
-    /// The lease of this member.
+    /// Creates the lease checker for this member.
     pub fn new(
         own: MemberId,
         raft: &Raft,
@@ -95,14 +95,14 @@ impl LeaderLease {
         }
     }
 
-    /// Proof that this member leads now; none when it must contact a majority first. The state read here may be slightly stale,
-    /// which can only shorten the lease.
+    /// Proof that this member leads now; `None` if it must contact a majority first. The state read here may be
+    /// slightly stale, which can only shorten the lease.
     pub fn leads(&self) -> Option<Leads> {
         let term = {
             let metrics = self.metrics.borrow_watched();
             let term = Term(metrics.vote.leader_id.term);
             let leads = metrics.state.is_leader() && metrics.current_leader == Some(self.own.0);
-            // With an entry of its own committed it knows of all that earlier leaders committed.
+            // A leader knows all earlier commits only once it has committed an entry of its own term.
             if !leads || to_position(metrics.local_committed.as_ref()).1 != term {
                 return None;
             }

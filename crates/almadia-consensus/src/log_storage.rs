@@ -24,10 +24,10 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Bytes of entries in one batch to a follower; one larger entry still goes alone.
+/// Maximum size of a batch sent to a follower. A larger entry is sent alone.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// The log as openraft writes it.
+/// openraft's log storage, backed by the WAL.
 #[derive(Clone, Debug)]
 pub struct LogStorage {
     wal: Wal,
@@ -39,7 +39,7 @@ pub struct LogStorage {
 }
 
 impl LogStorage {
-    /// openraft's side of a log.
+    /// Wraps a WAL for use by openraft.
     pub fn new(
         wal: Wal,
         checkpoint: NewestCheckpoint,
@@ -67,8 +67,8 @@ impl LogStorage {
         self
     }
 
-    /// Whether the WAL has this vote already, apart from the mark that its candidate has won. Raft needs only term and
-    /// candidate on disk, so leader and voters each save a sync in every election.
+    /// Returns whether the WAL already has this vote, ignoring its committed flag. Raft needs only the term and
+    /// candidate on disk, which saves every member one sync per election.
     fn has_synced(&self, vote: Vote) -> bool {
         let saved = self.wal.vote();
         saved.is_some_and(|saved| (saved.term, saved.member) == (vote.term, vote.member))
@@ -111,7 +111,7 @@ fn log_id(log_id: &RaftLogId) -> LogId {
     LogId { index, term }
 }
 
-/// Runs one of the log's calls and waits for its turn on the wal thread.
+/// Submits a WAL operation and waits for its completion.
 async fn synced(call: impl FnOnce(Box<dyn FnOnce(Result<(), WalError>) + Send>)) -> Result<(), io::Error> {
     let (done, wait) = oneshot::channel();
     call(Box::new(move |result| {
@@ -230,7 +230,7 @@ impl RaftLogReader<Types> for LogStorage {
         from_entries(self.wal.read(from, to, usize::MAX))
     }
 
-    /// Reads for applying, piece by piece: after a long outage the range may be far larger than memory should hold.
+    /// Streams entries for applying, because after a long outage the range may not fit in memory.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -250,8 +250,8 @@ impl RaftLogReader<Types> for LogStorage {
         batches.try_flatten()
     }
 
-    /// None where they were purged meanwhile: openraft keeps what its streams still read, but only while it leads, and a stream
-    /// may outlive that by a moment. An error here would end the member.
+    /// Returns no entries if they were purged concurrently, because an error would stop the member. openraft retains
+    /// entries for its streams only while it leads, and a stream may briefly outlive that.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         // The log may be truncated meanwhile. openraft discards the entries then, because the leader has changed.
         match self.read_batch(to_index(start), to_index(end)).await? {

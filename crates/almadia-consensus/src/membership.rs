@@ -9,24 +9,25 @@ use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member with its id and standing.
+/// A member with its ID and role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMember {
-    /// Its id.
+    /// Member ID.
     pub id: MemberId,
     /// Name and addresses.
     pub info: MemberInfo,
-    /// Receives entries and is not meant to count in majorities.
+    /// Whether the member is a learner, which receives entries but does not vote.
     pub is_learner: bool,
-    /// Counts in majorities now. A member that was added as a voter and has not caught up yet is neither this nor a learner.
+    /// Whether the member is currently a voter. A member added as a voter is neither voter nor learner until it has
+    /// caught up.
     pub votes: bool,
 }
 
-/// Removed ids that are remembered; beyond it the oldest are forgotten. No id is drawn twice, forgotten or not: the memory
-/// is there to tell removed members what happened to them.
+/// Maximum number of removed IDs to keep; the oldest are dropped. IDs are never reused in any case: the list only
+/// serves to notify removed members.
 const REMOVED_MAX: usize = 4096;
 
-/// Bytes that are no membership.
+/// A membership could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("failed to decode the cluster membership: {0}")]
 pub struct BadMembership(String);
@@ -64,7 +65,7 @@ fn from_wire(wire: WireMembership) -> Result<RaftMembership, BadMembership> {
     RaftMembership::new(voters, members).map_err(|error| BadMembership(error.to_string()))
 }
 
-/// The bytes of a membership entry, with their CRC-32C.
+/// Encodes a membership entry and returns its bytes and CRC-32C.
 pub fn encode(membership: &RaftMembership) -> (Bytes, u32) {
     let bytes = Bytes::from(to_wire(membership).encode_to_vec());
     let checksum = crc32c::crc32c(&bytes);
@@ -105,8 +106,8 @@ pub fn read_membership_entry(bytes: &Bytes, checksum: u32) -> Result<MembershipE
     })
 }
 
-/// The bytes of a membership with its position, as the store keeps them after the bytes that it kept `before`: members of those
-/// that are missing now have been removed. A function of the log alone, and never empty.
+/// Encodes a membership and its position for the store. Members that are in `before` but missing now are recorded as
+/// removed. The result depends only on the log and is never empty.
 pub fn encode_stored(stored: &RaftStoredMembership, before: &Bytes) -> Bytes {
     let (index, term) = to_position(stored.log_id().as_ref());
     let membership = to_wire(stored.membership());
@@ -131,7 +132,7 @@ pub fn encode_stored(stored: &RaftStoredMembership, before: &Bytes) -> Bytes {
     .into()
 }
 
-/// Whether these bytes, as the store carries them, name a member that was removed.
+/// Returns whether a stored membership lists `id` as removed.
 pub fn lists_as_removed(bytes: &Bytes, id: MemberId) -> bool {
     WireStored::decode(bytes.clone()).is_ok_and(|stored| stored.removed.contains(&id.0))
 }
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn comes_back_as_it_was() {
+    fn membership_round_trips() {
         let (bytes, checksum) = encode(&sample());
         assert_eq!(decode(&bytes, checksum), Ok(sample()));
         let stored = RaftStoredMembership::new(from_position(LogIndex(7), Term(3)), sample());
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_are_told_from_voters() {
+    fn list_distinguishes_learners_from_voters() {
         let learners: Vec<bool> = list(&sample())
             .into_iter()
             .map(|member| member.is_learner)
@@ -195,9 +196,8 @@ mod tests {
         assert_eq!(learners, [false, false, true]);
     }
 
-    /// B4.2: removed members are remembered, as a function of the entries alone.
     #[test]
-    fn a_removed_member_is_remembered() {
+    fn stored_membership_records_removed_members() {
         let at = |index, ids: &[u64]| {
             let members: BTreeMap<u64, MemberInfo> =
                 ids.iter().map(|id| (*id, MemberInfo::default())).collect();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_removed_members_is_bounded() {
+    fn removed_member_list_is_bounded() {
         let alone = |id: u64| {
             let members = BTreeMap::from([(id, MemberInfo::default())]);
             RaftStoredMembership::new(
@@ -251,7 +251,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_an_error_or_a_membership(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn decode_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let bytes = Bytes::from(bytes);
             let _ = decode(&bytes, crc32c::crc32c(&bytes));
             let _ = decode_stored(&bytes);

@@ -57,7 +57,7 @@ mod tests {
     use almadia_command::membership::MemberInfo;
 
     #[test]
-    fn each_step_of_a_member_has_one_line() {
+    fn each_member_change_produces_one_line() {
         let mut member = ClusterMember {
             id: MemberId(0xab),
             info: MemberInfo {

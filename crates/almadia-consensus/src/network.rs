@@ -8,17 +8,17 @@ use std::future::Future;
 use std::pin::Pin;
 use tokio::sync::mpsc;
 
-/// Frames waiting in a pipe in either direction at most; a full pipe makes the sender wait.
+/// Maximum number of frames queued in each direction. The sender waits while the pipe is full.
 pub const PIPE_FRAMES_MAX: usize = 256;
 
-/// Bytes of one frame at most. A peer that announces more is cut off.
+/// Maximum frame size. A peer that announces a larger frame is disconnected.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Each kind of traffic has a connection of its own, so that bulk never delays what keeps a leader alive.
+/// A class of peer traffic. Each has its own connection, so that bulk transfers never delay heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Lane {
-    /// Messages of bootstrap, before there is a cluster.
+    /// Bootstrap messages, sent before the cluster exists.
     Founding = 1,
     /// Votes, pre-votes, heartbeats, transfer of leadership.
     Control = 2,
@@ -26,12 +26,12 @@ pub enum Lane {
     Append = 3,
     /// Proposals and read-index requests from a follower to the leader.
     Forward = 4,
-    /// Snapshots.
+    /// Snapshot transfers.
     Snapshot = 5,
 }
 
 impl Lane {
-    /// The lane of a number on the wire.
+    /// Decodes a lane from its number on the wire.
     pub fn from_number(number: u8) -> Option<Self> {
         [
             Self::Founding,
@@ -48,11 +48,11 @@ impl Lane {
 /// The address of a peer. Host names are resolved again at every dial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
-    /// Its id; 0 during bootstrap, when ids are not known yet.
+    /// The peer's ID, or 0 during bootstrap, when IDs are not known yet.
     pub member: MemberId,
-    /// Its name (`--name`, the pod's name).
+    /// The peer's name (`--name`, or the pod name).
     pub name: String,
-    /// Its peer URLs, tried in order.
+    /// The peer URLs, tried in order.
     pub urls: Vec<String>,
 }
 
@@ -60,9 +60,9 @@ pub struct PeerAddress {
 /// the whole connection when both are gone; `receive` yields `None` once the other side is gone.
 #[derive(Debug)]
 pub struct Pipe {
-    /// To the peer. Frames queued together may go out in one write.
+    /// Outgoing frames. Frames queued together may be sent in one write.
     pub send: mpsc::Sender<Bytes>,
-    /// From the peer.
+    /// Incoming frames.
     pub receive: mpsc::Receiver<Bytes>,
 }
 
@@ -87,31 +87,31 @@ impl Pipe {
 /// Why a peer could not be reached.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DialError {
-    /// No connection: not resolvable, refused, timed out.
+    /// The name did not resolve, or the connection was refused or timed out.
     #[error("failed to connect to peer {name} at {url}: {reason}")]
     Unreachable {
         /// The peer's name.
         name: String,
         /// The URL tried last.
         url: String,
-        /// The system's error.
+        /// The underlying OS error.
         reason: String,
     },
-    /// Connected, but one side refused the other at the handshake.
+    /// The connection was established, but one side rejected the handshake.
     #[error("handshake with peer {name} failed: {reason}")]
     Refused {
         /// The peer's name.
         name: String,
-        /// The reason that one side gave.
+        /// The reason for the rejection.
         reason: String,
     },
 }
 
-/// A pipe in the making.
+/// A future that resolves to a new connection.
 pub type Dialing = Pin<Box<dyn Future<Output = Result<Pipe, DialError>> + Send>>;
 
 /// Connects to peers. The owner of the listener passes accepted pipes to [`Consensus::accept`](crate::Consensus::accept).
 pub trait PeerNetwork: Send + Sync + 'static {
-    /// Connects to `to` for one lane: resolve, connect, shake hands.
+    /// Resolves `to`, connects and performs the handshake for one lane.
     fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing;
 }

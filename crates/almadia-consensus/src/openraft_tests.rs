@@ -42,15 +42,15 @@ const OWN: MemberId = MemberId(1);
 /// The member's log: the membership of three voters, then entries of term 1 up to this index. None is known to be committed.
 const LAST_INDEX: u64 = 10;
 
-/// Long enough for everything that waits for no keeper job.
+/// Enough time for any step that does not wait for a storage job.
 const STEP: Duration = Duration::from_millis(10);
 
-/// The time of one keeper job, such as the installation of a snapshot.
+/// Duration of one storage job, such as installing a snapshot.
 const JOB_TIME: Duration = Duration::from_secs(1);
 
-/// Promise: a peer that still follows the old leader does not cancel a pre-vote round. A later term does.
+/// A peer that still follows the old leader does not cancel a pre-vote round. A later term does.
 #[tokio::test(start_paused = true)]
-async fn a_committed_vote_of_the_current_term_does_not_cancel_a_pre_vote_round() {
+async fn committed_vote_of_current_term_does_not_cancel_pre_vote() {
     let term_after_round = async |rejection_term, is_guarded| {
         let peers = Peers {
             rejection: vote(rejection_term, 3, true),
@@ -69,9 +69,9 @@ async fn a_committed_vote_of_the_current_term_does_not_cancel_a_pre_vote_round()
     assert_eq!(term_after_round(1, false).await, 1, "openraft ignores the grant");
 }
 
-/// Promise: a snapshot is installed although earlier appends are still in openraft's command queue.
+/// A snapshot is installed although earlier appends are still in openraft's command queue.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_waits_for_the_appends_queued_before_it() {
+async fn snapshot_install_waits_for_queued_appends() {
     let leader = vote(2, 2, true);
 
     let (raft, snapshot) = start_with_queued_appends(leader).await;
@@ -85,9 +85,9 @@ async fn a_snapshot_waits_for_the_appends_queued_before_it() {
     assert!(matches!(result, Err(Fatal::Panicked)), "{result:?}");
 }
 
-/// Promise: openraft reads for all followers on the consensus thread, and that thread does not wait for the disk.
+/// openraft reads for all followers on the consensus thread, and that thread does not wait for the disk.
 #[tokio::test(start_paused = true)]
-async fn only_entries_in_memory_are_read_on_the_consensus_thread() {
+async fn consensus_thread_reads_only_in_memory_entries() {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let reader = builder.max_blocking_threads(1).build().unwrap();
     let (release, stalled) = std::sync::mpsc::channel::<()>();

@@ -35,11 +35,11 @@ struct GuardTable {
 #[derive(Debug)]
 struct Transfer {
     snapshot_index: LogIndex,
-    /// Set when the transfer is over: it counts until then.
+    /// Expiry time, set once the transfer has completed.
     until: Option<Instant>,
 }
 
-/// One transfer. Dropping this releases the log, unless the snapshot has arrived.
+/// Retains the log for one transfer. Dropping the guard releases it, unless the snapshot was delivered.
 #[derive(Debug)]
 pub struct PurgeGuard {
     purge_guards: PurgeGuards,
@@ -65,7 +65,7 @@ impl PurgeGuards {
         }
     }
 
-    /// The last entry that no transfer needs; none where there is no transfer.
+    /// Returns the highest index that transfers allow to be purged, or `None` without a transfer.
     pub fn purgeable(&self) -> Option<LogIndex> {
         let (mut table, now) = (self.table(), Instant::now());
         table
@@ -138,9 +138,9 @@ impl Drop for PurgeGuard {
 mod tests {
     use super::*;
 
-    /// The oldest transfer counts; one that failed holds nothing more, one that went well does for a while.
+    /// The oldest transfer sets the limit. A failed transfer releases the log at once, a successful one after a delay.
     #[tokio::test(start_paused = true)]
-    async fn the_log_stays_for_peers_that_need_it() {
+    async fn log_is_retained_for_snapshot_receivers() {
         let purge_guards = PurgeGuards::default();
         assert_eq!(purge_guards.purgeable(), None);
         let (first, second) = (purge_guards.hold(LogIndex(7)), purge_guards.hold(LogIndex(9)));

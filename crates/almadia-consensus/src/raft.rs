@@ -1,7 +1,7 @@
-//! Configures openraft's types, and translates its numbers into ours.
+//! Configures openraft's types and converts between its indexes and ours.
 //!
-//! openraft counts entries from 0 (the first membership), we count from 1: [`to_index`] and [`from_index`] are the only places
-//! that know.
+//! openraft's indexes start at 0 (the first membership) and ours at 1. Only [`to_index`] and [`from_index`] apply the
+//! offset.
 
 use almadia_command::membership::MemberInfo;
 use almadia_command::{LogIndex, MemberId, Proposal, Term, Ticket};
@@ -51,7 +51,7 @@ pub type RaftStoredMembership = openraft::type_config::alias::StoredMembershipOf
 pub type RaftSnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 pub type CommittedLeader = <leader_id_std::LeaderId<u64, u64> as openraft::vote::RaftLeaderId>::Committed;
 
-/// A proposal as openraft carries it.
+/// A proposal as an openraft entry payload.
 #[derive(Clone, Debug)]
 pub struct Payload(pub Proposal);
 
@@ -63,7 +63,7 @@ impl fmt::Display for Payload {
 
 /// Receives proposals that were certainly not appended.
 pub trait RejectionSink: Send + Sync + 'static {
-    /// The leader of the term that this proposal was meant for has rejected it: no log holds it.
+    /// Called when the leader of the proposal's term has rejected it, so that it is in no log.
     fn refused(&self, ticket: Ticket);
 }
 
@@ -101,12 +101,12 @@ impl<T: Send + 'static> Responder<Types, T> for RejectionResponder<T> {
     }
 }
 
-/// openraft's position as ours.
+/// Converts an openraft index to a log index.
 pub fn to_index(index: u64) -> LogIndex {
     LogIndex(index + 1)
 }
 
-/// Our position as openraft's; `None` for "before the first entry".
+/// Converts a log index to an openraft index, or to `None` for "before the first entry".
 pub fn from_index(index: LogIndex) -> Option<u64> {
     index.0.checked_sub(1)
 }
@@ -126,7 +126,7 @@ pub fn from_position(index: LogIndex, term: Term) -> Option<RaftLogId> {
     })
 }
 
-/// openraft's vote as the log keeps it.
+/// Converts an openraft vote to a WAL vote.
 pub fn to_vote(vote: &RaftVote) -> almadia_wal::Vote {
     almadia_wal::Vote {
         term: Term(vote.leader_id.term),

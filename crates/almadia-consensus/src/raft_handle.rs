@@ -27,11 +27,11 @@ pub struct Progress {
     pub last: LogIndex,
     /// The last entry known to be committed.
     pub committed: LogIndex,
-    /// The last entry in the store.
+    /// The last applied entry.
     pub applied: LogIndex,
-    /// The last entry that a checkpoint holds.
+    /// The last entry covered by a checkpoint.
     pub checkpoint: LogIndex,
-    /// The last entry dropped from the log's beginning.
+    /// The last purged entry.
     pub purged: LogIndex,
 }
 
@@ -120,7 +120,7 @@ impl RaftHandle {
         standing.leading && standing.term == term
     }
 
-    /// Waits until this member leads, and returns the term; `None` when consensus has ended.
+    /// Waits until this member leads, and returns the term; `None` when consensus has stopped.
     pub(crate) async fn next_leadership(&self) -> Option<Term> {
         let mut standing = self.standing.clone();
         let leading = standing.wait_for(|standing| standing.leading).await.ok()?;
@@ -128,7 +128,7 @@ impl RaftHandle {
     }
 
     pub(crate) async fn send_heartbeats(&self) {
-        // It fails only when consensus has ended, which the caller notices by itself.
+        // It fails only when consensus has stopped, which the caller notices by itself.
         let _ = self.raft.trigger().heartbeat().await;
     }
 

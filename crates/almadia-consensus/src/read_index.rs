@@ -66,8 +66,9 @@ impl ReadIndexService {
         Box::pin(self.read_index_confirmed(member, term)).await
     }
 
-    /// An index that covers all that any member has applied, and this leader's term. None unless a majority has responded recently and an
-    /// entry of that term is committed: only then does the leader know of all earlier commits.
+    /// Returns an index that covers every member's applied entries, and the leader's term. Returns `None` unless a
+    /// majority has responded recently and an entry of this term is committed, which proves that the leader knows all
+    /// earlier commits.
     fn commit_index_if_quorum_active(&self) -> Option<(LogIndex, Term)> {
         let (committed, term) = {
             let metrics = self.handle.raft.metrics();
@@ -85,7 +86,7 @@ impl ReadIndexService {
         (leads && self.handle.is_quorum_active(self.handle.election_max())).then_some((index, term))
     }
 
-    /// Waits for a majority to respond, for one election timeout at most, and returns that index and term.
+    /// Waits up to one election timeout for a majority to respond, and returns the commit index and term.
     async fn wait_for_quorum_commit_index(&self) -> Result<(LogIndex, Term), ReadIndexError> {
         // Boxed, because openraft's future is deeply nested.
         match Box::pin(

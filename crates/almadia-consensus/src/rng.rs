@@ -1,8 +1,8 @@
-//! Draws openraft's random numbers from a seed that is given from outside.
+//! Provides openraft with a seedable random number generator.
 //!
-//! openraft draws election timeouts and nothing else. It asks its runtime for a generator, and the runtime is a type without a
-//! value, so what it draws from lies beside it: one number for the process, which every member's start stirs, or one of
-//! the thread that runs a whole simulated cluster.
+//! openraft uses randomness only for election timeouts. It gets its generator from the runtime type, which has no
+//! instance, so the seed is global. It is either per process, mixed at each member's startup, or per thread in a
+//! simulation.
 
 use crate::settings::VOTE_TIMEOUT;
 use futures_util::FutureExt;
@@ -15,11 +15,11 @@ use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// openraft's own seeded runtime: its generator is what is drawn from.
+/// openraft's deterministic runtime, which supplies the generator.
 type Seeded = DeterministicRng<TokioRuntime>;
 type Generator = <Seeded as AsyncRuntime>::ThreadLocalRng;
 
-/// The step of Weyl's sequence; the generator scatters what comes of it.
+/// Increment of the Weyl sequence that seeds the generators.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 static PROCESS: AtomicU64 = AtomicU64::new(0);
@@ -29,12 +29,12 @@ thread_local! {
     static THREAD: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From now on all consensus on this thread draws from `seed`: for simulations that run whole clusters on one thread.
+/// Seeds all consensus instances on this thread, for simulations that run whole clusters on one thread.
 pub fn seed_rng(seed: u64) {
     THREAD.set(Some(seed));
 }
 
-/// Adds a number that only this process has to the seed that it draws from.
+/// Mixes a process-specific number into the global seed.
 pub fn stir_rng(number: u64) {
     PROCESS.fetch_add(number, Ordering::Relaxed);
 }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_gives_the_same_numbers_again_and_each_generator_is_another() {
+    fn seeded_generators_are_reproducible_and_distinct() {
         seed_rng(7);
         let first = drawn();
         assert_ne!(first[0], first[1]);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_seed_what_was_stirred_in_counts() {
+    fn unseeded_generators_differ_after_mixing() {
         let before = drawn();
         stir_rng(99);
         assert_ne!(drawn(), before);

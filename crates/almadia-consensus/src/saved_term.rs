@@ -13,18 +13,18 @@ pub(crate) struct SavedTerm {
 }
 
 impl SavedTerm {
-    /// Call it before a vote is saved.
+    /// Raises the term. Must be called before a vote is saved.
     pub(crate) fn raise(&self, term: Term) {
         self.term.fetch_max(term.0, Ordering::SeqCst);
         self.raised.notify_one();
     }
 
-    /// Returns when the term may have risen since the last call. For one task only.
+    /// Waits until the term may have increased since the last call. Supports only one waiter.
     pub(crate) async fn raised(&self) {
         self.raised.notified().await;
     }
 
-    /// Confirms no term any more: the next start of this member may vote in any.
+    /// Stops confirming terms, because the member's next incarnation may vote in any term.
     pub(crate) fn end(&self) {
         self.raise(Term(u64::MAX));
     }

@@ -14,14 +14,14 @@ pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// (`elections.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Between two heartbeats.
+    /// Heartbeat interval.
     pub heartbeat_ms: u64,
     /// The shortest election timeout.
     pub election_min_ms: u64,
     /// The longest election timeout, and the leader's lease.
     pub election_max_ms: u64,
-    /// A batch to a follower has no more entries than this. In the product bytes end it long before, see the log reader; where it
-    /// is one, each entry travels alone.
+    /// Maximum number of entries in a batch to a follower. In production the log reader's byte limit applies first.
+    /// With 1, each entry is sent separately.
     pub batch_entries_max: u64,
 }
 
@@ -37,9 +37,10 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The settings for etcd's `--election-timeout` T and `--heartbeat-interval` H: elections after 0.3 T to 0.6 T, heartbeats as
-    /// often as asked, but three in the shortest silence. A follower waits for the leader's lease before that, so it campaigns when
-    /// nine are missing; more of them would only cost idle members processor time, since openraft wakes five times for each.
+    /// Derives the settings from etcd's `--election-timeout` T and `--heartbeat-interval`. Election timeouts are 0.3 T
+    /// to 0.6 T, and the heartbeat interval is capped at a third of the minimum. With the leader lease, a follower
+    /// campaigns after nine missed heartbeats. More would waste idle CPU time, since openraft wakes five times for
+    /// each.
     pub fn from_etcd(election_ms: u64, heartbeat_ms: u64) -> Self {
         let election_min_ms = (election_ms * 3 / 10).max(20);
         let election_max_ms = (election_ms * 6 / 10).max(election_min_ms + 10);
@@ -68,7 +69,7 @@ impl Settings {
             // See `rollback.rs`.
             allow_log_reversion: Some(true),
             max_payload_entries: self.batch_entries_max,
-            // One trigger for checkpoints: the member's maintenance. openraft makes none of its own accord.
+            // Only the member's maintenance task triggers checkpoints.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: u64::MAX,
@@ -87,12 +88,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn etcd_s_defaults_give_ours() {
+    fn etcd_defaults_map_to_default_settings() {
         assert_eq!(Settings::from_etcd(1000, 100), Settings::default());
     }
 
     #[test]
-    fn openraft_accepts_what_we_ask_for() {
+    fn derived_config_passes_openraft_validation() {
         for (election, heartbeat) in [(1000, 100), (50, 10), (50_000, 5_000), (100, 100)] {
             let config = Settings::from_etcd(election, heartbeat).to_openraft();
             assert!(

@@ -12,10 +12,10 @@ use almadia_wal::{Entry, EntryKind, LogId, Vote, Wal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// Bytes of entries that are read at once.
+/// Maximum size of one log read.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The membership entry that leaves one member, ready to be appended.
+/// A prepared membership entry that makes this member the only voter.
 #[derive(Debug)]
 pub struct SoleVoter {
     own: MemberId,

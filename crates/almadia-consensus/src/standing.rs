@@ -1,8 +1,7 @@
 //! Publishes this member's role, term and leader.
 //!
-//! There are two channels because their readers need different news. Whatever waits for the present leader gives up when
-//! [`Standing`] changes, so that changes only with the term or the leader. [`RaftStatus`] adds the role and the membership for
-//! observers. No decision reads it.
+//! There are two channels. Requests that wait on the current leader give up when [`Standing`] changes, so it changes
+//! only with the term or the leader. [`RaftStatus`] adds the role and the membership, and is for monitoring only.
 
 use crate::metrics::RaftMetrics;
 use crate::raft::{Types, to_position};
@@ -16,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The leader as this member knows it. No proof that it is alive: see [`has_leader`](crate::Consensus::has_leader).
+/// The term and leader known to this member. The leader may be down; see [`has_leader`](crate::Consensus::has_leader).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     /// The highest term seen.
@@ -35,9 +34,9 @@ pub enum Role {
     /// Follows a leader, or waits for one.
     #[default]
     Follower,
-    /// Asks the others for their votes.
+    /// Requests votes in an election.
     Candidate,
-    /// Leads.
+    /// Accepts proposals and replicates the log.
     Leader,
 }
 
@@ -95,7 +94,7 @@ pub(crate) fn follow(
                 leader: now.leader,
                 leading: now.role == Role::Leader && now.leader == Some(own),
             };
-            // As etcd counts: a leader that is found again in a later term is a change, too.
+            // As in etcd, the same leader in a later term counts as a leader change.
             let leads = now.leader.map(|leader| (now.term, leader));
             if leads.is_some() && leads != led {
                 led = leads;

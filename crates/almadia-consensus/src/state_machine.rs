@@ -67,7 +67,7 @@ impl NewestCheckpoint {
     }
 }
 
-/// A snapshot on its way out or in.
+/// An outgoing or incoming snapshot.
 #[derive(Debug)]
 pub enum SnapshotData {
     /// Read from this member's own files when it is sent.
@@ -127,7 +127,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// What makes this state machine's checkpoints.
+    /// Returns the handle that writes checkpoints.
     pub fn checkpoints(&self) -> Checkpoints {
         Checkpoints {
             published: self.published.clone(),
@@ -148,7 +148,7 @@ impl StateMachine {
         self.checkpoint.clone()
     }
 
-    /// Drops a slice of what a compaction left behind; true when there is more.
+    /// Drops a slice of compacted versions. Returns true if more remain.
     pub async fn compact_slice(&self, revisions_max: usize) -> bool {
         self.applier.lock().await.compact_slice(revisions_max)
     }
@@ -230,7 +230,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let started_at = Instant::now();
         let mut applier = self.applier.clone().lock_owned().await;
         self.metrics.installing.inc();
-        // Two states are in memory until the new one is loaded, so the old one gives up its values first.
+        // Both states are in memory while the new one loads, so evict the old one's values first.
         while applier.store.vacate_slice() {
             tokio::task::yield_now().await;
         }
@@ -269,8 +269,8 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// Tells openraft of the newest checkpoint. It makes none: a checkpoint may fail (the disk is full) and is then tried
-/// again, while an error here would end consensus. [`Checkpoints`] makes them, before openraft asks.
+/// Reports the latest checkpoint to openraft. [`Checkpoints`] writes it beforehand, because a write may fail on a full
+/// disk and be retried, whereas an error here would stop consensus.
 pub struct Checkpointer {
     checkpoint: NewestCheckpoint,
 }
@@ -289,7 +289,7 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
     }
 }
 
-/// Makes checkpoints, beside the worker. Cheap to clone.
+/// Writes checkpoints concurrently with the state machine worker. Cheap to clone.
 #[derive(Clone)]
 pub struct Checkpoints {
     published: Arc<ArcSwap<View>>,

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The block size for direct writes on most devices and file systems.
 const BLOCK_BYTES: usize = 4096;
 
-/// Bytes of one direct write at most: the size of the aligned buffer.
+/// Maximum size of one direct write, and of the aligned buffer.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Writes whole blocks directly.
@@ -34,7 +34,7 @@ impl DirectWriter {
         None
     }
 
-    /// None where the file system does not support direct writes.
+    /// Returns `None` if the file system does not support direct writes.
     #[cfg(all(target_os = "linux", not(feature = "portable")))]
     pub(crate) fn open(path: &Path) -> Option<Self> {
         use std::os::unix::fs::OpenOptionsExt;
@@ -120,9 +120,9 @@ mod tests {
         assert_eq!(&read[BLOCK_BYTES..], large);
     }
 
-    /// Promise: EINVAL hands this write and all later ones to the cache; other errors are reported.
+    /// After EINVAL, this write and all later ones use the page cache. Other errors are returned.
     #[test]
-    fn a_rejected_direct_write_falls_back_to_the_cache() {
+    fn rejected_direct_write_falls_back_to_page_cache() {
         let writer = |file| DirectWriter {
             file,
             buffer: Mutex::default(),
@@ -131,7 +131,7 @@ mod tests {
         let block = [7; BLOCK_BYTES];
         let rejecting = writer(tempfile::tempfile().unwrap());
         assert!(rejecting.try_write_at(0, &block).unwrap());
-        // Every file system answers this offset with EINVAL.
+        // Every file system rejects this offset with EINVAL.
         assert!(!rejecting.try_write_at(1 << 63, &block).unwrap());
         assert!(!rejecting.try_write_at(0, &block).unwrap());
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_buffer_is_aligned_whatever_its_size() {
+    fn buffer_is_aligned_at_any_size() {
         let mut buffer = AlignedBuffer::default();
         for blocks in [1, 3, 2, 9] {
             let bytes = vec![blocks as u8; blocks * BLOCK_BYTES];

@@ -8,7 +8,7 @@ use std::path::Path;
 /// Creates a directory and its missing ancestors with `mode`, and syncs the parent of each new one.
 ///
 /// # Errors
-/// Those of the file system.
+/// Returns any I/O error.
 pub fn create_directories(path: &Path, mode: u32) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
@@ -19,7 +19,7 @@ pub fn create_directories(path: &Path, mode: u32) -> io::Result<()> {
 /// Syncs the directory that contains `path`, after `path` was created, renamed or removed.
 ///
 /// # Errors
-/// Those of the file system.
+/// Returns any I/O error.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()

@@ -1,7 +1,8 @@
-//! Reads, writes, syncs and renames named files, on a real disk or in memory.
+//! Reads, writes, syncs and renames files, on a real disk or in memory.
 //!
-//! Names are relative to the disk's root, with `/` between parts (`wal/0000000000000001.wal`). All calls block; only the wal and keeper
-//! threads (and start-up) make them. The disk in memory can lose unsynced data and fail, for tests. Contents are never interpreted here.
+//! Names are relative to the disk's root and separated by `/` (`wal/0000000000000001.wal`). All calls block, so they
+//! are made only on the WAL and storage threads and at startup. The in-memory disk can lose unsynced data and inject
+//! errors, for tests. Contents are never interpreted here.
 
 mod direct;
 mod directories;
@@ -19,7 +20,7 @@ pub use open_files::raise_open_files_limit;
 pub use real::RealDisk;
 pub use split::SplitDisk;
 
-/// An error of the disk: the action, the file and the cause.
+/// A disk error, with the failed action, the file and the cause.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {name}: {cause}")]
 pub struct DiskError {
@@ -35,15 +36,15 @@ pub struct DiskError {
 /// Space on the volume, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Free for this process.
+    /// Bytes available to this process.
     pub free_bytes: u64,
-    /// The whole volume.
+    /// Total size of the volume.
     pub total_bytes: u64,
 }
 
-/// A directory tree with names. Shared by the threads of one member.
+/// A directory tree, shared by the threads of one member.
 pub trait Disk: Send + Sync + Debug {
-    /// Makes a new empty file, open for reading and writing. An error when it exists already.
+    /// Creates an empty file for reading and writing. Fails if it already exists.
     fn create(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError>;
     /// Opens a file for reading and writing.
     fn open(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError>;
@@ -55,19 +56,19 @@ pub trait Disk: Send + Sync + Debug {
     fn open_for_log(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError> {
         self.open(name)
     }
-    /// Makes a directory and its parents; no error when it exists.
+    /// Creates a directory and its parents. Succeeds if it already exists.
     fn create_dir(&self, name: &str) -> Result<(), DiskError>;
-    /// The plain names of a directory's files, sorted; empty when the directory does not exist. `""` is the root.
+    /// Returns the sorted file names in a directory, or nothing if it does not exist. `""` is the root.
     fn list(&self, dir: &str) -> Result<Vec<String>, DiskError>;
     /// Renames a file and replaces an existing one. Durable after [`Disk::sync_dir`] of the directory.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
-    /// Gives a file a second name (a hard link). An error when `to` exists.
+    /// Creates a hard link. Fails if `to` exists.
     fn link(&self, from: &str, to: &str) -> Result<(), DiskError>;
     /// Removes a file.
     fn remove(&self, name: &str) -> Result<(), DiskError>;
-    /// Makes all changes of names in a directory durable.
+    /// Makes all changes to a directory's entries durable.
     fn sync_dir(&self, dir: &str) -> Result<(), DiskError>;
-    /// Space on the volume. One without a size reports more than any threshold.
+    /// Returns the volume's space. A volume of unknown size reports more than any threshold.
     fn space(&self) -> Result<Space, DiskError>;
 
     /// Space on the volume of the directory `wal`; `None` unless that is a volume of its own.
@@ -89,13 +90,13 @@ pub trait DiskFile: Send + Sync + Debug {
     fn is_empty(&self) -> Result<bool, DiskError> {
         Ok(self.len()? == 0)
     }
-    /// Fills the whole buffer from `offset`; an error when the file ends before.
+    /// Fills the whole buffer from `offset`. Fails if the file is too short.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
-    /// As [`DiskFile::read_at`], but only if that needs no wait for the device. After false the buffer's content is undefined.
+    /// Like [`DiskFile::read_at`], but returns false instead of blocking on the device, leaving the buffer unspecified.
     fn read_cached_at(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
         false
     }
-    /// Begins to read these bytes into the page cache, and does not wait for them. False where that is not possible.
+    /// Starts reading this range into the page cache in the background. Returns false if that is unsupported.
     fn prefetch(&self, _offset: u64, _len: u64) -> bool {
         false
     }
@@ -113,7 +114,7 @@ pub trait DiskFile: Send + Sync + Debug {
     fn set_len(&self, len: u64) -> Result<(), DiskError>;
 }
 
-/// Whether a name stays below the root: plain parts with single `/` between them; `""` is the root itself.
+/// Returns whether a name stays below the root: normal components separated by single slashes, or `""` for the root.
 fn is_inside(name: &str) -> bool {
     name.is_empty() || name.split('/').all(|part| !matches!(part, "" | "." | "..")) && !name.contains('\0')
 }

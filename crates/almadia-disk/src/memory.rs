@@ -1,7 +1,8 @@
 //! Simulates a disk in memory with power loss and faults, for tests and the simulator.
 //!
-//! For each file it stores written and synced bytes separately, and the same for names. A sync of the file makes bytes durable; a sync of
-//! the directory makes names durable (create, rename, remove, link). Nothing depends on chance.
+//! Written and synced state is tracked separately for file contents and directory entries. Syncing a file makes its
+//! bytes durable, and syncing a directory makes creates, renames, removals and links durable. All behavior is
+//! deterministic.
 
 mod fault;
 mod pages;
@@ -22,17 +23,17 @@ use recording::{FileId, Step};
 /// The unit of a write: a power loss may keep one sector of a write and drop the next.
 const SECTOR_BYTES: usize = 512;
 
-/// More than any test needs.
+/// Default capacity, which is more than any test needs.
 const CAPACITY_BYTES_DEFAULT: u64 = 1 << 40;
 
 /// What happens to unsynced bytes and names at a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// All are lost.
+    /// All unsynced changes are lost.
     DropUnsynced,
-    /// All are kept, as if just written out.
+    /// All unsynced changes are kept, as if just written back.
     KeepAll,
-    /// Each 512-byte sector, each length and each change of a name is kept or lost separately, by this seed.
+    /// Each 512-byte sector, length change and directory change is kept or lost independently, based on this seed.
     Seeded(u64),
 }
 
@@ -58,7 +59,7 @@ struct Inode {
     dirty: BTreeSet<usize>,
 }
 
-/// The changes of names by one call; kept or lost together.
+/// The directory changes of one call, which are kept or lost atomically.
 #[derive(Clone, Debug)]
 struct Change(Vec<(String, Option<Node>)>);
 
@@ -66,10 +67,10 @@ struct Change(Vec<(String, Option<Node>)>);
 struct State {
     names: BTreeMap<String, Node>,
     synced_names: BTreeMap<String, Node>,
-    /// In order; all changes of one name are in one directory.
+    /// Unsynced directory changes, in order. All changes to one name are in the same directory.
     unsynced_changes: Vec<Change>,
     next_file: FileId,
-    /// Grows at each power loss: files opened before belong to a process that has ended.
+    /// Incremented at each power loss, which invalidates the open files.
     epoch: u64,
     capacity_bytes: u64,
     faults: Faults,
@@ -122,7 +123,7 @@ impl MemDisk {
         state.recording = None;
     }
 
-    /// The disk that a power loss at this moment would leave; this one continues.
+    /// Returns the disk that a power loss would leave now, without modifying this one.
     pub fn after_power_loss(&self, loss: Loss) -> MemDisk {
         let state = self.lock();
         let mut choice = Choice::new(loss);
@@ -161,23 +162,23 @@ impl MemDisk {
         copy
     }
 
-    /// Plants a fault.
+    /// Injects a fault.
     pub fn inject(&self, fault: Fault) {
         self.lock().faults.plant(fault);
     }
 
-    /// Removes all faults that have not hit yet.
+    /// Removes all pending faults.
     pub fn clear_faults(&self) {
         self.lock().faults.clear();
     }
 
-    /// After this many more calls that change something every call fails, as if the process had stopped at that point. With
-    /// [`MemDisk::power_loss`] this is a power loss between any two calls.
+    /// Fails every call after this many more mutating calls, as if the process had stopped there. Together with
+    /// [`MemDisk::power_loss`], this simulates a power loss between any two calls.
     pub fn die_after(&self, calls: u64) {
         self.lock().faults.die_after(calls);
     }
 
-    /// Whether no fault is planted that could still hit.
+    /// Returns whether no fault is pending.
     pub fn is_free_of_faults(&self) -> bool {
         self.lock().faults.is_none()
     }
@@ -197,7 +198,7 @@ impl MemDisk {
         self.lock().capacity_bytes = bytes;
     }
 
-    /// Simulates damage: flips one bit of a file, on the medium and in the cache. Does nothing beyond the file's end.
+    /// Flips one bit in both the synced and the cached contents of a file. Does nothing past the end of the file.
     pub fn flip_bit(&self, name: &str, offset: u64, bit: u8) {
         assert!(bit < 8, "a byte has 8 bits");
         let state = self.lock();
@@ -218,7 +219,7 @@ impl MemDisk {
         });
     }
 
-    /// The calls since [`MemDisk::start_recording`], which continues. None when there is no recording.
+    /// Returns the calls since [`MemDisk::start_recording`] without stopping the recording, or `None` if there is none.
     pub fn recording(&self) -> Option<Recording> {
         self.lock().recording.clone()
     }
@@ -406,7 +407,7 @@ struct MemFile {
 }
 
 impl MemFile {
-    /// Starts a call: the process must still be alive, and a planted fault may hit.
+    /// Starts a file operation, failing if the handle is stale.
     fn begin(&self, action: &'static str) -> Result<MutexGuard<'_, State>, DiskError> {
         let state = self.disk.lock();
         if state.epoch == self.epoch {
@@ -518,7 +519,7 @@ impl DiskFile for MemFile {
 }
 
 impl State {
-    /// Starts a call on a name: the name must be valid, and a planted fault may hit.
+    /// Starts an operation on a name: validates the name and applies any injected fault.
     fn begin(&mut self, action: &'static str, operation: Operation, name: &str) -> Result<(), DiskError> {
         if !crate::is_inside(name) {
             return Err(error(action, name, ErrorKind::InvalidInput));
@@ -625,7 +626,7 @@ impl Change {
     }
 }
 
-/// Whether the next unsynced piece survives.
+/// Decides whether each unsynced piece survives a power loss.
 struct Choice {
     loss: Loss,
     state: u64,
@@ -653,7 +654,7 @@ impl Choice {
     }
 }
 
-/// Copies names with their files; files with several names stay one file.
+/// Copies directory entries and their files, preserving hard links.
 fn copy_names(
     names: &BTreeMap<String, Node>,
     copies: &mut BTreeMap<FileId, Arc<Mutex<Inode>>>,
@@ -694,7 +695,7 @@ fn error(action: &'static str, name: &str, kind: ErrorKind) -> DiskError {
     }
 }
 
-/// The directory and the plain name.
+/// Splits a path into its directory and file name.
 fn split(name: &str) -> (&str, &str) {
     name.rsplit_once('/').unwrap_or(("", name))
 }

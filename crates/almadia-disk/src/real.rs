@@ -19,14 +19,15 @@ use rustix::io::Errno;
 use crate::direct::DirectWriter;
 use crate::{Disk, DiskError, DiskFile, Space};
 
-/// The file with the lock on the directory.
+/// Name of the directory's lock file.
 const LOCK_NAME: &str = "LOCK";
 
-/// Only the member's own user may read: the directory contains values and credentials.
+/// Owner-only access, because the directory contains values and credentials.
 const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
-/// Stands for a volume without a size: 1 EiB, all free. No threshold is ever near, and only a failed write shows that the volume is full.
+/// Reported for a volume of unknown size: 1 EiB, all free. No threshold is ever reached, so only a failed write shows
+/// that the volume is full.
 const UNSIZED: Space = Space {
     free_bytes: 1 << 60,
     total_bytes: 1 << 60,
@@ -98,7 +99,7 @@ impl RealDisk {
         }))
     }
 
-    /// Opens a second descriptor next to the first, for whole blocks.
+    /// Opens a second descriptor for direct writes of whole blocks.
     fn with_direct(&self, name: &str, file: Box<dyn DiskFile>) -> Result<Box<dyn DiskFile>, DiskError> {
         // Closes the first one and opens it again: simpler than taking it apart, and rare.
         drop(file);
@@ -263,7 +264,8 @@ impl DiskFile for RealFile {
     }
 }
 
-/// Converts the answer of `statvfs`. A volume without a size (ramfs, some FUSE file systems) reports no blocks, or lacks the call.
+/// Converts the result of `statvfs`. A volume of unknown size (ramfs, some FUSE file systems) reports no blocks or does
+/// not support the call.
 fn space_of(volume: Result<StatVfs, Errno>) -> Result<Space, Errno> {
     match volume {
         Ok(volume) if volume.f_blocks > 0 && volume.f_frsize > 0 => Ok(Space {
@@ -311,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_opener_is_told_that_the_directory_is_in_use() {
+    fn second_open_reports_directory_in_use() {
         let place = tempfile::tempdir().unwrap();
         let root = place.path().join("a/b");
         let first = RealDisk::open(&root).unwrap();
@@ -322,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_for_their_owner_only() {
+    fn directories_have_owner_only_permissions() {
         use std::os::unix::fs::PermissionsExt;
         let place = tempfile::tempdir().unwrap();
         let root = place.path().join("a/b");
@@ -334,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stay_inside_the_root() {
+    fn rejects_names_outside_root() {
         let place = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(place.path()).unwrap();
         for name in ["../x", "/x", "a/../../x", "a//b", "./x", "a/"] {
@@ -343,15 +345,14 @@ mod tests {
     }
 
     #[test]
-    fn space_is_what_the_volume_has() {
+    fn space_reports_plausible_volume_size() {
         let place = tempfile::tempdir().unwrap();
         let space = RealDisk::open(place.path()).unwrap().space().unwrap();
         assert!(space.total_bytes > 0 && space.free_bytes <= space.total_bytes);
     }
 
-    /// Promise: a volume without a size is not full; a full one is.
     #[test]
-    fn a_volume_without_a_size_has_room() {
+    fn volume_of_unknown_size_is_not_full() {
         let place = tempfile::tempdir().unwrap();
         let volume = |f_blocks, f_frsize| {
             space_of(Ok(StatVfs {

@@ -15,7 +15,7 @@ pub struct SplitDisk {
 }
 
 impl SplitDisk {
-    /// Names keep their directory: the WAL files are in `wal/` of the second disk.
+    /// Combines two disks. Paths are unchanged, so WAL files are in `wal/` on the second disk.
     pub fn new(data: Arc<dyn Disk>, wal: Arc<dyn Disk>) -> Self {
         Self { data, wal }
     }

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Counts up from 0. Clones share the count.
+/// A monotonic counter. Clones share the count.
 #[derive(Clone, Debug, Default)]
 pub struct Counter(Arc<AtomicU64>);
 
@@ -31,17 +31,17 @@ pub struct Histogram(Arc<Buckets>);
 
 #[derive(Debug)]
 struct Buckets {
-    /// Upper bounds, rising.
+    /// Upper bounds, in ascending order.
     bounds: Vec<Duration>,
-    /// Durations within each bound and above the one before it; the last is for those above all bounds.
+    /// Non-cumulative count for each bucket. The last is the overflow bucket.
     counts: Vec<AtomicU64>,
     sum_ns: AtomicU64,
 }
 
-/// A [`Histogram`] at one moment.
+/// A point-in-time copy of a [`Histogram`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistogramSnapshot {
-    /// Each upper bound in seconds, rising, and the durations within it and above the bound before.
+    /// Upper bound in seconds and non-cumulative count of each bucket, in ascending order.
     pub buckets: Vec<(f64, u64)>,
     /// Durations above the last bound.
     pub beyond: u64,
@@ -101,7 +101,7 @@ macro_rules! metrics {
         }
 
         impl $struct {
-            /// Writes all that have a name, each with these labels.
+            /// Writes all named metrics with these labels.
             $struct_vis fn write(&self, writer: &mut $crate::MetricsWriter, labels: $crate::Labels<'_>) {
                 $($($crate::Metric::write(&self.$field, writer, $name, $help, labels);)?)*
             }
@@ -112,17 +112,17 @@ macro_rules! metrics {
 }
 
 impl Counter {
-    /// Adds one.
+    /// Increments the counter by one.
     pub fn inc(&self) {
         self.inc_by(1);
     }
 
-    /// Adds so many.
+    /// Increments the counter by `count`.
     pub fn inc_by(&self, count: u64) {
         self.fetch_add(count, Relaxed);
     }
 
-    /// The count.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.load(Relaxed)
     }
@@ -137,7 +137,7 @@ impl Deref for Counter {
 }
 
 impl Gauge {
-    /// Takes one off that [`Counter::inc`] added before.
+    /// Decrements the gauge, undoing an earlier [`Counter::inc`].
     pub fn dec(&self) {
         self.fetch_sub(1, Relaxed);
     }
@@ -157,7 +157,7 @@ impl Deref for Gauge {
 }
 
 impl Histogram {
-    /// etcd's buckets for its disk: 1 ms to 8 s.
+    /// Creates a histogram with etcd's disk buckets: 1 ms to 8 s.
     pub fn of_disk() -> Self {
         Self::doubling(Duration::from_millis(1), 14)
     }
@@ -172,12 +172,12 @@ impl Histogram {
         Self::doubling(Duration::from_micros(100), 20)
     }
 
-    /// Bounds from `first` on, each twice the one before.
+    /// Creates a histogram whose bounds start at `first` and double.
     pub fn doubling(first: Duration, bounds_count: usize) -> Self {
         Self::with_bounds((0..bounds_count).map(|doublings| first * (1 << doublings)))
     }
 
-    /// These bounds, which must rise.
+    /// Creates a histogram with these bounds, which must be ascending.
     pub fn with_bounds(bounds: impl IntoIterator<Item = Duration>) -> Self {
         let bounds: Vec<Duration> = bounds.into_iter().collect();
         assert!(bounds.is_sorted(), "the bounds rise");
@@ -189,7 +189,7 @@ impl Histogram {
         }))
     }
 
-    /// Counts one duration.
+    /// Records one duration.
     pub fn note(&self, took: Duration) {
         let bucket = self.0.bounds.partition_point(|bound| *bound < took);
         self.0.counts[bucket].fetch_add(1, Relaxed);
@@ -197,7 +197,7 @@ impl Histogram {
         self.0.sum_ns.fetch_add(ns, Relaxed);
     }
 
-    /// The counts so far.
+    /// Returns a snapshot of the counts.
     pub fn read(&self) -> HistogramSnapshot {
         let mut counts: Vec<u64> = self.0.counts.iter().map(|count| count.load(Relaxed)).collect();
         let beyond = counts.pop().expect("one count more than bounds");
@@ -212,14 +212,14 @@ impl Histogram {
 }
 
 impl HistogramSnapshot {
-    /// All durations.
+    /// Returns the total number of observations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|(_, count)| count).sum::<u64>() + self.beyond
     }
 }
 
 impl<M: Clone> Family<M> {
-    /// No metrics yet; `new` makes one when its labels are first asked for.
+    /// Creates an empty family. `new` creates each metric on first use of its labels.
     pub fn new(labels: &'static [&'static str], new: fn() -> M) -> Self {
         Self {
             labels,
@@ -228,7 +228,7 @@ impl<M: Clone> Family<M> {
         }
     }
 
-    /// The same, with metrics for these values of its labels, one metric after the other, so that they are written before they count.
+    /// Creates metrics up front, to export them before first use. `values` holds their concatenated label values.
     pub fn showing(self, values: &[&str]) -> Self {
         for labels in values.chunks(self.labels.len()) {
             self.with(labels);
@@ -236,7 +236,7 @@ impl<M: Clone> Family<M> {
         self
     }
 
-    /// The metric with these label values, in the order of the labels. It takes a lock: a hot path keeps what it got.
+    /// Returns the metric with these label values, in label order. Takes a lock, so hot paths should cache the result.
     pub fn with(&self, values: &[&str]) -> M {
         assert_eq!(values.len(), self.labels.len(), "one value a label");
         let values = values.iter().map(|value| (*value).to_owned()).collect();
@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_duration_falls_into_the_first_bucket_that_holds_it() {
+    fn duration_is_counted_in_first_matching_bucket() {
         let histogram = Histogram::doubling(Duration::from_millis(1), 3);
         for ms in [0, 1, 2, 3, 4, 5, 60] {
             histogram.note(Duration::from_millis(ms));
@@ -295,7 +295,7 @@ mod tests {
 
     /// Dashboards made for etcd compute quantiles from these bounds.
     #[test]
-    fn the_bounds_are_etcd_s() {
+    fn bucket_bounds_match_etcd() {
         let bounds = |histogram: Histogram| {
             let buckets = histogram.read().buckets;
             (buckets.len(), buckets[0].0, buckets[buckets.len() - 1].0)
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_family_has_one_metric_for_each_combination() {
+    fn family_has_one_metric_per_label_combination() {
         let family = Family::new(&["code", "method"], Counter::default);
         family.with(&["OK", "Put"]).inc();
         family.with(&["OK", "Put"]).inc();

@@ -1,6 +1,6 @@
 //! Formats a number of bytes for messages and tables.
 
-/// The size in the largest binary unit that it reaches, such as `20 B` or `3.0 GiB`.
+/// Formats a size in the largest fitting binary unit, such as `20 B` or `3.0 GiB`.
 pub fn format_size(bytes: i64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if bytes < 1024 {

@@ -1,20 +1,20 @@
-//! Writes metrics in Prometheus' text form, version 0.0.4.
+//! Writes metrics in the Prometheus text format, version 0.0.4.
 
 use crate::{Counter, Gauge, HistogramSnapshot};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Has metrics to write. It is asked at each scrape, so it must be cheap and must not wait.
+/// A source of metrics. It is called at every scrape, so it must be cheap and must not block.
 pub trait Source: Send + Sync {
-    /// Writes them.
+    /// Writes the current metrics.
     fn write(&self, writer: &mut MetricsWriter);
 }
 
 /// Names and values of a metric's labels.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// The text of one scrape.
+/// Builds the response body of one scrape.
 #[derive(Debug, Default)]
 pub struct MetricsWriter(BTreeMap<&'static str, String>);
 
@@ -22,12 +22,12 @@ impl MetricsWriter {
     /// The media type of the text.
     pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
 
-    /// A number that goes up and down.
+    /// Writes a gauge.
     pub fn gauge(&mut self, name: &'static str, help: &str, value: impl IntoNumber) {
         self.gauge_of(name, help, &[], value);
     }
 
-    /// One of several such numbers.
+    /// Writes a gauge with labels.
     pub fn gauge_of(&mut self, name: &'static str, help: &str, labels: Labels<'_>, value: impl IntoNumber) {
         write_sample(
             self.family(name, help, "gauge"),
@@ -37,12 +37,12 @@ impl MetricsWriter {
         );
     }
 
-    /// A number that only grows.
+    /// Writes a counter.
     pub fn counter(&mut self, name: &'static str, help: &str, value: impl IntoNumber) {
         self.counter_of(name, help, &[], value);
     }
 
-    /// One of several such numbers.
+    /// Writes a counter with labels.
     pub fn counter_of(&mut self, name: &'static str, help: &str, labels: Labels<'_>, value: impl IntoNumber) {
         write_sample(
             self.family(name, help, "counter"),
@@ -52,12 +52,12 @@ impl MetricsWriter {
         );
     }
 
-    /// A histogram.
+    /// Writes a histogram.
     pub fn durations(&mut self, name: &'static str, help: &str, counted: &HistogramSnapshot) {
         self.durations_of(name, help, &[], counted);
     }
 
-    /// One of several histograms.
+    /// Writes a histogram with labels.
     pub fn durations_of(
         &mut self,
         name: &'static str,
@@ -91,7 +91,7 @@ impl MetricsWriter {
         })
     }
 
-    /// The least value that was written for this counter or gauge.
+    /// Returns the minimum value written for this counter or gauge.
     pub fn least(&self, name: &str) -> Option<f64> {
         let samples = self.0.get(name)?.lines().filter(|line| !line.starts_with('#'));
         samples
@@ -99,7 +99,7 @@ impl MetricsWriter {
             .reduce(f64::min)
     }
 
-    /// All that was written, sorted by name.
+    /// Returns the text of all metrics, sorted by name.
     pub fn into_text(self) -> String {
         self.0.into_values().collect()
     }
@@ -113,7 +113,7 @@ fn write_sample(text: &mut String, name: &str, labels: &str, value: f64) {
     written.expect("a string takes everything");
 }
 
-/// Labels as they stand between the braces.
+/// Formats labels, without the enclosing braces.
 fn rendered(labels: Labels<'_>) -> String {
     let mut text = String::new();
     for (name, value) in labels {
@@ -127,9 +127,9 @@ fn rendered(labels: Labels<'_>) -> String {
     text
 }
 
-/// A value of a metric. Above 2^53 it is rounded, as everything that Prometheus keeps is.
+/// A metric value. Values above 2^53 are rounded, as they are in Prometheus.
 pub trait IntoNumber {
-    /// The number.
+    /// Converts the value to a float.
     fn into_number(self) -> f64;
 }
 
@@ -163,7 +163,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn it_is_written_as_prometheus_reads_it() {
+    fn output_matches_prometheus_text_format() {
         let mut writer = MetricsWriter::default();
         writer.gauge("almadia_b", "B\\\n.", true);
         writer.counter_of("almadia_a_total", "A.", &[("To", "7"), ("as", "\\\"\n")], 3u64);

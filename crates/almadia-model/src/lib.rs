@@ -1,8 +1,8 @@
-//! Carries out operations on keys by etcd's rules, the slow and obvious way.
+//! Implements etcd's key-value semantics as a simple, slow reference model.
 //!
-//! The reference model of all tests: the store is compared with it at random, and the simulator and the soak test check clients' answers
-//! with it. Written from etcd's rules: it shares the types of commands with the store, and no code. It never rejects an operation: its
-//! users must know whether a lease exists or a revision can be read.
+//! Randomized tests compare the store with it, and the simulator and the soak test use it to check responses. It shares
+//! only the command types with the store. It does not validate operations: callers must check that a lease exists or
+//! that a revision is readable.
 
 mod operation;
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
-/// One change of a key: as it stands since, or its deletion. The fields are those of etcd's `mvccpb.KeyValue`.
+/// One version of a key, or a tombstone. The fields match etcd's `mvccpb.KeyValue`.
 #[allow(missing_docs, reason = "they are etcd's")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue {
@@ -21,13 +21,13 @@ pub struct KeyValue {
     pub value: Bytes,
     pub create_revision: i64,
     pub mod_revision: i64,
-    /// Puts since the key was created; 0 marks a deletion, of which only key and `mod_revision` are set.
+    /// Number of puts since creation. 0 marks a tombstone, which has only `key` and `mod_revision`.
     pub version: i64,
     pub lease: i64,
 }
 
 impl KeyValue {
-    /// The deletion of a key.
+    /// Creates a tombstone.
     pub fn deletion(key: Bytes, mod_revision: i64) -> Self {
         Self {
             key,
@@ -42,12 +42,12 @@ impl KeyValue {
     }
 }
 
-/// Whether a key is one of those that etcd's `key` and `range_end` mean.
+/// Returns whether `candidate` is in the etcd range given by `key` and `range_end`.
 pub fn covers(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
     RangeBounds::<[u8]>::contains(&span(key, range_end), candidate)
 }
 
-/// An empty `range_end` means `key` alone, a single zero byte no end.
+/// Converts an etcd range to bounds. An empty `range_end` means only `key`, and a single zero byte means unbounded.
 fn span<'a>(key: &'a [u8], range_end: &'a [u8]) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
     let end = match range_end {
         [] => Bound::Included(key),
@@ -58,11 +58,11 @@ fn span<'a>(key: &'a [u8], range_end: &'a [u8]) -> (Bound<&'a [u8]>, Bound<&'a [
     (Bound::Included(key), end)
 }
 
-/// Every change that was ever made. Changes are only added, so each earlier revision can be read.
+/// An append-only history of all changes, which can be read at any revision.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     changes: Vec<KeyValue>,
-    /// Where the changes of each key stand.
+    /// Indexes of each key's changes.
     keys: BTreeMap<Bytes, Vec<usize>>,
     /// The keys that were ever attached to each lease.
     leased: BTreeMap<i64, BTreeSet<Bytes>>,
@@ -74,7 +74,7 @@ impl Model {
         &self.changes
     }
 
-    /// Adds a change of the newest revision or of a newer one.
+    /// Appends a change at the latest revision or a later one.
     pub fn record(&mut self, change: KeyValue) {
         if change.lease != 0 {
             let keys = self.leased.entry(change.lease).or_default();
@@ -85,12 +85,12 @@ impl Model {
         self.changes.push(change);
     }
 
-    /// A key as it stood at a revision.
+    /// Returns a key at the given revision.
     pub fn get(&self, key: &[u8], revision: i64) -> Option<&KeyValue> {
         self.last_change(self.keys.get(key)?, revision)
     }
 
-    /// The keys of a range as they stood at a revision, in key order.
+    /// Returns the keys in a range at the given revision, in key order.
     pub fn range<'a>(
         &'a self,
         key: &[u8],

@@ -1,4 +1,4 @@
-//! Carries out one operation with everything inside it, and returns its answer and changes.
+//! Executes an operation, including nested ones, and returns its response and changes.
 
 use crate::{KeyValue, Model, covers};
 use almadia_command::{
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// The answer to an operation, without headers. The fields are those of etcd's responses.
+/// The response to an operation, without headers. The fields match etcd's responses.
 #[allow(missing_docs, reason = "they are etcd's")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
@@ -26,7 +26,7 @@ pub enum Answer {
     },
     Txn {
         succeeded: bool,
-        /// Each with the revision in its header; 0 for a transaction, because its header is empty.
+        /// The responses with their header revisions. A nested transaction has 0, because its header is empty.
         responses: Vec<(i64, Answer)>,
     },
 }
@@ -34,16 +34,16 @@ pub enum Answer {
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
-    /// Its answer.
+    /// The response.
     pub answer: Answer,
-    /// Its changes, in order, all at the same new revision.
+    /// The changes, in order, all at the same new revision.
     pub changes: Vec<KeyValue>,
 }
 
 impl Model {
-    /// Carries out an operation on the state at a revision. What it changes gets the revision after that, and is not recorded.
+    /// Executes an operation on the state at `revision`. Changes get the next revision and are not recorded.
     ///
-    /// None for what etcd refuses: a put that keeps the value or the lease of a key that is not there, or an operation without content.
+    /// Returns `None` if etcd rejects it: an empty operation, or a put that keeps the value or lease of a missing key.
     pub fn carry_out(&self, operation: &OperationKind, revision: i64) -> Option<Effect> {
         let mut running = Running {
             model: self,
@@ -57,7 +57,7 @@ impl Model {
         })
     }
 
-    /// Ends a lease, and returns the deletions.
+    /// Returns the deletions that revoking a lease would cause.
     pub fn revoke(&self, lease: i64, revision: i64) -> Vec<KeyValue> {
         let attached = self.attached(lease, revision);
         attached
@@ -66,7 +66,7 @@ impl Model {
     }
 }
 
-/// An operation that is being carried out: the state at a revision with its changes so far on top.
+/// An operation in progress: the state at a revision, overlaid with the changes so far.
 struct Running<'a> {
     model: &'a Model,
     revision: i64,
@@ -83,7 +83,7 @@ impl Running<'_> {
         }
     }
 
-    /// The keys of a range as they stand now.
+    /// Returns the keys in a range, including pending changes.
     fn present(&self, key: &[u8], range_end: &[u8]) -> Vec<KeyValue> {
         let before = self.model.range(key, range_end, self.revision).cloned();
         if self.changes.is_empty() {
@@ -152,7 +152,7 @@ impl Running<'_> {
         Some(Answer::Txn { succeeded, responses })
     }
 
-    /// etcd's algorithm, step by step.
+    /// Executes a range request by following etcd's algorithm.
     fn range(&self, range: &Range) -> Answer {
         let mut kvs = if range.revision <= 0 || range.revision > self.revision {
             self.present(&range.key, &range.range_end)
@@ -201,7 +201,7 @@ fn sort(kvs: &mut [KeyValue], range: &Range) {
         Ok(SortTarget::Create) => |a, b| a.create_revision.cmp(&b.create_revision),
         Ok(SortTarget::Mod) => |a, b| a.mod_revision.cmp(&b.mod_revision),
         Ok(SortTarget::Value) => |a, b| a.value.cmp(&b.value),
-        // Without an order keys stand in theirs already.
+        // Without a sort order, the keys are already in key order.
         _ => |a, b| a.key.cmp(&b.key),
     };
     let is_by_key = range.sort_target == SortTarget::Key as i32;
@@ -213,7 +213,7 @@ fn sort(kvs: &mut [KeyValue], range: &Range) {
     }
 }
 
-/// Whether a compare holds for a key that is there.
+/// Evaluates a compare on an existing key.
 pub(crate) fn holds(compare: &Compare, kv: &KeyValue) -> bool {
     let found = match &compare.target {
         Some(CompareTarget::Version(version)) => kv.version.cmp(version),
@@ -232,7 +232,7 @@ pub(crate) fn holds(compare: &Compare, kv: &KeyValue) -> bool {
     }
 }
 
-/// Whether a compare holds where there is no key: its numbers are 0, and it has no value that could be compared.
+/// Evaluates a compare on a missing key, whose numeric fields are 0 and which has no value.
 pub(crate) fn holds_without_key(compare: &Compare) -> bool {
     !matches!(compare.target, Some(CompareTarget::Value(_))) && holds(compare, &KeyValue::default())
 }

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_delay_doubles_up_to_the_maximum_until_it_is_reset() {
+    fn delay_doubles_up_to_maximum_until_reset() {
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
         assert_eq!(
             [(); 7].map(|()| backoff.advance().as_millis()),
@@ -67,9 +67,9 @@ mod tests {
         );
     }
 
-    /// Promise: slower growth is exact to the nanosecond, because the simulator's timelines depend on every delay.
+    /// Slower growth is exact to the nanosecond, because the simulator's timelines depend on every delay.
     #[test]
-    fn growth_by_half_rounds_down() {
+    fn fifty_percent_growth_rounds_down() {
         let (mut expected, delay_max) = (Duration::from_millis(50), Duration::from_secs(2));
         let mut backoff = Backoff::new(expected, delay_max).with_growth_percent(50);
         for _ in 0..12 {

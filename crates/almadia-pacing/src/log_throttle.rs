@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// The same message is logged again after this time.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The messages that were logged lately. A new message is never suppressed.
+/// Tracks recently logged messages. A new message is never suppressed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LogThrottle<M> {
@@ -16,7 +16,7 @@ pub struct LogThrottle<M> {
 }
 
 impl<M> LogThrottle<M> {
-    /// Beyond `remembered_max` messages, all are forgotten and logged again. With 1, every change of the message is logged.
+    /// Creates a throttle that resets beyond `remembered_max` messages. With 1, every change of message is logged.
     pub fn new(remembered_max: usize) -> Self {
         Self {
             logged: Vec::new(),
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_repeated_rarely_and_memory_is_bounded() {
+    fn suppresses_repeats_with_bounded_memory() {
         let (mut throttle, start) = (LogThrottle::<String>::new(8), Instant::now());
         let due = ["a", "a", "b", "a"].map(|message| throttle.is_due(message, start));
         assert_eq!(due, [true, false, true, false]);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_memory_of_one_logs_every_change() {
+    fn capacity_of_one_logs_every_change() {
         let (mut throttle, now) = (LogThrottle::<u8>::new(1), Instant::now());
         assert_eq!(
             [1, 1, 2, 1].map(|message| throttle.is_due(&message, now)),

@@ -32,7 +32,7 @@ impl TokenBucket {
         self.full_at.saturating_duration_since(now) + cost <= self.capacity
     }
 
-    /// Takes `cost`. What the bucket lacks becomes a debt.
+    /// Takes `cost`, going into debt if there are too few tokens.
     pub fn take(&mut self, cost: Duration, now: Instant) {
         self.full_at = self.full_at.max(now) + cost;
     }
@@ -56,7 +56,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_burst_is_followed_by_the_rate() {
+    fn allows_burst_then_limits_rate() {
         let start = Instant::now();
         let mut bucket = TokenBucket::full(10 * SECOND, start);
         let taken = [0, 3, 3, 1000].map(|seconds| {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn only_take_leaves_a_debt() {
+    fn only_take_incurs_debt() {
         let start = Instant::now();
         let [mut indebted, mut empty] = [TokenBucket::full(SECOND, start); 2];
         indebted.take(5 * SECOND, start);

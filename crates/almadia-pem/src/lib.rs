@@ -1,8 +1,8 @@
-//! Reads PEM files (RFC 7468) into labelled bytes.
+//! Parses PEM files (RFC 7468) into labelled blocks.
 //!
-//! Everything between a BEGIN line and its END line is read, or rejected with its line number, so that no part of a file is silently lost:
-//! if a revocation list is not read, a revoked client can connect. Text outside the parts is skipped. An error contains only a line number
-//! and one of our own names for the part, never a byte of the file, which may be a private key.
+//! Every block is either parsed or rejected with its line number, because silently skipping a revocation list would let
+//! a revoked client connect. Text outside blocks is ignored. Errors contain only a line number and a fixed label, never
+//! file contents, which may be a private key.
 
 mod text;
 
@@ -23,7 +23,7 @@ const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";
 const DASHES: &[u8] = b"-----";
 
-/// The kinds of parts.
+/// The type of a PEM block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Label {
     /// `CERTIFICATE`, and the old `X509 CERTIFICATE`.
@@ -56,7 +56,7 @@ pub enum Label {
     Other,
 }
 
-/// Labels as they are in files.
+/// The known label strings.
 const LABELS: [(&str, Label); 17] = [
     ("CERTIFICATE", Label::Certificate),
     ("X509 CERTIFICATE", Label::Certificate),
@@ -96,20 +96,20 @@ impl fmt::Display for Label {
     }
 }
 
-/// One part of a file.
+/// One block of a PEM file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Part {
-    /// Its kind.
+    /// The block's type.
     pub label: Label,
-    /// The line of its BEGIN, from 1.
+    /// Line number of the BEGIN marker, starting at 1.
     pub line: usize,
-    /// Its headers say that it is encrypted with a passphrase.
+    /// Whether the headers mark the block as encrypted with a passphrase.
     pub is_encrypted: bool,
-    /// Its decoded contents; may be a private key.
+    /// The decoded contents, which may be a private key.
     pub bytes: Vec<u8>,
 }
 
-/// Written by hand, so that no key appears in a log.
+/// Omits the contents, so that keys are never logged.
 impl fmt::Debug for Part {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -120,58 +120,58 @@ impl fmt::Debug for Part {
     }
 }
 
-/// A part that cannot be read.
+/// An error from parsing a PEM block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    /// The file ends, or another part begins, before the END line.
+    /// The file ends, or another block begins, before the END line.
     #[error("line {line}: {label} has no END line; the PEM file is truncated or a line is missing")]
     NoEnd {
-        /// The line of its BEGIN.
+        /// Line number of the BEGIN marker.
         line: usize,
-        /// Its kind.
+        /// The block's type.
         label: Label,
     },
     /// An END line without a BEGIN line.
     #[error("line {line}: {label} has no BEGIN line; a line or a dash is missing from the PEM file")]
     NoBeginning {
-        /// The line.
+        /// Line number of the END marker.
         line: usize,
-        /// Its kind.
+        /// The block's type.
         label: Label,
     },
     /// An incomplete BEGIN or END line.
     #[error("line {line}: malformed BEGIN or END line; expected five dashes before and after the text")]
     Marker {
-        /// The line.
+        /// Line number of the marker.
         line: usize,
     },
-    /// A BEGIN line after other text on the same line: it is unclear whether the part counts.
+    /// A BEGIN marker follows other text on its line, so it is unclear whether the block is meant to be used.
     #[error(
         "line {line}: {label} starts after other text; move BEGIN to its own line, or start the line with # to ignore the block"
     )]
     BehindText {
-        /// The line.
+        /// Line number of the BEGIN marker.
         line: usize,
-        /// Its kind.
+        /// The block's type.
         label: Label,
     },
-    /// The part contains something other than base64.
+    /// The block is not valid base64.
     #[error("line {line}: {label} contains invalid base64")]
     NotBase64 {
-        /// The line of its BEGIN.
+        /// Line number of the BEGIN marker.
         line: usize,
-        /// Its kind.
+        /// The block's type.
         label: Label,
     },
 }
 
-/// Reads all parts of a file, in order; none where it has no PEM at all.
+/// Parses all blocks of a file in order. A file without PEM data yields none.
 ///
-/// Spaces, tabs, blank lines, a byte order mark, missing or foreign line ends, and line ends written as `\n` (as in JSON and environment
-/// files) make no difference. Lines that begin with `#`, `;` or `//` are comments.
+/// Tolerates spaces, tabs, blank lines, a byte order mark, missing or non-Unix line endings, and escaped line endings
+/// (as in JSON and environment files). Lines that begin with `#`, `;` or `//` are comments.
 ///
 /// # Errors
-/// The first part that cannot be read.
+/// Reports the first malformed block.
 pub fn read(file: &[u8]) -> Result<Vec<Part>, PemError> {
     let text = text::plain(file);
     let mut parts = Vec::new();
@@ -215,12 +215,12 @@ pub fn read(file: &[u8]) -> Result<Vec<Part>, PemError> {
     }
 }
 
-/// A part without its END line so far.
+/// A block whose END marker has not been seen yet.
 struct Open<'a> {
     name: &'a [u8],
     label: Label,
     line: usize,
-    /// The start of its contents.
+    /// Offset of the block's contents.
     body: usize,
 }
 
@@ -265,7 +265,7 @@ impl Marker {
         None
     }
 
-    /// The label in it, and the position after it.
+    /// Returns the marker's label and the offset after the marker.
     fn name<'a>(&self, text: &'a [u8]) -> Option<(&'a [u8], usize)> {
         let start = self.start + if self.begins { BEGIN.len() } else { END.len() };
         let length = text::find(&text[start..], DASHES)?;

@@ -1,4 +1,4 @@
-//! Reads files as editors, shells and concatenation leave them; errors never contain their bytes.
+//! Tests parsing of files mangled by editors, shells and concatenation, and redaction in errors.
 
 use super::*;
 use proptest::prelude::*;
@@ -16,9 +16,9 @@ fn shown(text: impl AsRef<[u8]>) -> Result<Vec<(Label, String)>, PemError> {
         .collect())
 }
 
-/// Promise: no part is lost through anything that editors, shells and concatenation do to a file.
+/// No block may be lost to the changes that editors, shells and concatenation make to a file.
 #[test]
-fn all_parts_are_read_however_they_are_written() {
+fn reads_all_blocks_regardless_of_formatting() {
     let wanted = Ok(vec![
         (Label::Certificate, "certificate".to_owned()),
         (Label::RevocationList, "list".to_owned()),
@@ -54,15 +54,14 @@ fn all_parts_are_read_however_they_are_written() {
 }
 
 #[test]
-fn headers_tell_of_a_passphrase() {
+fn detects_encryption_from_headers() {
     let text = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,AB\n\na2V5\n-----END RSA PRIVATE KEY-----";
     let part = read(text.as_bytes()).unwrap().remove(0);
     assert!(part.is_encrypted && part.bytes == b"key");
 }
 
-/// Promise: an error names the line of everything that cannot be read.
 #[test]
-fn what_is_not_understood_is_named() {
+fn errors_include_line_number() {
     #[track_caller]
     fn check(text: &str, wanted: &str) {
         let error = read(text.as_bytes()).unwrap_err().to_string();
@@ -98,18 +97,16 @@ fn what_is_not_understood_is_named() {
     );
 }
 
-/// Promise: no error contains a byte of the key.
 #[test]
-fn keys_are_not_shown() {
+fn key_bytes_are_redacted() {
     let part = read(KEY.as_bytes()).unwrap().remove(0);
     let shown = format!("{part:?}");
     assert!(!shown.contains("key") && !shown.contains("107"), "{shown}");
 }
 
 proptest! {
-    /// Whatever happens to a file with a key in it, the error contains no part of the key.
     #[test]
-    fn complaints_have_no_byte_of_the_file(at in 0usize..200, to in "[ -~\n]{0,3}", cut in 0usize..200) {
+    fn errors_never_contain_file_contents(at in 0usize..200, to in "[ -~\n]{0,3}", cut in 0usize..200) {
         let secret = "c2VjcmV0IHNlY3JldCBzZWNyZXQgc2VjcmV0IHNlY3JldA";
         let mut text = KEY.replace("a2V5", secret);
         let at = at % text.len();
@@ -122,7 +119,7 @@ proptest! {
     }
 
     #[test]
-    fn anything_is_read_or_refused(bytes in any::<Vec<u8>>()) {
+    fn read_never_panics(bytes in any::<Vec<u8>>()) {
         let _ = read(&bytes);
     }
 }

@@ -1,6 +1,6 @@
-//! Converts the text of a file into plain lines, whatever tool has written it.
+//! Normalizes the encoding and line endings of a file.
 
-/// Some editors write it at the start of UTF-8 files; concatenated files have it in the middle.
+/// The UTF-8 byte order mark, which may also appear in the middle of concatenated files.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Returns the text with `\n` as the only line end, and with escaped line ends replaced.
@@ -62,7 +62,7 @@ fn wide(file: &[u8]) -> Option<Vec<u8>> {
     )
 }
 
-/// The headers of a part (RFC 1421), as in keys with a passphrase, and what follows them.
+/// Splits a block into its RFC 1421 headers, as used by encrypted keys, and the remaining body.
 pub(crate) fn headers(body: &[u8]) -> (&[u8], &[u8]) {
     let mut end = 0;
     for line in body.split_inclusive(|byte| *byte == b'\n') {
@@ -111,7 +111,7 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
-    /// The line of a position, from 1.
+    /// Returns the line number of an offset, starting at 1.
     pub(crate) fn number(&mut self, text: &[u8], at: usize) -> usize {
         let new = &text[self.counted..at];
         self.newlines += new.iter().filter(|byte| **byte == b'\n').count();

@@ -31,13 +31,13 @@ pub const BACKUP_JOB: &str = "almadia-backup-job";
 /// Metadata of the response with a snapshot: why it may lack acknowledged writes.
 pub const SNAPSHOT_WARNING: &str = "almadia-snapshot-warning";
 
-/// Reading, writing, watching, leases, members, maintenance, users.
+/// The KV, Watch, Lease, Cluster, Maintenance and Auth services.
 #[allow(missing_docs, clippy::all)]
 pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// Keys with their values, and events.
+/// Key-value pairs and events.
 #[allow(missing_docs, clippy::all)]
 pub mod mvccpb {
     tonic::include_proto!("mvccpb");
@@ -49,13 +49,13 @@ pub mod authpb {
     tonic::include_proto!("authpb");
 }
 
-/// Locks.
+/// The Lock service.
 #[allow(missing_docs, clippy::all)]
 pub mod v3lockpb {
     tonic::include_proto!("v3lockpb");
 }
 
-/// Elections.
+/// The Election service.
 #[allow(missing_docs, clippy::all)]
 pub mod v3electionpb {
     tonic::include_proto!("v3electionpb");
@@ -67,7 +67,7 @@ pub mod grpc_health_v1 {
     tonic::include_proto!("grpc.health.v1");
 }
 
-/// Reflection: the protocol files that a server serves.
+/// The gRPC server reflection protocol.
 #[allow(missing_docs, clippy::all)]
 pub mod grpc_reflection_v1 {
     tonic::include_proto!("grpc.reflection.v1");

@@ -29,9 +29,8 @@ show_only! {
 mod tests {
     use super::*;
 
-    /// Promise: no log line of a message contains its secrets.
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_redacts_secrets() {
         let (name, secret) = ("ann".to_owned(), "hunter2".to_owned());
         let shown = [
             format!(

@@ -1,13 +1,13 @@
-//! Draws random numbers from a seed.
+//! Generates random numbers from a seed.
 //!
-//! Each concern has its own generator, so that leaving out one fault changes the rest of the run as little as possible.
+//! Each component has its own stream, so that removing one fault changes the rest of the run as little as possible.
 
 /// SplitMix64 (Steele, Lea and Flood 2014): small, and the same on every machine.
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// A generator for one concern of a seed.
+    /// Creates the generator for the stream named `concern`.
     pub fn new(seed: u64, concern: &str) -> Self {
         let salt = concern.bytes().fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
@@ -28,12 +28,12 @@ impl Chance {
         if bound == 0 { 0 } else { self.draw() % bound }
     }
 
-    /// Draws a number from `low` to `high`, both included.
+    /// Returns a random number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// Returns true in `share` of 1000 cases.
+    /// Returns true with a probability of `share` / 1000.
     pub fn per_mille(&mut self, share: u64) -> bool {
         self.below(1000) < share
     }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concerns_of_one_seed_draw_apart_and_always_the_same() {
+    fn streams_are_independent_and_reproducible() {
         let draw = |seed, concern| Chance::new(seed, concern).draw();
         assert_eq!(draw(1, "net"), draw(1, "net"));
         assert_ne!(draw(1, "net"), draw(1, "disk"));
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_kept_and_reached() {
+    fn between_covers_exactly_the_inclusive_range() {
         let mut chance = Chance::new(3, "bounds");
         let drawn: Vec<u64> = (0..200).map(|_| chance.between(4, 6)).collect();
         assert!((4..=6).all(|wanted| drawn.contains(&wanted)));

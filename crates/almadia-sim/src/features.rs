@@ -9,7 +9,7 @@ pub(crate) const SHORT_CHECKPOINT_BYTES: u64 = 32 * 1024;
 /// The optional features of one run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Features {
-    /// The episodes of [`crate::faults::stress`], a short log, and a lease whose holder never gives up.
+    /// Enables the episodes of [`crate::faults::stress`], a short log, and a continuously renewed lease.
     pub(crate) has_stress: bool,
     /// The members have different values of `--leader-priority`.
     pub(crate) has_priorities: bool,
@@ -27,7 +27,7 @@ impl Features {
         }
     }
 
-    /// The seeds of the scenarios have none, so that a timeline shows only what its script says.
+    /// Returns the features of a seed. Scenario seeds have none, so that their timelines depend only on the script.
     pub(crate) fn of(seed: u64) -> Self {
         let mut scenarios = ALL
             .iter()

@@ -1,32 +1,32 @@
-//! Splits the work over several processes and adds up their results.
+//! Splits the work across processes and aggregates their results.
 //!
-//! One process runs one world at a time: a world lives on one thread, and tokio counts some things for the whole process, so that
-//! two worlds would change each other's course.
+//! Each process runs one single-threaded simulation at a time. Tokio has process-wide counters, so concurrent
+//! simulations would affect each other.
 
 use crate::report::Sum;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-/// The prefix of the line in which a process reports its sum to its parent.
+/// Prefix of the line in which a child process reports its totals.
 const SUM: &str = "SUM ";
 
 /// One process's part of the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// Counted from 0.
+    /// Zero-based index of this share.
     pub index: u64,
     /// The number of shares.
     pub of: u64,
 }
 
 impl Share {
-    /// All of it.
+    /// The share that covers all the work.
     pub const WHOLE: Self = Self { index: 0, of: 1 };
 
-    /// Parses the form of the command line: `INDEX/OF`.
+    /// Parses the command-line form `INDEX/OF`.
     ///
     /// # Errors
-    /// In words.
+    /// Returns a message if the text is malformed or the index is out of range.
     pub fn parse(text: &str) -> Result<Self, String> {
         let numbers = text.split_once('/');
         let parsed = numbers.and_then(|(index, of)| Some((index.parse().ok()?, of.parse().ok()?)));
@@ -42,7 +42,7 @@ impl Share {
     }
 }
 
-/// Prints a share's sum, as its last line.
+/// Prints a share's totals as its last line of output.
 pub fn tell(sum: &Sum) {
     println!(
         "{SUM}{}",
@@ -50,10 +50,11 @@ pub fn tell(sum: &Sum) {
     );
 }
 
-/// Runs this program once for each of `jobs` shares, prints their output, and adds up their sums. Returns true when all succeeded.
+/// Runs this binary once for each of `jobs` shares and forwards the output. Returns the combined totals and whether all
+/// jobs succeeded.
 ///
 /// # Errors
-/// When a process cannot be started, in words.
+/// Fails if a process cannot be started.
 pub fn run(arguments: &[String], jobs: u64) -> Result<(Sum, bool), String> {
     let program =
         std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
@@ -86,7 +87,7 @@ pub fn run(arguments: &[String], jobs: u64) -> Result<(Sum, bool), String> {
     let mut is_good = true;
     for reader in readers {
         let (told, was_good) = reader.join().expect("reading lines does not panic");
-        // A process without a sum did not finish.
+        // A process that reported no totals did not finish.
         is_good &= was_good && told.is_some();
         sum.merge(told.unwrap_or_default());
     }
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_position_is_in_one_share() {
+    fn shares_partition_the_work() {
         let shares = [0, 1, 2].map(|index| Share { index, of: 3 });
         for position in 0..10 {
             assert_eq!(shares.iter().filter(|share| share.has(position)).count(), 1);
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_read_or_refused() {
+    fn parse_rejects_invalid_shares() {
         assert_eq!(Share::parse("1/2"), Ok(Share { index: 1, of: 2 }));
         for wrong in ["2/2", "1", "x/2", ""] {
             assert!(Share::parse(wrong).is_err(), "{wrong:?}");

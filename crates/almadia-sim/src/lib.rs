@@ -1,8 +1,8 @@
-//! Runs whole clusters from a seed and checks what they promise.
+//! Simulates whole clusters deterministically from a seed and checks their invariants.
 //!
-//! Never linked into the product. [`world`] has the machines, disks and the network, on one thread; [`faults`] disturb them;
-//! [`clients`] use them; [`run`] combines these. [`history`] is what clients saw, as plain data; [`checks`] has one file for each
-//! promise.
+//! Never linked into the product. [`world`] simulates machines, disks and the network on one thread, [`faults`] injects
+//! faults, [`clients`] generates load, and [`run`] combines them. [`history`] records what clients observed, and
+//! [`checks`] has one module per invariant.
 
 // The future of a simulated client contains those of the API layer, the member and openraft.
 #![recursion_limit = "256"]

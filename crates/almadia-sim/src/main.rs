@@ -95,7 +95,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Restarts under `cargo sim` when this build's tokio takes no seed: that command builds one that does.
+/// Re-executes through `cargo sim`, which builds tokio with support for seeding.
 fn again(arguments: &Arguments) -> ExitCode {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = std::process::Command::new(cargo)
@@ -112,7 +112,7 @@ fn again(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// Does the same work in several processes; returns the sum.
+/// Splits the work across several processes and returns the totals.
 fn in_jobs(arguments: &Arguments, jobs: u64) -> Result<(Sum, bool), String> {
     let given = &arguments.0;
     let at = given.iter().position(|argument| argument == "--jobs");
@@ -121,7 +121,7 @@ fn in_jobs(arguments: &Arguments, jobs: u64) -> Result<(Sum, bool), String> {
     almadia_sim::jobs::run(&rest, jobs)
 }
 
-/// This process's share of the work, and how many processes it starts instead of working itself.
+/// Returns this process's share of the work and the number of worker processes to start.
 fn share_and_jobs(arguments: &Arguments) -> Result<(Option<Share>, u64), String> {
     let share = arguments.value("--share").map(Share::parse).transpose()?;
     Ok((share, arguments.number("--jobs")?.unwrap_or(1)))
@@ -349,7 +349,7 @@ fn catch_bugs(arguments: &Arguments, share: Share) -> Result<(Sum, bool), String
         None => Mutant::ALL.to_vec(),
     };
     let mut sum = Sum::default();
-    // Whether a run fails without any bug: then it proves nothing about a planted one.
+    // Caches whether each run passes without a bug. Otherwise its failure proves nothing.
     let mut clean = std::collections::BTreeMap::new();
     let own = (0u64..).zip(&bugs).filter(|(position, _)| share.has(*position));
     for (_, bug) in own {

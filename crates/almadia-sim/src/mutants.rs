@@ -15,7 +15,7 @@ use std::fmt;
 /// The recorded runs.
 const RECORD: &str = include_str!("../mutants.txt");
 
-/// At most this many seeds are tried for one bug.
+/// Maximum number of seeds to try per bug.
 pub const SEEDS_MAX: u64 = 500;
 
 /// The length of each run.
@@ -40,7 +40,7 @@ impl fmt::Display for Course {
 }
 
 impl Course {
-    /// Its plan; none when there is no such scenario.
+    /// Returns the run's plan, or `None` if the scenario does not exist.
     pub fn plan(self) -> Option<Plan> {
         match self {
             Course::Seed(seed) => Some(Plan::draw(seed, RUN_MS)),
@@ -75,7 +75,7 @@ pub fn recorded(bug: &str) -> Option<Course> {
     })
 }
 
-/// Runs one of them with a bug; returns the failure, if any.
+/// Executes a run with the bug planted and returns the first failure, if any.
 #[cfg(feature = "planted")]
 pub fn attempt(bug: impl Into<Mutant>, by: Course) -> Option<Caught> {
     let plan = by.plan()?;
@@ -114,7 +114,7 @@ mod tests {
     use almadia_command::planted::Mutant;
 
     #[test]
-    fn the_record_names_bugs_that_there_are() {
+    fn recorded_runs_match_known_bugs() {
         for line in RECORD.lines() {
             let name = line.split_whitespace().next().unwrap_or_default();
             assert!(Mutant::ALL.iter().any(|bug| bug.name() == name), "{name}");

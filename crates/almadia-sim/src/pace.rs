@@ -1,6 +1,6 @@
-//! Measures the simulator's speed: seconds of cluster time per second of processor time.
+//! Measures the simulator's speed in simulated seconds per CPU second.
 //!
-//! It counts by the size of the cluster, and processor time instead of real time, so that other work on the machine changes little.
+//! Results are grouped by cluster size. CPU time is used so that other load on the machine has little effect.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::fmt;
 /// The file in which Linux counts this thread's processor time, in nanoseconds.
 const SPENT: &str = "/proc/thread-self/schedstat";
 
-/// Simulated time, and the processor time for it.
+/// Simulated time and the CPU time that it took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Spent {
     simulated_ms: u64,
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pace_is_told_by_size() {
+    fn speed_is_reported_per_cluster_size() {
         let mut pace = Pace::default();
         pace.add(3, 300_000, 3_000_000);
         let mut other = Pace::default();
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn work_costs_processor_time() {
+    fn cpu_time_increases_with_work() {
         let Some(before) = core_us() else { return };
         let mut number = 1_u64;
         while core_us().is_some_and(|now| now < before + 2_000) {

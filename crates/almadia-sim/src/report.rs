@@ -1,4 +1,4 @@
-//! Prints the sum over many runs, and failures with as few faults as possible.
+//! Prints totals over many runs, and failures shrunk to as few faults as possible.
 
 use crate::checks::cluster::Failure;
 use crate::faults::KINDS;
@@ -18,7 +18,7 @@ const LINES_SHOWN: usize = 80;
 /// fully takes longer than a whole batch.
 const BATCH_SHRINK_MS_MAX: u64 = 1_600_000;
 
-/// The sum over runs.
+/// Totals over several runs.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sum {
     seeds: u64,
@@ -33,13 +33,13 @@ pub struct Sum {
     /// The longest time without a leader after the faults had stopped.
     leader_after_ms: u64,
     faults: BTreeMap<String, u64>,
-    /// The speed.
+    /// Simulation speed.
     pub pace: Pace,
-    /// Seeds that ran twice, to compare their course.
+    /// Number of seeds that ran twice to check determinism.
     pub twice: u64,
-    /// Bugs that were planted.
+    /// Number of bugs planted.
     pub planted: u64,
-    /// Planted bugs that were caught.
+    /// Number of planted bugs that were caught.
     pub caught: u64,
 }
 
@@ -93,26 +93,26 @@ impl Sum {
     }
 }
 
-/// Whether a call was carried out, or may have been. Rejected calls and refused connections prove little.
+/// Returns whether a call was or may have been executed. Rejected calls and refused connections prove little.
 fn says_something(call: &Call) -> bool {
     !matches!(call.outcome, Outcome::Refused(_))
 }
 
-/// The least that a sum must reach: runs that check little prove little.
+/// The minimum coverage that a batch of runs must reach.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Floors {
     /// Simulated hours.
     pub hours: u64,
     /// Client calls that were checked.
     pub operations: u64,
-    /// Faults active at the same time, in some run.
+    /// Number of concurrent faults that at least one run must reach.
     pub at_once: usize,
     /// Every kind of fault must have happened.
     pub every_fault: bool,
 }
 
 impl Floors {
-    /// What is missing, in words; none when the sum reaches all.
+    /// Describes the first unmet minimum, if any.
     pub fn missing(self, sum: &Sum) -> Option<String> {
         if sum.simulated_ms < self.hours * 3_600_000 {
             let hours = sum.simulated_ms as f64 / 3_600_000.0;
@@ -187,7 +187,7 @@ fn timeline(lines: &[(u64, String)], lines_max: usize) -> String {
     words
 }
 
-/// Prints a failure: its seed, its fewest faults, its timeline.
+/// Prints a failure with its seed, minimal faults and timeline.
 pub fn print_failure(plan: &Plan, report: &Report) {
     print_shrunk(plan, report, u64::MAX);
 }
@@ -201,7 +201,7 @@ fn print_shrunk(plan: &Plan, report: &Report, budget_ms: u64) {
     let Some(first) = report.failures.first() else {
         return;
     };
-    // Making it smaller takes a while, so the failure is printed first.
+    // Shrinking takes a while, so print the failure first.
     println!(
         "{}\n  reproduce with: {}",
         headline(plan, first),
@@ -222,7 +222,7 @@ fn headline(plan: &Plan, first: &Failure) -> String {
     )
 }
 
-/// Says how to repeat any plan, including one that was not drawn from its seed.
+/// Returns instructions to reproduce a plan, even if it was not generated from its seed.
 pub(crate) fn reproduction(plan: &Plan) -> String {
     if *plan == Plan::draw(plan.seed, plan.until_ms) {
         return format!("reproduce with: {}", command(plan, planted_bug()));
@@ -264,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_of_two_processes_are_one() {
+    fn merge_combines_totals() {
         let part = |kind: &str, at_once| Sum {
             seeds: 2,
             calls: 5,
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn too_little_is_told() {
+    fn reports_insufficient_coverage() {
         let sum = Sum {
             simulated_ms: 7_200_000,
             calls: 50,
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_never_happened_is_told() {
+    fn reports_fault_kind_never_injected() {
         let floors = Floors {
             every_fault: true,
             ..Floors::default()
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_with_its_faults_and_the_end_of_its_course() {
+    fn failure_report_has_faults_and_timeline_tail() {
         let mut plan = Plan::draw(4, 60_000);
         let all = plan.faults.len();
         plan.faults.truncate(1);
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_of_the_record_is_read() {
+    fn parses_every_regression_line() {
         let lines = include_str!("../regressions.txt").lines();
         let records = lines.filter(|line| !line.starts_with('#')).count();
         assert!(records > 0);

@@ -1,7 +1,7 @@
-//! Runs one simulated cluster: world, faults, clients, checks, report.
+//! Runs one simulated cluster with its faults, clients and checks, and reports the result.
 //!
-//! In the end the faults stop and the cluster must recover: it has a leader, all members have applied the same entries, and every
-//! member serves. This is liveness, checked like all other promises.
+//! To check liveness, the faults stop at the end and the cluster must recover: it has a leader, all members have
+//! applied the same entries, and every member serves requests.
 
 use crate::chance::{Chance, mix};
 use crate::checks::cluster::{Failure, Observer};
@@ -21,7 +21,7 @@ use almadia_member::Settings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Bootstrap is undisturbed until then.
+/// Initial period without faults, for bootstrap.
 const QUIET_MS: u64 = 3_000;
 
 /// The time limit for a leader, once the faults have stopped and the operator has finished. openraft's leader lease is as long as
@@ -32,48 +32,48 @@ const LEADER_MS: u64 = 2_400;
 /// In some runs clients continue for this long after the faults have stopped.
 const PEACE_MS: u64 = 20_000;
 
-/// One of this many seeds does so.
+/// One in this many seeds keeps its clients running after the faults.
 const PEACEFUL_EVERY: u64 = 4;
 
-/// All members are healthy within this time, replaced ones included.
+/// Deadline for all members, including replacements, to become healthy.
 const WELL_MS: u64 = 60_000;
 
-/// A healthy cluster answers each request within this time.
+/// Deadline for a healthy cluster to respond to a request.
 const ANSWER_MS: u64 = 5_000;
 
-/// Seeds come in rounds of this size.
+/// Length of the seed cycle.
 const ROUND: u64 = 20;
 
-/// These seeds of each round run a set: members join and leave by themselves.
+/// The seeds of each cycle that run a self-managed cluster.
 const SETS: std::ops::RangeInclusive<u64> = 12..=14;
 
-/// A set with a majority reaches its target size within this time: each ordinal may need one removal and one join, and a new leader
-/// waits before its first change.
+/// Deadline for a self-managed cluster with a majority to reach its target size. Each ordinal may need one removal and
+/// one join, and a new leader waits before its first change.
 const WHOLE_MS: u64 = 60_000;
 
 /// The inputs of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Determines everything else.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Members at the start.
+    /// Initial number of members.
     pub size: usize,
-    /// The members are pods of a set, which join and leave by themselves.
+    /// Whether the members are StatefulSet pods that join and leave automatically.
     pub is_set: bool,
     /// The focus of the run, if it has one.
     pub theme: Option<Theme>,
     /// The timers and batch sizes of all members.
     pub settings: Settings,
-    /// Machines that start later than the others, and when: never a majority.
+    /// Machines that start late, with their start times. They are never a majority.
     pub late: Vec<(usize, u64)>,
-    /// Faults happen until then.
+    /// End of the fault phase.
     pub until_ms: u64,
-    /// The faults, in the order of their times.
+    /// The faults, sorted by time.
     pub faults: Vec<Planned>,
 }
 
 impl Plan {
-    /// Draws the plan of a seed.
+    /// Generates the plan for a seed.
     pub fn draw(seed: u64, until_ms: u64) -> Self {
         if SETS.contains(&(seed % ROUND)) {
             return Self::draw_for_set(seed, until_ms);
@@ -112,7 +112,7 @@ impl Plan {
         }
     }
 
-    /// Draws the plan of a set of pods, with faults from the first moment on.
+    /// Generates the plan for a StatefulSet, with faults from time zero.
     fn draw_for_set(seed: u64, until_ms: u64) -> Self {
         let mut chance = Chance::new(seed, "set plan");
         let size = *chance.pick(&[1, 3, 3, 3, 5]);
@@ -128,7 +128,7 @@ impl Plan {
         }
     }
 
-    /// Machines without a member at the start.
+    /// Returns the number of machines that initially have no member.
     fn spare(&self) -> usize {
         match self.is_set {
             true => PODS_MAX + SPARE - self.size,
@@ -164,32 +164,32 @@ pub struct Report {
     pub simulated_ms: u64,
     /// How often each kind of fault was applied.
     pub faults: BTreeMap<&'static str, u64>,
-    /// The most faults that were active at once.
+    /// Maximum number of concurrent faults.
     pub faults_at_once: usize,
-    /// What clients saw.
+    /// The client-visible history.
     pub history: History,
     /// The number of checks made.
     pub checked: u64,
     /// The time from the end of the faults to the first leader.
     pub leader_after_ms: Option<u64>,
-    /// Terms that had a leader.
+    /// Number of terms that had a leader.
     pub terms: u64,
-    /// Committed entries.
+    /// Number of committed entries.
     pub entries: u64,
-    /// The promises that were broken.
+    /// The invariant violations.
     pub failures: Vec<Failure>,
-    /// The events, for people.
+    /// Human-readable events with their times.
     pub timeline: Vec<(u64, String)>,
 }
 
-/// A run under way.
+/// A run in progress.
 struct Run {
     world: World,
     clients: Clients,
     applier: Applier,
     stress: Stress,
     observer: Observer,
-    /// The last target size of a set.
+    /// Final target size of a self-managed cluster.
     last_size: u32,
     failures: Vec<Failure>,
     /// Clients continue for a while after the faults.
@@ -203,7 +203,7 @@ pub fn run(plan: &Plan) -> Report {
     run_into(plan, Trace::default())
 }
 
-/// Runs a plan again. If its course differs from `report`, a third and a fourth run find the first different event.
+/// Checks determinism by running a plan again. If the hash differs, two more runs locate the first divergent event.
 pub fn is_same_again(plan: &Plan, report: &Report) -> Result<(), String> {
     let again = run(plan);
     if again.hash == report.hash {
@@ -327,7 +327,7 @@ impl Run {
         let now_ms = self.world.now_ms();
         self.world.trace.tell(now_ms, "the faults stop".to_owned());
         if self.world.set.is_some() {
-            // The votes tell whether a leader is possible before the API wants all pods again.
+            // Expect a leader only if enough voters are running; otherwise the cluster must be scaled up first.
             if self.can_commit() && !self.has_leader_in_time() {
                 return self.fail(
                     "liveness",
@@ -346,7 +346,7 @@ impl Run {
             return self.fail("liveness", format!("the leader is gone: {}", self.standings()));
         }
         if self.world.set.is_none() && self.is_peaceful {
-            // Whatever may be late during faults must be in time now.
+            // Timing guarantees must hold now that the faults have stopped.
             let end_ms = self.world.now_ms() + PEACE_MS;
             self.until(end_ms);
         }
@@ -367,12 +367,12 @@ impl Run {
             self.observer.finish(&recorded, now_ms);
             recorded.history.changes = self.observer.reference().changes().to_vec();
             let bounds = LeaseBounds {
-                // The clients' clock and the members' go in steps.
+                // Client and member clocks advance in steps.
                 early_us: 4 * crate::world::STEP_MS * 1000,
                 early_ppm: self.clock_error_ppm(),
                 ..LeaseBounds::default()
             };
-            // The times of faults: promises about lateness are suspended then, all others hold.
+            // Only timing guarantees are suspended during faults.
             recorded.history.disturbances = self.applier.disturbances();
             recorded
                 .history
@@ -405,15 +405,15 @@ impl Run {
         true
     }
 
-    /// Waits until a set has its last target size; then changes the size once more, without faults.
+    /// Waits until a self-managed cluster reaches its target size, and then scales it once more without faults.
     fn become_whole(&mut self) {
         let is_whole = |run: &Run| {
             let set = run.world.set.as_ref();
             set.is_some_and(|set| set.is_whole(&run.world.hosts))
         };
         if !self.until_holds(WHOLE_MS, is_whole) {
-            // Pods that could not leave in time are still voters, but do not run: without a majority their set waits until the API
-            // wants them again, as the manual says.
+            // Pods that stopped before they could leave are still voters. As documented, a cluster without a majority
+            // then waits until it is scaled up again.
             if self.has_leader() && self.can_commit() {
                 return self.fail("whole", format!("it has a leader: {}", self.standings()));
             }
@@ -442,8 +442,8 @@ impl Run {
         }
     }
 
-    /// A call since then without a known outcome, though its client would have waited longer. There must be none when the cluster
-    /// is healthy and members only leave.
+    /// Finds a call after `since_ms` that ended with an unknown outcome before its timeout. This must not happen while
+    /// a healthy cluster scales down.
     fn cut_off_since(&self, since_ms: u64) -> Option<String> {
         let recorded = self.clients.recorder().lock();
         let mut calls = recorded.history.calls.iter();
@@ -456,18 +456,18 @@ impl Run {
         calls.find(is_cut_off).map(|call| format!("{call:?}"))
     }
 
-    /// Whether enough voters run to commit: a leader without a majority still calls itself leader. Before bootstrap has finished,
-    /// all founding members must run.
+    /// Returns whether enough voters are running to commit, since a leader without a majority still reports itself as
+    /// leader. Until bootstrap finishes, all initial members must be running.
     fn can_commit(&self) -> bool {
         self.observer.committed_len() > 0 && self.observer.has_running_majority(&self.world)
     }
 
-    /// How much shorter a lease may seem, in millionths of its time, because of the fastest clock. Clock jumps are disturbances of
-    /// the history instead.
+    /// Returns how early the fastest clock may expire a lease, in parts per million of its TTL. Clock jumps are
+    /// recorded as disturbances instead.
     fn clock_error_ppm(&self) -> u64 {
         match self.applier.fastest_ppm {
             0 => 0,
-            // The same period in the time of the simulation, which is longer; plus one for rounding.
+            // Convert the drift to a fraction of simulated time, and add one for rounding.
             fastest => fastest * 1_000_000 / (1_000_000 + fastest) + 1,
         }
     }
@@ -509,7 +509,7 @@ impl Run {
             && members.len() == ids.len()
             && members.iter().all(|member| {
                 let (view, status) = (member.view(), member.status());
-                // A member checks its disk's space only now and then: until then it may reject writes that would fit.
+                // A member checks free space only periodically, and may reject writes until the next check.
                 let takes_writes = !status.no_space;
                 view.applied().0.0 == end
                     && !view.compaction_pending()

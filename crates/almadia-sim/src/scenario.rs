@@ -1,24 +1,24 @@
-//! Runs scenarios: classic cases as text, with the faults and the expected timeline.
+//! Runs scripted scenarios, each with its faults and expected timeline.
 //!
-//! A script has comments that explain it, the seed and the members, and the faults with their times in milliseconds. Then follow
-//! the words that the timeline must contain (`shows`), and after `expect` the timeline itself. `UPDATE=1` writes that last part
-//! anew.
+//! A script has explanatory comments, the seed, the members, and the faults with their times in milliseconds. It ends
+//! with the phrases that the timeline must contain (`shows`) and the full timeline (`expect`), which `UPDATE=1`
+//! regenerates.
 
 use crate::faults::{Fault, LEADER, Planned};
 use crate::run::{Plan, Report, run};
 use almadia_disk::Loss;
 use almadia_member::Settings;
 
-/// A script.
+/// A parsed scenario script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {
-    /// Its name.
+    /// Name of the scenario.
     pub name: String,
-    /// What it shows, for people.
+    /// Description, taken from the script's comments.
     pub story: Vec<String>,
     /// The seed, the members and the faults.
     pub plan: Plan,
-    /// Words that must appear in its timeline, in this order.
+    /// Phrases that must appear in the timeline, in this order.
     pub shows: Vec<String>,
     /// The expected timeline.
     pub expected: Vec<String>,
@@ -145,7 +145,7 @@ impl Scenario {
     /// Parses a script.
     ///
     /// # Errors
-    /// In words, with the line.
+    /// Returns a message with the number of the invalid line.
     pub fn parse(name: &str, text: &str) -> Result<Self, String> {
         let mut scenario = Scenario {
             name: name.to_owned(),
@@ -202,13 +202,13 @@ impl Scenario {
         Ok(())
     }
 
-    /// Runs it.
+    /// Runs the scenario.
     pub fn run(&self) -> Report {
         run(&self.plan)
     }
 
-    /// The first of the words in `shows` that a timeline lacks, or has in another order. Without this check a new timeline could
-    /// show something else than the script says, unnoticed.
+    /// Returns the first phrase in `shows` that is missing from the timeline or out of order. This ensures that a
+    /// regenerated timeline still matches the script's intent.
     pub fn missing(&self, timeline: &[String]) -> Option<&str> {
         let mut lines = timeline.iter();
         let mut is_shown = |words: &String| lines.any(|line| line.contains(words.as_str()));
@@ -216,7 +216,7 @@ impl Scenario {
         missing.map(String::as_str)
     }
 
-    /// The timeline in the form of a script.
+    /// Formats the timeline as it appears in a script.
     pub fn lines(report: &Report) -> Vec<String> {
         let told = report.timeline.iter();
         let mut lines: Vec<String> = told.map(|(at_ms, text)| format!("{at_ms:>6} {text}")).collect();
@@ -236,7 +236,7 @@ fn parse(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| format!("{word:?} is no number"))
 }
 
-/// `m2`, or `leader`, or `leader+1` for the machine after the one that leads when it happens.
+/// Parses `m2`, `leader`, or `leader+1`, which is the machine after the leader at injection time.
 fn machine(word: &str) -> Result<usize, String> {
     if let Some(behind) = word.strip_prefix("leader") {
         let behind = behind.strip_prefix('+').map_or(Ok(0), parse)?;
@@ -363,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_script_can_be_read_and_expects_something() {
+    fn every_script_parses_and_has_expectations() {
         for (name, text) in ALL {
             let scenario = Scenario::parse(name, text).unwrap();
             assert!(!scenario.story.is_empty(), "{name} says what it shows");
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_stands_in_its_turn() {
+    fn shows_lines_must_match_in_order() {
         let missing = |script: &str| {
             let scenario = Scenario::parse("x", &format!("{script}expect\n  4 one\n  5 two\n")).unwrap();
             scenario.missing(&scenario.expected).map(str::to_owned)
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_told_with_its_line() {
+    fn parse_error_includes_line_number() {
         let error = Scenario::parse("x", "# a story\nat 5 explode m0\n").unwrap_err();
         assert_eq!(error, "x, line 2: no such fault: explode m0");
     }

@@ -1,9 +1,9 @@
-//! Makes a failure smaller: leaves out faults while the same check still fails.
+//! Shrinks a failing plan by removing faults while the same check still fails.
 
 use crate::checks::cluster::Failure;
 use crate::run::{Plan, Report, run};
 
-/// At most this many runs.
+/// Maximum number of runs while shrinking.
 const RUNS_MAX: usize = 80;
 
 /// Returns the smallest plan found that still fails the same check, and its report.
@@ -21,7 +21,7 @@ pub(crate) fn shrink_within(plan: &Plan, failure: &Failure, mut budget_ms: u64) 
     })
 }
 
-/// Does the same with any function that returns a result for a plan that still fails.
+/// Shrinks a plan using `fails`, which returns `Some` if a candidate still fails.
 fn shrink_by<R>(plan: &Plan, at_ms: u64, mut fails: impl FnMut(&Plan) -> Option<R>) -> (Plan, Option<R>) {
     let mut smallest = plan.clone();
     let mut report = None;
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_needed_is_what_is_left() {
+    fn keeps_only_necessary_faults() {
         let plan = plan();
         let needed = [plan.faults[3].clone(), plan.faults[11].clone()];
         let mut runs = 0;
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_after_the_failure_is_left_out_without_a_run() {
+    fn drops_faults_after_the_failure() {
         let plan = plan();
         let at_ms = plan.faults[5].at_ms;
         let (smallest, report) = shrink_by(&plan, at_ms, |_| None::<()>);
@@ -90,13 +90,13 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_without_any_fault_needs_none() {
+    fn removes_all_faults_if_none_is_necessary() {
         let (smallest, report) = shrink_by(&plan(), u64::MAX, |_| Some(()));
         assert_eq!((smallest.faults.len(), report), (0, Some(())));
     }
 
     #[test]
-    fn it_ends_when_it_has_run_often_enough() {
+    fn stops_at_run_limit() {
         let plan = Plan::draw(4, 3_600_000);
         let mut runs = 0;
         let (smallest, _) = shrink_by(&plan, plan.until_ms, |candidate| {

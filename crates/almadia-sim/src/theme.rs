@@ -1,14 +1,14 @@
-//! Gives some seeds a theme: faults and clients that fit together.
+//! Assigns some seeds a theme, which is a matching combination of faults and clients.
 //!
-//! Four of twenty seeds have one; all others draw at random.
+//! Four in twenty seeds have a theme; the others are random.
 
-/// Seeds come in rounds of this size.
+/// Length of the seed cycle.
 const ROUND: u64 = 20;
 
-/// These of each round have a theme.
+/// The seeds of each cycle that rotate through the themes.
 const THEMED: std::ops::RangeInclusive<u64> = 9..=11;
 
-/// This one of each round has [`Theme::Eviction`].
+/// The seed of each cycle that uses [`Theme::Eviction`].
 const EVICTING: u64 = 8;
 
 /// The focus of a run.
@@ -20,18 +20,18 @@ pub enum Theme {
     LogRot,
     /// A bit flips in a file from which a member restores its state.
     SegmentRot,
-    /// The leader, which keeps the leases, is cut off; clients on both sides renew theirs.
+    /// The leader, which tracks leases, is partitioned while clients on both sides renew theirs.
     Leases,
-    /// Watchers use a member that misses so much that it gets a snapshot; they ask for progress and for the oldest revision.
+    /// Watchers request progress and the oldest revision from a member that lags enough to need a snapshot.
     Watches,
     /// Clients read from a member that restarts and receives messages late.
     Restarts,
-    /// Members keep hardly a record in memory, while blocks rot, reads fail and disks fill.
+    /// Members evict almost all records from memory, while blocks are corrupted, reads fail and disks fill up.
     Eviction,
 }
 
 impl Theme {
-    /// Those that take turns.
+    /// The themes used in rotation.
     pub const ALL: [Theme; 6] = [
         Theme::Votes,
         Theme::LogRot,
@@ -41,7 +41,7 @@ impl Theme {
         Theme::Restarts,
     ];
 
-    /// A seed's theme.
+    /// Returns the theme of a seed, if any.
     pub fn of(seed: u64) -> Option<Self> {
         if seed % ROUND == EVICTING {
             return Some(Self::Eviction);
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn four_of_twenty_seeds_have_a_theme_and_forty_have_all() {
+    fn forty_seeds_cover_all_themes() {
         let (evicting, others): (Vec<_>, Vec<_>) = (0..40)
             .filter_map(Theme::of)
             .partition(|theme| *theme == Theme::Eviction);

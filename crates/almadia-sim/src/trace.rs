@@ -1,12 +1,12 @@
-//! Records a run: a hash over all events, and a timeline for people.
+//! Records a hash of all events in a run, and a human-readable timeline.
 
 use crate::chance::mix;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// At most this many lines are kept; later ones are dropped, and the timeline says so.
+/// Maximum number of timeline lines. Later lines are dropped.
 const LINES_MAX: usize = 100_000;
 
-/// The shared record of one run. Clones share it.
+/// The trace of one run. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Trace {
     inner: Arc<Mutex<Inner>>,
@@ -22,7 +22,7 @@ struct Inner {
 }
 
 impl Trace {
-    /// Creates a record that also keeps every event, to compare it with another one.
+    /// Creates a trace that also keeps every event, for comparison with another trace.
     pub fn keeping_all() -> Self {
         let trace = Self::default();
         trace.lock().all = Some(Vec::new());
@@ -55,7 +55,7 @@ impl Trace {
         }
     }
 
-    /// The first event in which two records differ, with both versions. None when they are equal.
+    /// Describes the first event in which two traces differ, or returns `None` if they are equal.
     pub fn parting(&self, other: &Self) -> Option<String> {
         let (one, other) = (self.lock().all.clone()?, other.lock().all.clone()?);
         let both = one.iter().zip(&other);
@@ -74,7 +74,7 @@ impl Trace {
         self.lock().events
     }
 
-    /// The timeline: milliseconds and words.
+    /// Returns the timeline as pairs of time in milliseconds and text.
     pub fn lines(&self) -> Vec<(u64, String)> {
         self.lock().lines.clone()
     }
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_event_that_differs_is_found() {
+    fn finds_first_divergent_event() {
         let record = |numbers: &[u64]| {
             let trace = Trace::keeping_all();
             numbers.iter().for_each(|number| trace.note(&[*number]));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn another_order_gives_another_hash() {
+    fn hash_depends_on_event_order() {
         let hash = |order: [u64; 2]| {
             let trace = Trace::default();
             order.iter().for_each(|number| trace.note(&[*number]));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stalled_or_very_slow_run_is_reported() {
+    fn reports_only_stalled_or_very_slow_runs() {
         let plan = Plan::draw(4, 320_000);
         assert_eq!(verdict(&plan, |tick| tick * 100), None);
         assert!(verdict(&plan, |tick| tick * 10).is_some());
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_that_its_seed_does_not_reproduce_is_listed() {
+    fn lists_faults_if_seed_does_not_reproduce_plan() {
         let mut plan = Plan::draw(4, 320_000);
         plan.faults.truncate(1);
         let message = verdict(&plan, |_| 0).unwrap();

@@ -2,8 +2,9 @@
 //!
 //! `cargo run --release -p almadia-wal --example group_commit -- [directory] [seconds] [entry bytes]`
 //!
-//! It simulates C clients with one outstanding entry each on one thread: all answered entries are appended again in one call, as the
-//! consensus library does. It uses a new directory below the given one (or the system's temporary one) and removes it at the end.
+//! It simulates C clients with one outstanding entry each on one thread: all acknowledged entries are appended again in
+//! one call, as the consensus library does. It uses a new directory below the given one (or the system's temporary one)
+//! and removes it at the end.
 #![allow(
     clippy::disallowed_methods,
     reason = "a measurement needs a clock and says what it did"
@@ -144,7 +145,7 @@ fn measure(
     Ok(())
 }
 
-/// Does the keeper's work during the load: purges entries older than 100,000 and keeps spares ready.
+/// Runs maintenance during the load: purges all but the last 100,000 entries and keeps spares ready.
 fn keep(wal: Wal) -> impl FnOnce() {
     move || {
         loop {

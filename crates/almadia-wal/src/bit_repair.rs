@@ -1,9 +1,10 @@
 //! Repairs the last frame of the log if exactly one of its bits has flipped.
 //!
-//! Any other damaged frame is recognized by the valid frames after it. A damaged last frame looks like a write that a power loss
-//! interrupted, and would be cut off although it may have been acknowledged. A torn frame must never be "repaired" into data that was never
-//! written, so both checksums must match afterwards. They use different polynomials, because the first alone often matches a long torn
-//! frame after one flipped bit (a frame of 1 MiB: once in 500 times).
+//! Any other corrupt frame is recognized by the valid frames after it. A corrupt last frame looks like a write that a
+//! power loss interrupted, and would be cut off although it may have been acknowledged. A torn frame must never be
+//! "repaired" into data that was never written, so both checksums must match afterwards. They use different
+//! polynomials, because the first alone often matches a long torn frame after one flipped bit (a frame of 1 MiB: once
+//! in 500 times).
 
 use std::iter;
 

@@ -19,10 +19,10 @@ const MAGIC: [u8; 4] = *b"AWC1";
 /// Magic, salt of the newest segment, term, index, CRC32C.
 const RECORD_BYTES: usize = 32;
 
-/// The writer's side of the file.
+/// Writes the commit file.
 #[derive(Default)]
 pub(crate) struct CommitFile {
-    /// Opened at the first write: a start needs no new space.
+    /// Opened on the first write, so that startup needs no free space.
     file: Option<Box<dyn DiskFile>>,
     /// The last hint that a write was attempted for. A failed write is not repeated before there is a newer hint.
     pub attempted: Option<LogId>,

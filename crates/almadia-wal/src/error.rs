@@ -5,7 +5,7 @@ use std::sync::Arc;
 use almadia_command::LogIndex;
 use almadia_disk::DiskError;
 
-/// Why a call of the log failed.
+/// An error from a WAL operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
     /// The disk failed. After a failed write this is final, see [`WalError::Stopped`].
@@ -17,11 +17,11 @@ pub enum WalError {
         "the WAL is corrupt: {file} at byte {offset}: {what}. Do not reuse this data directory: replace the member, or restore a backup if the cluster has no other member"
     )]
     Damaged {
-        /// The segment, below the data directory.
+        /// Path of the segment, relative to the data directory.
         file: String,
         /// The position in the segment.
         offset: u64,
-        /// The defect found there.
+        /// Description of the corruption.
         what: &'static str,
     },
     /// Written by a newer release.
@@ -29,9 +29,9 @@ pub enum WalError {
         "{file} has WAL format version {version}, but this release supports only versions up to {known}; run a newer release"
     )]
     NewerFormat {
-        /// The segment.
+        /// Path of the segment.
         file: String,
-        /// Its format.
+        /// The segment's format version.
         version: u32,
         /// The newest format that this release reads.
         known: u32,

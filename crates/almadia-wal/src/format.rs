@@ -1,7 +1,7 @@
 //! Encodes segments: one header block, then frames that start at multiples of 4 KiB.
 //!
-//! Pure functions between bytes and values; no bytes make them panic. Numbers are little-endian. `docs/internals/log.md` shows the layout,
-//! and golden tests check it.
+//! The functions are pure and never panic on malformed input. Numbers are little-endian. `docs/internals/log.md` shows
+//! the layout, and golden tests check it.
 
 use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
@@ -44,11 +44,11 @@ pub(crate) struct SegmentHeader {
     pub salt: u64,
     /// The checksum of the last frame before this segment; 0 when there is none.
     pub previous_crc: u32,
-    /// The result of all older segments.
+    /// The log's metadata at the start of this segment.
     pub metadata: LogMetadata,
 }
 
-/// Why a block is not a header.
+/// An error from decoding a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeaderError {
     Damaged,
@@ -255,7 +255,7 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// The length (with padding) that the frame starting here claims, if it claims to have this salt.
+    /// Returns the padded length in the frame header at the start of `block`, if the header has this salt.
     pub(crate) fn claimed_bytes(block: &[u8], salt: u64) -> Option<usize> {
         let is_frame = block.len() >= FRAME_HEADER_BYTES && block.starts_with(FRAME_MAGIC);
         if !is_frame || u64_at(block, 8) != salt {

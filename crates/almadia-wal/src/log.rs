@@ -39,22 +39,22 @@ impl WriteRequest {
 }
 
 pub(crate) struct LogState {
-    /// The log as callers see it: includes everything queued.
+    /// The metadata visible to callers, including queued changes.
     pub metadata: LogMetadata,
     pub terms: TermIndex,
     pub tail: Tail,
-    /// The log as in the synced frames.
+    /// Entry positions in the synced frames.
     pub positions: Positions,
-    /// Where queued truncations cut, in order. `positions` after the smallest of them belong to dropped entries.
+    /// Indexes of the queued truncations, in order. `positions` after the smallest one belong to dropped entries.
     pub unwritten_truncations: VecDeque<LogIndex>,
-    /// From the oldest to the one being written; their numbers have no gap.
+    /// All segments, from the oldest to the active one, with consecutive numbers.
     pub segments: VecDeque<Arc<Segment>>,
     pub spares: VecDeque<PreallocatedSegment>,
     pub next_spare: u64,
     /// The size of the next spare.
     pub spare_bytes: u64,
-    /// The caller bounds it: consensus appends no more entries while 16 MiB are unsynced (`SyncMonitor`), also while the writer waits
-    /// for disk space. Every entry in it is also in the tail.
+    /// Pending requests. The caller bounds the queue: consensus stops appending while 16 MiB are unsynced
+    /// (`SyncMonitor`), even while the writer waits for disk space. Every queued entry is also in the tail.
     pub queue: Vec<WriteRequest>,
     pub is_writer_waiting: bool,
     /// The writer's last wait has lasted longer than [`HINT_DELAY`].
@@ -133,7 +133,7 @@ impl LogState {
         );
     }
 
-    /// Up to this index the synced entries are the same as in the tail.
+    /// Returns the index up to which the synced entries match the tail.
     pub(crate) fn synced_index(&self) -> LogIndex {
         self.unwritten_truncations
             .iter()
@@ -186,7 +186,7 @@ pub(crate) struct SharedLog {
     work_available: Condvar,
     /// Notified when there are new spares, and when the log closes.
     space_available: Condvar,
-    /// Held during maintenance: one at a time.
+    /// Serializes maintenance runs.
     pub maintenance: Mutex<()>,
     pub tail_bytes_max: usize,
     pub spares_min: usize,

@@ -1,6 +1,6 @@
-//! Opens the log from what recovery found, or creates a new one.
+//! Opens the recovered log or creates a new one.
 //!
-//! An existing log needs no new space: a start must work on a full disk.
+//! Opening an existing log needs no free space, so that a member can start on a full disk.
 
 use std::sync::Arc;
 

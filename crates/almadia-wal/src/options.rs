@@ -6,18 +6,19 @@ const MIB: u64 = 1024 * 1024;
 
 /// Settings of a log. The defaults are for production.
 pub struct Options {
-    /// The size of the first segments: an idle member stays small. A multiple of 4 KiB, at least 8 KiB.
+    /// Initial segment size, which keeps an idle member small. Must be a multiple of 4 KiB and at least 8 KiB.
     pub segment_bytes_min: u64,
-    /// Each segment is twice as large as the one before, up to this.
+    /// Maximum segment size. Sizes double until they reach it.
     pub segment_bytes_max: u64,
-    /// A larger group is written (and synced) in several frames. Bounds the write buffer, except for a single entry that is larger.
+    /// Maximum frame size. A larger group is written and synced in several frames. This bounds the write buffer, except
+    /// for a single larger entry.
     pub frame_bytes_max: usize,
     /// Bytes of the log that are kept in memory. Entries that are not synced yet stay in any case.
     pub tail_bytes_max: usize,
     /// The number of segments kept ready. If there is none, the writer makes one itself.
     pub spares_min: usize,
-    /// While the disk has plenty of space, up to this many spares stay: purged segments are reused instead of removed. Otherwise each byte
-    /// of the log would be written twice, once as a zero. Spares are never made for this, only kept.
+    /// Maximum number of purged segments kept for reuse while the disk has plenty of space. Reuse avoids writing each
+    /// byte twice, first as a zero. No spares are created to reach this number.
     pub spares_kept_max: usize,
     /// Generates each segment's salt. It must not repeat within a directory: random in production, from a seed in the simulator. It
     /// distinguishes new bytes from the earlier contents of a recycled segment.
@@ -29,7 +30,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The defaults, with the two settings that have none.
+    /// Creates default options from the two required callbacks.
     pub fn new(life: Box<dyn FnMut() -> u64 + Send>, on_fatal: Box<dyn FnMut(&WalError) + Send>) -> Self {
         Self {
             segment_bytes_min: 4 * MIB,
@@ -55,7 +56,7 @@ pub trait Observer: Send {
     fn write_begins(&mut self) {}
     /// The frame is written, and the sync starts.
     fn sync_begins(&mut self) {}
-    /// A spare has become a segment: now the keeper should call [`crate::Wal::prepare_spares`].
+    /// Called when a spare becomes a segment. The storage thread should then call [`crate::Wal::prepare_spares`].
     fn segment_begins(&mut self) {}
     /// The frame is synced; the waiting calls return next.
     fn group_ends(&mut self, group: GroupStats) {
@@ -67,23 +68,23 @@ struct NoObserver;
 
 impl Observer for NoObserver {}
 
-/// One group: everything written and synced together.
+/// Statistics for one group, which is written and synced together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupStats {
-    /// Entries in it.
+    /// Number of entries in the group.
     pub entries: u64,
     /// Bytes written, with padding.
     pub bytes: u64,
-    /// Calls that it completes.
+    /// Number of calls that the group completes.
     pub calls: u64,
 }
 
-/// Sums since the log was opened.
+/// Totals since the log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Groups, which is also the number of syncs (a rotation has two more).
+    /// Number of groups, each with one sync. A rotation adds two more syncs.
     pub groups: u64,
-    /// Entries.
+    /// Number of entries written.
     pub entries: u64,
     /// Bytes written, with padding, without segment headers.
     pub bytes: u64,

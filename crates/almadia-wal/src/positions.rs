@@ -1,6 +1,6 @@
-//! Remembers where entries are in the files, in a few dozen bytes per frame.
+//! Indexes the file positions of entries, using a few dozen bytes per frame.
 //!
-//! It follows the order of the frames on disk, so it lacks the queued changes that callers already see. It uses no files.
+//! The index follows the frames on disk, so it lacks queued changes that callers already see. It performs no I/O.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ pub(crate) struct EntryRun {
     pub frame_bytes: u32,
 }
 
-/// The changes of one frame to the positions, in order; `EntryRun`s get their position when the frame has one.
+/// A frame's change to the position index. An `EntryRun` gets its position once the frame is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PositionChange {
     Entries { first: LogIndex, last: LogIndex },
@@ -55,12 +55,12 @@ pub(crate) struct Positions {
     runs: VecDeque<EntryRun>,
     /// The newest entry on disk.
     last: LogIndex,
-    /// Purged up to here, as on disk: older segments may be removed.
+    /// The purge index on disk. Segments before it may be removed.
     purged: LogIndex,
 }
 
 impl Positions {
-    /// The positions of a log without its older segments.
+    /// Creates the index for a log whose older segments were removed.
     pub(crate) fn beginning_after(last: LogIndex, purged: LogIndex) -> Self {
         Self {
             runs: VecDeque::new(),

@@ -1,7 +1,7 @@
-//! Reads all segments in order after a start and finds the end of the log.
+//! Scans all segments at startup and finds the end of the log.
 //!
-//! It distinguishes a torn end (never acknowledged: cut off) from damage (acknowledged: an error). The only damage that it repairs is a
-//! single flipped bit in the very last frame.
+//! A torn tail was never acknowledged and is truncated, whereas corruption of acknowledged data is an error. The only
+//! corruption that is repaired is a single flipped bit in the last frame.
 
 use almadia_command::planted::{Bug, planted};
 use std::collections::VecDeque;
@@ -22,9 +22,9 @@ use crate::{Options, WalError};
 pub struct Recovered {
     /// The last vote.
     pub vote: Option<Vote>,
-    /// At least this much is committed; may be older than the last hint, never newer.
+    /// Lower bound on the commit index. It may be older than the last hint, but never newer.
     pub committed: Option<LogId>,
-    /// The entries up to here are purged.
+    /// The last purged entry.
     pub purged: Option<LogId>,
     /// The newest entry; `purged` when there is none after it.
     pub last: Option<LogId>,
@@ -46,7 +46,7 @@ impl Recovered {
 /// The position where an unfinished group was cut off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
-    /// The segment.
+    /// Path of the segment.
     pub file: String,
     /// The end of the valid data.
     pub offset: u64,
@@ -55,9 +55,9 @@ pub struct TornTail {
 /// The position of a flipped bit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepairedBit {
-    /// The segment.
+    /// Path of the segment.
     pub file: String,
-    /// The byte in the segment.
+    /// Byte offset in the segment.
     pub offset: u64,
     /// The bit in that byte, 0 for the lowest.
     pub bit: u8,
@@ -69,7 +69,7 @@ pub(crate) struct LogScan {
     pub terms: TermIndex,
     pub positions: Positions,
     pub segments: VecDeque<Arc<Segment>>,
-    /// Where the next frame goes.
+    /// Offset of the next frame.
     pub end: u64,
     /// The checksum of the last frame, in any segment.
     pub crc: u32,
@@ -109,7 +109,7 @@ pub(crate) fn list(disk: &dyn Disk, options: &Options) -> Result<LogFiles, WalEr
             if bytes >= options.segment_bytes_min && bytes.is_multiple_of(HEADER_BYTES) {
                 files.spares.push_back(PreallocatedSegment { name, bytes, file });
             } else {
-                // It is incomplete.
+                // The spare is incomplete.
                 disk.remove(&name)?;
             }
         }
@@ -118,7 +118,7 @@ pub(crate) fn list(disk: &dyn Disk, options: &Options) -> Result<LogFiles, WalEr
     Ok(files)
 }
 
-/// Reads all segments. None when there is none: a new log.
+/// Reads all segments. Returns `None` for a new log, which has none.
 pub(crate) fn scan(disk: &dyn Disk, files: &LogFiles) -> Result<Option<LogScan>, WalError> {
     let mut scan: Option<LogScan> = None;
     for sequence in &files.sequences {
@@ -198,7 +198,7 @@ impl LogScan {
         }
     }
 
-    /// A segment starts only after everything before it is synced: the end that its header expects must exist.
+    /// Checks that a segment's header matches the end of the previous segment, which was fully synced before it.
     fn expect_follows(&self, segment: &Segment, header: &SegmentHeader) -> Result<(), WalError> {
         let previous = self.segments.back().expect("the scan has read a segment");
         if previous.sequence + 1 != segment.sequence {

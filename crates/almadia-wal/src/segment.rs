@@ -14,7 +14,7 @@ use crate::format::{BLOCK_BYTES, Frame, HEADER_BYTES};
 /// The log's directory below the data directory.
 pub(crate) const DIRECTORY: &str = "wal";
 
-/// Bytes written at once while a spare is filled.
+/// Write size for zero-filling a spare.
 const FILL_BYTES: usize = 256 * 1024;
 
 /// A file that is part of the log.
@@ -33,24 +33,24 @@ impl fmt::Debug for Segment {
     }
 }
 
-/// A file that is ready to become a segment: full of zeros, or of its earlier contents.
+/// A preallocated file that is ready to become a segment. It contains zeros or stale data.
 pub(crate) struct PreallocatedSegment {
     pub name: String,
     pub bytes: u64,
     pub file: Arc<dyn DiskFile>,
 }
 
-/// `wal/0000000000000001.wal`
+/// Returns a segment's path, such as `wal/0000000000000001.wal`.
 pub(crate) fn segment_name(sequence: u64) -> String {
     format!("{DIRECTORY}/{sequence:016}.wal")
 }
 
-/// `wal/spare-1.wal`
+/// Returns a spare's path, such as `wal/spare-1.wal`.
 pub(crate) fn spare_name(number: u64) -> String {
     format!("{DIRECTORY}/spare-{number}.wal")
 }
 
-/// The number in a segment's plain name.
+/// Parses the sequence number from a segment's file name.
 pub(crate) fn parse_segment(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".wal").filter(|digits| digits.len() == 16)?;
     digits
@@ -59,7 +59,7 @@ pub(crate) fn parse_segment(name: &str) -> Option<u64> {
         .then(|| digits.parse().ok())?
 }
 
-/// The number of a spare's plain name.
+/// Parses the number from a spare's file name.
 pub(crate) fn parse_spare(name: &str) -> Option<u64> {
     name.strip_suffix(".wal")?.strip_prefix("spare-")?.parse().ok()
 }
@@ -104,7 +104,7 @@ impl Segment {
         Ok(bytes.and_then(|bytes| Frame::verify(Bytes::from(bytes), self.salt, offset)))
     }
 
-    /// None beyond the end.
+    /// Reads one block, or returns `None` past the end of the file.
     pub(crate) fn read_block(&self, offset: u64) -> Result<Option<Vec<u8>>, DiskError> {
         if self.bytes.saturating_sub(offset) < BLOCK_BYTES as u64 {
             return Ok(None);
@@ -114,7 +114,8 @@ impl Segment {
         Ok(Some(block))
     }
 
-    /// Reads all of the frame that claims to start with this block; None when it claims nothing, or more than the file has.
+    /// Reads the whole frame whose header is in `start`. Returns `None` if the header is invalid or the length exceeds
+    /// the file.
     pub(crate) fn read_claimed(&self, offset: u64, start: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         let left = self.bytes - offset;
         let Some(claimed) = Frame::claimed_bytes(start, self.salt).filter(|claimed| *claimed as u64 <= left)

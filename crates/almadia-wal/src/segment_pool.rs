@@ -1,6 +1,6 @@
 //! Recycles purged segments and keeps spare ones ready.
 //!
-//! It runs on the keeper's thread, never in the hot path, and never touches the segment that is being written.
+//! It runs on the storage thread, never in the hot path, and never touches the active segment.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, PoisonError};
@@ -13,19 +13,19 @@ use crate::wal::Wal;
 
 const MIB: u64 = 1024 * 1024;
 
-/// A spare takes at most this part of the volume, ...
+/// A spare is limited to the volume size divided by this.
 const VOLUME_SHARE: u64 = 64;
 
-/// ... but this size is always allowed.
+/// A spare size that is allowed regardless of the volume size.
 const SMALL_SPARE_BYTES: u64 = 4 * MIB;
 
-/// More spares than necessary are kept only while this part of the volume is free.
+/// Extra spares are kept only while the free space is at least the volume size divided by this.
 const FREE_SPACE_SHARE: u64 = 4;
 
 /// The result of one maintenance run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SegmentPool {
-    /// New spares.
+    /// Number of spares created.
     pub made: u64,
     /// Purged segments that became spares.
     pub recycled: u64,
@@ -36,11 +36,11 @@ pub struct SegmentPool {
 }
 
 impl Wal {
-    /// Recycles fully purged segments as spares (or removes them) and makes spares up to [`crate::Options::spares_min`]. The keeper must
-    /// call it about once a second and after each purge.
+    /// Recycles or removes fully purged segments, and creates spares up to [`crate::Options::spares_min`]. The storage
+    /// thread must call this about once a second and after each purge.
     ///
-    /// An error does not endanger stored data, and the call may be repeated. While it keeps failing (the disk is full), the member should
-    /// accept no new proposals: the writer waits when it needs a spare and cannot make one.
+    /// An error does not endanger stored data, and the call may be retried. While it keeps failing on a full disk, the
+    /// member should reject new proposals, because the writer blocks when it needs a spare and cannot create one.
     pub fn prepare_spares(&self) -> Result<SegmentPool, WalError> {
         let _one_at_a_time = self
             .shared
@@ -58,7 +58,7 @@ impl Wal {
         Ok(result)
     }
 
-    /// Two spares and the used segments must fit into a small volume too.
+    /// Limits the spare size, so that two spares and the used segments fit on a small volume.
     fn fit_spares_to_volume(&self) {
         if let Ok(space) = self.shared.disk.wal_space() {
             let share = space.total_bytes / VOLUME_SHARE / MIB * MIB;
@@ -169,8 +169,8 @@ impl Wal {
     }
 }
 
-/// An attempt that must fail would occupy all free space while it lasts, again and again, and a checkpoint that could free space would not
-/// get any. If the disk cannot report its free space, try.
+/// Checks the free space before allocating. Repeated doomed attempts would consume the space that a checkpoint needs to
+/// free more. Succeeds if the disk cannot report its free space.
 pub(crate) fn check_space(disk: &dyn Disk, name: &str, bytes: u64) -> Result<(), DiskError> {
     match disk.wal_space() {
         Ok(space) if space.free_bytes < bytes => Err(DiskError {

@@ -33,7 +33,7 @@ impl Tail {
         self.entries.push_back(entry);
     }
 
-    /// The entry and all after it.
+    /// Iterates over the entries starting at `index`.
     pub(crate) fn from(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
         let skip = self
             .first()

@@ -9,10 +9,10 @@ use std::time::Duration;
 use crate::WalError;
 use crate::writer::Writer;
 
-/// Between two checks of a full disk for space for a new segment, unless maintenance has made one.
+/// Interval for polling a full disk for free space, unless maintenance provides a spare first.
 const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The running thread.
+/// Handle to the WAL thread.
 #[derive(Debug)]
 pub struct WalThread {
     thread: JoinHandle<Result<(), WalError>>,

@@ -1,6 +1,4 @@
-//! Defines the contents of the log as plain values.
-//!
-//! Nothing here knows about files.
+//! Defines the contents of the log as plain values, independent of the file format.
 
 use std::fmt;
 
@@ -13,14 +11,14 @@ use crate::WalError;
 /// is closed): it must be cheap and must not wait for the log.
 pub type Done = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
-/// The kind of an entry. The numbers are on disk.
+/// The kind of an entry. The discriminants are part of the on-disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
     /// Only marks the start of a term.
     Blank = 0,
     /// A proposal.
     Command = 1,
-    /// The membership.
+    /// A membership configuration.
     Membership = 2,
 }
 
@@ -35,22 +33,22 @@ impl EntryKind {
     }
 }
 
-/// One slot of the log. Clones share the data.
+/// A log entry. Clones share the data.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its position, from 1.
+    /// Log index, starting at 1.
     pub index: LogIndex,
-    /// The term of the leader that made it.
+    /// Term of the leader that created the entry.
     pub term: Term,
-    /// Its kind.
+    /// The kind of entry.
     pub kind: EntryKind,
     /// `crc32c` of `data`. The proposer computes it; verified when the entry is read from a file.
     pub checksum: u32,
-    /// Its content; up to about 2 MiB.
+    /// The payload, up to about 2 MiB.
     pub data: Bytes,
 }
 
-/// Without the data, which may be large and secret.
+/// Omits the data, which may be large or sensitive.
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -69,7 +67,7 @@ impl fmt::Debug for Entry {
 }
 
 impl Entry {
-    /// Makes an entry and computes its checksum here.
+    /// Creates an entry and computes its checksum.
     pub fn new(index: LogIndex, term: Term, kind: EntryKind, data: Bytes) -> Self {
         Self {
             index,
@@ -89,19 +87,19 @@ impl Entry {
     }
 }
 
-/// Identifies an entry: no two entries of a cluster have the same one.
+/// Uniquely identifies an entry within a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogId {
-    /// The term it was made in.
+    /// Term of the entry.
     pub term: Term,
-    /// Its position.
+    /// Index of the entry.
     pub index: LogIndex,
 }
 
 /// The vote of this member in the newest term that it knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The term.
+    /// The term of the vote.
     pub term: Term,
     /// The candidate that got the vote.
     pub member: MemberId,
@@ -109,13 +107,13 @@ pub struct Vote {
     pub committed: bool,
 }
 
-/// The state after some point of the log. Each segment's header contains it, so that older segments can be removed.
+/// The log's state at a given position. Each segment's header contains it, so that older segments can be removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogMetadata {
     pub vote: Option<Vote>,
-    /// A hint: at least this much is committed.
+    /// Lower bound on the commit index.
     pub committed: Option<LogId>,
-    /// Entries up to here are purged.
+    /// The last purged entry.
     pub purged: Option<LogId>,
     /// The newest entry, or the last purged one when there is none.
     pub last: Option<LogId>,
@@ -130,12 +128,12 @@ impl LogMetadata {
         self.purged.map_or(LogIndex(0), |purged| purged.index)
     }
 
-    /// Whether an entry may follow here. An empty log that was never purged may begin anywhere.
+    /// Returns whether an entry may be appended at `index`. An empty log that was never purged may begin anywhere.
     pub(crate) fn accepts(&self, index: LogIndex) -> bool {
         index > LogIndex(0) && self.last.is_none_or(|last| index == last.index.next())
     }
 
-    /// Drops the entries after `keep`. What is purged stays purged.
+    /// Drops the entries after `keep`. The purge position is unchanged.
     pub(crate) fn truncate(&mut self, keep: LogId) {
         if keep.index < self.last_index() {
             let keep = (keep.index > LogIndex(0)).then_some(keep);
@@ -147,18 +145,18 @@ impl LogMetadata {
         }
     }
 
-    /// Purges the beginning; after a snapshot possibly the whole log and more.
+    /// Purges entries up to `upto`, which may be past the end of the log after a snapshot.
     pub(crate) fn purge(&mut self, upto: LogId) {
         if upto.index > self.purged_index() {
             self.purged = Some(upto);
         }
-        // Also at the end itself: after a snapshot the entry there may be from another term.
+        // This includes the last index itself, whose term may differ after a snapshot.
         if upto.index >= self.last_index() {
             self.last = Some(upto);
         }
     }
 
-    /// Takes a hint; ignores one that is older than the last, or beyond the log.
+    /// Records a commit hint, unless it is older than the current one or past the end of the log.
     pub(crate) fn commit(&mut self, committed: LogId) {
         let is_newer = self.committed.is_none_or(|old| old.index < committed.index);
         if is_newer && committed.index <= self.last_index() {

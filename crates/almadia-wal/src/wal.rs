@@ -24,7 +24,7 @@ pub struct Wal {
     _close_on_drop: Arc<CloseOnDrop>,
 }
 
-/// Dropped with the last handle.
+/// Closes the log when the last handle is dropped.
 struct CloseOnDrop(Arc<SharedLog>);
 
 impl Drop for CloseOnDrop {
@@ -141,8 +141,8 @@ impl Wal {
         self.shared.wake(state);
     }
 
-    /// Takes a hint of what is committed. It is written with the next group, or into a file of its own when the log is idle, and has no
-    /// sync of its own before the log closes. A hint beyond the log, or older than the last one, is ignored.
+    /// Records a commit hint. It is written with the next group, or to a separate file when the log is idle, and causes
+    /// no extra sync until the log closes. A hint past the end of the log or older than the last one is ignored.
     pub fn save_committed(&self, committed: LogId) {
         let mut state = self.shared.lock();
         state.metadata.commit(committed);
@@ -151,8 +151,8 @@ impl Wal {
         }
     }
 
-    /// The entries from `from` up to `to_exclusive` (or the log's end), but no more than `bytes_max` in all; at least one if there is any.
-    /// Old ones are read from the files and verified.
+    /// Reads entries in `from..to_exclusive`, limited to the end of the log and to `bytes_max`, but at least one if any
+    /// exists. Old entries are read from disk and verified.
     pub fn read(
         &self,
         from: LogIndex,
@@ -191,7 +191,7 @@ impl Wal {
         self.shared.lock().tail.first().is_some_and(|first| first <= from)
     }
 
-    /// A purged segment may be overwritten while it is being read: then a failed checksum is no damage.
+    /// Checks for a concurrent purge. A purged segment may be overwritten during a read, which is not corruption.
     fn purged_meanwhile(&self, index: LogIndex) -> Option<WalError> {
         let first = self.shared.lock().first_index();
         (index < first).then_some(WalError::Purged { index, first })
@@ -224,12 +224,12 @@ impl Wal {
         self.shared.lock().metadata.vote
     }
 
-    /// The newest hint of what is committed.
+    /// Returns the latest commit hint.
     pub fn committed(&self) -> Option<LogId> {
         self.shared.lock().metadata.committed
     }
 
-    /// Sums since the log was opened.
+    /// Returns the totals since the log was opened.
     pub fn counters(&self) -> Counters {
         self.shared.lock().counters
     }
@@ -257,7 +257,7 @@ impl Wal {
     }
 }
 
-/// Takes the tail's entries from `next` on, or returns where to read them. None when all are taken.
+/// Collects entries from the tail starting at `next`, or returns their location on disk. Returns `None` when done.
 fn find(
     state: &LogState,
     next: LogIndex,
@@ -290,7 +290,7 @@ fn find(
         .positions
         .find(next)
         .expect("an entry is in the tail or on disk");
-    // A queued truncation has not cut the positions yet: what they have after it is dropped, or is in the tail.
+    // Queued truncations are not reflected in the positions yet. Later entries are dropped or in the tail.
     let before_tail = state
         .tail
         .first()
@@ -342,7 +342,7 @@ fn read_run(
     Ok(entries)
 }
 
-/// Entries collected up to a number of bytes.
+/// Collects entries up to a size limit.
 struct ReadBatch {
     entries: Vec<Entry>,
     bytes: usize,
@@ -350,7 +350,7 @@ struct ReadBatch {
 }
 
 impl ReadBatch {
-    /// False when this entry exceeds the limit.
+    /// Adds an entry, or returns false if it would exceed the limit.
     fn add(&mut self, entry: Entry) -> bool {
         let bytes = self.bytes + ENTRY_HEADER_BYTES + entry.data.len();
         if bytes > self.bytes_max && !self.entries.is_empty() {

@@ -23,7 +23,7 @@ use crate::{Observer, Options, WalError};
 /// Space for any item that is not an entry.
 pub(crate) const SMALL_ITEM_BYTES: usize = 20;
 
-/// Does the log's file work. [`crate::spawn_thread`] drives it in production, the simulator step by step.
+/// Performs the log's file I/O. [`crate::spawn_thread`] drives it in production, and the simulator step by step.
 pub struct Writer {
     pub(crate) shared: Arc<SharedLog>,
     current: Arc<Segment>,
@@ -33,13 +33,13 @@ pub struct Writer {
     crc: u32,
     /// The state after the frames written so far.
     metadata: LogMetadata,
-    /// Taken from the queue, not yet in a frame.
+    /// Requests taken from the queue but not yet in a frame.
     pending: VecDeque<WriteRequest>,
-    /// Reused: swapped with the queue each time.
+    /// A buffer that is swapped with the queue to avoid allocations.
     queue_buffer: Vec<WriteRequest>,
     /// The number of entries of the first request in `pending` that are in earlier frames.
     entries_done: usize,
-    /// The newest hint of what is committed.
+    /// The latest commit hint.
     commit_hint: Option<LogId>,
     commit_file: CommitFile,
     group: WriteGroup,
@@ -59,7 +59,7 @@ struct WriteGroup {
     metadata: LogMetadata,
     effects: Vec<PositionChange>,
     truncations: usize,
-    /// Calls that it completes.
+    /// Callbacks of the calls in this group.
     waiting: Vec<Done>,
     /// The frame's position, after it is written.
     position: Option<FramePosition>,
@@ -390,7 +390,7 @@ impl Writer {
         let mut state = self.shared.lock();
         state.stopped = Some(Arc::new(error.clone()));
         drop(state);
-        // First of all: in production this ends the process, before any caller sees data that is not durable.
+        // Call this first: in production it aborts the process before any caller sees data that is not durable.
         (self.on_fatal)(&error);
         self.fail_pending_calls(&stopped);
         error
@@ -445,7 +445,7 @@ impl WriteGroup {
         (self.metadata, self.truncations, self.position) = (metadata, 0, None);
     }
 
-    /// One item always fits.
+    /// Returns whether an item fits in the frame. The first item always does.
     fn fits(&self, bytes: usize, bytes_max: usize) -> bool {
         self.frame.is_empty() || self.frame.len() + bytes <= bytes_max
     }

@@ -125,7 +125,7 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     problems
 }
 
-/// Why a package may not import this dependency, if so.
+/// Returns the reason why a package may not use this dependency, if any.
 fn refusal(package: &str, granted: &str, dependency: &str) -> Option<&'static str> {
     if !dependency.starts_with("almadia") {
         let (_, users, reason) = RESERVED.iter().find(|(name, ..)| *name == dependency)?;
@@ -152,7 +152,7 @@ fn lists(names: &str, package: &str) -> bool {
 /// One line of a dependency table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dependency<'a> {
-    /// 1-based.
+    /// Line number, starting at 1.
     pub line: usize,
     /// The package's name in the manifest.
     pub name: &'a str,
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn arrows_point_down() {
+    fn rejects_dependency_on_higher_crate() {
         let wal = "crates/almadia-wal/Cargo.toml";
         assert_eq!(
             complaints(wal, "[dependencies]\nalmadia-disk.workspace = true\n"),
@@ -248,13 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_needs_a_row() {
+    fn rejects_crate_missing_from_table() {
         assert_eq!(complaints("crates/almadia-extra/Cargo.toml", "[package]\n"), [1]);
         assert_eq!(complaints("xtask/Cargo.toml", "[package]\n"), []);
     }
 
     #[test]
-    fn reserved_libraries_stay_where_they_belong() {
+    fn restricted_libraries_are_allowed_only_in_listed_crates() {
         assert_eq!(
             complaints(
                 "crates/almadia-member/Cargo.toml",
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_grants_only_rows_above_it_in_the_table() {
+    fn table_is_topologically_sorted() {
         let rows = [SHARED, SERVER, TOOLS, OTHERS].concat();
         for (position, (name, granted)) in rows.iter().enumerate() {
             for other in granted.split_whitespace() {

@@ -5,7 +5,7 @@
 use super::Problem;
 use super::checkout::Checkout;
 
-/// Banned in every crate that must run from a seed.
+/// Calls banned in every deterministic crate.
 const EVERYWHERE: &[&str] = &[
     "std::time::Instant::now",
     "std::time::SystemTime::now",
@@ -25,7 +25,7 @@ const FILES: &[&str] = &[
     "std::fs::OpenOptions",
 ];
 
-/// The crates that must run from a seed, and whether files are banned there too.
+/// The deterministic crates, and whether each also bans file access.
 const SEEDED: &[(&str, bool)] = &[
     ("almadia-command", true),
     ("almadia-disk", false),
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_ban_is_found() {
+    fn detects_missing_ban() {
         let manifest = ("crates/almadia-wal/Cargo.toml", "");
         let all = list(EVERYWHERE) + &list(FILES);
         assert_eq!(
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_may_touch_files() {
+    fn disk_crate_may_use_file_apis() {
         let files = [
             ("crates/almadia-disk/Cargo.toml", ""),
             ("crates/almadia-disk/clippy.toml", &list(EVERYWHERE)),

@@ -87,7 +87,7 @@ impl Checkout {
                 .any(|file| file.path == path || file.path.starts_with(&directory))
     }
 
-    /// A repository made up by a test.
+    /// Creates an in-memory repository for tests.
     #[cfg(test)]
     pub fn of(files: &[(&str, &str)]) -> Self {
         let file = |(path, text): &(&str, &str)| File {

@@ -74,7 +74,7 @@ fn links(text: &str) -> Vec<(usize, &str)> {
     found
 }
 
-/// The path of a link in `from`, relative to the repository's root; none when it leaves the repository.
+/// The path of a link in `from`, relative to the repository's root; `None` if it leaves the repository.
 fn resolve(from: &str, target: &str) -> Option<String> {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn links_must_lead_somewhere() {
+    fn detects_broken_links() {
         assert_eq!(check(&with("docs/a.md", "see [b](b.md)\n"))[0].line, 1);
         assert_eq!(
             check(&with(
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_two_commands_stand_where_promised() {
+    fn detects_missing_required_commands() {
         for path in ["README.md", ".ci/run"] {
             let mut checkout = with("a", "");
             let file = checkout
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn wanted_files_exist() {
+    fn detects_missing_required_files() {
         let mut checkout = with("a", "");
         checkout.files.retain(|file| file.path != "SECURITY.md");
         assert_eq!(

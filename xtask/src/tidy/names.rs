@@ -67,7 +67,7 @@ fn identifiers(code: &str) -> Vec<(usize, &str)> {
     found
 }
 
-/// The words of a name in lower case: `MessageIndex`, `message_index` and `MESSAGE_INDEX` have the same.
+/// Splits a name into lowercase words, treating `MessageIndex`, `message_index` and `MESSAGE_INDEX` alike.
 fn words(name: &str) -> Vec<String> {
     let mut found = vec![String::new()];
     let mut after_lower = false;
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn other_peoples_names_and_similar_words_stay() {
+    fn allows_external_names_and_similar_words() {
         check_source(
             "fn f() { x.epoch(); UNIX_EPOCH; let replicated = 1; let requested = 2; }\n",
             &[],

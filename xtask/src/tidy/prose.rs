@@ -1,18 +1,18 @@
-//! Checks that headers name the job, and that comments name the actor.
+//! Checks that module headers state a purpose and that comments name the actor.
 
 use super::Problem;
 use super::checkout::{Checkout, File};
 
-/// A module's first line has no more words.
+/// Maximum number of words in the first line of a module header.
 const HEADER_WORDS_MAX: usize = 15;
 
-/// A header that begins with one of these describes; it is to name the job: verb, object.
+/// Words that must not start a module header, which should begin with a verb.
 const DESCRIBING: &[&str] = &["What", "How", "Who", "Where", "Whether"];
 
-/// Words for people. In comments a client, peer, member, leader or follower is named instead. "Whose" also refers to things.
+/// Pronouns for people. Comments name the client, peer or member instead. "Whose" also refers to things.
 const PERSONS: &[&str] = &["who", "whoever", "whom", "nobody", "somebody", "anybody"];
 
-/// Every header names the job, and every comment the actor.
+/// Checks all module headers and comments.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let problems = |file| bad_header(file).into_iter().chain(persons(file));
     checkout.rust().flat_map(problems).collect()
@@ -45,7 +45,7 @@ fn persons(file: &File) -> Vec<Problem> {
     problems
 }
 
-/// The comment of a line, without what stands in backticks. Inside an address or a string `//` follows no space.
+/// Returns a line's comment without backticked text. A `//` inside a URL or string is not preceded by a space.
 fn comment(line: &str) -> Option<String> {
     let at = line
         .match_indices("//")
@@ -65,14 +65,14 @@ mod tests {
     }
 
     #[test]
-    fn a_header_names_the_job_in_fifteen_words() {
+    fn rejects_long_or_descriptive_headers() {
         assert_eq!(lines("//! Drains requests before the member leaves.\n"), []);
         assert_eq!(lines("//! How a member leaves.\n"), [1]);
         assert_eq!(lines(&format!("//! Drains{}\n", " it".repeat(15))), [1]);
     }
 
     #[test]
-    fn a_member_is_not_somebody() {
+    fn rejects_personal_pronouns_in_comments() {
         assert_eq!(lines("//! Votes.\nfn f() {}\n// Nobody has asked.\n"), [3]);
         assert_eq!(lines("//! Votes.\n// The `who` of it, and whole.\n"), []);
         assert_eq!(lines("//! Votes.\nlet a = \"http://who\";\n"), []);

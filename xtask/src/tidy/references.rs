@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_named_document_exists() {
+    fn detects_reference_to_missing_document() {
         let files = [
             ("docs/a.md", ""),
             (

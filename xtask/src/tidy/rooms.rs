@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn imports_point_down() {
+    fn rejects_import_of_higher_module() {
         let source = "use crate::error::ApiError;\nuse crate::router::Edge;\n";
         check_lines("crates/almadia-etcd/src/services/kv.rs", source, &[2]);
         check_lines("crates/almadia-etcd/src/transport/wire.rs", source, &[2]);

@@ -9,7 +9,7 @@ use super::checkout::Checkout;
 const PATH: &str = "crates/almadia-etcd/tests/SURFACE.md";
 const TICK: char = '✓';
 
-/// Follows the number of ticked rows.
+/// The text that follows the count of ticked rows.
 const CLAIM: &str = " rows are ticked";
 
 /// A row of one of the tables: `| B2.6 | what | served | shown by |`.
@@ -61,7 +61,7 @@ fn row(line: usize, text: &str) -> Option<Row<'_>> {
     })
 }
 
-/// The file of a citation; none when it is not a file.
+/// Returns the path of a citation, or `None` if it does not refer to a file.
 fn path(cited: &str) -> Option<String> {
     if cited.starts_with("almadia") && cited.contains('/') {
         return Some(format!("crates/{cited}"));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ticked_row_is_named_where_it_says() {
+    fn ticked_row_must_appear_in_cited_file() {
         let row = "| B2.1 | a | ✓ | `almadia-x/tests/a.rs`; etcd3 |";
         assert_eq!(found(row, 1, "fn b2_1_works() {}"), [""; 0]);
         assert_eq!(found(row, 1, "/// B2.1: works."), [""; 0]);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cited_exists() {
+    fn cited_files_must_exist() {
         let row = "| B2.1 | a | ✓ | `almadia-x/tests/a.rs`; `almadia-x/src/gone.rs`; etcdctl `01-gone` |";
         assert_eq!(
             found(row, 1, "B2.1"),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_count_is_right() {
+    fn ticked_row_count_must_match() {
         assert_eq!(
             found("| B2.1 | a | ✓ | `almadia-x/tests/a.rs` |", 2, "B2.1").len(),
             1

@@ -1,7 +1,7 @@
-//! Checks that a skipped test reports it where people see it.
+//! Checks that skipped tests are reported visibly.
 //!
-//! The test harness captures the output of `print!` and `eprint!` and drops it when the test passes, as a skipped one does. Whether the
-//! reason is good is not checked.
+//! The test harness captures the output of `print!` and `eprint!` and discards it when a test passes, as a skipped one
+//! does. The reason for the skip is not checked.
 
 use super::Problem;
 use super::checkout::Checkout;
@@ -38,7 +38,7 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     problems
 }
 
-/// The end of the call at the start of this text: after the parenthesis that closes its first one.
+/// Returns the offset just past the closing parenthesis of the call at the start of `code`.
 fn end_of_call(code: &str) -> usize {
     let mut depth = 0;
     for (at, letter) in code.char_indices() {
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skip_that_nobody_sees_is_found() {
+    fn detects_skip_reported_through_captured_output() {
         let found = |source| lines("crates/x/tests/a.rs", source);
         assert_eq!(found("fn f() {\n    println!(\"SKIPPED: {}\", why());\n}\n"), [2]);
         assert_eq!(

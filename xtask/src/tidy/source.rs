@@ -24,7 +24,7 @@ const UNFINISHED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Checks that every file begins with its purpose.
+/// Checks that every file begins with a module comment.
 pub fn check_headers(checkout: &Checkout) -> Vec<Problem> {
     let without = |file: &&File| !file.text.starts_with("//! ");
     let message = "begin the file with `//!`: a comment that says what the module does";
@@ -35,7 +35,7 @@ pub fn check_headers(checkout: &Checkout) -> Vec<Problem> {
         .collect()
 }
 
-/// Checks that no macro or attribute postpones work.
+/// Checks for macros and attributes that mark unfinished work.
 pub fn check_unfinished(checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
     for file in checkout.rust() {
@@ -170,11 +170,11 @@ struct Function {
     name: String,
     /// The line of `fn`, 1-based.
     line: usize,
-    /// From `fn` to the closing brace.
+    /// Number of lines from `fn` to the closing brace.
     lines: usize,
 }
 
-/// The functions of code that has neither comments nor literals, inner ones too.
+/// Returns all functions, including nested ones, in code stripped of comments and literals.
 fn functions(code: &str) -> Vec<Function> {
     let bytes = code.as_bytes();
     let mut found = Vec::new();
@@ -200,7 +200,7 @@ fn functions(code: &str) -> Vec<Function> {
     found
 }
 
-/// The opening brace of the body of the function with its `fn` at `at`; none for a declaration.
+/// The opening brace of the body of the function with its `fn` at `at`; `None` for a declaration.
 fn body_start(bytes: &[u8], at: usize) -> Option<usize> {
     let mut depth = 0_usize;
     for (offset, byte) in bytes[at..].iter().enumerate() {
@@ -245,14 +245,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_header_is_found() {
+    fn detects_missing_header() {
         check(check_headers, "//! What it is for.\nfn f() {}\n", &[]);
         check(check_headers, "// Not a header.\n", &[1]);
         check(check_headers, "use std::fmt;\n//! Late.\n", &[1]);
     }
 
     #[test]
-    fn unfinished_work_is_found_in_code_only() {
+    fn detects_unfinished_markers_only_in_code() {
         check(check_unfinished, "fn f() {\n    todo!()\n}\n", &[2]);
         check(check_unfinished, "fn f() { unimplemented!(\"later\") }\n", &[1]);
         check(
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn long_functions_and_files_are_found() {
+    fn detects_long_functions_and_files() {
         check(check_lengths, &function_of(FUNCTION_LINES_MAX), &[]);
         check(
             check_lengths,
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn braces_in_literals_and_array_types_do_not_confuse_the_count() {
+    fn length_ignores_braces_in_literals_and_array_types() {
         let body = "        x('{', \"{\", r\"{\"); // {\n".repeat(FUNCTION_LINES_MAX - 2);
         check(
             check_lengths,
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn public_items_need_a_comment() {
+    fn detects_undocumented_public_items() {
         check(
             check_docs,
             "/// Says what.\n#[derive(Debug)]\npub struct A;\n",
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_switches_the_lints_off() {
+    fn rejects_disabled_lints() {
         check(check_docs, "#![allow(missing_docs)]\n", &[1]);
         let generated = Checkout::of(&[(GENERATED, "//! x\n#![allow(missing_docs)]\n")]);
         assert_eq!(check_docs(&generated), []);

@@ -61,7 +61,7 @@ pub fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
-/// Block comments nest.
+/// Returns the end of a block comment, which may be nested.
 fn block_comment_end(bytes: &[u8], start: usize) -> usize {
     let mut depth = 0_usize;
     let mut at = start;
@@ -93,7 +93,7 @@ fn string_end(bytes: &[u8], mut at: usize) -> usize {
     bytes.len()
 }
 
-/// `'a'` and `'\n'` are literals, `'a` is a lifetime.
+/// Returns the end of a character literal, distinguishing it from a lifetime such as `'a`.
 fn character_end(bytes: &[u8], start: usize) -> usize {
     let Some(first) = bytes.get(start + 1) else {
         return start;
@@ -120,7 +120,7 @@ fn character_end(bytes: &[u8], start: usize) -> usize {
     }
 }
 
-/// `r"…"`, `r#"…"#`, `b"…"`, `br#"…"#`, `c"…"`, `b'…'`.
+/// Returns the end of a prefixed literal: `r"…"`, `r#"…"#`, `b"…"`, `br#"…"#`, `c"…"` or `b'…'`.
 fn prefixed_string_end(bytes: &[u8], start: usize) -> usize {
     let prefix = bytes[start..]
         .iter()
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_and_words_stay() {
+    fn preserves_lifetimes_and_identifiers() {
         check(
             "fn f<'a>(x: &'a str) -> Bar<'_> { 'outer: loop {} }",
             "fn f<'a>(x: &'a str) -> Bar<'_> { 'outer: loop {} }",
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_literal_ends_with_the_text() {
+    fn unterminated_literal_extends_to_end_of_input() {
         for source in ["\"abc", "'\\", "r##\"x\"#", "/* /* */", "b'", "'", "\"\\"] {
             assert_eq!(
                 without_comments_and_literals(source).len(),

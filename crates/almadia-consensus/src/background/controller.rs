@@ -51,7 +51,7 @@ impl ShareController {
 
     pub(super) fn end_period(&mut self, had_work: bool) {
         if std::mem::take(&mut self.has_backlog) {
-            // The latency of an overloaded member must not become its usual one.
+            // Latency under overload must not become the baseline.
             for latency in &mut self.latencies {
                 latency.end_period(false);
             }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_share_stays_below_the_point_at_which_requests_are_delayed() {
+    fn share_stays_below_level_that_delays_requests() {
         let controller = &mut ShareController::default();
         run(controller, false, |_| 2);
         assert_eq!(run(controller, true, |_| 2), [1.0; 20]);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_backlog_keeps_the_lowest_share() {
+    fn persistent_backlog_keeps_minimum_share() {
         let controller = &mut ShareController::default();
         run(controller, true, |_| 2);
         for _ in 0..100 {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_with_another_cause_does_not_throttle_forever() {
+    fn unrelated_latency_does_not_throttle_forever() {
         let controller = &mut ShareController::default();
         run(controller, false, |_| 2);
         assert_eq!(run(controller, true, |_| 20).last(), Some(&1.0));

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The share is adjusted at this interval. No pause is longer, so that a job notices a new share, and one that has
-/// waited for a stalled disk does not wait again.
+/// Interval at which the share is adjusted. It also caps pauses, so that jobs notice a new share and are not penalized
+/// for a stalled disk.
 const PERIOD: Duration = Duration::from_millis(100);
 
 /// A member is overloaded if committed entries wait longer than this to be applied. Unlike the latency of requests, this
@@ -58,7 +58,7 @@ impl BackgroundJob {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Urgency {
-    /// The lowest share: no resource runs out meanwhile.
+    /// The minimum share, for work whose delay exhausts no resource.
     Low,
     /// A quarter of the time.
     Normal,
@@ -76,7 +76,7 @@ pub enum Foreground {
     Read,
 }
 
-/// The scheduler of one member. Cheap to clone.
+/// Schedules the background work of one member. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct BackgroundScheduler(Arc<Mutex<Schedule>>);
 
@@ -84,7 +84,7 @@ pub struct BackgroundScheduler(Arc<Mutex<Schedule>>);
 struct Schedule {
     controller: ShareController,
     period_start: Option<Instant>,
-    /// The end of the pauses that all slices so far have caused.
+    /// Time at which the accumulated pauses of all slices end.
     resume_at: Option<Instant>,
     jobs: BTreeMap<BackgroundJob, JobActivity>,
 }
@@ -96,7 +96,7 @@ struct JobActivity {
     total: Duration,
 }
 
-/// A slice of work. It ends when it is dropped, and then still delays the other jobs.
+/// A slice of background work. Dropping it ends the slice, which still counts against the other jobs.
 #[derive(Debug)]
 #[must_use]
 pub struct WorkSlice {
@@ -111,7 +111,7 @@ impl BackgroundScheduler {
         self.schedule(Instant::now()).controller.record(kind, latency);
     }
 
-    /// Records that a batch begins to be applied. Its commit is unknown if very many others have followed it.
+    /// Records the start of applying a batch. `committed_at` is `None` if later commits have evicted its sample.
     pub(crate) fn record_apply_start(&self, committed_at: Option<Instant>) {
         let now = Instant::now();
         if committed_at.is_none_or(|at| now - at > APPLY_WAIT_MAX) {
@@ -153,7 +153,7 @@ impl BackgroundScheduler {
             .collect()
     }
 
-    /// Writes the share, and the time of each job.
+    /// Writes metrics for the current share and the time used by each job.
     #[rustfmt::skip] // One metric a line.
     pub fn write_metrics(&self, writer: &mut MetricsWriter) {
         let mut schedule = self.schedule(Instant::now());
@@ -165,7 +165,7 @@ impl BackgroundScheduler {
         }
     }
 
-    /// Periods end here, so that an idle member needs no timer.
+    /// Locks the schedule and ends the period lazily, so that an idle member needs no timer.
     fn schedule(&self, now: Instant) -> MutexGuard<'_, Schedule> {
         let mut schedule = self.0.lock().expect("no panic while the schedule is locked");
         let start = *schedule.period_start.get_or_insert(now);
@@ -236,7 +236,7 @@ mod tests {
     use futures_util::future::join_all;
     use tokio::time::sleep;
 
-    /// The milliseconds that each of these jobs works in one second, beside requests that get ever slower.
+    /// Returns the milliseconds that each job runs in one second while request latency keeps rising.
     async fn worked_ms(has_requests: bool, jobs: &[Urgency]) -> Vec<u32> {
         let scheduler = BackgroundScheduler::default();
         let (requests, started_at) = (scheduler.clone(), Instant::now());
@@ -261,14 +261,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn jobs_get_all_time_on_an_idle_member_and_their_minimum_on_a_busy_one() {
+    async fn jobs_run_freely_when_idle_and_at_minimum_share_when_busy() {
         let jobs = [Urgency::Low, Urgency::Normal, Urgency::High];
         assert_eq!(worked_ms(false, &jobs).await, [1000; 3]);
         assert_eq!(worked_ms(true, &jobs).await, [32, 250, 500]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_member_that_is_behind_in_applying_is_not_idle() {
+    async fn member_with_apply_backlog_is_not_idle() {
         for (wait, share) in [
             (Some(PAUSE_MIN), 1.0),
             (Some(PERIOD), SHARE_MIN),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_is_named_for_the_requests_that_it_overlaps() {
+    async fn active_since_lists_overlapping_jobs() {
         let (scheduler, before) = (BackgroundScheduler::default(), Instant::now());
         drop(scheduler.begin(BackgroundJob::Scrub));
         let _running = scheduler.begin(BackgroundJob::Checkpoint);

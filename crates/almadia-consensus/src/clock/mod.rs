@@ -16,13 +16,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A leader waits this long for its first time. If it can commit by then, proposals go without a time until it has one.
+/// Maximum wait for a leader's first timestamp. If it can commit by then, proposals go without until it has one.
 pub(crate) const STAMP_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Returns a member's time of day, in milliseconds since 1970.
+/// Returns a member's wall-clock time, in milliseconds since the Unix epoch.
 pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// The time of day on which the members agree.
+/// The wall-clock time on which the members agree.
 pub struct ClusterClock {
     wall_clock: OnceLock<WallClock>,
     origin: Instant,
@@ -32,7 +32,7 @@ pub struct ClusterClock {
 #[derive(Clone, Copy, Debug, Default)]
 struct ClockState {
     anchor: Option<Anchor>,
-    /// The latest term in which waiting for a first time is pointless.
+    /// The latest term in which no timestamp is expected, so that proposals do not wait for one.
     unavailable_in: Option<Term>,
 }
 
@@ -60,8 +60,9 @@ impl ClusterClock {
         Some(self.anchor()?.time_at(self.monotonic_ms()))
     }
 
-    /// The time for the proposals to the leader of `term`; 0 if there is none, as under a leader of an earlier release. After a
-    /// start it waits until that leader provides a time or reports that it has none. The caller ends the wait if the leader changes.
+    /// Returns the timestamp for proposals in `term`, or 0 if there is none, as under a leader of an earlier release.
+    /// After startup, waits until the leader provides a time or reports that it has none. The caller cancels the wait
+    /// if the leader changes.
     pub async fn wait_for_stamp_ms(&self, term: Term) -> u64 {
         let is_settled = |state: &ClockState| state.anchor.is_some() || state.unavailable_in >= Some(term);
         if self.wall_clock.get().is_some() && !is_settled(&self.state.borrow()) {
@@ -95,7 +96,7 @@ impl ClusterClock {
         self.anchor().is_some_and(|anchor| anchor.is_slowed)
     }
 
-    /// The first call counts.
+    /// Sets the wall clock. Only the first call has an effect.
     pub(crate) fn set_wall_clock(&self, clock: WallClock) {
         self.wall_clock.get_or_init(|| clock);
     }
@@ -104,7 +105,7 @@ impl ClusterClock {
         self.wall_clock.get().map(|clock| clock())
     }
 
-    /// The time for a heartbeat of this leader.
+    /// Returns the time to send in this leader's heartbeats.
     pub(crate) fn for_heartbeat(&self, term: Term) -> Option<WireClusterTime> {
         let state = *self.state.borrow();
         let Some(anchor) = state.anchor else {
@@ -117,7 +118,7 @@ impl ClusterClock {
         })
     }
 
-    /// Takes the time from a heartbeat of the current leader.
+    /// Adopts the time in a heartbeat from the current leader.
     pub(crate) fn follow(&self, term: Term, received: Option<WireClusterTime>) {
         match received {
             None => self.set_unavailable(term),
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stamp_waits_for_the_leader_and_ignores_the_own_clock() {
+    async fn stamp_waits_for_leader_and_ignores_local_clock() {
         let clock = clock();
         let heartbeats = async {
             clock.follow(Term(1), None);
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_goes_without_a_time_only_if_its_leader_has_none() {
+    async fn follower_omits_timestamp_only_if_leader_has_none() {
         let clock = clock();
         let heartbeats = async {
             sleep(2 * STAMP_WAIT_MAX).await;
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_without_a_time_delays_proposals_once_at_most() {
+    async fn leader_without_time_delays_proposals_at_most_once() {
         let (clock, started_at) = (clock(), Instant::now());
         clock.follow(Term(1), None);
         for term in [1, 2, 2] {

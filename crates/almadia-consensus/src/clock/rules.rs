@@ -9,7 +9,7 @@ pub(crate) const AGREEMENT_MS: u64 = 1000;
 /// The rate of the clock while the log time is ahead of the wall clocks. Durations stay nearly right, and the difference shrinks.
 const SLOWED_PERCENT: u64 = 90;
 
-/// A sole voter has no second opinion, so a forward step of its clock beyond this must last for [`STEP_CONFIRMATION_MS`].
+/// A sole voter accepts a forward clock step larger than this only if it persists for [`STEP_CONFIRMATION_MS`].
 const STEP_MS_MAX: u64 = 30 * 24 * 3600 * 1000;
 const STEP_CONFIRMATION_MS: u64 = 10 * 60 * 1000;
 
@@ -62,7 +62,7 @@ impl Round {
         self.voters_count / 2 + 1
     }
 
-    /// The middle reading of a majority that agrees.
+    /// Returns the median reading of a majority that agrees.
     fn agreed(&self) -> Option<u64> {
         let mut readings = self.readings.clone();
         readings.sort_unstable();
@@ -71,7 +71,7 @@ impl Round {
         Some(agreeing[agreeing.len() / 2])
     }
 
-    /// The reading that changes the time least; the earlier of two such.
+    /// Returns the reading closest to `time_ms`, preferring the earlier on a tie.
     fn closest_to(&self, time_ms: u64) -> Option<u64> {
         let readings = self.readings.iter().copied();
         readings.min_by_key(|reading| (reading.abs_diff(time_ms), *reading))
@@ -79,11 +79,11 @@ impl Round {
 }
 
 impl ClockRules {
-    /// The anchor after a round. A round that allows no conclusion keeps `anchor`.
+    /// Returns the anchor after a round. An inconclusive round keeps `anchor`.
     pub(crate) fn next(&mut self, anchor: Option<Anchor>, round: &Round) -> Option<Anchor> {
         let anchored_ms = anchor.map_or(0, |anchor| anchor.time_at(round.monotonic_ms));
         let present_ms = anchored_ms.max(round.log_time_ms);
-        // The first time is not guessed while a voter that could settle the question may still respond.
+        // Do not guess the initial time while a voter that could break the tie may still respond.
         let is_complete = round.is_overdue || round.readings.len() == round.voters_count;
         let may_guess = anchor.is_some() || (is_complete && round.is_log_applied);
         let guess = || {

@@ -15,14 +15,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The time between two checks of the leader, and the same while writes wait for the result.
+/// Intervals between the leader's checks, normally and while writes wait for the result.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A cluster is new while its log ends before this index. Its first writes wait for the version, so that they get a time.
 const NEW_CLUSTER_INDEX_MAX: LogIndex = LogIndex(32);
 
-/// Those writes wait this long for a member that does not respond. After that, the log also names that member.
+/// Maximum time that the first writes wait for an unresponsive member, which is then named in a log message.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The cluster version as one member sees it.
@@ -31,7 +31,7 @@ const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct ClusterVersionStatus {
     /// The version that this member has applied.
     pub version: ClusterVersion,
-    /// The highest version that this member agrees to.
+    /// The highest version that this member accepts.
     pub version_max: ClusterVersion,
     /// Why the version is not raised, as a sentence. Only the leader knows it.
     pub hold: Option<String>,

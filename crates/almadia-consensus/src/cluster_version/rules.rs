@@ -1,4 +1,4 @@
-//! Decides whether the cluster version may be raised, and says why not.
+//! Decides whether the cluster version may be raised, and reports any obstacle.
 
 use almadia_command::ClusterVersion;
 use almadia_command::planted::Mutant;
@@ -27,7 +27,7 @@ pub(super) enum Hold {
 }
 
 impl Hold {
-    /// Whether the next heartbeat may end it.
+    /// Returns whether the next heartbeat may lift the hold.
     pub(super) fn may_be_brief(&self) -> bool {
         matches!(self, Self::Member(_, Support::Unreachable))
     }
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_the_highest_that_every_member_accepts() {
+    fn picks_highest_version_that_all_members_accept() {
         let [two, three, four] = [2, 3, 4].map(|version| UpTo(ClusterVersion(version)));
         assert_eq!(decide(false, &[three]), Ok(3));
         assert_eq!(decide(false, &[three, four, four]), Ok(3));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_accepts_version_3_may_be_of_an_earlier_release() {
+    fn hold_at_version_3_mentions_earlier_release() {
         let hold = Hold::Member("m2".to_owned(), Support::UpTo(ClusterVersion::HISTORY));
         assert_eq!(
             hold.to_string(),

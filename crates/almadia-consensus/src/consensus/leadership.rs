@@ -16,8 +16,9 @@ impl Consensus {
         self.read_index_for(self.handle.own, self.saved_term.get()).await
     }
 
-    /// The same for a read on `member`, which had the [`saved_term`](Self::saved_term) `term` after the read began. If that is the
-    /// leader's term, the member counts for the majority: of three members, no other is queried.
+    /// Like `read_index`, for a read on `member`, whose [`saved_term`](Self::saved_term) was `term` after the read
+    /// began. If that is the leader's term, the member counts towards the majority, so a three-member cluster queries
+    /// no other member.
     ///
     /// # Errors
     /// [`ReadIndexError`].
@@ -25,17 +26,17 @@ impl Consensus {
         self.reads.read_index_for(member, term).await
     }
 
-    /// Confirms without a message that this member leads now; none when only [`Consensus::read_index`] can. It relies on clocks:
-    /// those of two members must not differ in speed by a factor of two.
+    /// Confirms leadership from the leader lease, without any message. Returns `None` if [`Consensus::read_index`] is
+    /// needed. Assumes that clock rates differ by less than a factor of two.
     pub fn leader_lease(&self) -> Option<Leads> {
         self.lease.leads()
     }
 
-    /// Hands leadership to the best successor, and returns when this member does not lead any more. At once when it does
-    /// not lead or is the only voter.
+    /// Transfers leadership to the best successor and waits until this member has stepped down. Returns immediately if
+    /// it is not the leader or is the only voter.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended.
+    /// [`Ended`] if consensus has stopped.
     pub async fn hand_over(&self, own: MemberId) -> Result<(), Ended> {
         let mut standing = self.standing();
         while standing.borrow_and_update().leading {

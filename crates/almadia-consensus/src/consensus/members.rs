@@ -9,12 +9,12 @@ use almadia_command::{Author, Cause, LogIndex, MemberId};
 use bytes::Bytes;
 
 impl Consensus {
-    /// The members by the newest membership entry.
+    /// Returns the members in the latest membership entry.
     pub fn members(&self) -> Vec<ClusterMember> {
         self.handle.members()
     }
 
-    /// The members as this member sees them now; only a leader knows their progress.
+    /// Returns the current membership. Replication progress is available only on the leader.
     pub fn membership_view(&self) -> MembershipView {
         change::membership_view(&self.handle)
     }
@@ -33,7 +33,7 @@ impl Consensus {
         self.change_members_by(author, seen, change).await
     }
 
-    /// The same for a change that the journal attributes to an encoded [`Author`].
+    /// Like `change_members`, but the journal attributes the change to an encoded [`Author`].
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -47,13 +47,13 @@ impl Consensus {
         change::propose(&self.handle, self.saved_term(), lock, author, seen, change).await
     }
 
-    /// The members by the newest membership entry that is applied here; before there is one, by the newest in the log.
+    /// Returns the members of the last applied membership, or of the latest one in the log if none is applied.
     pub fn applied_members(&self) -> Vec<ClusterMember> {
         let applied = self.applied_membership();
         applied.map_or_else(|| self.handle.members(), |applied| applied.members)
     }
 
-    /// The newest membership entry that is applied here, if there is one.
+    /// Returns the last applied membership entry, if any.
     pub fn applied_membership(&self) -> Option<AppliedMembership> {
         let stored = membership::decode_stored(self.handle.view().membership());
         // The store has checked these bytes, and this release wrote them.
@@ -65,7 +65,7 @@ impl Consensus {
         })
     }
 
-    /// Whether `id` votes by the membership that is applied here; during joint consensus, in both configurations.
+    /// Returns whether `id` is a voter in the applied membership (in both configurations during joint consensus).
     pub fn is_full_voter(&self, id: MemberId) -> bool {
         membership::decode_stored(self.handle.view().membership()).is_ok_and(|stored| {
             let configs = stored.membership().get_joint_config();
@@ -73,7 +73,7 @@ impl Consensus {
         })
     }
 
-    /// Whether this member was removed, by the entries that are applied here.
+    /// Returns whether the applied entries have removed member `id`.
     pub fn is_removed(&self, id: MemberId) -> bool {
         !planted(Bug::RemovedNotTold) && membership::lists_as_removed(self.handle.view().membership(), id)
     }

@@ -45,17 +45,17 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, Sleep};
 
-/// Everything that consensus needs from outside.
+/// The dependencies needed to start consensus.
 pub struct Parts {
-    /// This member.
+    /// ID of the local member.
     pub own: MemberId,
-    /// Timers.
+    /// Raft timer settings.
     pub settings: Settings,
-    /// The log.
+    /// The write-ahead log.
     pub wal: Wal,
     /// The store as restored from its manifest.
     pub store: Store,
-    /// The thread for file work.
+    /// Handle to the storage thread.
     pub keeper: KeeperHandle,
     /// Connections to peers.
     pub network: Arc<dyn PeerNetwork>,
@@ -73,7 +73,7 @@ pub struct StartOptions {
     pub cluster_version_max: ClusterVersion,
     /// Where large or costly batches are applied, and old entries are read. It needs timers. The default is the runtime of consensus.
     pub apply_runtime: Option<Handle>,
-    /// Makes applying take time in a simulation. The default is none.
+    /// Simulates the time needed to apply entries. The default is none.
     pub apply_pace: Option<ApplyPace>,
     /// How long a batch of writes may wait for further writes.
     pub batch_delay: BatchDelay,
@@ -91,7 +91,7 @@ impl Default for StartOptions {
     }
 }
 
-/// One member's part in consensus. Cheap to clone.
+/// Handle to a member's consensus instance. Cheap to clone.
 #[derive(Clone)]
 pub struct Consensus {
     pub(crate) handle: RaftHandle,
@@ -109,7 +109,7 @@ pub struct Consensus {
     network: Arc<dyn PeerNetwork>,
     state: StateSource,
     receptions: inbound::SnapshotReceptions,
-    /// True while this member takes no entries from a leader.
+    /// True while this member rejects entries from the leader.
     rejects_entries: Arc<watch::Sender<bool>>,
     lease: LeaderLease,
     vote_delay: RestartVoteDelay,
@@ -126,7 +126,7 @@ impl Consensus {
         Self::start_with(parts, StartOptions::default())
     }
 
-    /// The same with options.
+    /// Like [`Consensus::start`], with options.
     ///
     /// # Errors
     /// When the log or the store cannot be loaded.
@@ -229,12 +229,13 @@ impl Consensus {
         self.ticker.ticks(period)
     }
 
-    /// Sleeps until the next of those ticks, and so for at most `period`.
+    /// Sleeps until the next aligned tick, which is at most `period` away.
     pub fn next_tick(&self, period: Duration) -> Sleep {
         self.ticker.next_tick(period)
     }
 
-    /// Sets the source of the time of day, in milliseconds since 1970, unless the start options had one. The first call counts.
+    /// Sets the wall clock, in milliseconds since the Unix epoch, unless the start options had one. Only the first call
+    /// has an effect.
     pub fn set_wall_clock(&self, clock: fn() -> u64) {
         self.handle.liveness.clock.set_wall_clock(Arc::new(clock));
     }
@@ -245,7 +246,7 @@ impl Consensus {
     /// # Errors
     /// [`Ended`] when consensus has ended.
     pub async fn found(&self, members: &[(MemberId, MemberInfo)]) -> Result<(), Ended> {
-        // A member that joined a cluster bootstraps none.
+        // A member that joins an existing cluster does not bootstrap.
         if members.is_empty() || self.handle.raft.is_initialized().await.map_err(ended)? {
             return Ok(());
         }
@@ -368,11 +369,11 @@ impl Consensus {
         self.state.newest.clone()
     }
 
-    /// Makes a checkpoint of the newest view. One that fails (the disk is full) is logged and may be tried again: the log on disk
-    /// has everything.
+    /// Writes a checkpoint of the latest view. A failure, such as a full disk, is logged and may be retried, because
+    /// the log still has all entries.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended.
+    /// [`Ended`] if consensus has stopped.
     pub async fn checkpoint(&self) -> Result<(), Ended> {
         if let Err(reason) = self.checkpoints.make().await {
             tracing::warn!(
@@ -400,7 +401,7 @@ impl Consensus {
         self.handle.raft.trigger().purge_log(upto).await.map_err(ended)
     }
 
-    /// The last entry that no snapshot transfer from this member needs any more; none where there is no transfer.
+    /// Returns the highest index that outgoing snapshot transfers allow to be purged, or `None` without a transfer.
     pub fn purgeable(&self) -> Option<LogIndex> {
         self.state.purge_guards.purgeable()
     }
@@ -410,10 +411,10 @@ impl Consensus {
         self.state.shortage.available_bytes()
     }
 
-    /// Drops a slice of what a compaction has left, between two applied batches; true when there is more.
+    /// Drops a slice of compacted versions between two batches. Returns true if more remain.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended.
+    /// [`Ended`] if consensus has stopped.
     pub async fn compact_slice(&self, revisions_max: usize) -> Result<bool, Ended> {
         let slice = self
             .handle
@@ -424,8 +425,8 @@ impl Consensus {
         slice.await.map_err(ended)
     }
 
-    /// Sets whether this member takes entries from a leader. A diverged member takes none: it still votes by its log, and waits
-    /// for the whole state from [`Consensus::send_state_to`].
+    /// Sets whether this member accepts entries from the leader. A diverged member rejects them, but still votes based
+    /// on its log while it waits for a snapshot from [`Consensus::send_state_to`].
     pub fn set_takes_entries(&self, takes: bool) {
         self.rejects_entries.send_replace(!takes);
     }
@@ -449,7 +450,7 @@ impl Consensus {
         let dialled = self.network.dial(address, Lane::Snapshot).await;
         let pipe = dialled.map_err(|error| error.to_string())?;
         let position = self.view().applied().0;
-        // After the dial, which takes time: the vote of a member that campaigns by now is not a leader's.
+        // Read the vote after dialing, because this member may have become a candidate meanwhile.
         let vote = self.handle.raft.metrics().borrow_watched().vote;
         if !vote.committed || vote.leader_id.voted_for != self.handle.own.0 {
             return Err("this member is no longer the leader".to_owned());
@@ -460,7 +461,7 @@ impl Consensus {
         Ok(position)
     }
 
-    /// Returns when consensus has ended, by [`Consensus::shutdown`] or by an error, and why.
+    /// Waits until consensus stops, through [`Consensus::shutdown`] or an error, and returns the reason.
     pub async fn ended(&self) -> Ended {
         // The server metrics change less often than the full metrics, and their channel also closes when openraft stops.
         let mut server_metrics = self.handle.raft.server_metrics();

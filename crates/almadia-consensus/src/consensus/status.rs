@@ -12,17 +12,17 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 impl Consensus {
-    /// The leader; changes can be awaited.
+    /// Subscribes to changes of the term and leader.
     pub fn standing(&self) -> watch::Receiver<Standing> {
         self.handle.standing.clone()
     }
 
-    /// Role, term, leader and membership for observers; changes can be awaited.
+    /// Subscribes to changes of the role, term, leader and membership, for monitoring.
     pub fn raft_status(&self) -> watch::Receiver<RaftStatus> {
         self.raft_status.clone()
     }
 
-    /// Snapshots sent to others; changes can be awaited.
+    /// Subscribes to the count of snapshots sent.
     pub fn snapshots_sent(&self) -> watch::Receiver<SnapshotsSent> {
         self.metrics.sent.subscribe()
     }
@@ -46,17 +46,17 @@ impl Consensus {
         self.saved_term.get()
     }
 
-    /// Positions in the log.
+    /// Returns the current log positions.
     pub fn progress(&self) -> Progress {
         self.handle.progress()
     }
 
-    /// The last entry that each other member's log has, as this leader knows it; empty on other members.
+    /// Returns each peer's match index, or nothing if this member is not the leader.
     pub fn replicated(&self) -> Vec<(MemberId, LogIndex)> {
         self.handle.replicated()
     }
 
-    /// Counts and times since the start.
+    /// Returns the metrics collected since startup.
     pub fn metrics(&self) -> &Arc<RaftMetrics> {
         &self.metrics
     }
@@ -80,18 +80,18 @@ impl Consensus {
         self.handle.liveness.leader_loss_cause(term)
     }
 
-    /// The clock for the times of log entries.
+    /// Returns the clock that timestamps log entries.
     pub fn clock(&self) -> &ClusterClock {
         self.handle.clock()
     }
 
-    /// How far a peer's wall clock is at least ahead of this leader's; negative when it is behind.
+    /// Returns a lower bound on a peer's clock skew from this leader. It is negative if the peer is behind.
     pub fn clock_skew_ms(&self, peer: MemberId) -> Option<i64> {
         let liveness = &self.handle.liveness;
         liveness.contacts.heartbeat(peer.0, liveness.lease)?.clock_skew_ms
     }
 
-    /// The cluster version, and what holds it back.
+    /// Returns the cluster version and the reason why it is held back, if any.
     pub fn cluster_version_status(&self) -> ClusterVersionStatus {
         self.versions.status()
     }

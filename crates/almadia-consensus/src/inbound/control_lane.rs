@@ -43,7 +43,8 @@ pub struct ControlService {
 }
 
 impl ControlService {
-    /// Responds until the peer is gone, or requests votes although it was removed: its next handshake tells it so.
+    /// Serves requests until the peer disconnects, or until a removed peer requests a vote. Its next handshake then
+    /// reports the removal.
     pub async fn serve(&self, is_removed: impl Fn() -> bool, from: MemberId, pipe: Pipe) -> ControlTraffic {
         let Pipe { send, mut receive } = pipe;
         let mut traffic = ControlTraffic::OnlyReads;

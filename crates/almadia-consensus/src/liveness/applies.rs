@@ -7,10 +7,10 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time that any step may take.
+/// Minimum time allowed for a step.
 const ALLOWANCE_MIN: Duration = Duration::from_secs(2);
 
-/// More than ten times what deleting one key takes.
+/// Time allowed per unit of cost: over ten times what deleting one key takes.
 const ALLOWANCE_PER_COST: Duration = Duration::from_micros(100);
 
 /// Bounds the time in which a costly entry can hide a hung disk.

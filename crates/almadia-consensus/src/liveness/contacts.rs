@@ -1,4 +1,4 @@
-//! Records what each peer last responded to this member, and when.
+//! Records the latest response from each peer and its time.
 
 use super::health::PeerHealth;
 use super::quorum::is_majority;
@@ -20,7 +20,7 @@ pub(crate) struct HeartbeatResponse {
     pub(crate) grants_lease: bool,
     /// `None` from a release that does not report it.
     pub(crate) health: Option<PeerHealth>,
-    /// How far the peer's wall clock is at least ahead of this member's; negative when it is behind.
+    /// Lower bound on the peer's clock skew from this member. It is negative if the peer is behind.
     pub(crate) clock_skew_ms: Option<i64>,
     /// The peer's wall clock at a moment between `sent_at` and `received_at`.
     pub(crate) wall_clock_ms: Option<u64>,
@@ -45,7 +45,7 @@ struct Contact {
     higher_vote: Option<RaftVote>,
 }
 
-/// The contacts with all peers.
+/// The latest responses from all peers.
 #[derive(Debug, Default)]
 pub(crate) struct PeerContacts(Mutex<BTreeMap<u64, Contact>>);
 
@@ -118,7 +118,7 @@ mod tests {
     const SPAN: Duration = Duration::from_millis(300);
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_timely_grant_of_the_same_term_confirms_the_lease() {
+    async fn lease_requires_recent_grant_in_same_term() {
         let voters = [BTreeSet::from([1, 2, 3])];
         for (term, round_trip, grants_lease, expected) in [
             (5, SPAN / 2, true, true),

@@ -1,20 +1,20 @@
-//! Defines a member's health, and judges it against that of a majority.
+//! Defines a member's health and compares it with that of a majority.
 //!
-//! A member has a problem only if a majority does better. When all members are equally slow or full, another leader would
-//! not help, and failing readiness would only remove every endpoint of the service.
+//! A member has a problem only if a majority is healthier. When all members are equally slow or full, another leader
+//! would not help, and failing readiness would only remove every endpoint of the service.
 
 use almadia_command::planted::Mutant;
 use std::fmt;
 use std::time::Duration;
 
-/// A write is never stalled before this age.
+/// Minimum age at which a write can count as stalled.
 const STALL_MIN: Duration = Duration::from_millis(1500);
 
 /// On equal disks one member's write can take this many times as long as another's: it waits for the sync in progress,
 /// for three syncs that start a WAL segment, and for its own.
 const STALL_FACTOR: u32 = 5;
 
-/// A write of this age is stalled whatever the other members do.
+/// Age at which a write counts as stalled regardless of the other members.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(20);
 
 /// A member's health.
@@ -23,7 +23,7 @@ pub(crate) const STALL_MAX: Duration = Duration::from_secs(20);
 pub struct Health {
     /// The age of the oldest WAL write that is not synced; zero when there is none.
     pub unsynced_age: Duration,
-    /// The highest such age in the last 3 to 6 s, sampled every 100 ms.
+    /// Maximum of `unsynced_age` over the last 3 to 6 s, sampled every 100 ms.
     pub sync_latency: Duration,
     /// The volume is nearly or completely full.
     pub low_on_space: bool,
@@ -31,7 +31,7 @@ pub struct Health {
     pub low_on_memory: bool,
     /// Among healthy voters, the one with the highest priority leads.
     pub leader_priority: u32,
-    /// How this member is worse off than a majority, if it is. A leader with a problem transfers its leadership.
+    /// A problem that a majority does not share, if any. A leader with a problem transfers its leadership.
     pub problem: Option<HealthProblem>,
 }
 
@@ -45,7 +45,7 @@ impl Health {
     }
 }
 
-/// How a member is worse off than a majority.
+/// A health problem that a majority of the voters does not share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HealthProblem {
@@ -71,7 +71,7 @@ impl HealthProblem {
         Self::ApplyStalled,
     ];
 
-    /// Its name in metrics and JSON.
+    /// Returns the name used in metrics and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::DiskStalled => "disk_stalled",
@@ -117,17 +117,17 @@ pub struct Resources {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerHealth {
     pub(crate) sync_latency: Duration,
-    /// It has unsynced writes.
+    /// Whether the peer has unsynced writes.
     pub(crate) is_syncing: bool,
-    /// It is low on space or memory.
+    /// Whether the peer is low on disk space or memory.
     pub(crate) lacks_capacity: bool,
-    /// It fails readiness because it does not sync or apply entries.
+    /// Whether the peer fails readiness because it is not syncing or applying entries.
     pub(crate) is_stalled: bool,
     pub(crate) declines_leadership: bool,
     pub(crate) leader_priority: u32,
 }
 
-/// What the healthiest majority of the voters achieves. The leader computes it and sends it with each heartbeat.
+/// The health of the healthiest majority of voters. The leader computes it and sends it with each heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QuorumHealth {
     pub(crate) sync_latency: Duration,
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_stalled_only_compared_with_a_majority_or_after_a_long_time() {
+    fn disk_stall_is_relative_to_majority_up_to_hard_limit() {
         for (age_ms, quorum, expected) in [
             (1400, quorum(0, true), false),
             (1600, quorum(10, true), true),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn lack_of_space_or_memory_is_a_problem_only_while_a_majority_has_both() {
+    fn low_resources_are_a_problem_only_if_majority_has_capacity() {
         let resources = |low_on_space, out_of_space, low_on_memory| Resources {
             low_on_space,
             out_of_space,

@@ -56,7 +56,7 @@ pub(crate) struct Liveness {
 
 #[derive(Debug, Default)]
 struct LivenessState {
-    /// As of the monitor's last check.
+    /// Result of the last health check.
     health: Health,
     declines_leadership: bool,
     /// Computed here while this member leads, and received with heartbeats otherwise.

@@ -11,13 +11,13 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A longer sync was an outage, which says nothing about the next sync.
+/// Cap on the measured sync time. A longer sync was an outage and does not predict the next one.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The delay stops growing after this many failed elections in a row.
 const BACKOFF_STEPS_MAX: u32 = 4;
 
-/// The times before which this member sends and grants no pre-votes.
+/// The earliest times at which this member sends and grants pre-votes.
 #[derive(Debug)]
 pub(crate) struct CampaignPacing {
     heartbeat_interval: Duration,
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_delay_grows_with_failed_elections_until_there_is_a_leader() {
+    async fn delay_grows_with_failed_elections_until_leader_is_elected() {
         let pacing = CampaignPacing::new(Settings::default());
         for expected_ms in [0, 300, 600, 900, 1200, 1200] {
             assert_eq!(delay_ms(&pacing, 0, 0).await, expected_ms);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_delay_follows_sync_time_and_round_trip_but_not_an_outage() {
+    async fn delay_tracks_sync_time_and_round_trip_but_not_outages() {
         for (sync_ms, round_trip_ms, expected_ms) in [(1000, 0, 1000), (0, 300, 600), (60_000, 0, 3000)] {
             let pacing = CampaignPacing::new(Settings::default());
             assert_eq!(delay_ms(&pacing, sync_ms, round_trip_ms).await, expected_ms);

@@ -30,12 +30,12 @@ const LAG_SLACK: Duration = Duration::from_secs(1);
 pub(crate) struct Voter {
     pub(crate) id: MemberId,
     pub(crate) health: PeerHealth,
-    /// The last entry that it has persisted.
+    /// The last entry that the voter has persisted.
     pub(crate) matched: LogIndex,
 }
 
 impl Voter {
-    /// Whether it would make a good leader, its log aside.
+    /// Returns whether the voter is healthy enough to lead, regardless of its log.
     pub(crate) fn is_healthy(&self, quorum: QuorumHealth) -> bool {
         let health = self.health;
         !(health.lacks_capacity || health.is_stalled || health.declines_leadership)
@@ -50,7 +50,7 @@ pub(crate) enum TransferReason {
     Priority,
 }
 
-/// What a leader has observed in its term.
+/// A leader's observations during its term.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
     problem_since: Option<Instant>,
@@ -59,7 +59,7 @@ pub(crate) struct Placement {
 
 #[derive(Debug)]
 struct VoterHistory {
-    /// The leader's last index at some moment, which the voter has not reached yet, and that moment.
+    /// A sample of the leader's last index that the voter has yet to reach, and the time of the sample.
     target: (LogIndex, Instant),
     eligible_since: Option<Instant>,
 }
@@ -139,7 +139,7 @@ mod tests {
         }
     }
 
-    /// The successor, and the milliseconds until it is chosen, within a minute. `voters` takes the milliseconds.
+    /// Simulates one minute and returns the successor and the decision time. `voters` gets the elapsed milliseconds.
     fn transfer(problem: Option<HealthProblem>, voters: impl Fn(u64) -> Vec<Voter>) -> Option<(u64, u64)> {
         let own = Health {
             problem,
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_healthy_leader_yields_only_to_a_higher_priority_that_has_been_stable() {
+    fn healthy_leader_yields_only_to_stable_higher_priority() {
         assert_eq!(transfer(None, |_| vec![voter(2, 1), voter(3, 0)]), None);
         assert_eq!(
             transfer(None, |_| vec![voter(2, 2), voter(3, 7)]),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn priorities_wait_while_the_disks_of_a_majority_are_slow() {
+    fn priority_transfer_waits_while_majority_disks_are_slow() {
         let (mut placement, start) = (Placement::default(), Instant::now());
         let mut decide = |sync_latency, elapsed| {
             let quorum = QuorumHealth {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn health_comes_before_priority() {
+    fn health_takes_precedence_over_priority() {
         let defects: [fn(&mut Voter); 5] = [
             |voter| voter.health.lacks_capacity = true,
             |voter| voter.health.is_stalled = true,

@@ -1,4 +1,4 @@
-//! Computes what a majority of the voters achieves.
+//! Computes majorities and quorum values over the voters.
 //!
 //! `voters` has two sets during joint consensus, and then a majority of each is needed.
 
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bound_ignores_the_slowest_minority_and_needs_a_majority_of_each_set() {
+    fn bound_ignores_slow_minority_and_requires_joint_majority() {
         let bound = |sets: &[&[u64]], missing: &[u64]| {
             let sets: Vec<BTreeSet<u64>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
             majority_bound(&sets, |id| (!missing.contains(&id)).then_some(id * 10))

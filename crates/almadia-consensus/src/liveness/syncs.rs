@@ -121,7 +121,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn the_latency_outlasts_a_slow_sync_by_one_to_two_windows() {
+    async fn slow_sync_affects_latency_for_one_to_two_windows() {
         let syncs = SyncMonitor::default();
         syncs.submitted(1);
         advance(SECOND).await;

@@ -1,4 +1,4 @@
-//! Counts and times what consensus does. No decision of Raft reads it.
+//! Collects consensus metrics, which never influence Raft's decisions.
 
 mod timeline;
 
@@ -86,7 +86,7 @@ metrics! {
             => "etcd_network_peer_round_trip_time_seconds", "Round-Trip-Time histogram between peers";
         pub failures: Counter
             => "etcd_network_peer_sent_failures_total", "The total number of send failures from peers.";
-        /// Heartbeats without a response in time. They are among the failures.
+        /// Heartbeats that timed out. They also count as failures.
         pub heartbeats_failed: Counter;
     }
 }
@@ -94,9 +94,9 @@ metrics! {
 /// Snapshots that this member has sent successfully since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotsSent {
-    /// Their number.
+    /// Number of snapshots sent.
     pub count: u64,
-    /// The receiver of the last one.
+    /// The receiver of the last snapshot.
     pub last: Option<MemberId>,
 }
 
@@ -113,7 +113,7 @@ impl RaftMetrics {
         peers.iter().map(|(id, metrics)| (*id, metrics.clone())).collect()
     }
 
-    /// Writes everything, commands and peers included.
+    /// Writes all metrics, including those per command and per peer.
     pub fn write_all(&self, writer: &mut MetricsWriter) {
         self.write(writer, &[]);
         self.commands.write(writer, &[]);
@@ -144,7 +144,7 @@ impl RaftMetrics {
         });
     }
 
-    /// Notes a batch of entries that ends at `upto`; applying it began at `started_at` and is done.
+    /// Records that a batch ending at `upto` has been applied, starting at `started_at`.
     pub(crate) fn note_applied(&self, started_at: Instant, upto: LogIndex, entries: u64) {
         let now = Instant::now();
         self.apply.note(now.duration_since(started_at));
@@ -154,7 +154,7 @@ impl RaftMetrics {
     }
 }
 
-/// Counts and times applied commands. It belongs to the one task that applies, and keeps that task's histograms at hand.
+/// Counts and times applied commands. The apply task owns it, and it caches that task's histograms.
 pub(crate) struct CommandTimer {
     metrics: Arc<RaftMetrics>,
     by_kind: BTreeMap<(&'static str, bool), Histogram>,
@@ -198,7 +198,7 @@ impl CommandMetrics {
     }
 }
 
-/// The name that etcd's metrics have for a kind of command.
+/// Returns the label that etcd's metrics use for a kind of command.
 fn etcd_name(kind: &Kind) -> &'static str {
     match kind {
         Kind::Put(_) => "Put",

@@ -1,4 +1,4 @@
-//! Remembers when the log reached which index, to explain why one entry took long.
+//! Records when the log reached each index, for diagnosing slow requests.
 
 use almadia_command::LogIndex;
 use std::collections::VecDeque;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// looks up its entry at once.
 const SAMPLES_MAX: usize = 1024;
 
-/// The newest moments at which something was true of the log up to an index.
+/// Recent times at which entries reached a stage, such as persisted or committed.
 #[derive(Debug, Default)]
 pub struct IndexTimeline(Mutex<VecDeque<(LogIndex, Instant)>>);
 
@@ -18,7 +18,7 @@ impl IndexTimeline {
         self.0.lock().expect("no panic while the samples are locked")
     }
 
-    /// Notes that it is true up to and with `upto` since `at`.
+    /// Records that all entries up to and including `upto` reached the stage at `at`.
     pub fn note(&self, upto: LogIndex, at: Instant) {
         let mut samples = self.samples();
         if samples.len() == SAMPLES_MAX {
@@ -27,10 +27,10 @@ impl IndexTimeline {
         samples.push_back((upto, at));
     }
 
-    /// Since when it is true of this entry; none when that is unknown or forgotten.
+    /// Returns when an entry reached the stage, or `None` if that is unknown or was evicted.
     pub fn find(&self, index: LogIndex) -> Option<Instant> {
         let samples = self.samples();
-        // From the newest: the log may have been cut and written again.
+        // Search from the newest sample, because the log may have been truncated and rewritten.
         let mut since = samples.iter().rev().take_while(|(upto, _)| *upto >= index);
         let found = since.by_ref().last().map(|(_, at)| *at);
         let is_first_kept = samples.front().is_some_and(|(upto, _)| *upto >= index);
@@ -49,7 +49,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_first_sample_at_or_after_an_entry_counts() {
+    fn find_returns_first_sample_covering_index() {
         let samples = IndexTimeline::default();
         assert_eq!((samples.find(LogIndex(1)), samples.last()), (None, None));
         let start = Instant::now();
@@ -68,14 +68,14 @@ mod tests {
                 None
             ]
         );
-        // The log was cut after 4 and went on.
+        // The log is truncated after index 4 and continues.
         samples.note(LogIndex(4), after(4));
         samples.note(LogIndex(6), after(5));
         assert_eq!([found(5), found(6)], [Some(after(5)), Some(after(5))]);
     }
 
     #[test]
-    fn what_has_been_forgotten_is_not_known() {
+    fn find_returns_none_for_evicted_samples() {
         let samples = IndexTimeline::default();
         let start = Instant::now();
         for upto in 1..=SAMPLES_MAX as u64 + 10 {

@@ -15,7 +15,7 @@ pub struct CurrentPeerAddress {
 }
 
 impl CurrentPeerAddress {
-    /// The address now; of a removed member, the last one known.
+    /// Returns the current address, or the last known one if the member was removed.
     pub fn now(&self) -> PeerAddress {
         let mut address = self.known.clone();
         if let Some(metrics) = self.running.get()

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 /// The maximum number of batches in flight; at this bound no more are taken from openraft.
 const BATCHES_IN_FLIGHT_MAX: usize = 64;
 
-/// The same in bytes, which bounds the memory of a follower with a slow disk.
+/// Maximum bytes in flight, which bounds the memory of a follower with a slow disk.
 const BYTES_IN_FLIGHT_MAX: usize = 8 * 1024 * 1024;
 
 /// A stream without a response for this long is abandoned, unless the peer reports that it is waiting for its disk.
@@ -38,7 +38,7 @@ pub(super) type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types
 
 const OVERTAKEN: &str = "the peer has fallen behind the retained log";
 
-/// What a session shares with the rest of the member.
+/// State that a session shares with the rest of the member.
 struct SharedState {
     announced: Announcements,
     peer_metrics: Arc<PeerMetrics>,
@@ -49,7 +49,7 @@ struct SharedState {
 struct AppendSession<'s, S> {
     idle_pipe: &'s mut Option<Pipe>,
     pipe: Pipe,
-    /// The stream of openraft's requests; none when it has ended.
+    /// The stream of openraft's requests; `None` if it has ended.
     input: Option<S>,
     /// A batch that waits for capacity in the pipe.
     outgoing: Option<Bytes>,
@@ -60,17 +60,17 @@ struct AppendSession<'s, S> {
     in_flight: VecDeque<(usize, LogIndex)>,
     in_flight_bytes: usize,
     started_at: Instant,
-    /// The deadline for the response to the oldest of them.
+    /// Response deadline for the oldest batch in flight.
     deadline: Instant,
     peer: MemberId,
     term: Term,
     shared: SharedState,
 }
 
-/// Opens the pipe if need be and starts the stream.
+/// Connects if necessary and starts the stream.
 ///
-/// The first batch is taken before dialling: openraft waits out its back-off when it is asked for a batch, so a peer
-/// that is down must not be dialled without asking (that would be a loop without a pause).
+/// The first batch is fetched before dialing, because openraft applies its backoff there. Dialing first would retry a
+/// down peer in a busy loop.
 pub(super) async fn stream<S>(client: &mut PeerClient, mut input: S) -> Result<AppendStream<'_>, RpcError>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
@@ -155,7 +155,7 @@ where
         self.outgoing = Some(frame);
     }
 
-    /// Sends batches until a response arrives; none when every batch is sent and acknowledged.
+    /// Sends batches until a response arrives; `None` if every batch is sent and acknowledged.
     async fn next_response(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
         loop {
             let can_send = self.outgoing.is_none()

@@ -77,7 +77,7 @@ pub struct PeerClient {
     pub(super) state: StateSource,
     pub(super) announced: Announcements,
     pub(super) metrics: Arc<RaftMetrics>,
-    /// The append pipe between two streams that ended cleanly.
+    /// An idle append connection, kept for reuse after a stream ended cleanly.
     pub(super) append: Option<Pipe>,
     /// Heartbeats go over the control link, so that entries never delay them.
     pub(super) heartbeats: bool,

@@ -1,7 +1,8 @@
-//! Decides whether a new commit index waits for the next entries to carry it.
+//! Decides whether to delay a commit index so that it piggybacks on later entries.
 //!
-//! A batch without entries costs two frames and two wake-ups. It waits only while entries follow each commit closely, and never
-//! when it commits the follower's own proposal or a membership. A read on the follower may wait for it.
+//! A batch without entries costs two frames and two wake-ups. It is delayed only while entries follow each commit
+//! closely, and never when it commits the follower's own proposal or a membership. A read on the follower may wait for
+//! it.
 
 use crate::raft::{Payload, RaftEntry, RaftLogId, Types};
 use almadia_command::MemberId;
@@ -13,12 +14,12 @@ use tokio::time::Instant;
 /// The longest wait, before tokio rounds it up to its next millisecond. Watchers on the follower wait as long.
 pub(super) const COMMIT_DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// The state of that decision for one stream to one follower.
+/// Commit delay state for one follower's stream.
 pub(super) struct CommitDelay {
     follower: MemberId,
     /// The last entry that the follower awaits, until it was sent a commit index that covers the entry.
     awaited: Option<RaftLogId>,
-    /// When the first batch without entries came, since the last one with entries.
+    /// Arrival time of the first empty batch since the last batch with entries.
     committed_at: Option<Instant>,
     /// Entries followed the previous commit within [`COMMIT_DELAY_MAX`].
     is_busy: bool,
@@ -34,7 +35,7 @@ impl CommitDelay {
         }
     }
 
-    /// Takes each batch in order, and returns how long it may wait; none when it must be sent now.
+    /// Takes each batch in order, and returns how long it may wait; `None` if it must be sent now.
     pub(super) fn until(&mut self, batch: &AppendEntriesRequest<Types>, now: Instant) -> Option<Instant> {
         let is_awaited = self.awaited.is_some();
         if let Some(entry) = batch.entries.iter().rfind(|entry| self.awaits(entry)) {

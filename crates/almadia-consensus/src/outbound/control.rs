@@ -28,7 +28,7 @@ impl ControlLinks {
         self.lock().get(&peer).cloned()
     }
 
-    /// The link to a peer; `new` makes the first.
+    /// Returns the link to a peer, creating it with `new` if necessary.
     pub fn get_or_insert(&self, peer: u64, new: impl FnOnce() -> ControlLink) -> Arc<ControlLink> {
         self.lock().entry(peer).or_insert_with(|| Arc::new(new())).clone()
     }
@@ -86,7 +86,7 @@ impl ControlLink {
                 .pending
                 .lock()
                 .expect("no panic while the pending requests are locked");
-            // With a slow peer, requests that their callers gave up make room for new ones.
+            // With a slow peer, drop abandoned requests to free slots for new ones.
             pending.retain(|_, tx| !tx.is_closed());
             if pending.len() >= PIPE_FRAMES_MAX {
                 return Err(network_error("too many requests to the peer are in flight"));
@@ -104,8 +104,8 @@ impl ControlLink {
             .map_err(|_| network_error("the connection was closed before the response arrived"))
     }
 
-    /// The connection, dialled if need be. Dialling continues when the caller stops waiting: a heartbeat waits 50 ms only, and a
-    /// dial that was thrown away each time would never succeed where names or handshakes take longer.
+    /// Returns the connection, dialing if necessary. The dial continues if the caller is cancelled: a heartbeat waits
+    /// only 50 ms, so slower DNS lookups or handshakes would otherwise never complete.
     async fn connected(&self) -> Result<(OpenConnection, u64), RpcError> {
         if let Ok(mut connection) = self.connection.try_lock() {
             match connection.status() {

@@ -18,7 +18,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A heartbeat is abandoned after this many intervals, so that those to a silent peer leave the link to the votes.
+/// Number of intervals after which a heartbeat is abandoned, so that unanswered ones do not crowd out votes.
 const IN_FLIGHT_MAX: u32 = 64;
 
 /// Sends one heartbeat, and returns within `interval`.
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_round_trip_is_not_mistaken_for_clock_skew() {
+    fn long_round_trip_is_not_reported_as_clock_skew() {
         let skew = |peer_ms| clock_skew_ms(peer_ms, 10_000, Duration::from_secs(2));
         assert_eq!([8000, 9000, 10_000].map(skew), [0; 3]);
         assert_eq!([5000, 13_000, u64::MAX].map(skew), [-3000, 3000, i64::MAX]);

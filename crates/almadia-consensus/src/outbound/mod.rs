@@ -48,7 +48,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Makes clients for openraft; those of one peer share their control link.
+/// Creates openraft's network clients. Clients for the same peer share a control link.
 pub struct Outbound {
     own: MemberId,
     network: Arc<dyn PeerNetwork>,
@@ -137,7 +137,7 @@ impl RaftNetworkFactory<Types> for Outbound {
 
 impl NetBackoff<Types> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
-        // Short first (a restarted peer is back at once), bounded by what a recovering cluster can wait.
+        // Start short, because a restarted peer returns quickly, and cap the delay so that recovery stays fast.
         let mut backoff = almadia_pacing::Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
         Some(Backoff::new(std::iter::repeat_with(move || backoff.advance())))
     }
@@ -203,7 +203,8 @@ impl NetVote<Types> for PeerClient {
         let limit = 2 * (liveness.lease + liveness.round_trip());
         let wire = RequestKind::PreVote(to_wire(&request));
         let mut response = self.requests.request_vote(wire, limit).await?;
-        // Only a later term is news. openraft 0.10.0-alpha.37 would also cancel the round for a committed vote of the current term.
+        // Report only a later term. openraft 0.10.0-alpha.37 would also cancel the round for a committed vote of the
+        // current term.
         if response.vote.leader_id.term < request.vote.leader_id.term {
             response.vote.committed = false;
         }
@@ -272,7 +273,7 @@ impl NetSnapshot<Types> for PeerClient {
         // The snapshot that is sent may be newer, but openraft resumes replication after this index.
         let index = to_position(snapshot.meta.last_log_id.as_ref()).0;
         let hold = || self.state.purge_guards.hold(index);
-        // A silent peer holds no log while the dial waits for its timeout.
+        // An unresponsive peer must not pin the log while the dial times out.
         let guard = heartbeat.map(|_| hold());
         let pipe = self.dial(Lane::Snapshot).await?;
         let guard = guard.unwrap_or_else(hold);

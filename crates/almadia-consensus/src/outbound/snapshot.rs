@@ -25,7 +25,7 @@ const CHUNK_BYTES: usize = 512 * 1024;
 /// The pause after a receiver has reported too little space: openraft tries again at once, and each attempt makes a checkpoint.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A report of too little space counts for this long, unless a snapshot arrives before.
+/// Lifetime of a low-space report, unless a snapshot is delivered earlier.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// A transfer without progress for this long is abandoned. A receiver that resumes first verifies the files that it has.
@@ -37,16 +37,16 @@ const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 /// Earlier releases report a full disk only by the system's message, in the middle of a transfer.
 const NO_SPACE_TEXT: &str = "No space left";
 
-/// Everything that sending this member's state needs.
+/// The resources needed to send this member's snapshots.
 #[derive(Clone)]
 pub struct StateSource {
-    /// Reads the files.
+    /// The storage thread, which reads the files.
     pub keeper: KeeperHandle,
     /// The view that snapshots are made from.
     pub newest: NewestView,
-    /// Keeps the log that follows them.
+    /// Retains the log entries that follow a snapshot.
     pub purge_guards: PurgeGuards,
-    /// What receivers have reported about their disk space.
+    /// Low-space reports from receivers.
     pub shortage: ReportedShortage,
 }
 
@@ -109,7 +109,7 @@ pub async fn send(
         }
         Err(error) => error,
     };
-    // Some of the bytes were still on their way.
+    // Some of the bytes were still in flight.
     let estimate = (sent_bytes > 0 && reason.contains(NO_SPACE_TEXT)).then_some(sent_bytes / 8 * 7);
     if let Some(bytes) = available_bytes.or(estimate) {
         *state.shortage.report() = Some((bytes, Instant::now() + SHORTAGE_LIFETIME));

@@ -1,4 +1,4 @@
-//! Tests which voters a round asks, and which answers confirm it.
+//! Tests which voters a round queries and which responses confirm it.
 
 use super::*;
 use proptest::prelude::*;
@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 const SILENT: Duration = Duration::from_secs(3600);
 
-/// Whether a round is confirmed, which voters it asked, and how long it took. `answer` gives a voter's delay and whether it has the term.
+/// Runs a round and returns its result, the voters queried and its duration. `answer` gives each voter's delay and
+/// whether it has the term.
 async fn round(
     rounds: &ReadRounds,
     voters: &[BTreeSet<u64>],
@@ -34,7 +35,7 @@ fn ms(count: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_quickest_voters_are_asked_and_no_more() {
+async fn queries_only_the_fastest_voters() {
     let (rounds, three, five) = (ReadRounds::default(), [(1..=3).collect()], [(1..=5).collect()]);
     let last_is_quickest = |voter| (ms(6 - voter), true);
     let asked = async |voters, in_term| round(&rounds, voters, in_term, last_is_quickest).await.1;
@@ -46,7 +47,7 @@ async fn the_quickest_voters_are_asked_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_fails_delays_one_round() {
+async fn failed_voter_delays_only_one_round() {
     for (failure, delay) in [((SILENT, true), FAN_OUT_DELAY), ((ms(1), false), ms(1))] {
         let (rounds, three) = (ReadRounds::default(), [(1..=3).collect()]);
         round(&rounds, &three, &[1], |voter| (ms(voter), true)).await;
@@ -60,7 +61,7 @@ async fn a_voter_that_fails_delays_one_round() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_became_the_quickest_is_found() {
+async fn discovers_new_fastest_voter() {
     let (rounds, three) = (ReadRounds::default(), [(1..=3).collect()]);
     round(&rounds, &three, &[1], |voter| (ms(voter), true)).await;
     let answer = |voter| (ms(4 - voter), true);
@@ -71,7 +72,7 @@ async fn a_voter_that_became_the_quickest_is_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_rounds_than_a_link_takes_wait() {
+async fn rounds_beyond_the_limit_are_queued() {
     let (rounds, three, started_at) = (ReadRounds::default(), [(1..=3).collect()], Instant::now());
     let many = (0..3 * ROUNDS_MAX).map(|_| round(&rounds, &three, &[1], |_| (ms(1), true)));
     let done = futures_util::future::join_all(many).await;
@@ -80,9 +81,9 @@ async fn more_rounds_than_a_link_takes_wait() {
 }
 
 proptest! {
-    /// With joint consensus, a leader that is no voter any more, and a learner that asks.
+    /// Covers joint consensus, a leader that is no longer a voter, and reads from a learner.
     #[test]
-    fn a_round_is_confirmed_only_by_a_majority_of_each_set(
+    fn confirmation_requires_majority_of_each_voter_set(
         voters in prop::collection::vec(prop::collection::btree_set(0..7_u64, 1..6), 1..3),
         in_term in prop::collection::vec(0..8_u64, 1..3),
         answers in prop::array::uniform8((0..20_u64, any::<bool>())),
@@ -92,7 +93,7 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let (runtime, rounds) = (runtime.unwrap(), ReadRounds::default());
         let answer = |voter| (ms(answers[voter as usize].0), answers[voter as usize].1);
-        // The first round asks all at once, the second does not.
+        // Only the first round queries all voters at once.
         for _ in 0..2 {
             prop_assert_eq!(runtime.block_on(round(&rounds, &voters, &in_term, answer)).0, expected);
         }

@@ -16,7 +16,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 const HEADER_BYTES: usize = 17 + 16 + 16 + 4;
 const ENTRY_HEADER_BYTES: usize = 8 + 1 + 4 + 4;
 
-/// A batch as bytes.
+/// Encodes a batch.
 pub fn encode_batch(batch: &AppendEntriesRequest<Types>) -> Bytes {
     let entries: Vec<almadia_wal::Entry> = batch.entries.iter().map(to_entry).collect();
     let data_bytes: usize = entries
@@ -38,10 +38,10 @@ pub fn encode_batch(batch: &AppendEntriesRequest<Types>) -> Bytes {
     frame.freeze()
 }
 
-/// The reverse of [`encode_batch`].
+/// Decodes a batch written by [`encode_batch`].
 ///
 /// # Errors
-/// [`BadFrame`] when the frame is cut, too long, or an entry does not fit its checksum.
+/// [`BadFrame`] if the frame is truncated or too long, or an entry fails its checksum.
 pub fn decode_batch(mut frame: Bytes) -> Result<AppendEntriesRequest<Types>, BadFrame> {
     need(&frame, HEADER_BYTES)?;
     let vote = get_vote(&mut frame);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_and_back() {
+    fn batch_matches_golden_bytes_and_round_trips() {
         let bytes = encode_batch(&sample());
         let mut golden = BytesMut::new();
         for number in [3u64, 9] {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_in_an_entry_is_noticed() {
+    fn detects_flipped_bit_in_entry() {
         let bytes = encode_batch(&sample());
         for bit in (HEADER_BYTES + ENTRY_HEADER_BYTES) * 8..bytes.len() * 8 {
             let mut damaged = bytes.to_vec();
@@ -261,13 +261,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_an_error_or_a_batch(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decode_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = decode_batch(bytes.clone().into());
             let _ = decode_response(bytes.into());
         }
 
         #[test]
-        fn a_cut_batch_is_an_error(cut in 0usize..80) {
+        fn rejects_truncated_batch(cut in 0usize..80) {
             let bytes = encode_batch(&sample());
             prop_assume!(cut < bytes.len());
             prop_assert!(decode_batch(bytes.slice(..cut)).is_err());

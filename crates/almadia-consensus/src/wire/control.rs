@@ -146,15 +146,15 @@ pub struct WireHeartbeatResponse {
     pub cluster_version_max: Option<u32>,
 }
 
-/// The bytes of a message.
+/// Encodes a message.
 pub fn encode(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// A message from its bytes.
+/// Decodes a message.
 ///
 /// # Errors
-/// [`BadFrame`] when the bytes are no such message.
+/// [`BadFrame`] if the bytes are malformed.
 pub fn decode<M: Message + Default>(frame: Bytes) -> Result<M, BadFrame> {
     M::decode(frame).map_err(|error| BadFrame {
         lane: "control",
@@ -208,7 +208,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_an_error_or_a_message(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn decode_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = decode::<ControlRequest>(bytes.clone().into());
             let _ = decode::<ControlResponse>(bytes.into());
         }

@@ -1,6 +1,6 @@
-//! Decodes frames that no peer should send.
+//! Fuzzes the decoders of peer frames.
 //!
-//! None panics, and an accepted frame means the same once it is encoded again. The mutations are those of the other decoders.
+//! Decoding must never panic, and an accepted frame must round-trip. All fuzz tests share the mutations.
 
 use super::append::{decode_batch, decode_response, encode_batch, encode_response};
 use super::control::{
@@ -219,7 +219,7 @@ fn receipts() -> Vec<Bytes> {
     kind.map(|kind| control::encode(&Receipt::from(kind))).into()
 }
 
-/// Whether a frame is such a message, which then survives being written.
+/// Returns whether a frame decodes as `M`, and asserts that it then round-trips.
 fn is_message<M>(decode: fn(Bytes) -> Result<M, BadFrame>, frame: &[u8]) -> bool
 where
     M: Message + PartialEq + Debug,

@@ -5,13 +5,13 @@ use super::control::{self, ControlRequest, ControlResponse, RequestKind, Respons
 use almadia_command::{MemberId, Term};
 use bytes::Bytes;
 
-/// The number of a vote request; none for all other requests, including pre-votes.
+/// The number of a vote request; `None` for all other requests, including pre-votes.
 pub fn vote_question(frame: &Bytes) -> Option<u64> {
     let request: ControlRequest = control::decode(frame.clone()).ok()?;
     matches!(request.kind, Some(RequestKind::Vote(_))).then_some(request.number)
 }
 
-/// A vote that is granted: the number of the request, the term, and the candidate.
+/// Returns the request number, term and candidate if the frame grants a vote.
 pub fn vote_given(frame: &Bytes) -> Option<(u64, Term, MemberId)> {
     let response: ControlResponse = control::decode(frame.clone()).ok()?;
     match response.kind {
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_real_question_for_a_vote_is_one() {
+    fn recognizes_only_real_vote_requests() {
         let request = WireVoteRequest {
             vote: VOTE,
             last: last(),
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_the_leader_s_own_term_is_seen_among_others() {
+    fn finds_current_term_entry_in_mixed_batch() {
         let entry = |(index, term)| RaftEntry {
             log_id: from_position(LogIndex(index), Term(term)).unwrap(),
             payload: EntryPayload::Blank,
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_granted_vote_is_given() {
+    fn recognizes_only_granted_votes() {
         let given = |granted| {
             let response = ResponseKind::Vote(WireVoteResponse {
                 vote: VOTE,

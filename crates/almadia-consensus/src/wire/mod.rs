@@ -1,7 +1,7 @@
 //! Encodes and decodes the frames that members exchange.
 //!
-//! Small and rare messages are protobuf; entries, which are many, have a layout of their own in [`append`]. Every decoder takes
-//! any bytes and returns an error at worst.
+//! Small, infrequent messages use protobuf, and entries use the custom layout in [`append`]. Decoders never panic,
+//! whatever their input.
 
 pub mod append;
 pub mod control;
@@ -14,13 +14,13 @@ pub mod snapshot;
 use crate::raft::{RaftLogId, RaftVote, from_position, from_vote, to_position, to_vote};
 use almadia_command::{LogIndex, MemberId, Term};
 
-/// A frame that cannot be understood. The connection it came on is closed.
+/// A malformed frame, which closes its connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed peer message on the {lane} connection: {reason}")]
 pub struct BadFrame {
-    /// Which lane.
+    /// The lane on which the frame arrived.
     pub lane: &'static str,
-    /// The mismatch, as text.
+    /// Description of the error.
     pub reason: String,
 }
 

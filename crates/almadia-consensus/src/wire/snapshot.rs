@@ -4,7 +4,7 @@ use super::{BadFrame, WireVote};
 use bytes::Bytes;
 use prost::Message;
 
-/// From the leader to the member that receives the snapshot.
+/// A frame from the leader to the snapshot's receiver.
 #[derive(Clone, PartialEq, Message)]
 pub struct SnapshotFrame {
     #[prost(oneof = "FrameKind", tags = "1, 2, 3, 4")]
@@ -21,7 +21,7 @@ pub enum FrameKind {
     /// All chunks were sent.
     #[prost(bool, tag = "3")]
     End(bool),
-    /// More of the header's manifest.
+    /// A continuation of the manifest in the header.
     #[prost(bytes = "bytes", tag = "4")]
     Manifest(Bytes),
 }
@@ -34,7 +34,7 @@ pub struct SnapshotHeader {
     /// The beginning of the store's manifest: positions, membership, leases, files with sizes and checksums.
     #[prost(bytes = "bytes", tag = "2")]
     pub manifest: Bytes,
-    /// Bytes of the manifest that follow: with many leases it is longer than any frame.
+    /// Number of manifest bytes still to follow. With many leases, a manifest exceeds the frame size.
     #[prost(uint64, tag = "3")]
     pub manifest_left: u64,
 }
@@ -42,7 +42,7 @@ pub struct SnapshotHeader {
 /// A piece of one of the manifest's files.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Chunk {
-    /// Which file of the manifest, from 0.
+    /// Zero-based index of the file in the manifest.
     #[prost(uint32, tag = "1")]
     pub file: u32,
     #[prost(uint64, tag = "2")]
@@ -51,7 +51,7 @@ pub struct Chunk {
     pub data: Bytes,
 }
 
-/// From the receiver, in response to the header (where to resume) and to the end marker (the result).
+/// The receiver's response to the header (where to resume) or to the end marker (the result).
 #[derive(Clone, PartialEq, Message)]
 pub struct Receipt {
     #[prost(oneof = "ReceiptKind", tags = "1, 2, 3")]
@@ -97,10 +97,10 @@ pub struct FileOffset {
     pub offset: u64,
 }
 
-/// A message from its bytes.
+/// Decodes a message.
 ///
 /// # Errors
-/// [`BadFrame`] when the bytes are no such message.
+/// [`BadFrame`] if the bytes are malformed.
 pub fn decode<M: Message + Default>(frame: Bytes) -> Result<M, BadFrame> {
     M::decode(frame).map_err(|error| BadFrame {
         lane: "snapshot",
@@ -128,7 +128,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_an_error_or_a_message(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn decode_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = decode::<SnapshotFrame>(bytes.clone().into());
             let _ = decode::<Receipt>(bytes.into());
         }

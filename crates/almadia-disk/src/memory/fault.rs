@@ -1,6 +1,6 @@
-//! Defines the faults that a test plants into a memory disk.
+//! Defines the faults that tests inject into an in-memory disk.
 //!
-//! Nothing depends on chance: each fault defines exactly which call it hits.
+//! Faults are deterministic: each specifies exactly which call fails.
 
 use std::io::{self, ErrorKind};
 
@@ -45,7 +45,7 @@ pub enum Failure {
     },
     /// A write that goes to another position of the file and reports success. For other calls the same as `Io`.
     Misdirected {
-        /// The distance from the right position, in bytes.
+        /// Offset from the intended position, in bytes.
         by_bytes: u64,
     },
     /// A write that reports success and stores nothing. For other calls the same as `Io`.
@@ -65,23 +65,23 @@ impl Failure {
     }
 }
 
-/// One planted fault.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The kind of call that it hits.
+    /// The kind of call that fails.
     pub operation: Operation,
-    /// Only names with this prefix; `""` for all. A file counts by the name it was opened under.
+    /// Prefix of the affected names, or `""` for all. A file is matched by the name under which it was opened.
     pub prefix: String,
-    /// The number of such calls that succeed first.
+    /// Number of matching calls that succeed first.
     pub skip: u64,
-    /// The failure of the next one.
+    /// The failure to inject.
     pub failure: Failure,
-    /// Whether all later ones fail too.
+    /// Whether all later matching calls fail too.
     pub forever: bool,
 }
 
 impl Fault {
-    /// A fault that hits once, after `skip` successful calls, whatever the name.
+    /// Creates a fault that fires once on any file, after `skip` successful calls.
     pub fn once(operation: Operation, skip: u64, failure: Failure) -> Self {
         Self {
             operation,
@@ -96,7 +96,7 @@ impl Fault {
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     planted: Vec<Fault>,
-    /// The disk is dead after this many more calls that change something.
+    /// Number of mutating calls left before the disk fails permanently.
     calls_left: Option<u64>,
 }
 

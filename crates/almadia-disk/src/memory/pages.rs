@@ -22,7 +22,7 @@ impl Pages {
         self.len
     }
 
-    /// Fills the buffer; false when the file ends before.
+    /// Fills the buffer. Returns false if the file is too short.
     pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> bool {
         if offset
             .checked_add(buffer.len() as u64)

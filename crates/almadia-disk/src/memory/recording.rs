@@ -1,6 +1,6 @@
-//! Records the calls to a memory disk, so that a test can restore every moment.
+//! Records the calls to an in-memory disk, so that tests can restore any intermediate state.
 //!
-//! Reads and failed calls are not recorded; of a short write only the written bytes are.
+//! Reads and failed calls are not recorded. A short write records only the bytes written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{Loss, MemDisk};
 use crate::{Disk, DiskFile};
 
-/// A file, independent of its names. Assigned by the disk, never reused.
+/// Identifies a file regardless of its names. Assigned by the disk and never reused.
 pub(super) type FileId = u64;
 
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ impl Recording {
         replay.image(loss)
     }
 
-    /// Replays the recording once, for a caller that needs an image of every moment.
+    /// Starts a single-pass replay, for callers that need an image after every call.
     pub fn replay(&self) -> Replay<'_> {
         let disk = self.base.copy();
         let files = disk.open_files();

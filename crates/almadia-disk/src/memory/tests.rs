@@ -9,7 +9,7 @@ fn put(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Box<dyn DiskFile> {
     file
 }
 
-/// Promise: a test that passes on one kind of disk is valid for the other.
+/// Checks the behavior that real and in-memory disks must share.
 fn check_disk(disk: &dyn Disk) {
     assert!(disk.create("wal/1").is_err(), "no directory yet");
     disk.create_dir("wal/deep").unwrap();
@@ -48,14 +48,14 @@ fn check_disk(disk: &dyn Disk) {
 }
 
 #[test]
-fn both_disks_answer_alike() {
+fn memory_and_real_disks_behave_identically() {
     check_disk(&MemDisk::new());
     let place = tempfile::tempdir().unwrap();
     check_disk(&RealDisk::open(place.path()).unwrap());
 }
 
 #[test]
-fn a_power_loss_takes_what_was_not_synced() {
+fn power_loss_drops_unsynced_data() {
     let disk = MemDisk::new();
     disk.create_dir("a").unwrap();
     disk.sync_dir("").unwrap();
@@ -86,7 +86,7 @@ fn a_power_loss_takes_what_was_not_synced() {
 }
 
 #[test]
-fn a_directory_that_was_not_synced_takes_its_files_along() {
+fn power_loss_drops_unsynced_directory_and_its_files() {
     let disk = MemDisk::new();
     disk.create_dir("a/b").unwrap();
     put(&disk, "a/b/1", b"x").sync_all().unwrap();
@@ -102,7 +102,7 @@ fn a_directory_that_was_not_synced_takes_its_files_along() {
 }
 
 #[test]
-fn seeds_tear_writes_at_sectors_and_names_on_their_own() {
+fn seeded_loss_drops_sectors_and_names_independently() {
     let disk = MemDisk::new();
     let file = put(&disk, "1", &[1; 8192]);
     file.sync_all().unwrap();
@@ -133,7 +133,7 @@ fn seeds_tear_writes_at_sectors_and_names_on_their_own() {
 }
 
 #[test]
-fn a_failed_sync_forgets_what_was_dirty() {
+fn failed_sync_marks_dirty_pages_clean() {
     let disk = MemDisk::new();
     let file = put(&disk, "1", b"x");
     disk.sync_dir("").unwrap();
@@ -145,7 +145,7 @@ fn a_failed_sync_forgets_what_was_dirty() {
 }
 
 #[test]
-fn faults_hit_the_call_they_name() {
+fn fault_affects_only_the_specified_call() {
     let disk = MemDisk::new();
     let file = put(&disk, "wal-1", b"x");
     let other = put(&disk, "seg-1", b"x");
@@ -186,7 +186,7 @@ fn faults_hit_the_call_they_name() {
 }
 
 #[test]
-fn a_full_volume_refuses_growth_only() {
+fn full_volume_rejects_only_growth() {
     let disk = MemDisk::new();
     let file = put(&disk, "1", &[1; 100]);
     disk.set_capacity(100);
@@ -204,9 +204,9 @@ fn a_full_volume_refuses_growth_only() {
     );
 }
 
-/// Promise: the image of the n-th sync is what a power loss at that moment would have left.
+/// The image of the n-th sync is what a power loss at that moment would have left.
 #[test]
-fn a_recording_makes_every_moment_again() {
+fn recording_reproduces_state_at_every_sync() {
     let disk = MemDisk::new();
     let before = put(&disk, "0", b"before");
     disk.start_recording();
@@ -241,7 +241,7 @@ fn a_recording_makes_every_moment_again() {
 }
 
 #[test]
-fn rot_is_in_the_cache_and_on_the_medium() {
+fn bit_flip_affects_cached_and_synced_data() {
     let disk = MemDisk::new();
     put(&disk, "1", &[0; 10]).sync_all().unwrap();
     disk.sync_dir("").unwrap();
@@ -252,7 +252,7 @@ fn rot_is_in_the_cache_and_on_the_medium() {
 }
 
 #[test]
-fn a_dead_disk_fails_from_the_chosen_call_on() {
+fn die_after_fails_all_later_calls() {
     let disk = MemDisk::new();
     let file = disk.create("a").unwrap();
     disk.die_after(2);
@@ -268,7 +268,7 @@ fn a_dead_disk_fails_from_the_chosen_call_on() {
 }
 
 #[test]
-fn a_misdirected_write_lands_elsewhere_and_a_lost_one_nowhere() {
+fn simulates_misdirected_and_lost_writes() {
     let disk = MemDisk::new();
     let file = disk.create("a").unwrap();
     file.write_at(0, b"........").unwrap();

@@ -1,7 +1,7 @@
-//! Decides linearizability of small histories by trying every order, and makes such histories.
+//! Generates small histories and decides their linearizability by trying every order.
 //!
-//! Unlike the check it is compared with, it knows nothing of revisions as positions. Half of the histories are right, the others have
-//! something wrong in them.
+//! Unlike the checker under test, it does not use revisions to order calls. Some histories are valid; the others have
+//! injected errors.
 
 use super::execute::{execute, model_of};
 use super::witness::Witness;
@@ -15,14 +15,14 @@ use almadia_model::Model;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-/// Few calls, and what happened.
+/// A small history: its calls and the events of each revision.
 #[derive(Clone, Debug)]
 pub(super) struct Small {
     pub(super) calls: Vec<Call>,
     pub(super) changes: Vec<Vec<Event>>,
 }
 
-/// Whether some order of the calls that respects time gives every answer, and makes exactly these changes.
+/// Returns whether some order of the calls respects real time and produces exactly the recorded responses and changes.
 pub(super) fn is_linearizable(small: &Small) -> bool {
     let left = small.calls.iter().filter(|call| match call.outcome {
         Outcome::Done(_) => true,
@@ -33,7 +33,7 @@ pub(super) fn is_linearizable(small: &Small) -> bool {
     search(small, &model, &left.collect::<Vec<_>>(), 1)
 }
 
-/// Whether the calls that are left have such an order after those that have led to the revision `newest`.
+/// Returns whether the remaining calls have a valid order, starting at revision `newest`.
 fn search(small: &Small, model: &Model, left: &[&Call], newest: Revision) -> bool {
     let needed = left
         .iter()
@@ -45,7 +45,7 @@ fn search(small: &Small, model: &Model, left: &[&Call], newest: Revision) -> boo
     left.iter().enumerate().any(|(place, call)| {
         let from = match &call.request {
             Request::Range(range) if range.revision > newest => return false,
-            // It may look back: only its end counts.
+            // A serializable read may be stale, so only its return time matters.
             Request::Range(range) if range.serializable => 0,
             _ => call.invoked_us,
         };
@@ -73,7 +73,7 @@ fn keys() -> impl Strategy<Value = Bytes> {
     prop_oneof!["a", "b"].prop_map(Bytes::from)
 }
 
-/// Reads of one key or of all.
+/// Generates reads of one key or of all keys.
 fn ranges() -> impl Strategy<Value = RangeRequest> {
     prop_oneof![3 => keys().prop_map(|key| range_of(key, "")), 1 => Just(range_of("\0", "\0"))]
 }
@@ -117,7 +117,7 @@ fn requests() -> impl Strategy<Value = Request> {
     ]
 }
 
-/// What becomes of a call in a history that is being made.
+/// The outcome to assign to a generated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Answered,
@@ -135,7 +135,7 @@ fn fates() -> impl Strategy<Value = Fate> {
     ]
 }
 
-/// Histories of up to seven calls: half of them right, the others damaged in one or two places.
+/// Generates histories of up to seven calls, with up to two injected errors.
 pub(super) fn small_histories() -> impl Strategy<Value = Small> {
     let calls = prop::collection::vec((requests(), fates(), 0..35u64, 0..35u64), 1..8);
     let damages = prop::collection::vec((any::<prop::sample::Index>(), 0..7u8), 0..3);
@@ -149,7 +149,7 @@ pub(super) fn small_histories() -> impl Strategy<Value = Small> {
     })
 }
 
-/// Carried out one after the other, 10 us apart; each call lasts from some time before to some time after that.
+/// Executes the calls sequentially, 10 us apart. Each call's interval surrounds its execution time.
 fn made(planned: Vec<(Request, Fate, u64, u64)>) -> Small {
     let mut small = Small {
         calls: vec![],

@@ -1,7 +1,7 @@
-//! Checks what clients are told of compacted and of future revisions.
+//! Checks the errors for compacted and future revisions.
 //!
-//! What is said to be compacted was compacted, what was compacted is not answered any more, and a revision is called a future one only if
-//! it is. What reads answer is left to the check of linearizability.
+//! A revision is reported as compacted or future only if it is, and compacted revisions are no longer served. The
+//! linearizability check covers the contents of responses.
 
 use super::linear::Order;
 use super::{Findings, Promise};
@@ -41,16 +41,16 @@ pub(super) fn check(history: &History, order: &Order, findings: &mut Findings) {
 struct Asked {
     revision: Revision,
     invoked_us: u64,
-    /// When it was certainly done.
+    /// Time of the acknowledgement, if any.
     done_us: Option<u64>,
 }
 
-/// Compactions that may have been done, by time of asking, with running extremes.
+/// Compactions that may have taken effect, sorted by time, with running maxima.
 struct Compactions {
-    /// In the order of invocation: each with the highest revision up to here.
+    /// Sorted by invocation time. `highest_asked` holds the running maximum revision.
     asked: Vec<Asked>,
     highest_asked: Vec<Revision>,
-    /// In the order of answers: when, and the highest revision up to here.
+    /// Response time and running maximum revision, sorted by response time.
     done: Vec<(u64, Revision)>,
 }
 
@@ -140,7 +140,7 @@ impl Compactions {
     }
 }
 
-/// A revision that a client had seen before the call is no future one.
+/// Reports a "future revision" error for a revision that a client had seen before the call.
 fn wrongly_future(call: &Call, revision: Revision, order: &Order) -> Option<String> {
     (revision <= order.last && order.latest_us(revision) < call.invoked_us)
         .then(|| "called a future revision, though it had been seen before".to_owned())
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn right_answers_pass() {
+    fn accepts_valid_responses() {
         let read = |revision| read_at("a", revision, 5, 6, 9);
         check_calls(vec![compact_at(5, 1, 2, 9), read(5), read(6)], 0);
         check_calls(vec![compact_at(5, 1, 9, 9), read(4)], 0);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_wrong_answers_are_found() {
+    fn detects_invalid_responses() {
         let read = |revision| read_at("a", revision, 5, 6, 9);
         check_calls(vec![compact_at(5, 1, 2, 9), read(4)], 1);
         let gone = |revision| refused(read(revision).request, 5, 6, Refusal::Compacted);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_cancellation_without_compaction_is_found() {
+    fn detects_watch_cancellation_without_compaction() {
         let history = |compacted| History {
             calls: vec![compact_at(5, 1, 2, 9)],
             watches: vec![cancelled(compacted, 3)],

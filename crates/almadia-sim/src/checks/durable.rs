@@ -1,7 +1,7 @@
 //! Checks that no acknowledged write is lost.
 //!
-//! Each is in the witness, at the revision that was acknowledged, with its value. The rest of the answer is left to the check of
-//! linearizability.
+//! Each write must appear in the witness with its value, at the acknowledged revision. The linearizability check covers
+//! the rest of the response.
 
 use super::witness::Witness;
 use super::{Findings, Promise};
@@ -26,7 +26,7 @@ pub(super) fn check(history: &History, witness: &Witness, findings: &mut Finding
     }
 }
 
-/// Whether all that a response says was written stands at its revision.
+/// Returns whether every write that the response reports appears at its revision.
 fn is_there(request: &Request, response: &Response, revision: Revision, witness: &Witness) -> bool {
     if !response.wrote() {
         return true;
@@ -62,7 +62,7 @@ mod tests {
     use crate::history::Event;
 
     #[test]
-    fn planted_lost_and_changed_writes_are_found() {
+    fn detects_lost_and_altered_writes() {
         let lost = |call, changes: Vec<Vec<Event>>| {
             let history = History {
                 calls: vec![call],

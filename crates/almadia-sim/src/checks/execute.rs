@@ -1,4 +1,4 @@
-//! Answers recorded requests by the reference model, in etcd's messages.
+//! Executes recorded requests on the reference model and converts the results to etcd messages.
 
 use super::witness::Witness;
 use crate::history::{
@@ -10,16 +10,16 @@ use almadia_etcd::translate;
 use almadia_model::{Answer, KeyValue as Known, Model};
 use bytes::Bytes;
 
-/// What a request does.
+/// The result of executing a request.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Effect {
-    /// What it answers; `None` if the state of the keys does not say that.
+    /// The response, or `None` if the key-value state does not determine it.
     pub(super) response: Option<Response>,
-    /// What it changes, in order.
+    /// The resulting events, in order.
     pub(super) events: Vec<Event>,
 }
 
-/// Carries a request out on the state at `at`; what it writes gets the revision after that.
+/// Executes a request on the state at revision `at`. Writes get the next revision.
 pub(super) fn execute(request: &Request, model: &Model, at: Revision) -> Effect {
     let operation = match request.clone() {
         Request::Put(put) => OperationKind::Put(translate::put(put)),
@@ -34,7 +34,7 @@ pub(super) fn execute(request: &Request, model: &Model, at: Revision) -> Effect 
         }
         _ => return Effect::default(),
     };
-    // What etcd would have refused has no effect, and no answer that could be the right one.
+    // A request that etcd would reject has no effect and no valid response.
     let effect = model.carry_out(&operation, at);
     effect.map_or_else(Effect::default, |effect| Effect {
         response: Some(response(effect.answer).into()),
@@ -42,12 +42,12 @@ pub(super) fn execute(request: &Request, model: &Model, at: Revision) -> Effect 
     })
 }
 
-/// The lock key that stands for a lease: the recipe of etcd's concurrency package.
+/// Returns the lock key for a lease, as in etcd's concurrency package.
 pub(super) fn lock_key(name: &[u8], lease: i64) -> Bytes {
     [name, format!("/{lease:x}").as_bytes()].concat().into()
 }
 
-/// Every key at every revision, as the witness says.
+/// Builds a model of every key at every revision from the witness.
 pub(super) fn model_of(witness: &Witness) -> Model {
     let mut model = Model::default();
     for event in witness.iter().flat_map(|(_, events)| events) {
@@ -72,7 +72,7 @@ fn known(kv: &KeyValue) -> Known {
     }
 }
 
-/// A key of the model as etcd shows it.
+/// Converts a model key to etcd's `KeyValue`.
 pub(super) fn key_value(known: Known) -> KeyValue {
     KeyValue {
         key: known.key,

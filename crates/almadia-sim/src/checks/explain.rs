@@ -1,7 +1,7 @@
-//! Explains the revisions that no answer claims.
+//! Finds the cause of each revision that no response accounts for.
 //!
-//! Each one comes from a call without a known outcome, a lock, or a lease that ended. One call explains one revision at most, so this is a
-//! matching; it is found by augmenting paths.
+//! The cause is a call with an unknown outcome, a lock, or an expired lease. One call explains at most one revision, so
+//! this is a bipartite matching, which is solved with augmenting paths.
 
 use super::execute::{execute, lock_key};
 use super::linear::Timeline;
@@ -15,18 +15,18 @@ use almadia_model::Model;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// What made a revision.
+/// The cause of a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Writer {
-    /// The call of this number.
+    /// The call with this index.
     Call(usize),
-    /// The lock, unlock or revoke of this number, on the way to its answer or after it was given up.
+    /// A side effect of the lock, unlock or revoke call with this index, before its response or after it was abandoned.
     Within(usize),
-    /// The end of a lease.
+    /// The expiry of a lease.
     LeaseEnd(Lease),
 }
 
-/// What one call may have done once.
+/// A candidate write, which a call may have performed at most once.
 struct Chance {
     call: usize,
     deed: Deed,
@@ -35,11 +35,11 @@ struct Chance {
 }
 
 enum Deed {
-    /// What the request says.
+    /// Executes the request itself.
     Whole,
-    /// What a lock does to enter the queue.
+    /// Creates the key that queues for a lock.
     Enter(Bytes, Lease),
-    /// What a lock or an unlock does to leave it.
+    /// Deletes the key that queues for a lock.
     Leave(Bytes),
 }
 
@@ -63,7 +63,7 @@ pub(super) fn rest(
             Some(lease) if fitting.is_empty() => {
                 writers.insert(revision, Writer::LeaseEnd(lease));
             }
-            // May be either; nothing is concluded from it.
+            // Either a call or the expiry may be the cause, so nothing is inferred.
             Some(_) => {}
             None => wanting.push(Wanting { revision, fitting }),
         }
@@ -89,16 +89,16 @@ pub(super) fn rest(
 /// A revision without a known cause.
 struct Wanting {
     revision: Revision,
-    /// Chances that would explain it, earliest first.
+    /// Candidates that could explain the revision, earliest first.
     fitting: Vec<usize>,
 }
 
-/// For each revision, the chance that explains it.
+/// Returns the candidate matched to each revision.
 fn matching(wanting: &[Wanting], chances: usize) -> Vec<Option<usize>> {
-    // For each chance, the place of the revision it explains.
+    // For each candidate, the index of the revision that it explains.
     let mut taken = vec![None; chances];
     for place in 0..wanting.len() {
-        // The path: revisions, each with the next of its chances to be tried.
+        // The augmenting path holds revisions, each with the next candidate to try.
         let mut seen = std::collections::BTreeSet::new();
         let mut path = vec![(place, 0)];
         while let Some((revision, next)) = path.last_mut() {
@@ -113,7 +113,7 @@ fn matching(wanting: &[Wanting], chances: usize) -> Vec<Option<usize>> {
             match taken[chance] {
                 Some(holder) => path.push((holder, 0)),
                 None => {
-                    // Free: every revision on the path takes the chance it tried last.
+                    // The candidate is unmatched, so every revision on the path takes the candidate it tried last.
                     for (revision, next) in &path {
                         taken[wanting[*revision].fitting[next - 1]] = Some(*revision);
                     }
@@ -131,7 +131,7 @@ fn matching(wanting: &[Wanting], chances: usize) -> Vec<Option<usize>> {
     found
 }
 
-/// All chances, found by what they may touch.
+/// All candidate writes, indexed by the keys and leases that they may affect.
 struct Chances {
     all: Vec<Chance>,
     by_key: BTreeMap<Bytes, Vec<usize>>,
@@ -221,7 +221,7 @@ impl Chances {
         }
     }
 
-    /// The chances that would make exactly these changes at this revision, earliest first.
+    /// Returns the candidates that would produce exactly these events at this revision, earliest first.
     fn fitting(
         &self,
         history: &History,
@@ -278,7 +278,7 @@ fn would_make(
     execute(&request, model, revision - 1).events == events
 }
 
-/// The lease that would make exactly these changes by ending.
+/// Returns the lease whose expiry would produce exactly these events.
 fn lease_that_ended(events: &[Event], revision: Revision, model: &Model) -> Option<Lease> {
     let id = model.get(&events.first()?.changed().key, revision - 1)?.lease;
     let revoke = LeaseRevokeRequest { id }.into();

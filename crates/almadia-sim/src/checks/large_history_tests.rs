@@ -1,6 +1,6 @@
-//! Checks a history of a million calls, with and without one wrong answer.
+//! Checks a history of a million calls, with and without one wrong response.
 //!
-//! The check takes seconds: it finds nothing in the correct history, and finds the one wrong answer in the middle.
+//! The check takes seconds. It accepts the valid history and detects the wrong response in the middle.
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
 use crate::checks::{LeaseBounds, Promise, check_all};
@@ -14,7 +14,7 @@ const KEYS: u64 = 50;
 /// Most calls overlap with some others.
 const LASTING_US_MAX: u64 = 60;
 
-/// A cluster without a fault, with randomness from a seed.
+/// A seeded model of a fault-free cluster.
 struct World {
     rng: TestRng,
     keys: BTreeMap<Bytes, KeyValue>,
@@ -27,7 +27,7 @@ impl World {
         format!("k{:02}", self.rng.below(KEYS)).into()
     }
 
-    /// Makes a revision of one change.
+    /// Creates a revision with one event.
     fn change(&mut self, kind: EventType, kv: KeyValue) {
         self.revision += 1;
         let event = Event {
@@ -137,7 +137,7 @@ impl World {
 }
 
 #[test]
-fn a_million_calls_are_checked() {
+fn detects_one_wrong_response_in_a_million_calls() {
     let mut world = World {
         rng: TestRng::new(7),
         keys: BTreeMap::new(),

@@ -1,23 +1,23 @@
-//! Checks that a lease ends in time, never too early, and stays ended.
+//! Checks that leases expire neither early nor late, and never reappear.
 //!
-//! The check of linearizability covers what happens to its keys.
+//! The linearizability check covers the attached keys.
 //!
-//! A client with an answered renewal has the lease for its whole TTL from the time it asked: the renewal happened later than that. The
-//! lease must be gone at the latest one TTL after the answer, plus what the rules grant on top (`docs/internals/leases.md`, "The bound").
+//! An acknowledged renewal guarantees a full TTL from the time of the request, because it took effect later. The lease
+//! must expire within one TTL of the response, plus the documented allowance (`docs/internals/leases.md`, "The bound").
 
 use super::linear::Order;
 use super::{Findings, Promise};
 use crate::history::{Call, Disturbance, History, Lease, Outcome, Refusal, Request, Response};
 use std::collections::BTreeMap;
 
-/// How exactly the recorder's clock and the members' measure.
+/// Timing tolerances for the lease checks.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseBounds {
-    /// A lease may end so much earlier on the recorder's clock: more than 0 only where clocks go in steps.
+    /// How early a lease may expire on the recorder's clock. Nonzero only if clocks advance in steps.
     pub early_us: u64,
-    /// And by so many millionths of its TTL, where the members' clocks run at other rates than the recorder's.
+    /// Additional tolerance for clock drift between members and the recorder, in parts per million of the TTL.
     pub early_ppm: u64,
-    /// A lease ends at most so much later while nothing is disturbed: what finding and revoking it takes.
+    /// How late a lease may expire without faults: the time to detect the expiry and revoke the lease.
     pub late_us: u64,
 }
 
@@ -31,7 +31,7 @@ impl Default for LeaseBounds {
     }
 }
 
-/// Microseconds.
+/// A time in microseconds.
 type Time = u64;
 
 /// The name of a member's clock jump among the disturbances of a history.
@@ -41,13 +41,13 @@ pub const CLOCK_LEAP: &str = "clock leap";
 const LEAP_LASTS_US: Time = 10_000_000;
 
 impl LeaseBounds {
-    /// How much earlier than its TTL says a lease may end.
+    /// Returns how early a lease with this TTL may expire.
     pub(super) fn early_for(self, ttl_us: Time) -> Time {
         self.early_us + ttl_us / 1_000_000 * self.early_ppm
     }
 }
 
-/// Whether a clock jumped while this promise was valid: for the member its time was over then.
+/// Returns whether a clock jumped during this TTL, which may expire the lease early.
 fn was_leapt_over(promised: &Promised, disturbances: &[Disturbance]) -> bool {
     let mut leaps = disturbances.iter().filter(|one| one.what == CLOCK_LEAP);
     leaps.any(|leap| {
@@ -56,36 +56,37 @@ fn was_leapt_over(promised: &Promised, disturbances: &[Disturbance]) -> bool {
     })
 }
 
-/// An answer that promised a whole TTL.
+/// An acknowledged grant or renewal, which guarantees a full TTL.
 pub(super) struct Promised {
     invoked_us: Time,
     returned_us: Time,
     ttl_us: Time,
 }
 
-/// All that is known of one lease.
+/// All observations of one lease.
 #[derive(Default)]
 pub(super) struct Life {
     promised: Vec<Promised>,
     grants: usize,
-    /// Renewals without an answer: when the client gave up.
+    /// Times at which clients gave up on renewals with an unknown outcome.
     perhaps_renewed: Vec<Time>,
-    /// The first time a client asked to revoke it, with any outcome.
+    /// Time of the first revoke request, regardless of its outcome.
     revoking: Option<Time>,
-    /// The first time it had certainly been revoked.
+    /// Time of the first acknowledged revocation.
     revoked: Option<Time>,
-    /// It was gone at the first time at the latest, according to a call that began at the second.
+    /// Return and invocation times of calls that found the lease missing.
     gone: Vec<(Time, Time)>,
-    /// The same, according to the leader, which counts its time. Its keys remain until the revoke is in the log, which may take a while.
+    /// Like `gone`, for calls in which the leader reported the lease as expired. Its keys remain until the revocation
+    /// is in the log, which may take a while.
     run_out: Vec<(Time, Time)>,
-    /// The leader reported it as alive at these times.
+    /// Times at which the leader reported the lease as alive.
     there: Vec<Time>,
-    /// Keys attached to it were seen at these times.
+    /// Times at which attached keys were observed.
     keys_there: Vec<Time>,
 }
 
 impl Life {
-    /// From calls alone.
+    /// Collects the observations of each lease from the calls alone.
     pub(super) fn all(history: &History) -> BTreeMap<Lease, Life> {
         let mut lives: BTreeMap<Lease, Life> = BTreeMap::new();
         for call in &history.calls {
@@ -94,7 +95,7 @@ impl Life {
         lives
     }
 
-    /// Clients may rely on it up to this time.
+    /// Returns the time until which clients may rely on the lease.
     pub(super) fn certain_until(&self, disturbances: &[Disturbance], bounds: LeaseBounds) -> Time {
         let certain = self
             .promised
@@ -119,7 +120,7 @@ pub(super) fn check(history: &History, order: &Order, bounds: LeaseBounds, findi
         life.keys_there.push(order.earliest_us(revision));
     }
     for (lease, life) in &lives {
-        // An id that was granted twice has two lives that answers do not tell apart.
+        // Responses cannot distinguish two leases that were granted with the same ID.
         if life.grants > 1 {
             continue;
         }
@@ -190,7 +191,7 @@ fn note(call: &Call, lives: &mut BTreeMap<Lease, Life>) {
     }
 }
 
-/// The seconds that an answer promises from now on.
+/// Returns the TTL in seconds that a response grants.
 fn granted_s(response: &Response) -> Option<i64> {
     match response {
         Response::LeaseGrant(granted) => Some(granted.ttl),
@@ -284,7 +285,8 @@ fn never_late(life: &Life, disturbances: &[Disturbance], bounds: LeaseBounds, ad
             .filter(|disturbance| disturbance.until_us >= renewed_us && disturbance.from_us <= *there_us);
         let mut is_first = true;
         for disturbance in met {
-            // A new leader may start it over by half once, then by tenths, and its time stands still while there is no leader.
+            // A leader change may extend the lease by half its TTL the first time and by a tenth afterwards. The TTL
+            // does not run while there is no leader.
             due_us += disturbance.until_us - disturbance.from_us + (ttl_us / 10).max(1_000_000);
             if is_first {
                 due_us += ttl_us / 2;
@@ -359,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_that_live_their_time_pass() {
+    fn accepts_leases_that_expire_on_time() {
         check_calls(vec![grant(0, 1), left(5, 6, 5), left(9, 10, -1)], 0);
         check_calls(
             vec![grant(0, 1), keep(8, 9, 10), left(15, 16, 3), keep(18, 19, 0)],
@@ -371,14 +373,14 @@ mod tests {
     }
 
     #[test]
-    fn planted_early_ends_are_found() {
+    fn detects_early_expiry() {
         check_calls(vec![grant(0, 1), left(4, 5, -1)], 1);
         check_calls(vec![grant(0, 1), keep(8, 9, 10), keep(16, 17, 0)], 1);
         check_calls(vec![grant(0, 1), left(4, 5, -1), revoke(6, 7)], 1);
     }
 
     #[test]
-    fn planted_early_ends_are_found_unless_a_clock_allows_them() {
+    fn clock_drift_and_jumps_permit_early_expiry() {
         let history = |gone, what: &str| History {
             calls: vec![grant(0, 1), left(gone - 1, gone, -1)],
             disturbances: vec![Disturbance {
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_late_ends_are_found_but_not_after_a_disturbance() {
+    fn detects_late_expiry_beyond_fault_allowance() {
         let late = vec![grant(0, 1), left(14, 15, 0)];
         check_calls(late.clone(), 1);
         let killed = Disturbance {
@@ -420,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_lives_after_the_end_are_found() {
+    fn detects_lease_that_reappears() {
         check_calls(vec![grant(0, 1), revoke(2, 3), keep(4, 5, 10)], 1);
         check_calls(vec![grant(0, 1), left(11, 12, -1), left(13, 13, 5)], 1);
     }

@@ -1,10 +1,10 @@
 //! Checks that the whole history is linearizable.
 //!
-//! Revisions say where a call belongs, so nothing is searched: each answer is compared with the state at its revision, and then the
-//! order of revisions with the order of time. Almost linear in the number of calls.
+//! Revisions determine the order of calls, so no search is needed. Each response is compared with the state at its
+//! revision, and the revision order is then compared with real time. The cost is almost linear in the number of calls.
 //!
-//! With every call at its place, an order that respects time exists exactly if no call returned before one that
-//! stands in front of it was invoked. A serializable read may be old, but never from the future.
+//! The order respects real time if and only if no call returned before a call that precedes it was invoked. A
+//! serializable read may be stale, but never from the future.
 
 use super::explain::{self, Writer};
 use super::place::{self, Place};
@@ -14,18 +14,18 @@ use crate::history::{Call, History, Lease, Revision};
 use almadia_model::Model;
 use std::collections::BTreeMap;
 
-/// What is known of the order once the check has been made.
+/// The ordering information derived by the check.
 #[derive(Debug, Default)]
 pub struct Order {
-    /// The newest revision that the witness knows.
+    /// The latest revision in the witness.
     pub last: Revision,
-    /// What made which revision.
+    /// The cause of each revision.
     pub(super) writers: BTreeMap<Revision, Writer>,
     timeline: Timeline,
 }
 
 impl Order {
-    /// Revisions that only the end of a lease explains.
+    /// Returns the revisions that only a lease expiry explains.
     pub(super) fn lease_ends(&self) -> impl Iterator<Item = (Revision, Lease)> {
         self.writers.iter().filter_map(|(revision, writer)| match writer {
             Writer::LeaseEnd(lease) => Some((*revision, *lease)),
@@ -33,12 +33,12 @@ impl Order {
         })
     }
 
-    /// A revision was not there before this time.
+    /// Returns the earliest time at which a revision can have been created.
     pub(super) fn earliest_us(&self, revision: Revision) -> u64 {
         self.timeline.at(revision).map_or(0, |moment| moment.earliest_us)
     }
 
-    /// A revision was there at this time at the latest.
+    /// Returns the latest time at which a revision can have been created.
     pub(super) fn latest_us(&self, revision: Revision) -> u64 {
         self.timeline
             .at(revision)
@@ -46,17 +46,17 @@ impl Order {
     }
 }
 
-/// Between which times each revision came to be.
+/// Bounds on the creation time of each revision.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
-    /// By revision, from 0 on.
+    /// Indexed by revision, starting at 0.
     moments: Vec<Moment>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     pub(super) earliest_us: u64,
-    /// The call that began then, and took effect in this revision or before it.
+    /// The call invoked at `earliest_us`, which took effect at or before this revision.
     pub(super) because: Option<usize>,
     pub(super) latest_us: u64,
 }
@@ -67,7 +67,7 @@ impl Timeline {
         self.moments.get(place).copied()
     }
 
-    /// From the places of all calls.
+    /// Builds the timeline from the positions of all calls.
     fn of(calls: &[Call], places: &[Place], last: Revision) -> Timeline {
         let count = usize::try_from(last).unwrap_or(0) + 1;
         let nothing = Moment {
@@ -79,7 +79,7 @@ impl Timeline {
         for (number, (call, place)) in calls.iter().zip(places).enumerate() {
             let (revision, pushes) = match place {
                 Place::Nowhere => continue,
-                // A read at a revision pushes what comes after it.
+                // A read at a revision gives a lower bound for the time of the next revision.
                 Place::Read(revision) => (*revision, Some(*revision + 1)),
                 Place::Write(revision) => (*revision, Some(*revision)),
                 Place::Stale(revision) => (*revision, None),
@@ -106,14 +106,14 @@ impl Timeline {
     }
 }
 
-/// Places every call, explains every revision, and compares with time.
+/// Orders the calls, finds the cause of every revision, and compares the order with real time.
 pub(super) fn check(history: &History, witness: &Witness, model: &Model, findings: &mut Findings) -> Order {
     let mut writers = BTreeMap::new();
     let mut places = place::all(history, witness, model, &mut writers, findings);
     let timeline = Timeline::of(&history.calls, &places, witness.last());
     explain::rest(history, witness, model, &timeline, &mut writers, findings);
     for (revision, writer) in &writers {
-        // A call without a known end has its place now too.
+        // A matched call with an unknown outcome now has a position too.
         if let Writer::Call(number) = writer
             && places[*number] == Place::Nowhere
         {

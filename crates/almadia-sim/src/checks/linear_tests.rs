@@ -24,7 +24,7 @@ fn story() -> Vec<Vec<Event>> {
     ]
 }
 
-/// The calls that wrote it, 10 us each, one after the other.
+/// Returns the sequential calls, 10 us each, that produce the changes in `story`.
 fn writers() -> Vec<Call> {
     vec![
         put_at("a", "1", 10, 20, 2),
@@ -47,7 +47,7 @@ fn check_calls(calls: Vec<Call>, changes: Vec<Vec<Event>>, expected: usize) {
     assert_eq!(found.len(), expected, "{found:#?}");
 }
 
-/// The right history and one more call.
+/// Checks the valid history with one additional call.
 #[track_caller]
 fn check_with(more: Call, expected: usize) {
     let mut calls = writers();
@@ -64,7 +64,7 @@ fn stale(key: &str, kvs: Vec<KeyValue>, invoked_us: u64, returned_us: u64, revis
 }
 
 #[test]
-fn right_histories_pass() {
+fn accepts_valid_histories() {
     check_calls(writers(), story(), 0);
     check_with(sees("a", vec![kv("a", "1", 2, 2, 1)], 15, 35, 2), 0);
     check_with(sees("a", vec![kv("a", "2", 2, 3, 2)], 41, 42, 3), 0);
@@ -89,20 +89,20 @@ fn right_histories_pass() {
 }
 
 #[test]
-fn planted_stale_reads_are_found() {
+fn detects_stale_reads() {
     check_with(sees("a", vec![kv("a", "1", 2, 2, 1)], 41, 42, 2), 1);
-    // Both writes that came before it are in front of its place.
+    // The read conflicts with both writes that completed before it.
     check_with(get_at("a", 41, 42, 1), 2);
 }
 
 #[test]
-fn planted_reads_of_the_future_are_found() {
+fn detects_reads_from_the_future() {
     check_with(sees("a", vec![kv("a", "2", 2, 3, 2)], 21, 25, 3), 1);
     check_with(stale("a", vec![kv("a", "2", 2, 3, 2)], 21, 25, 3), 1);
 }
 
 #[test]
-fn planted_wrong_values_are_found() {
+fn detects_wrong_values() {
     check_with(sees("a", vec![kv("a", "2", 2, 2, 1)], 15, 35, 2), 1);
     check_with(sees("a", vec![kv("a", "1", 2, 2, 2)], 15, 35, 2), 1);
     check_with(get_at("b", 90, 99, 5), 1);
@@ -110,7 +110,7 @@ fn planted_wrong_values_are_found() {
 }
 
 #[test]
-fn planted_lost_unsaid_and_doubled_writes_are_found() {
+fn detects_lost_unexplained_and_duplicate_writes() {
     check_with(put_at("c", "1", 90, 99, 6), 1);
     let mut unsaid = writers();
     unsaid.remove(1);
@@ -130,14 +130,14 @@ fn planted_lost_unsaid_and_doubled_writes_are_found() {
 }
 
 #[test]
-fn planted_writes_out_of_order_are_found() {
+fn detects_out_of_order_writes() {
     let mut calls = writers();
     (calls[1].invoked_us, calls[1].returned_us) = (61, 65);
     check_calls(calls, story(), 1);
 }
 
 #[test]
-fn planted_applied_twice_is_found() {
+fn detects_write_applied_twice() {
     let twice = vec![vec![put("a", "1", 2, 2, 1)], vec![put("a", "1", 2, 3, 2)]];
     check_calls(vec![put_at("a", "1", 10, 20, 2)], twice.clone(), 1);
     let unknown = || call(put_request("a", "1"), 10, 20, Outcome::Unknown);
@@ -146,7 +146,7 @@ fn planted_applied_twice_is_found() {
 }
 
 #[test]
-fn unknown_calls_are_matched_even_if_the_first_choice_is_wrong() {
+fn matching_of_unknown_calls_backtracks() {
     // The wide delete explains both revisions, the narrow one only the first; taking them in order would fail.
     let changes = vec![
         vec![put("a", "1", 2, 2, 1)],
@@ -183,7 +183,7 @@ fn leased(key: &str, value: &str, revision: Revision) -> Event {
 }
 
 #[test]
-fn the_end_of_a_lease_takes_all_its_keys_and_no_others() {
+fn lease_expiry_must_delete_all_attached_keys() {
     let with_lease = |key: &str, at: u64, revision| {
         let request = PutRequest {
             lease: 7,
@@ -202,7 +202,7 @@ fn the_end_of_a_lease_takes_all_its_keys_and_no_others() {
 }
 
 #[test]
-fn a_lock_explains_what_it_wrote_on_the_way() {
+fn lock_calls_explain_their_intermediate_writes() {
     let lock = |outcome| {
         let request = LockRequest {
             name: "l".into(),
@@ -230,7 +230,7 @@ fn a_lock_explains_what_it_wrote_on_the_way() {
 
 proptest::proptest! {
     #[test]
-    fn brute_force_agrees(small in brute_force::small_histories()) {
+    fn checker_matches_brute_force(small in brute_force::small_histories()) {
         let witness = Witness::of(small.changes.clone());
         let history = History { calls: small.calls.clone(), ..History::default() };
         let found = list(|findings| { check(&history, &witness, &model_of(&witness), findings); });

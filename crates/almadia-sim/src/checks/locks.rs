@@ -1,7 +1,7 @@
-//! Checks that a lock has one holder at a time while the holder's lease lives.
+//! Checks that a lock has at most one holder with a valid lease.
 //!
-//! A holder has the lock from the answer until it releases it, its lease is revoked, or the last promised time of its lease is over.
-//! Nothing is promised after that, which is why a lock comes with a fencing token.
+//! A client holds the lock from the response until it unlocks, its lease is revoked, or its last acknowledged TTL ends.
+//! Nothing is guaranteed after that, which is why a lock comes with a fencing token.
 
 use super::leases::{LeaseBounds, Life};
 use super::{Findings, Promise};
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn one_after_the_other_passes() {
+    fn accepts_sequential_holders() {
         check_calls(
             vec![grant(1, 0), grant(2, 0), lock(1, 1), unlock(1, 3), lock(2, 4)],
             0,
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recipe_of_clients_is_held_to_the_same() {
+    fn checks_client_side_locks() {
         let hold = |lease: Lease, from: u64, until_us| Hold {
             name: "l".into(),
             key: key(lease),
@@ -162,12 +162,12 @@ mod tests {
         };
         assert_eq!(found_in(vec![hold(1, 1, 3 * SECOND), hold(2, 4, u64::MAX)]), 0);
         assert_eq!(found_in(vec![hold(1, 1, u64::MAX), hold(2, 4, u64::MAX)]), 1);
-        // The first one's lease is over by then, whatever it believes.
+        // The first holder's lease has expired by then, even if the holder has not noticed.
         assert_eq!(found_in(vec![hold(1, 1, u64::MAX), hold(2, 11, u64::MAX)]), 0);
     }
 
     #[test]
-    fn planted_second_holders_are_found() {
+    fn detects_concurrent_holders() {
         check_calls(vec![grant(1, 0), grant(2, 0), lock(1, 1), lock(2, 4)], 1);
         check_calls(
             vec![grant(1, 0), grant(2, 0), lock(1, 1), unlock(1, 5), lock(2, 4)],

@@ -1,8 +1,7 @@
-//! Checks what a cluster promises on a recorded [`History`], one file for each promise.
+//! Checks a cluster's guarantees on a recorded [`History`], with one module per guarantee.
 //!
-//! Pure functions: the same history always gives the same findings. Most of them need to know what really happened, revision by
-//! revision: the [`Witness`], taken from what members say they did. What the witness does not decide is a finding too: undecided
-//! counts as failure.
+//! The checks are pure functions of the history. Most need the changes of each revision as reported by the members: the
+//! [`Witness`]. A case that the witness cannot decide counts as a failure.
 
 #[cfg(test)]
 mod brute_force;
@@ -30,15 +29,15 @@ pub use witness::Witness;
 use crate::history::History;
 use std::fmt;
 
-/// More findings of one promise than this are counted, not kept: the first ones tell the story.
+/// Maximum number of findings kept per guarantee.
 pub const FINDINGS_MAX: usize = 20;
 
-/// A promise that a history shows to be broken, or that it does not decide.
+/// A guarantee that a history violates or leaves undecided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Which promise.
+    /// The affected guarantee.
     pub promise: Promise,
-    /// What was seen, with revisions, keys and times.
+    /// Description of the violation, with revisions, keys and times.
     pub what: String,
 }
 
@@ -48,40 +47,40 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What is promised. Each has its own file here; the nine of watches share one.
+/// A checked guarantee. Each has its own module, except that the nine watch guarantees share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// All members tell the same story, without a hole: `witness.rs`.
+    /// All members report the same changes, without gaps (`witness.rs`).
     OneStory,
-    /// Revisions and versions count without gaps: `revisions.rs`.
+    /// Revisions and versions increase without gaps (`revisions.rs`).
     Revisions,
-    /// What was acknowledged is there: `durable.rs`.
+    /// Acknowledged writes are never lost (`durable.rs`).
     Durable,
-    /// Every answer is that of one order, and the order respects time: `linear.rs`.
+    /// All responses are consistent with one order that respects real time (`linear.rs`).
     Linear,
-    /// Only events that were asked for: `watch.rs`, as all of the following.
+    /// A watcher receives only matching events (`watch.rs`, like all watch guarantees).
     WatchFilter,
-    /// Revisions never go back.
+    /// Event revisions never decrease.
     WatchOrdered,
-    /// No event twice.
+    /// No event is delivered twice.
     WatchUnique,
-    /// No revision is split over two answers.
+    /// No revision is split across responses.
     WatchAtomic,
-    /// Progress says that everything before it was sent.
+    /// A progress notification implies that all earlier events were delivered.
     WatchBookmarkable,
-    /// A watch from a revision brings everything from there.
+    /// A watch delivers all events from its start revision.
     WatchResumable,
-    /// No gap.
+    /// No event is skipped.
     WatchReliable,
-    /// Whether a put created its key is told rightly.
+    /// A put event correctly reports whether it created the key.
     WatchIsCreate,
-    /// The value before is the value before.
+    /// `prev_kv` is the key's previous value.
     WatchPrevKv,
-    /// Leases end neither early nor later than stated: `leases.rs`.
+    /// Leases expire neither early nor later than documented (`leases.rs`).
     Leases,
-    /// Compacted is what was compacted, and only that: `compaction.rs`.
+    /// Exactly the compacted revisions are reported as compacted (`compaction.rs`).
     Compaction,
-    /// One holder at a time: `locks.rs`.
+    /// A lock has at most one holder at a time (`locks.rs`).
     Locks,
 }
 
@@ -109,7 +108,7 @@ impl Promise {
     }
 }
 
-/// Findings on their way: bounded for each promise.
+/// Collects a bounded number of findings per guarantee.
 #[derive(Debug, Default)]
 struct Findings {
     kept: Vec<Finding>,
@@ -125,7 +124,7 @@ impl Findings {
     }
 }
 
-/// Checks every promise on a history. No finding means that all of them were kept, as far as this history can tell.
+/// Checks every guarantee on a history. An empty result means that the history shows no violation.
 pub fn check_all(history: &History, bounds: LeaseBounds) -> Vec<Finding> {
     let mut findings = Findings::default();
     let witness = witness::merge(&history.changes, &mut findings);

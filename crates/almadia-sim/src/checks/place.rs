@@ -1,6 +1,6 @@
-//! Finds the revision of each answered call, if the state there gives that answer.
+//! Assigns each completed call to a revision and verifies its response against that state.
 //!
-//! It does not look at time.
+//! Real-time order is not checked here.
 
 use super::execute::execute;
 use super::explain::Writer;
@@ -10,16 +10,16 @@ use crate::history::{Answer, Call, History, Outcome, Request, Response, Revision
 use almadia_model::Model;
 use std::collections::BTreeMap;
 
-/// A call's place in the order.
+/// A call's position in the linearization order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// It made this revision.
+    /// The call created this revision.
     Write(Revision),
-    /// It saw this revision as the newest.
+    /// The call read this revision as the latest.
     Read(Revision),
-    /// It saw this revision, which may have been an old one.
+    /// The call read this revision, which may have been stale.
     Stale(Revision),
-    /// It had no effect, or it is not known.
+    /// The call had no effect, or its position is unknown.
     Nowhere,
 }
 
@@ -32,7 +32,7 @@ impl Place {
         }
     }
 
-    /// When it must have happened by: without an answer, whenever.
+    /// Returns the time by which the call must have taken effect, which is unbounded without a response.
     pub(super) fn until_us(self, call: &Call) -> u64 {
         match call.outcome {
             Outcome::Done(_) => call.returned_us,
@@ -41,7 +41,7 @@ impl Place {
     }
 }
 
-/// The places of all calls that were answered; the calls that made revisions go to `writers`.
+/// Returns the position of every call, and adds the calls that created revisions to `writers`.
 pub(super) fn all(
     history: &History,
     witness: &Witness,
@@ -74,7 +74,7 @@ pub(super) fn all(
     places
 }
 
-/// The place of one answer, or why there is none.
+/// Returns the position of a completed call, or the reason why its response is invalid.
 fn one(call: &Call, answer: &Answer, witness: &Witness, model: &Model) -> Result<Place, String> {
     let revision = answer.revision;
     if revision < EMPTY_REVISION || revision > witness.last() {
@@ -109,7 +109,7 @@ fn one(call: &Call, answer: &Answer, witness: &Witness, model: &Model) -> Result
             }
         }
         Request::Compact(_) | Request::LeaseGrant(_) => Ok(Place::Read(revision)),
-        // Answered from the member's own state, or by the leader, which alone counts the time of leases.
+        // Served from the member's local state, or by the leader, which alone tracks lease TTLs.
         Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_) => Ok(Place::Stale(revision)),
     }
 }
@@ -141,7 +141,7 @@ fn carried_out(
     }
 }
 
-/// Whether the member's own state was good enough; a transaction of such reads is one too.
+/// Returns whether the request is a serializable read, or a transaction of only such reads.
 fn is_serializable(request: &Request) -> bool {
     match request {
         Request::Range(range) => range.serializable,

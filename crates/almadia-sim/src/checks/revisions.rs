@@ -1,6 +1,6 @@
-//! Checks that revisions and versions grow by one, and that no member goes back.
+//! Checks that revisions and versions increase by one and never decrease on a member.
 //!
-//! It does not look at values.
+//! Values are not checked here.
 
 use super::witness::{EMPTY_REVISION, Witness};
 use super::{Findings, Promise};
@@ -8,15 +8,15 @@ use crate::history::{EventExt, History, Outcome, Request, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Checks what the witness says of each key, and what each member has shown.
+/// Checks the key versions in the witness and the revisions that each member returned.
 pub(super) fn check(history: &History, witness: &Witness, findings: &mut Findings) {
     check_versions(witness, findings);
     check_members(history, findings);
 }
 
-/// Every put goes on from the one before, every delete deletes something.
+/// Checks that each put increments the key's version and that each delete removes an existing key.
 fn check_versions(witness: &Witness, findings: &mut Findings) {
-    // Create revision and version of the keys that are there.
+    // Create revision and version of each live key.
     let mut there: BTreeMap<&Bytes, (Revision, i64)> = BTreeMap::new();
     for (revision, events) in witness.iter() {
         for event in events {
@@ -40,18 +40,18 @@ fn check_versions(witness: &Witness, findings: &mut Findings) {
     }
 }
 
-/// A later call to the same member is not told an older revision.
+/// Checks that a member never returns an older revision to a later call.
 fn check_members(history: &History, findings: &mut Findings) {
     let mut moments: BTreeMap<u64, Vec<(u64, bool, Revision, usize)>> = BTreeMap::new();
     for (number, call) in history.calls.iter().enumerate() {
-        // Its header shows the revision from before it was carried out, as etcd's does; just after a start that is what
-        // the member had applied, not what it had shown.
+        // As in etcd, a keep-alive header has the revision from before the request was executed. Right after a restart,
+        // this may be lower than a revision that the member returned earlier.
         if matches!(call.request, Request::LeaseKeepAlive(_)) {
             continue;
         }
         if let (Some(member), Outcome::Done(answer)) = (call.member, &call.outcome) {
             let of_member = moments.entry(member).or_default();
-            // At the same time an invocation comes first: the two calls overlap.
+            // At equal times the invocation sorts first, so the two calls overlap.
             of_member.push((call.invoked_us, false, answer.revision, number));
             of_member.push((call.returned_us, true, answer.revision, number));
         }
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_story_passes() {
+    fn accepts_valid_history() {
         check_witness(
             vec![
                 vec![put("a", "1", 2, 2, 1)],
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_wrong_counts_are_found() {
+    fn detects_wrong_versions_and_create_revisions() {
         let first = || vec![put("a", "1", 2, 2, 1)];
         check_witness(vec![first(), vec![put("a", "2", 2, 3, 3)]], 1);
         check_witness(vec![first(), vec![put("a", "2", 3, 3, 2)]], 1);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_never_shows_less_than_it_has_shown() {
+    fn detects_decreasing_revision_on_one_member() {
         let shown = |revisions: &[(u64, u64, Revision)]| {
             let calls = revisions.iter().map(|(invoked, returned, revision)| {
                 at_member(1, get_at("a", *invoked, *returned, *revision))

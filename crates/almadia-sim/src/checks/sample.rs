@@ -1,4 +1,4 @@
-//! Makes calls, events and watchers in few words, for the tests of the checks.
+//! Builds calls, events and watchers for the tests of the checks.
 
 use super::{Finding, Findings};
 use crate::history::{
@@ -113,7 +113,7 @@ pub(super) fn get_at(key: &str, invoked_us: u64, returned_us: u64, revision: Rev
     sees(key, vec![], invoked_us, returned_us, revision)
 }
 
-/// A read that found these.
+/// A read that returned `kvs`.
 pub(super) fn sees(
     key: &str,
     kvs: Vec<KeyValue>,
@@ -152,7 +152,7 @@ pub(super) fn compact_at(revision: Revision, invoked_us: u64, returned_us: u64, 
     done(compact(revision), invoked_us, returned_us, newest, response)
 }
 
-/// A lease of ten seconds.
+/// A successful lease grant with a TTL of ten seconds.
 pub(super) fn grant(id: Lease, invoked_us: u64, returned_us: u64) -> Call {
     let granted = LeaseGrantResponse {
         id,

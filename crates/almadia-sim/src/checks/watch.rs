@@ -1,7 +1,7 @@
-//! Checks the nine promises of watches on every watcher, against the witness.
+//! Checks the nine watch guarantees for every watcher against the witness.
 //!
-//! Unlike etcd's own checks, which compare watchers with each other, these compare each with what really happened. How late an event came
-//! is not checked.
+//! Unlike etcd's checks, which compare watchers with each other, these compare each watcher with the actual changes.
+//! Delivery latency is not checked.
 
 use super::execute::key_value;
 use super::witness::Witness;
@@ -37,7 +37,7 @@ pub(super) fn check(history: &History, witness: &Witness, model: &Model, finding
     }
 }
 
-/// The first revision that a watcher must be sent; `None` if it was never answered.
+/// Returns the first revision that a watcher must receive, or `None` if its creation was never confirmed.
 fn first_revision(watch: &Watch) -> Option<Revision> {
     if watch.request.start_revision > 0 {
         return Some(watch.request.start_revision);
@@ -49,7 +49,7 @@ fn first_revision(watch: &Watch) -> Option<Revision> {
     Some(created.revision + 1)
 }
 
-/// Whether an event is one that was asked for, revisions apart.
+/// Returns whether an event matches the watcher's range and filters, ignoring its revision.
 fn wants(request: &WatchCreateRequest, event: &Event) -> bool {
     let filter = match event.is_put() {
         true => FilterType::Noput,
@@ -59,7 +59,7 @@ fn wants(request: &WatchCreateRequest, event: &Event) -> bool {
     !is_filtered && covers(&request.key, &request.range_end, &event.changed().key)
 }
 
-/// What one watcher was sent.
+/// The responses that one watcher received.
 struct Sent<'a> {
     watch: &'a Watch,
     first: Revision,
@@ -76,7 +76,7 @@ impl<'a> Sent<'a> {
         });
     }
 
-    /// Responses that bring events, in order.
+    /// Returns the responses that contain events, in order.
     fn batches(&self) -> impl Iterator<Item = &'a Received> + use<'a> {
         let received = self.watch.responses.iter();
         received.filter(|received| !received.response.events.is_empty())
@@ -86,7 +86,7 @@ impl<'a> Sent<'a> {
         self.batches().flat_map(|received| &received.response.events)
     }
 
-    /// What it should be sent of some revisions.
+    /// Returns the events that the watcher should receive for revisions `from..=to`.
     fn wanted(
         &self,
         witness: &'a Witness,
@@ -99,7 +99,7 @@ impl<'a> Sent<'a> {
         events.filter(move |event| wants(request, event))
     }
 
-    /// 1. Only what was asked for.
+    /// Checks that only matching events are delivered.
     fn filter(&mut self) {
         for event in self.events() {
             if !wants(&self.watch.request, event) || revision(event) < self.first {
@@ -110,7 +110,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 2. Revisions never go back.
+    /// Checks that event revisions never decrease.
     fn ordered(&mut self) {
         let mut newest = 0;
         for event in self.events() {
@@ -123,7 +123,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 3. No event twice.
+    /// Checks that no event is delivered twice.
     fn unique(&mut self) {
         let mut seen: BTreeSet<(Revision, &Bytes)> = BTreeSet::new();
         for event in self.events() {
@@ -133,7 +133,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 4. A revision is never split over two answers, unless the first says so.
+    /// Checks that a revision is split across responses only if they are fragments.
     fn atomic(&mut self) {
         let mut finished = 0;
         for received in self.batches() {
@@ -150,7 +150,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 5. Progress says that everything up to it was sent.
+    /// Checks that a progress notification follows all events up to its revision.
     fn bookmarkable(&mut self, witness: &'a Witness) {
         let mut bookmark = 0;
         let mut sent = 0;
@@ -175,7 +175,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 6. The first event sent is the first there is from the start revision on.
+    /// Checks that delivery begins with the first matching event at or after the start revision.
     fn resumable(&mut self, witness: &'a Witness) {
         let Some(got) = self.events().next() else {
             return;
@@ -189,7 +189,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 7. From the first event to the last, exactly what happened.
+    /// Checks that the delivered events match the witness from the first to the last.
     fn reliable(&mut self, witness: &'a Witness) {
         let (Some(first), Some(last)) = (self.events().next(), self.events().last()) else {
             return;
@@ -201,7 +201,7 @@ impl<'a> Sent<'a> {
             });
             return;
         }
-        // The last revision may have been cut off in the middle only if it came in fragments.
+        // The last revision may be incomplete only if it was fragmented.
         let mut wanted = self.wanted(witness, revision(first), revision(last));
         for event in self.events() {
             let expected = wanted.next();
@@ -221,7 +221,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 8. Whether a put created its key is told rightly.
+    /// Checks that a put event correctly reports whether it created the key.
     fn is_create(&mut self, model: &Model) {
         for event in self.events().filter(|event| event.is_put()) {
             let kv = event.changed();
@@ -234,7 +234,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// 9. The value before, if it was asked for, and only then; it may be missing if it was compacted by then.
+    /// Checks that `prev_kv` is correct and present only if requested. It may be missing after a compaction.
     fn prev_kv(&mut self, model: &Model, asked: &Compactions) {
         for received in self.batches() {
             for event in &received.response.events {
@@ -260,7 +260,7 @@ fn revision(event: &Event) -> Revision {
     event.changed().mod_revision
 }
 
-/// When clients asked for which compaction.
+/// Invocation time and revision of each compaction request.
 struct Compactions(Vec<(u64, Revision)>);
 
 impl Compactions {

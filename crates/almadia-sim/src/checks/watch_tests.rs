@@ -1,4 +1,4 @@
-//! Tests that the nine watch checks accept correct watchers and find each broken promise.
+//! Tests that the nine watch checks accept valid watchers and detect each violation.
 
 use super::*;
 use crate::checks::execute::model_of;
@@ -63,7 +63,7 @@ fn received(at_us: u64, revision: Revision, response: WatchResponse) -> Received
     }
 }
 
-/// The broken promises, once each.
+/// Asserts which guarantees are violated, ignoring repeats.
 #[track_caller]
 fn check_watch(request: WatchCreateRequest, responses: Vec<WatchResponse>, expected: &[Promise]) {
     check_with(History::default(), request, responses, expected);
@@ -92,7 +92,7 @@ fn check_with(
 }
 
 #[test]
-fn right_watchers_pass() {
+fn accepts_valid_watchers() {
     let whole: Vec<Event> = (2..=6).flat_map(at).collect();
     check_watch(of_all(1), vec![created(), events(whole)], &[]);
     check_watch(
@@ -123,7 +123,7 @@ fn right_watchers_pass() {
 }
 
 #[test]
-fn from_now_begins_behind_the_answer() {
+fn watch_without_start_revision_begins_after_creation() {
     let now = |revision| {
         let mut history = History::default();
         let responses = vec![received(1, revision, created()), received(2, 6, events(at(6)))];
@@ -136,7 +136,7 @@ fn from_now_begins_behind_the_answer() {
 }
 
 #[test]
-fn planted_filter() {
+fn detects_event_outside_watched_range() {
     let only_b = of_one("b", 2);
     let report = events(at(3));
     check_watch(
@@ -151,7 +151,7 @@ fn planted_filter() {
 }
 
 #[test]
-fn planted_order() {
+fn detects_out_of_order_events() {
     let reports = vec![events(at(5)), events(at(4))];
     let expected = [
         Promise::WatchOrdered,
@@ -162,7 +162,7 @@ fn planted_order() {
 }
 
 #[test]
-fn planted_twice() {
+fn detects_duplicate_event() {
     let reports = vec![events(at(4)), events(at(5)), events(at(5))];
     check_watch(
         of_all(4),
@@ -172,7 +172,7 @@ fn planted_twice() {
 }
 
 #[test]
-fn planted_split_revision() {
+fn detects_split_revision() {
     let mut first = at(3);
     let second = first.split_off(1);
     check_watch(
@@ -183,18 +183,18 @@ fn planted_split_revision() {
 }
 
 #[test]
-fn planted_progress_ahead_of_events() {
+fn detects_progress_ahead_of_events() {
     let reports = vec![events(at(4)), progress(), events(at(5))];
     check_watch(of_all(4), reports, &[Promise::WatchBookmarkable]);
 }
 
 #[test]
-fn planted_late_beginning() {
+fn detects_missing_first_event() {
     check_watch(of_all(3), vec![events(at(4))], &[Promise::WatchResumable]);
 }
 
 #[test]
-fn planted_gap() {
+fn detects_gap_in_events() {
     check_watch(
         of_all(3),
         vec![events(at(3)), events(at(5))],
@@ -205,7 +205,7 @@ fn planted_gap() {
 }
 
 #[test]
-fn planted_is_create() {
+fn detects_update_reported_as_create() {
     let wrong = vec![put("a", "2", 3, 3, 1), put("b", "1", 3, 3, 1)];
     let expected = [
         Promise::WatchResumable,
@@ -216,7 +216,7 @@ fn planted_is_create() {
 }
 
 #[test]
-fn values_before_are_those_before() {
+fn prev_kv_must_match_previous_value() {
     let with_prev = |prev: Option<KeyValue>| {
         vec![events(vec![Event {
             prev_kv: prev,

@@ -1,32 +1,32 @@
-//! Merges what members report for each revision, and checks that they agree.
+//! Merges the changes that members report for each revision, and checks that they agree.
 //!
-//! It does not check whether the reports are right.
+//! It does not check whether the reports are correct.
 
 use super::{Findings, Promise};
 use crate::history::{Change, Event, EventExt, Revision};
 use std::collections::BTreeMap;
 
-/// The revision of an empty store: the first change makes the next one.
+/// The revision of an empty store. The first write creates the next one.
 pub const EMPTY_REVISION: Revision = 1;
 
-/// The changes of each revision, from the first one on, without what was there before.
+/// The events of every revision, without previous values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Witness {
     changes: Vec<Vec<Event>>,
 }
 
 impl Witness {
-    /// From the changes of revision 2, 3 and so on.
+    /// Creates a witness from the events of revisions 2, 3 and so on.
     pub fn of(changes: Vec<Vec<Event>>) -> Witness {
         Witness { changes }
     }
 
-    /// The newest revision that it knows.
+    /// Returns the latest known revision.
     pub fn last(&self) -> Revision {
         EMPTY_REVISION + self.changes.len() as Revision
     }
 
-    /// What was changed at a revision; `None` if it does not know that revision.
+    /// Returns the events of a revision, or `None` if the revision is unknown.
     pub fn at(&self, revision: Revision) -> Option<&[Event]> {
         let place = usize::try_from(revision - EMPTY_REVISION - 1).ok()?;
         self.changes.get(place).map(Vec::as_slice)
@@ -38,8 +38,7 @@ impl Witness {
     }
 }
 
-/// One story out of all members'. Two that differ are a finding, and so is a hole; what lies behind a hole is not
-/// used.
+/// Merges the changes of all members. Conflicts and gaps are reported, and revisions after a gap are ignored.
 pub(super) fn merge(changes: &[Change], findings: &mut Findings) -> Witness {
     let mut told: BTreeMap<Revision, (u64, Vec<Event>)> = BTreeMap::new();
     for change in changes {
@@ -101,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_agree_are_one_story() {
+    fn merges_consistent_members() {
         let (two, three) = (vec![put("a", "1", 2, 2, 1)], vec![deleted("a", 3)]);
         let changes = [
             (2, 3, three.clone()),
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_members_that_differ_and_holes_are_found() {
+    fn detects_divergent_members_and_gaps() {
         let put_one = vec![put("a", "1", 2, 2, 1)];
         let put_two = vec![put("a", "2", 2, 2, 1)];
         assert_eq!(found(&[(1, 2, put_one.clone()), (2, 2, put_two)]), (2, 1));

@@ -1,6 +1,6 @@
-//! Changes users, roles and permissions, so that members are compared with these tables filled.
+//! Changes users, roles and permissions, so that state comparisons cover the auth tables.
 //!
-//! It takes part only in runs without authentication.
+//! This client runs only when authentication is disabled.
 
 use super::Common;
 use crate::chance::Chance;
@@ -12,11 +12,11 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Few names, so that changes conflict.
+/// Kept small so that changes conflict.
 const USERS: u64 = 4;
 const ROLES: u64 = 3;
 
-/// Between two changes, at most.
+/// Maximum pause between changes.
 const PAUSE_MS_MAX: u64 = 700;
 
 /// Changes users and roles until the run stops it.

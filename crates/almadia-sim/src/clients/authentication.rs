@@ -22,14 +22,14 @@ pub(super) const ROOT: &str = "root";
 /// A user without a role.
 pub(super) const GUEST: &str = "guest";
 
-/// Whether the run of this seed enables authentication: two in nine do.
+/// Returns whether this seed enables authentication, as two in nine do.
 pub(super) fn is_in_run(seed: u64) -> bool {
     matches!(seed % 9, 5 | 7)
 }
 
 /// Adds the users and enables authentication. Returns an index at which it is enabled; `None` if the run stops first.
 pub(super) async fn enable(common: &Common, chance: &mut Chance) -> Option<LogIndex> {
-    // In the later cases, some members are down or cut off and miss it.
+    // With the longer delays, some members are down or partitioned and miss the change.
     sleep(Duration::from_secs(*chance.pick(&[0, 0, 5, 12]))).await;
     for name in [ROOT, GUEST] {
         let add = UserAdd {

@@ -1,4 +1,4 @@
-//! Sends requests to a member over gRPC, in this process or behind a socket.
+//! Sends gRPC requests to a member, in process or over a socket.
 
 use crate::history::{Answer, Request, Response};
 use almadia_command::{LogIndex, Term};
@@ -15,10 +15,10 @@ use tonic::codegen::{Body, Bytes, StdError};
 use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
 
-/// The most progress requests that wait to be sent; more would bring nothing new.
+/// Maximum number of queued progress requests. More would be redundant.
 const ASKED_MAX: usize = 4;
 
-/// What takes gRPC's requests: a connection, or the edge of a member.
+/// A gRPC transport: a connection, or a member's in-process API layer.
 pub trait Channel:
     GrpcService<
         tonic::body::Body,
@@ -37,19 +37,19 @@ impl<T> Channel for T where
 {
 }
 
-/// An answer, and the position of its log entry if it has one.
+/// A response, with the position of its log entry if it has one.
 #[derive(Clone, Debug)]
 pub struct Answered {
-    /// What the member answered.
+    /// The member's response.
     pub answer: Answer,
-    /// Index and term.
+    /// Index and term of the log entry.
     pub entry: Option<(LogIndex, Term)>,
 }
 
-/// Sends one request and waits for its answer.
+/// Sends one request and waits for the response.
 ///
 /// # Errors
-/// The error of the member or the connection. The caller decides what it means.
+/// Returns the member's or the connection's error for the caller to interpret.
 pub async fn call(channel: impl Channel, request: &Request) -> Result<Answered, Status> {
     match request {
         Request::Put(put) => answered(KvClient::new(channel).put(asked(put)).await),
@@ -75,7 +75,7 @@ pub async fn call(channel: impl Channel, request: &Request) -> Result<Answered, 
     }
 }
 
-/// A message that asks for the position of its log entry.
+/// Wraps a message with metadata that requests the position of its log entry.
 fn asked<M: Clone>(message: &M) -> tonic::Request<M> {
     let mut request = tonic::Request::new(message.clone());
     let metadata = request.metadata_mut();
@@ -119,10 +119,10 @@ impl WatchStream {
         self.responses.message().await.ok().flatten()
     }
 
-    /// Asks for progress.
+    /// Requests a progress notification.
     pub fn ask_progress(&self) {
         let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-        // If there is no room, it has been asked already.
+        // If the queue is full, a request is already pending.
         let _ = self.requests.try_send(watch_request(progress));
     }
 }

@@ -1,4 +1,4 @@
-//! Sends large batches and costly requests, and holds a lease through them.
+//! Sends large batches and expensive requests while keeping a lease alive.
 
 use super::authentication::root_actor;
 use super::{Clients, Common};
@@ -8,13 +8,13 @@ use almadia_command::{Command, Kind, LeaseGrant, LeaseId, Operation, OperationKi
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The lease whose holder never gives up. It has no keys, and its calls are not in the history.
+/// A lease that is renewed throughout the run. It has no keys, and its calls are not in the history.
 pub(crate) const PERSISTENT_LEASE: LeaseId = LeaseId(1 << 40);
 
 const PERSISTENT_TTL_S: i64 = 3;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The numbers of the clients of bursts begin here.
+/// First client ID used for bursts.
 const BURST_CLIENTS: u64 = 1 << 44;
 
 impl Clients {

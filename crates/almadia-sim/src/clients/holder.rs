@@ -1,6 +1,6 @@
-//! Holds one lease after another, each with a key, and keeps it alive.
+//! Repeatedly grants a lease, attaches a key and keeps the lease alive.
 //!
-//! Half of these clients stay with one machine, whatever it answers; the others try another one when they get no answer.
+//! Half of these clients stay on one machine; the others fail over when a request fails.
 
 use super::Common;
 use crate::chance::Chance;
@@ -11,10 +11,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The number of the first holder among all clients.
+/// Client ID of the first lease holder.
 const FIRST: u64 = 100;
 
-/// Between two renewals, at least and at most; less than a third of the shortest lease.
+/// Minimum and maximum renewal interval, less than a third of the shortest TTL.
 const RENEWAL_MS: (u64, u64) = (150, 500);
 
 /// Holds leases until the run stops it.
@@ -47,7 +47,7 @@ pub(super) async fn hold_on(common: Common, number: u64, mut chance: Chance) {
     }
 }
 
-/// Whether a renewal came too late.
+/// Returns whether a keep-alive response reports that the lease has expired.
 pub(super) fn is_gone(response: &Response) -> bool {
     matches!(response, Response::LeaseKeepAlive(renewed) if renewed.ttl <= 0)
 }

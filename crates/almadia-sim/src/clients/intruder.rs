@@ -18,7 +18,7 @@ use tokio::time::sleep;
 /// Short, so that requests reach a member before the leader's first entries do.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A member gets every attempt when it starts, and afterwards one at this share of the polls.
+/// Probability of an attempt at each poll. A member that has just started receives every kind of attempt.
 const ATTEMPTS_PER_MILLE: u64 = 10;
 
 /// A member that is not in the directory this long after the acknowledgement has not yet contacted a leader.
@@ -35,7 +35,7 @@ enum Attempt {
     ForwardedMemberUpdate,
 }
 
-/// What the intruder has seen of a machine since authentication was enabled.
+/// The observed state of a machine since authentication was enabled.
 #[derive(Clone, Copy, Default)]
 struct Machine {
     is_up: bool,

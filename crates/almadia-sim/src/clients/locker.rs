@@ -1,7 +1,7 @@
-//! Takes a lock by the recipe of etcd's clients.
+//! Acquires a lock with the recipe that etcd's clients use.
 //!
-//! That is a lease, a key of its own in the queue by a transaction, and a watch on the key before it until that is gone. Before the
-//! client believes to hold the lock it looks whether its own key is still there: its lease may have ended while it waited.
+//! The client grants a lease, creates its queue key in a transaction, and watches the preceding key until it is
+//! deleted. It then verifies that its own key still exists, because the lease may have expired while it waited.
 
 use super::holder::is_gone;
 use super::{Common, watcher};
@@ -17,16 +17,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The number of the first locker among all clients.
+/// Client ID of the first locker.
 const FIRST: u64 = 300;
 
-/// The lock they all want.
+/// Key prefix of the contended lock.
 const NAME: &str = "lock/";
 
-/// The first key behind those of the lock.
+/// Range end of the lock's prefix.
 const NAME_END: &str = "lock0";
 
-/// Looks at the queue at most; then it is given up.
+/// Maximum number of queue reads before the client gives up.
 const LOOKS_MAX: usize = 40;
 
 struct Locker {
@@ -36,19 +36,19 @@ struct Locker {
     chance: Chance,
 }
 
-/// What a look at the queue has shown.
+/// The client's position in the lock queue.
 enum Place {
-    /// It is its turn.
+    /// The client holds the lock.
     Held,
-    /// Behind this key.
+    /// The client is waiting behind this key.
     Behind(KeyValue),
-    /// Its own key is gone.
+    /// The client's key was deleted.
     Lost,
-    /// There was no answer.
+    /// The read failed.
     Unknown,
 }
 
-/// Takes the lock and gives it back until the run stops it.
+/// Acquires and releases the lock until the run ends.
 pub(super) async fn lock_on(common: Common, number: u64, mut chance: Chance) {
     let machine = chance.below(common.machines as u64) as usize;
     let client = FIRST + number;
@@ -124,7 +124,7 @@ impl Locker {
         }
     }
 
-    /// It holds the lock from now on, and gives it back or leaves that to the end of its lease.
+    /// Holds the lock for a random time, and then releases it or lets the lease expire.
     async fn hold(&mut self, key: Bytes, lease: Lease) {
         let from_us = self.common.now_us();
         sleep(Duration::from_millis(self.chance.between(10, 1_500))).await;
@@ -147,7 +147,7 @@ impl Locker {
     }
 }
 
-/// A key of its own, unless it is there already.
+/// Returns a transaction that creates the client's queue key unless it exists.
 fn stand_in_line(key: &Bytes, lease: Lease) -> TxnRequest {
     let put = PutRequest {
         key: key.clone(),

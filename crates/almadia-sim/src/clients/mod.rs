@@ -1,6 +1,6 @@
 //! Runs clients that read, write, watch, compact, hold leases, and retry on other members.
 //!
-//! Few keys and busy compaction are what make bugs show (what etcd's robustness tests found); so there are ten keys.
+//! There are only ten keys, because etcd's robustness tests found that few keys and frequent compaction expose bugs.
 
 mod admin;
 pub(crate) mod authentication;
@@ -31,44 +31,44 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The numbers of probing clients begin here.
+/// First client ID used for probes.
 const PROBE_CLIENTS: u64 = 1 << 48;
 
-/// What the clients of a run are like; drawn from the seed.
+/// The client workload of a run, generated from the seed.
 #[derive(Clone, Copy, Debug)]
 pub struct Manner {
-    /// Clients that call.
+    /// Number of clients that send mixed requests.
     pub callers: u64,
-    /// Clients that watch.
+    /// Number of watch clients.
     pub watchers: u64,
-    /// Between two calls of one client, at most.
+    /// Maximum think time between a client's calls.
     pub think_ms_max: u64,
-    /// How long a client waits for an answer.
+    /// Client request timeout.
     pub patience: Duration,
-    /// Clients that hold a lease each and keep it alive.
+    /// Number of clients that each keep a lease alive.
     pub holders: u64,
-    /// Clients that read what their machine has, all the time.
+    /// Number of clients that continuously read from one machine.
     pub readers: u64,
-    /// Clients that want one lock.
+    /// Number of clients that contend for one lock.
     pub lockers: u64,
     /// Whether a client changes users and roles.
     pub has_admin: bool,
     /// Whether a client takes backups.
     pub has_saver: bool,
-    /// Of a thousand writes without an answer, this many are sent again.
+    /// Probability, per mille, that a write with an unknown outcome is retried.
     pub retries_per_mille: u64,
-    /// Whether readers ask for the newest state.
+    /// Whether readers use linearizable reads.
     pub readers_confirm: bool,
-    /// Of a thousand values, this many are larger than what a disk writes at once.
+    /// Probability, per mille, that a value is larger than an atomic disk write.
     pub large_per_mille: u64,
-    /// Whether watchers ask for progress at any time, and often begin at the oldest revision.
+    /// Whether watchers request progress periodically and often start at the oldest revision.
     pub watchers_ask: bool,
     /// Whether transactions compare values, and compactions leave a long history.
     pub reads_back: bool,
 }
 
 impl Manner {
-    /// Draws the clients of a run.
+    /// Generates a random workload.
     pub fn draw(chance: &mut Chance) -> Self {
         Self {
             callers: chance.between(4, 8),
@@ -88,7 +88,7 @@ impl Manner {
         }
     }
 
-    /// Adds what a theme needs.
+    /// Adjusts the workload for a theme.
     pub fn for_theme(mut self, theme: Theme) -> Self {
         match theme {
             Theme::Votes | Theme::SegmentRot => {}
@@ -119,7 +119,7 @@ impl Manner {
     }
 }
 
-/// What all clients of a run share.
+/// State shared by all clients of a run.
 #[derive(Clone)]
 struct Common {
     directory: Directory,
@@ -148,7 +148,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Starts them.
+    /// Starts the clients.
     pub fn start(world: &World, seed: u64, manner: Manner) -> Self {
         let (runtime, base) = world.clients();
         let common = Common {
@@ -208,17 +208,17 @@ impl Clients {
         Self { common, tasks }
     }
 
-    /// Lets them finish their current calls, and begin no more.
+    /// Signals the clients to stop after their current calls.
     pub fn stop(&self) {
         self.common.stops.store(true, Ordering::Relaxed);
     }
 
-    /// Whether all have finished.
+    /// Returns whether all clients have finished.
     pub fn have_finished(&self) -> bool {
         self.tasks.iter().all(JoinHandle::is_finished)
     }
 
-    /// How long each of them waits for an answer.
+    /// Returns the client request timeout.
     pub fn patience(&self) -> Duration {
         self.common.manner.patience
     }
@@ -228,7 +228,7 @@ impl Clients {
         self.common.breach.get().cloned()
     }
 
-    /// The record of their calls.
+    /// Returns the recorder of client calls.
     pub fn recorder(&self) -> &Recorder {
         &self.common.recorder
     }
@@ -240,7 +240,7 @@ impl Clients {
         runtime.spawn(async move { common.call(u64::MAX >> 12, machine, request).await })
     }
 
-    /// Sends a put to one machine as a client of its own.
+    /// Sends a put to one machine under a new client ID.
     pub(crate) fn probe(&mut self, world: &World, machine: usize) {
         let (common, now_ms) = (self.common.clone(), world.now_ms());
         let put = PutRequest {
@@ -274,7 +274,7 @@ impl Common {
         self.compacted.load(Ordering::Relaxed)
     }
 
-    /// Sends a command to one machine without recording it in the history. Its log entry is checked all the same.
+    /// Sends a command to one machine without recording it in the history. Its log entry is still checked.
     async fn beside(&self, machine: usize, mut command: almadia_command::Entry) {
         command.command.actor = self.has_authentication.then(authentication::root_actor);
         let invoked_us = self.now_us();
@@ -293,7 +293,7 @@ impl Common {
         }
     }
 
-    /// One call from its request to its end, over a connection to one machine.
+    /// Sends a request to one machine, waits for the outcome and records the call.
     async fn call(&self, client: u64, machine: usize, request: impl Into<Request>) -> Outcome {
         let request = request.into();
         let invoked_us = self.now_us();
@@ -315,7 +315,7 @@ impl Common {
                 });
                 match timeout(self.manner.patience, served).await {
                     Ok(Ok(answer)) => answer,
-                    // Out of patience, or the process has died.
+                    // The request timed out, or the process died.
                     Err(_) | Ok(Err(_)) => (Outcome::Unknown, None),
                 }
             }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The first one contains the others.
+/// Prefixes that get quotas. The first contains the others.
 const PREFIXES: [&str; 6] = ["k", "k", "k", "k1", "k2", "k3"];
 
-/// Whether the run of this seed has quotas: two in seven do.
+/// Returns whether this seed uses quotas, as two in seven do.
 pub(super) fn is_in_run(seed: u64) -> bool {
     seed % 7 >= 5
 }

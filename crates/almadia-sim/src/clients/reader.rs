@@ -1,7 +1,7 @@
-//! Reads from one machine all the time.
+//! Reads continuously from one machine.
 //!
-//! Some readers take that machine's own state, even an old one: a revision that was shown once must not be taken back. Others ask for the
-//! newest state, which a replaced leader does not have.
+//! Serializable readers verify that a member's revision never decreases. Linearizable readers verify that a deposed
+//! leader does not serve stale data.
 
 use super::Common;
 use crate::chance::Chance;
@@ -9,10 +9,10 @@ use crate::history::{RangeRequest, range_of};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The number of the first reader among all clients.
+/// Client ID of the first reader.
 const FIRST: u64 = 200;
 
-/// Between two reads, at most.
+/// Maximum pause between reads.
 const PAUSE_MS_MAX: u64 = 40;
 
 /// Reads until the run stops it.

@@ -1,4 +1,4 @@
-//! Collects what clients asked and were answered.
+//! Records the requests and responses of clients.
 
 use super::serve::Applied;
 use crate::history::{Call, History, Hold, Received, Watch};
@@ -9,42 +9,42 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// A call that was acknowledged after going through the log.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
-    /// When it was sent.
+    /// Time at which the request was sent.
     pub invoked_us: u64,
-    /// When its end was known.
+    /// Time at which the response arrived.
     pub returned_us: u64,
-    /// What it was.
+    /// The log entry of the call.
     pub applied: Applied,
 }
 
-/// What was recorded.
+/// The data recorded during a run.
 #[derive(Default)]
 pub struct Recorded {
-    /// What clients saw.
+    /// The client-visible history.
     pub history: History,
-    /// What they were promised.
+    /// The acknowledged writes.
     pub acknowledged: Vec<Acknowledged>,
-    /// Commands that were asked for more than once: these may have been carried out more than once.
+    /// Commands that were retried and may therefore have been executed more than once.
     pub retried: BTreeSet<Bytes>,
-    /// Backups, whole.
+    /// Contents of the completed backups.
     pub backups: Vec<Vec<u8>>,
-    /// Watchers that wait for a revision at the end of the run, by their places.
+    /// The revision that each watcher is waiting for at the end of the run, by watcher index.
     pub waiting: BTreeMap<usize, i64>,
 }
 
-/// Shared by all clients: clones are the same recorder.
+/// Records the calls of all clients. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Recorder {
     inner: Arc<Mutex<Recorded>>,
 }
 
 impl Recorder {
-    /// What was recorded so far.
+    /// Locks and returns the recorded data.
     pub fn lock(&self) -> MutexGuard<'_, Recorded> {
         self.inner.lock().expect("no client panics while it records")
     }
 
-    /// A call is over.
+    /// Records a finished call.
     pub fn call(&self, call: Call, applied: Option<Applied>) {
         if let Some(applied) = applied {
             self.applied(call.invoked_us, call.returned_us, applied);
@@ -52,7 +52,7 @@ impl Recorder {
         self.lock().history.calls.push(call);
     }
 
-    /// Something was acknowledged.
+    /// Records an acknowledged write.
     pub fn applied(&self, invoked_us: u64, returned_us: u64, applied: Applied) {
         self.lock().acknowledged.push(Acknowledged {
             invoked_us,
@@ -61,44 +61,44 @@ impl Recorder {
         });
     }
 
-    /// A client will ask for the same again.
+    /// Records that a command is about to be retried.
     pub fn retry(&self, command: Bytes) {
         self.lock().retried.insert(command);
     }
 
-    /// A client has held a lock.
+    /// Records an interval in which a client held a lock.
     pub fn hold(&self, hold: Hold) {
         self.lock().history.holds.push(hold);
     }
 
-    /// A client has got a whole backup.
+    /// Records a completed backup.
     pub fn backup(&self, bytes: Vec<u8>) {
         self.lock().backups.push(bytes);
     }
 
-    /// A watcher was asked for; where its responses go.
+    /// Records a new watcher and returns its index.
     pub fn watch(&self, watch: Watch) -> usize {
         let mut recorded = self.lock();
         recorded.history.watches.push(watch);
         recorded.history.watches.len() - 1
     }
 
-    /// A watcher was sent something.
+    /// Records a watch response.
     pub fn response(&self, place: usize, response: Received) {
         self.lock().history.watches[place].responses.push(response);
     }
 
-    /// A watcher must be sent everything up to a revision.
+    /// Records that a watcher is waiting for all events up to a revision.
     pub fn waits(&self, place: usize, revision: i64) {
         self.lock().waiting.insert(place, revision);
     }
 
-    /// It was, or its stream has ended.
+    /// Records that a watcher has caught up or that its stream has ended.
     pub fn waits_no_more(&self, place: usize) {
         self.lock().waiting.remove(&place);
     }
 
-    /// The watchers that still wait, in words; none when there are none.
+    /// Describes the watchers that are still waiting, if any.
     pub fn silence(&self) -> Option<String> {
         let recorded = self.lock();
         let words = recorded.waiting.iter().map(|(place, revision)| {

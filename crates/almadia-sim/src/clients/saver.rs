@@ -1,6 +1,6 @@
-//! Takes backups of the whole store, piece by piece, from members that may die meanwhile.
+//! Downloads backups in chunks from members that may crash during the transfer.
 //!
-//! What it got is unpacked and compared at the end of the run.
+//! The backups are restored and verified at the end of the run.
 
 use super::Common;
 use crate::chance::Chance;
@@ -8,13 +8,13 @@ use almadia_member::Member;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Kept at most.
+/// Maximum number of backups per run.
 const BACKUPS_MAX: usize = 4;
 
-/// Bytes that are read at once.
+/// Size of one read.
 const PIECE_BYTES: usize = 4096;
 
-/// A backup that takes longer is given up.
+/// Timeout for one backup.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Takes backups until the run stops it.
@@ -48,7 +48,7 @@ async fn whole(member: Member) -> Result<Vec<u8>, String> {
             return Err("it ends too early".to_owned());
         }
         bytes.extend_from_slice(&piece);
-        // Others have their turn, and the member may die, between two pieces.
+        // Yield between chunks, so that other tasks run and the member can crash.
         sleep(Duration::from_millis(1)).await;
     }
     Ok(bytes)

@@ -1,4 +1,4 @@
-//! Has a member in this process serve requests, through its edge as the product does.
+//! Serves requests on an in-process member through the production API layer.
 
 use super::call::call;
 use crate::history::{Outcome, Refusal, Request, Response};
@@ -12,39 +12,39 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;
 
-/// A run has few keys, so each stands for hundreds.
+/// Simulated read time per key. A run has few keys, so each represents hundreds.
 const READ_TIME_PER_KEY: Duration = Duration::from_micros(500);
 
-/// What went through the log, to be compared with it.
+/// An acknowledged command, for comparison with the committed log.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// Where it stands.
+    /// Index of the log entry.
     pub index: LogIndex,
-    /// The term of its entry.
+    /// Term of the log entry.
     pub term: Term,
-    /// What was proposed: the command and its author, without a time.
+    /// The proposed command and its author, without a timestamp.
     pub command: Bytes,
-    /// The store's revision after it, as the client was told.
+    /// The revision returned to the client.
     pub revision: i64,
 }
 
-/// The edge of a member.
+/// Creates the API layer for a member.
 pub fn edge(member: &Member) -> Edge<Member> {
     let config = Config {
-        // Requests take as long as they take: only clients lose patience.
+        // Slow requests are expected here; clients apply their own timeouts.
         slow_request_threshold: None,
         ..Config::default()
     };
     Edge::new(Arc::new(member.clone()), config)
 }
 
-/// Carries a request out at a member.
+/// Executes a request on a member.
 pub async fn serve(entry: Entry, request: Request) -> (Outcome, Option<Applied>) {
     serve_as(0, None, entry, request).await
 }
 
-/// Like [`serve`], for a client with a connection, an address and a certificate of its own. These make it an author, and give it a
-/// share in the scheduler. With a `user`, the certificate has that name.
+/// Like [`serve`], for a client with its own connection, address and certificate, which identify it as an author and to
+/// the scheduler. `user` overrides the name in the certificate.
 pub(super) async fn serve_as(
     client: u64,
     user: Option<&str>,
@@ -62,14 +62,14 @@ pub(super) async fn serve_as(
     });
     let answered = match call(channel, &request).await {
         Ok(answered) => answered,
-        // The leader may have renewed it, and its answer may have been lost.
+        // The leader may have renewed the lease even though the response was lost.
         Err(_) if matches!(request, Request::LeaseKeepAlive(_)) => return (Outcome::Unknown, None),
         Err(status) if is_undecided(&request, status.message()) => return (Outcome::Unknown, None),
         Err(status) => return (Outcome::Refused(Refusal::of(status.message())), None),
     };
     if matches!(&request, Request::Range(range) if range.serializable) && !entry.member.has_recovered() {
-        // There is no leader. Such reads go on then, and what they show may be older than what the member showed before it stopped:
-        // it is not compared with anything.
+        // Serializable reads are served without a leader, and may then be older than reads before the restart. Exclude
+        // them from the checks.
         let refusal = Refusal::Other("answered without a leader, right after a start".to_owned());
         return (Outcome::Refused(refusal), None);
     }
@@ -85,14 +85,14 @@ pub(super) async fn serve_as(
     (Outcome::Done(answered.answer), applied)
 }
 
-/// Whether an error leaves open what became of the request.
+/// Returns whether an error leaves the outcome of the request unknown.
 fn is_undecided(request: &Request, text: &str) -> bool {
     let is_read = matches!(request, Request::Range(_) | Request::LeaseTimeToLive(_));
     let (_, timed_out) = ApiError::TimedOut.code_and_text();
     !is_read && text == timed_out
 }
 
-/// Proposes, as an administrator, an entry that no request of a client stands for.
+/// Proposes an administrative entry that corresponds to no client request.
 pub(super) async fn propose(member: &Member, entry: almadia_command::Entry) -> Option<Applied> {
     let entry = entry.with_author(Author::client("admin", "", "").encode_bytes());
     let bytes = entry.encode_bytes();
@@ -105,7 +105,7 @@ pub(super) async fn propose(member: &Member, entry: almadia_command::Entry) -> O
     })
 }
 
-/// The command that stands in the log for a request that writes.
+/// Returns the log command for a write request.
 pub fn command_of(request: &Request) -> Command {
     let kind = match request.clone() {
         Request::Put(put) => Kind::Put(translate::put(put)),

@@ -1,4 +1,4 @@
-//! Calls like an ordinary client: puts, reads, deletes, transactions, compactions, leases.
+//! Generates ordinary client traffic: puts, reads, deletes, transactions, compactions and leases.
 
 use super::holder::is_gone;
 use super::{Common, serve};
@@ -15,10 +15,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// So few keys that they are always fought over.
+/// Kept small so that keys are always contended.
 const KEYS: u64 = 10;
 
-/// How long a large value is.
+/// Minimum and maximum size of a large value.
 const LARGE_BYTES: (u64, u64) = (600, 4_000);
 
 /// A lease that a client holds.
@@ -26,7 +26,7 @@ const LARGE_BYTES: (u64, u64) = (600, 4_000);
 struct Held {
     lease: i64,
     ttl_s: i64,
-    /// How often it is still kept alive; then it may expire.
+    /// Number of renewals left before the lease may expire.
     renewals: u64,
 }
 
@@ -34,7 +34,7 @@ struct Caller {
     common: Common,
     number: u64,
     chance: Chance,
-    /// Most clients stay with one machine.
+    /// The machine in use, which rarely changes.
     machine: usize,
     values: u64,
     held: Option<Held>,
@@ -72,7 +72,7 @@ impl Caller {
         let request = self.next();
         let mut outcome = self.common.call(self.number, self.machine, request.clone()).await;
         self.learn(&outcome);
-        // As careless clients do: it is not known what became of it, so it is asked for again, elsewhere.
+        // Like a naive client, retry a write with an unknown outcome on another machine.
         let can_retry = matches!(
             request,
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_)
@@ -100,7 +100,7 @@ impl Caller {
                 response if is_gone(response) => self.held = None,
                 _ => {}
             },
-            // Elsewhere it may go better.
+            // Fail over to a random machine.
             Outcome::Unknown | Outcome::Refused(Refusal::Other(_)) => {
                 self.machine = self.chance.below(self.common.machines as u64) as usize;
             }
@@ -118,14 +118,14 @@ impl Caller {
         self.values += 1;
         let mut value = format!("{}-{}", self.number, self.values);
         if self.chance.per_mille(self.common.manner.large_per_mille) {
-            // Of several sectors: what a power loss may tear.
+            // Span several sectors, so that a power loss can tear the write.
             let bytes = self.chance.between(LARGE_BYTES.0, LARGE_BYTES.1);
             value.extend(std::iter::repeat_n('.', bytes as usize));
         }
         value.into()
     }
 
-    /// Reads the newest state of one key or of some.
+    /// Returns a read of one key or a range at the latest revision.
     fn range(&mut self) -> RangeRequest {
         match self.chance.below(4) {
             0 => range_of("k", "l"),
@@ -157,7 +157,7 @@ impl Caller {
         }
     }
 
-    /// One of the last revisions.
+    /// Picks a recent revision.
     fn old_revision(&mut self, back_max: u64) -> i64 {
         (self.common.newest() - self.chance.between(0, back_max) as i64).max(1)
     }
@@ -221,7 +221,7 @@ impl Caller {
             ..PutRequest::default()
         }))];
         if self.chance.per_mille(400) {
-            // Several keys in one revision: it must never be split. Not the same key twice.
+            // Write two different keys in one revision, which must never be split.
             let under_same_quota = self.common.has_quotas.then(|| self.key());
             success.push(operation(RequestPut(PutRequest {
                 key: (under_same_quota.filter(|other| *other != key)).unwrap_or_else(|| "multi".into()),
@@ -264,7 +264,7 @@ impl Caller {
                     return LeaseRevokeRequest { id }.into();
                 }
                 if self.chance.per_mille(500) {
-                    // It is left to expire.
+                    // Let the lease expire.
                     self.held = None;
                 }
                 LeaseTimeToLiveRequest { id, keys: false }.into()

@@ -1,4 +1,4 @@
-//! Watches keys, and watches again when its stream ends.
+//! Watches keys and reconnects when the stream ends.
 
 use super::Common;
 use super::authentication::{ROOT, connect};
@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// What a stream carries at most before its client reads it: one that reads slowly falls behind.
+/// Maximum number of unread responses per stream, so that a slow reader falls behind.
 const STREAM_MAX: usize = 4;
 
 /// Watches until the run stops it.
 pub async fn watch_on(common: Common, mut chance: Chance) {
-    // Where the last stream was broken off, to go on from there.
+    // The revision at which to resume after the last stream.
     let mut resume = None;
     while !common.stops() {
         let machine = chance.below(common.machines as u64) as usize;
@@ -29,7 +29,7 @@ pub async fn watch_on(common: Common, mut chance: Chance) {
         };
         let start_revision = match resume.take() {
             Some(revision) => revision,
-            // Where history begins by now: the oldest that can be asked for.
+            // The oldest revision that can still be watched.
             None if common.manner.watchers_ask && chance.per_mille(500) => common.compacted(),
             None if chance.per_mille(300) => 0,
             None => (common.newest() + chance.between(0, 40) as i64 - 30).max(1),
@@ -60,7 +60,7 @@ pub async fn watch_on(common: Common, mut chance: Chance) {
     }
 }
 
-/// Waits until a key is deleted after a revision, over a stream of its own to one machine; or until the time is over.
+/// Watches `key` on a new stream until it is deleted or the timeout expires.
 pub(super) async fn wait_for_end(
     common: &Common,
     machine: usize,
@@ -103,7 +103,7 @@ fn note(common: &Common, place: usize, received: Received) {
     common.recorder.response(place, received);
 }
 
-/// Key and range end of what is watched.
+/// Picks the key and range end to watch.
 fn range(chance: &mut Chance) -> (Bytes, Bytes) {
     match chance.below(4) {
         0 => (format!("k{}", chance.below(10)).into(), Bytes::new()),
@@ -112,21 +112,21 @@ fn range(chance: &mut Chance) -> (Bytes, Bytes) {
     }
 }
 
-/// A stream as its client has it.
+/// The client side of a watch stream.
 struct Opened {
-    /// Where what comes is written down.
+    /// Index of the watcher in the recorder.
     place: usize,
     take: mpsc::Receiver<WatchResponse>,
-    /// What has come and is still being read.
+    /// A response that has arrived but is not processed yet.
     held: Option<WatchResponse>,
-    /// Up to here everything was received.
+    /// Revision up to which all events were received.
     reached: i64,
-    /// The watcher or its stream has ended.
+    /// Whether the watcher or its stream has ended.
     is_over: bool,
 }
 
 impl Opened {
-    /// Records a watcher and has the member serve it.
+    /// Records a watcher and opens its stream.
     fn begin(common: &Common, machine: usize, entry: Entry, request: WatchCreateRequest, asks: Asks) -> Self {
         let place = common.recorder.watch(Watch {
             id: common.ids.fetch_add(1, Ordering::Relaxed),
@@ -146,7 +146,7 @@ impl Opened {
         }
     }
 
-    /// Writes down what comes, for a while; where to go on.
+    /// Records responses for a random time. Returns the revision at which to resume.
     async fn listen(&mut self, common: &Common, chance: &mut Chance) -> Option<i64> {
         let limit = Duration::from_millis(chance.between(1_000, 30_000));
         let slow_ms = *chance.pick(&[0, 0, 20, 400]);
@@ -161,8 +161,8 @@ impl Opened {
         next
     }
 
-    /// Waits for what comes next and writes it down; where to go on after it, when it brought events. What was being read when the
-    /// time was over is there at the next call.
+    /// Receives and records the next response. If it has events, returns the revision at which to resume. Cancel safe:
+    /// an unprocessed response is kept for the next call.
     async fn hear(&mut self, common: &Common, slow: Duration) -> Option<i64> {
         if self.held.is_none() {
             self.held = self.take.recv().await;
@@ -188,8 +188,8 @@ impl Opened {
         last.map(|last| last + 1)
     }
 
-    /// Listens until everything up to the last revision has come, after all other clients have stopped. The run says when that has
-    /// taken too long. A watcher that begins after the last revision has nothing to wait for.
+    /// Receives all events up to the final revision after the other clients have stopped. The run enforces the timeout.
+    /// A watcher that starts after the final revision returns immediately.
     async fn hear_the_last(&mut self, common: &Common, start_revision: i64) {
         let last = common.newest();
         if start_revision > last {
@@ -203,16 +203,16 @@ impl Opened {
     }
 }
 
-/// When a stream is asked for progress.
+/// The schedule of progress requests on a stream.
 #[derive(Clone, Copy)]
 struct Asks {
-    /// When nothing has come for so long, as the edge's ticker does.
+    /// Idle time after which progress is requested, like the API layer's ticker.
     idle: Duration,
-    /// Again and again, whatever comes, as a client may.
+    /// Interval of periodic progress requests, regardless of traffic.
     any_time: Option<Duration>,
 }
 
-/// One stream with one watcher: what comes is handed on, and no more is taken until there is room.
+/// Runs a stream with one watcher and forwards its responses with backpressure.
 async fn stream(
     edge: Edge<Member>,
     request: WatchCreateRequest,

@@ -1,4 +1,4 @@
-//! Applies faults to a simulated cluster, and ends those that last for a time.
+//! Injects faults into a simulated cluster and reverts the temporary ones.
 
 use super::operator::{Job, Operator, Wish};
 use super::quorum::KnownMembers;
@@ -20,7 +20,7 @@ const FOR_EVER_US: u64 = 1 << 40;
 /// The effects of a fault end within this time.
 const DISTURBED_MS: u64 = 14_000;
 
-/// How to end a fault.
+/// An action that ends a fault.
 #[derive(Clone, Debug)]
 pub(super) enum Undo {
     Cuts(Vec<(usize, usize)>),
@@ -33,14 +33,14 @@ pub(super) enum Undo {
         dialer: usize,
         ordinal: usize,
     },
-    /// The platform's API answers again.
+    /// The platform API becomes available again.
     Api,
     /// Two pods get their own volumes back.
     Volumes {
         one: usize,
         other: usize,
     },
-    /// The process restarts, which shows whether its disk is still good.
+    /// The process restarts, which reveals whether its disk is corrupt.
     Inspection(usize),
 }
 
@@ -55,17 +55,17 @@ const KEEPER_MS_MAX: u64 = 3_000;
 /// The process runs for this long after a misdirected write.
 const ASTRAY_MS: u64 = 4_000;
 
-/// Before the first fault.
+/// Time at which the read replica joins, before the first fault.
 const REPLICA_JOINS_MS: u64 = 2_000;
 
 /// Applies a list of faults at their times.
 pub struct Applier {
     planned: Vec<Planned>,
     next: usize,
-    /// Machines that lose power at their next vote: the machine, until when this holds, and for how long the power is off.
+    /// Machines that lose power at their next vote, as (machine, deadline, downtime).
     armed: Vec<(usize, u64, u64)>,
-    /// A scale-down is cancelled when the first member has drained its clients: the size before, until when, and for how long the leader
-    /// dies.
+    /// A pending scale-down cancellation, as (previous size, deadline, leader downtime). It fires when the first member
+    /// has drained its clients.
     pub(super) cancels: Option<(u32, u64, u64)>,
     undo: Vec<(u64, Undo)>,
     operator: Operator,
@@ -74,30 +74,30 @@ pub struct Applier {
     pub done: BTreeMap<&'static str, u64>,
     /// How many partitions block each direction.
     cuts: BTreeMap<(usize, usize), u64>,
-    /// How much faster than real time the fastest clock ran, in millionths.
+    /// Highest clock drift injected so far, in parts per million.
     pub fastest_ppm: u64,
-    /// The most faults that were active at once.
+    /// Maximum number of concurrent faults.
     pub at_once_max: usize,
-    /// Machines with a damaged disk, until their member is replaced.
+    /// Machines with a corrupt disk whose member has not been replaced yet.
     damaged: BTreeMap<usize, Option<MemberId>>,
-    /// The damaged machines that restarted their process: if it starts, the disk is good.
+    /// Machines restarted after disk corruption. If the process starts, the disk is usable.
     inspected: BTreeSet<usize>,
-    /// The ordinal that lost its volume, until the set is healthy again. A second loss before that could exceed what a majority
-    /// tolerates.
+    /// The ordinal that lost its volume, until the cluster is healthy again. A second loss before then could destroy
+    /// the quorum.
     pub(super) sick: Option<usize>,
-    /// An entry was committed. Stored here, because no member can be asked while none runs.
+    /// Whether any entry was committed. Cached because all members may be down.
     pub(super) has_committed: bool,
     pub(crate) members: KnownMembers,
     members_min: usize,
-    /// Machines that had members at the start of the run.
+    /// Number of members at the start of the run.
     size: usize,
-    /// When each fault began, how long it lasts if it is a long one, and its kind.
+    /// Start time, duration (for long faults only) and kind of each fault.
     began_ms: Vec<(u64, u64, &'static str)>,
     is_set: bool,
 }
 
 impl Applier {
-    /// Prepares these faults; `seed` is for choices that depend on the state of the run.
+    /// Creates an injector for the planned faults. `seed` drives the choices that depend on the state of the run.
     pub fn new(world: &World, planned: Vec<Planned>, seed: u64) -> Self {
         let replica = world.hosts.iter().position(|host| host.is_replica);
         let operator = Operator::new(world.directory.clone(), world.trace.clone(), replica);
@@ -137,11 +137,11 @@ impl Applier {
         self.began_ms.last().map(|(at_ms, ..)| *at_ms)
     }
 
-    /// The periods in which promises about lateness were suspended.
+    /// Returns the periods in which timing guarantees were suspended.
     pub fn disturbances(&self) -> Vec<Disturbance> {
         let each = self.began_ms.iter().map(|(at_ms, lasts_ms, kind)| Disturbance {
             from_us: at_ms * 1000,
-            // A set may lack a majority until the API wants its pods again.
+            // A self-managed cluster may lack a majority until it is scaled up again.
             until_us: match self.is_set {
                 true => FOR_EVER_US,
                 false => (at_ms + lasts_ms + DISTURBED_MS) * 1000,
@@ -223,10 +223,10 @@ impl Applier {
         });
     }
 
-    /// Handles what machines reported about their processes.
+    /// Handles process events from the machines.
     pub fn hear(&mut self, world: &mut World, events: &[(usize, Event)]) {
         for (machine, event) in events {
-            // The member asks its operator for an empty disk: nothing else helps.
+            // A member that fails on a corrupt disk must be replaced by the operator.
             let is_refusal = matches!(event, Event::Ended(Err(_)));
             if is_refusal && self.damaged.contains_key(machine) && self.operator.is_idle() {
                 self.replace(*machine, world);
@@ -272,7 +272,7 @@ impl Applier {
             Undo::NetworkConditions => world.net.set_weather(NetworkConditions::default()),
             Undo::Pace(host) => world.hosts[host].restore_pace(),
             Undo::Inspection(machine) => {
-                // A misdirected write that a slow disk has not reached yet would damage it after it was found good.
+                // Otherwise a misdirected write still pending on a slow disk could corrupt it after the check.
                 world.hosts[machine].disk.clear_faults();
                 self.inspect(machine, world);
             }
@@ -287,7 +287,7 @@ impl Applier {
         }
     }
 
-    /// Kills a process that restarts at once.
+    /// Kills the process and schedules a quick restart.
     fn inspect(&mut self, machine: usize, world: &mut World) {
         let (start_ms, net) = (world.now_ms() + 500, world.net.clone());
         let host = &mut world.hosts[machine];
@@ -314,7 +314,7 @@ impl Applier {
         self.later(world, for_ms, Undo::Cuts(cuts));
     }
 
-    /// Applies one fault. Returns false when it does not fit the current state.
+    /// Injects one fault. Returns false if it is not applicable in the current state.
     fn apply(&mut self, fault: &Fault, world: &mut World) -> bool {
         let (now_ms, net) = (world.now_ms(), world.net.clone());
         let machines = world.hosts.len();
@@ -450,7 +450,7 @@ impl Applier {
         true
     }
 
-    /// Whether the cluster can lose this machine: its member is a voter, and the others are undamaged and have a quorum.
+    /// Returns whether this machine may be lost: its member is a voter, and the others are intact and form a quorum.
     fn may_damage(&self, world: &World, machine: usize) -> bool {
         let voters = self.members.voters(world);
         world.set.is_none()
@@ -478,7 +478,7 @@ impl Applier {
         let id = world.hosts[machine].member_id();
         let disk = &world.hosts[machine].disk;
         let bit = match *fault {
-            // Only in old data: a crash may rightly tear the end of the log.
+            // Corrupt only old data, because a crash may legitimately tear the end of the log.
             Fault::BitFlip { choice, .. } => Some(choose_bit(disk, choice)),
             Fault::Rot { in_log, choice, .. } => Some(choose_rot(disk, in_log, choice)),
             _ => None,
@@ -620,7 +620,7 @@ fn transfer(world: &mut World, to: usize) -> bool {
     let Some(heir) = world.directory.get(to).map(|entry| entry.member.id()) else {
         return false;
     };
-    // The old leader goes on asking its successor for as long as a request may take.
+    // The old leader retries the transfer until the request timeout.
     let limit_ms = world.hosts[to].flags.request_limit.as_millis() as u64;
     world.hands_over_until_ms = world.now_ms() + limit_ms;
     for machine in world.directory.up() {
@@ -643,7 +643,7 @@ fn disk_pace(sync_ms: u64, is_steady: bool) -> DiskPace {
             sync_ms_max: 0,
             stall_per_mille: 1000,
             stall_ms: sync_ms,
-            // The end of the fault cannot interrupt a job of the keeper.
+            // The end of the fault cannot interrupt a job on the storage thread.
             keeper_ms_max: (SYNCS_OF_A_JOB * sync_ms).min(KEEPER_MS_MAX),
         },
         false => DiskPace {
@@ -690,7 +690,7 @@ fn holds_data(name: &str) -> bool {
     !name.starts_with("spare") && name != "COMMITTED"
 }
 
-/// Chooses a bit in a file, but not in the newest three quarters of the newest log file: a crash may rightly tear its end.
+/// Chooses a bit to flip. Excludes the last three quarters of the newest log file, whose end a crash may tear.
 fn choose_bit(disk: &almadia_disk::MemDisk, choice: u64) -> Option<(String, u64, u8)> {
     let mut files: Vec<(String, u64)> = Vec::new();
     for directory in ["wal", "seg"] {

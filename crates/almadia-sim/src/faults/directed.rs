@@ -1,13 +1,13 @@
-//! Plans faults for rare moments that random draws seldom reach.
+//! Plans faults for rare situations that random plans seldom reach.
 //!
-//! Five of twenty seeds use it. Examples: all machines lose power during their syncs; the leader is paused while clients send it
-//! requests. It only plans.
+//! Five in twenty seeds use these plans. For example, all machines lose power during their syncs, or the leader is
+//! paused while clients send it requests.
 
 use super::{Fault, LEADER, Planned};
 use crate::chance::Chance;
 use almadia_disk::Loss;
 
-/// Seeds come in rounds of this size; the last five of each are directed.
+/// Length of the seed cycle. The last five seeds of each cycle are directed.
 const ROUND: u64 = 20;
 
 /// Returns the faults of a directed seed; none for all other seeds.
@@ -19,7 +19,7 @@ pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<V
         planned: Vec::new(),
     };
     let (shortest_ms, longest_ms) = if kind == 4 { (700, 2_500) } else { (5_000, 9_000) };
-    // The last kind ends its faults early: whatever may be late during faults must be in time after them.
+    // The last kind ends its faults early, so that timing guarantees are checked afterwards.
     let end_ms = if kind == 4 {
         from_ms + (until_ms - from_ms) / 4
     } else {
@@ -63,13 +63,13 @@ impl Plan {
         }
     }
 
-    /// The old leader wakes up and does not know yet that another member leads.
+    /// Pauses the leader, so that it resumes unaware of its successor.
     fn leader_pauses(&mut self, at_ms: u64) {
         let for_ms = self.chance.between(1_500, 4_500);
         self.at(at_ms, Fault::Pause { host: LEADER, for_ms });
     }
 
-    /// A follower has applied the same entries as the others, and loses those that its own disk had not synced.
+    /// Cuts a follower's power after it has applied entries that its disk has not synced.
     fn slow_follower_loses_power(&mut self, at_ms: u64) {
         let host = LEADER + 1 + self.chance.below(self.size.max(2) as u64 - 1) as usize;
         let sync_ms = self.chance.between(100, 800);
@@ -95,7 +95,7 @@ impl Plan {
         }
     }
 
-    /// The power loss also removes what a failed sync left behind.
+    /// Fails syncs and then cuts the power, which discards the unsynced data.
     fn syncs_fail_and_the_power_goes(&mut self, at_ms: u64) {
         for host in 0..self.size {
             let skip = self.chance.below(6);
@@ -106,7 +106,7 @@ impl Plan {
         self.at(at_ms + after_ms, Fault::PowerLossAll { loss, down_ms: 100 });
     }
 
-    /// The power goes while slow disks still write votes and entries.
+    /// Cuts the power while slow disks are still writing votes and entries.
     fn power_goes_during_an_election(&mut self, at_ms: u64) {
         let sync_ms = *self.chance.pick(&[50, 300, 900]);
         self.all_disks_slow(at_ms, sync_ms, 4_000);
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn five_of_twenty_seeds_are_directed_and_in_the_order_of_time() {
+    fn five_in_twenty_seeds_have_sorted_directed_plans() {
         let plans: Vec<_> = (0..ROUND).map(|seed| directed(seed, 3, 3_000, 60_000)).collect();
         assert_eq!(plans.iter().flatten().count(), 5);
         for plan in plans.iter().flatten() {
@@ -153,7 +153,7 @@ mod tests {
         }
         let quiet = plans[ROUND as usize - 1].as_ref().unwrap();
         assert!(quiet.iter().all(|planned| planned.at_ms < 20_000));
-        // A cluster of one has no followers; its plan must not fail because of that.
+        // Planning must not panic for a single-member cluster, which has no followers.
         for seed in 0..ROUND {
             let _ = directed(seed, 1, 3_000, 60_000);
         }

@@ -1,6 +1,4 @@
-//! Draws a list of faults from a seed: their kinds, times and overlaps.
-//!
-//! It only plans.
+//! Generates the kinds, times and overlaps of faults from a seed, without injecting them.
 
 use super::directed::directed;
 use super::{Fault, Planned, sick};
@@ -13,11 +11,11 @@ const KINDS: u64 = 26;
 /// Time between two long periods of [`sick`], which would otherwise leave no time for anything else.
 const SICK_PAUSE_MS: u64 = 30_000;
 
-/// Time between faults that damage a disk for good. The next one comes only after the first member was replaced: a majority does
-/// not survive two at once.
+/// Minimum interval between faults that permanently corrupt a disk. The first member must be replaced before the next
+/// fault, because a quorum cannot survive two losses.
 const REPLACE_PAUSE_MS: u64 = 25_000;
 
-/// Draws all faults of a run.
+/// Generates all faults of a run.
 pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64) -> Vec<Planned> {
     if let Some(directed) = directed(seed, size, from_ms, until_ms) {
         return directed;
@@ -87,7 +85,7 @@ impl Drawing {
         }
     }
 
-    /// Whether a machine may be lost for good now.
+    /// Returns whether a machine may be permanently lost at this time.
     fn may_last(&mut self, at_ms: u64) -> bool {
         if self.size < 3 || at_ms < self.lasting_after_ms {
             return false;

@@ -1,6 +1,6 @@
-//! Describes faults as plain data: kinds and times, drawn from the seed.
+//! Describes faults as plain data, with kinds and times generated from the seed.
 //!
-//! Leaving some out makes a failure smaller. [`apply`] applies them to a simulated cluster.
+//! A failure is shrunk by removing faults. [`apply`] injects them into a simulated cluster.
 
 mod apply;
 mod directed;
@@ -24,12 +24,12 @@ pub use themes::draw as draw_for_theme;
 use almadia_disk::Loss;
 use std::fmt;
 
-/// A fault and its time.
+/// A scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// When it begins.
+    /// Start time of the fault.
     pub at_ms: u64,
-    /// The fault itself.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
@@ -81,13 +81,13 @@ pub enum Fault {
     SyncError { host: usize, skip: u64 },
     /// A read fails, after `skip` good ones.
     ReadError { host: usize, skip: u64 },
-    /// A write lands elsewhere in its file; the process dies before it notices.
+    /// A write goes to the wrong offset in its file, and the process dies before it notices.
     MisdirectedWrite { host: usize },
     /// A bit of a file flips; the process restarts.
     BitFlip { host: usize, choice: u64 },
     /// A bit flips in the older half of the newest log file, or in the segments of the store.
     Rot { host: usize, in_log: bool, choice: u64 },
-    /// A bit flips in each segment, under a process that goes on for a while and reads them.
+    /// A bit flips in each segment while the process keeps running and reading.
     BlocksRot { host: usize, choice: u64 },
     /// A clock runs fast or slow.
     ClockRate { host: usize, ppm: i64, for_ms: u64 },
@@ -97,9 +97,9 @@ pub enum Fault {
     Purge { host: usize },
     /// The leader transfers leadership.
     Transfer { to: usize },
-    /// A member stops in good order and restarts.
+    /// A member shuts down gracefully and restarts.
     Restart { host: usize, down_ms: u64 },
-    /// The log of a machine is gone, its store is not; an operator replaces the member: only scripts ask for it.
+    /// A machine loses its log but keeps its store, and an operator replaces the member. Only scripts use this.
     LoseLog { host: usize },
     /// A machine's disk is lost; an operator replaces the member.
     Replace { host: usize },
@@ -107,10 +107,10 @@ pub enum Fault {
     Grow,
     /// A member is removed.
     Shrink { host: usize },
-    /// The target size of a set changes.
+    /// The target size of a self-managed cluster changes.
     Scale { size: u32 },
-    /// When a member that a scale-down removes has drained its clients, the leader dies and the set has its size again: only scripts ask
-    /// for it.
+    /// Once a departing member has drained its clients, the leader dies and the scale-down is reverted. Only scripts
+    /// use this.
     CancelScaleDown { within_ms: u64, down_ms: u64 },
     /// The pod of an ordinal loses its volume and restarts with an empty one.
     LosePod { ordinal: usize, down_ms: u64 },
@@ -120,8 +120,8 @@ pub enum Fault {
         down_ms: u64,
         stale_ms: u64,
     },
-    /// The platform gives up a pod that still runs, cut off or not, and starts one of the same name elsewhere, with an empty
-    /// volume.
+    /// The platform abandons a running pod, which may be partitioned, and starts another with the same name and an
+    /// empty volume.
     Namesake {
         ordinal: usize,
         is_cut: bool,
@@ -129,17 +129,17 @@ pub enum Fault {
     },
     /// Two pods start with each other's volumes.
     SwapVolumes { one: usize, other: usize, for_ms: u64 },
-    /// The platform's API does not answer: no member can read the target size.
+    /// The platform API is unavailable, so no member can read the target size.
     ApiDown { for_ms: u64 },
 }
 
-/// Machine numbers from here on count from the machine that leads when the fault begins: for scenarios and directed seeds.
+/// Machine indexes from this value are relative to the leader at injection time. Scenarios and directed seeds use them.
 pub const LEADER: usize = 32;
 
 /// A slow disk or network that lasts this long has a constant delay.
 const STEADY_MS: u64 = 10_000;
 
-/// The kinds of faults that seeds plan, as [`Fault::kind`] names them: over enough seeds each of them happens.
+/// The [`Fault::kind`] of every fault that seeds can generate. Given enough seeds, each one occurs.
 pub const KINDS: &[&str] = &[
     "crash",
     "power loss, torn and reordered",
@@ -215,7 +215,7 @@ impl Fault {
         self.long_period_ms().is_some()
     }
 
-    /// Replaces numbers relative to the leader by numbers from 0; `leader` of the first `size` machines leads.
+    /// Resolves leader-relative machine indexes, given the leader's index among the first `size` machines.
     pub fn settled(mut self, leader: usize, size: usize) -> Self {
         let settled = |machine: usize| match machine.checked_sub(LEADER) {
             Some(behind) => (leader + behind) % size,
@@ -238,13 +238,13 @@ impl Fault {
                 let inside = (0..2 * LEADER).filter(|machine| *group >> machine & 1 == 1);
                 *group = inside.fold(0, |group, machine| group | 1 << settled(machine));
             }
-            // No other fault is ever counted from the leader.
+            // No other fault uses leader-relative indexes.
             _ => {}
         }
         self
     }
 
-    /// The name of its kind, for counting.
+    /// Returns the name of the fault's kind, for statistics.
     pub fn kind(&self) -> &'static str {
         match self {
             Fault::Kill { .. } => "crash",
@@ -310,9 +310,8 @@ mod tests {
     use crate::run::Plan;
     use std::collections::BTreeSet;
 
-    /// A kind that no seed plans would be missing unnoticed.
     #[test]
-    fn seeds_plan_every_kind_of_fault() {
+    fn seeds_cover_every_fault_kind() {
         let plans = (1..=40).map(|seed| Plan::draw(seed, 320_000));
         let planned: BTreeSet<&str> = plans
             .flat_map(|plan| plan.faults)
@@ -324,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn machines_counted_from_the_leader_are_settled() {
+    fn resolves_leader_relative_machine_indexes() {
         let settled = |host| match (Fault::Purge { host }).settled(3, 5) {
             Fault::Purge { host } => host,
             other => panic!("{other:?}"),

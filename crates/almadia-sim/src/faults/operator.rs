@@ -1,7 +1,7 @@
-//! Adds, removes and replaces members, as an operator does from outside.
+//! Adds, removes and replaces members like an external operator.
 //!
-//! It asks any member that answers, as a client would, and never gives up: power may be off everywhere for longer than any number
-//! of attempts, and a member that starts without having been added waits for ever.
+//! It sends requests to any available member and retries indefinitely: a full power outage can outlast any number of
+//! attempts, and a member that starts without having been added waits forever.
 
 use crate::trace::Trace;
 use crate::world::directory::Directory;
@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The longest that one attempt may take.
+/// Timeout for one attempt.
 const ATTEMPT_MAX: Duration = Duration::from_secs(8);
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// A change of the membership.
+/// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Job {
     /// Replaces the lost member of a machine, if it had one, by a new member with an empty disk.
@@ -28,14 +28,14 @@ pub enum Job {
     Remove(usize, MemberId),
 }
 
-/// What the simulated cluster has to do now.
+/// An action that the operator requests from the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// Start this machine's process, to join.
+    /// Starts this machine's process so that it joins the cluster.
     Start(usize),
 }
 
-/// The open jobs and wishes.
+/// The operator's pending jobs and actions.
 #[derive(Default)]
 struct Desk {
     jobs: VecDeque<Job>,
@@ -54,7 +54,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Creates an operator that asks the members in this directory.
+    /// Creates an operator that sends requests to the members in `directory`.
     pub fn new(directory: Directory, trace: Trace, replica: Option<usize>) -> Self {
         Self {
             desk: Arc::default(),
@@ -75,7 +75,7 @@ impl Operator {
         self.desk().jobs.push_back(job);
     }
 
-    /// Takes what the simulated cluster has to do now.
+    /// Takes the pending actions.
     pub fn wishes(&self) -> Vec<Wish> {
         std::mem::take(&mut self.desk().wishes)
     }
@@ -86,7 +86,7 @@ impl Operator {
         !desk.is_busy && desk.jobs.is_empty()
     }
 
-    /// Works off the jobs for ever, on the clients' runtime.
+    /// Processes jobs forever on the clients' runtime.
     pub async fn run(self) {
         loop {
             let job = {
@@ -115,7 +115,7 @@ impl Operator {
         }
     }
 
-    /// Removes a member; returns when that is certain.
+    /// Removes a member, retrying until the removal is confirmed.
     async fn remove(&self, id: MemberId) {
         for attempt in 0.. {
             let up = self.directory.up();
@@ -162,11 +162,11 @@ impl Operator {
     }
 }
 
-/// Asks one member to add a member.
+/// Makes one attempt to add a member.
 ///
-/// The response to an earlier request may be lost, and a repeated request may be rejected for another reason than that the member
-/// is there already: so this reads the list first. Only an up-to-date list counts: an old one may still hold a removed member with
-/// the same URL.
+/// Reads the member list first, because an earlier response may have been lost and a retry may be rejected for an
+/// unrelated reason. The read must be linearizable, because a stale list may contain a removed member with the same
+/// URL.
 async fn add_once(member: Member, urls: Vec<String>, is_learner: bool) -> Result<(), MemberChangeError> {
     if member.read_barrier().await.is_ok() && member.members().iter().any(|one| one.info.peer_urls == urls) {
         return Ok(());

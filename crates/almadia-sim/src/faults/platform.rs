@@ -1,7 +1,7 @@
-//! Applies faults of the platform to a set of pods.
+//! Injects platform faults into a StatefulSet.
 //!
-//! A set is scaled; pods move, lose their volumes, or are given up while they still run. At most one ordinal at a time lacks its
-//! data, and the set does not shrink meanwhile: a majority does not survive more.
+//! The set is scaled, and pods move, lose their volumes, or are abandoned while running. To preserve a quorum, at most
+//! one ordinal lacks its data at a time, and the set does not shrink meanwhile.
 
 use super::Fault;
 use super::apply::{Applier, Undo, leader_of};
@@ -9,14 +9,14 @@ use crate::world::World;
 use crate::world::host::Power;
 use crate::world::set::leader;
 
-/// The interval of checks whether all pods are healthy again.
+/// Interval for checking whether all pods are healthy again.
 const LOOK_MS: u64 = 100;
 
-/// The last machine learns the address of a new pod within this time.
+/// Maximum time for a new pod's address to reach every machine.
 const STALE_MS: u64 = 2_000;
 
 impl Applier {
-    /// Applies one fault. Returns false when it does not fit the current state.
+    /// Injects one fault. Returns false if it is not applicable in the current state.
     pub(super) fn apply_to_set(&mut self, fault: &Fault, world: &mut World) -> bool {
         if world.set.is_none() {
             return false;
@@ -51,7 +51,7 @@ impl Applier {
         }
     }
 
-    /// Notices that the cluster has formed, and that a pod without its volume was replaced.
+    /// Detects when the cluster has formed and when a pod that lost its volume has been replaced.
     pub(super) fn look_at_set(&mut self, world: &World) {
         if world.set.is_some() && !self.has_committed {
             let mut members = world.hosts.iter().filter_map(|host| host.member());
@@ -76,8 +76,8 @@ impl Applier {
         true
     }
 
-    /// A member that takes no more calls has just drained its clients, or does: before the leader hears of it, it is gone, and the set has its
-    /// size again.
+    /// Fires a pending scale-down cancellation once a member starts to drain: kills the leader before it is notified,
+    /// and restores the previous size.
     pub(super) fn look_at_drains(&mut self, world: &mut World) {
         let Some((size, until_ms, down_ms)) = self.cancels else {
             return;
@@ -139,7 +139,7 @@ impl Applier {
         true
     }
 
-    /// Tells all machines the new address of an ordinal's pod, each after a delay.
+    /// Propagates a pod's new address to each machine after a random delay.
     fn announce(&mut self, world: &World, ordinal: usize, stale_ms: u64) {
         for dialer in 0..world.hosts.len() {
             let for_ms = self.chance.between(0, stale_ms);
@@ -218,7 +218,7 @@ fn place(world: &World, ordinal: usize) -> Option<usize> {
     world.set.as_ref().map(|set| set.place(ordinal))
 }
 
-/// Tells one machine the address of an ordinal's pod.
+/// Updates the address to which one machine resolves a pod's name.
 pub(super) fn point(world: &World, dialer: usize, ordinal: usize) {
     if let Some(place) = place(world, ordinal) {
         world.net.point(dialer, ordinal as u32, place);
@@ -247,7 +247,7 @@ pub(super) fn swap(world: &mut World, one: usize, other: usize) {
     world.hosts[one].exchange(second);
 }
 
-/// Sets the target size of a set once the faults have stopped.
+/// Changes the target size after the faults have stopped.
 pub fn scale(world: &mut World, size: u32) {
     let now_ms = world.now_ms();
     if let Some(set) = &world.set {

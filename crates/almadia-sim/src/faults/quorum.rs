@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_survivors_must_be_a_majority_of_every_set() {
+    fn survivors_must_be_majority_of_every_voter_set() {
         let survivors = ids(&[2, 3]);
         let check =
             |sets: &[&[u64]]| VoterSets(sets.iter().copied().map(ids).collect()).is_quorum(&survivors);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_being_removed_does_not_count() {
+    fn member_being_removed_is_not_counted() {
         let sets = VoterSets(vec![ids(&[1, 2, 3, 4]), ids(&[1, 2, 3])]);
         assert_eq!([1, 4].map(|id| sets.count_without(MemberId(id))), [2, 3]);
         assert_eq!([1, 4].map(|id| sets.is_voter(MemberId(id))), [true, false]);

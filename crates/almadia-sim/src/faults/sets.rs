@@ -1,7 +1,6 @@
-//! Draws the faults of a set of pods from a seed.
+//! Generates the faults of a StatefulSet from a seed.
 //!
-//! They are the faults of any machine, from the first moment on so that bootstrap meets them too, and those of a platform. It only
-//! plans.
+//! The plan mixes machine faults and platform faults. They start at time zero, so that they also affect bootstrap.
 
 use super::{Fault, Planned};
 use crate::chance::Chance;
@@ -11,18 +10,18 @@ use almadia_disk::Loss;
 /// Target sizes, used in turn.
 const SIZES: [u32; 4] = [3, 5, 3, 1];
 
-/// The focus of a seed.
+/// The kind of fault that a seed emphasizes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Aim {
-    /// Changes of the size.
+    /// Scaling up and down.
     Scaling,
-    /// Lost volumes, and two pods of one name.
+    /// Lost volumes and duplicate pods.
     Losses,
     /// All kinds.
     All,
 }
 
-/// Draws all faults of a set in a run.
+/// Generates all faults for a run of a self-managed cluster.
 pub fn draw(seed: u64, founders: usize, until_ms: u64) -> Vec<Planned> {
     let mut chance = Chance::new(seed, "set faults");
     let aim = [Aim::Scaling, Aim::Losses, Aim::All][(seed % 3) as usize];
@@ -83,7 +82,7 @@ impl Drawing {
         }
     }
 
-    /// Mostly up and down in turn; sometimes a random size.
+    /// Picks the next size in the cycle, or occasionally a random size.
     fn scale(&mut self) -> Fault {
         if self.chance.per_mille(200) {
             let size = self.chance.between(1, PODS_MAX as u64) as u32;

@@ -8,10 +8,10 @@ use crate::chance::Chance;
 /// The number of kinds of periods.
 pub(super) const KINDS: u64 = 4;
 
-/// This one of every 20 seeds has only such periods, one after the other.
+/// The seed, modulo 20, whose plan consists only of consecutive long faults.
 const SEED_IN_ROUND: u64 = 7;
 
-/// Returns the faults of a seed that has only such periods.
+/// Returns the plan if this seed has only long faults.
 pub(super) fn draw(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<Planned>> {
     if seed % 20 != SEED_IN_ROUND {
         return None;
@@ -26,7 +26,7 @@ pub(super) fn draw(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Optio
     Some(planned)
 }
 
-/// Appends the faults of one period, in the order of time, and returns its length.
+/// Appends the faults of one period in chronological order, and returns its duration.
 pub(super) fn period(
     kind: u64,
     chance: &mut Chance,

@@ -23,8 +23,8 @@ pub(super) const EPISODES: &[&str] = &[
     QUORUM_PAUSED,
 ];
 
-/// No episode begins in the first or the last part of the faults' time: the cluster bootstraps, or a costly entry would
-/// outlast the faults.
+/// Time without new episodes at both ends of the fault phase, so that the cluster can bootstrap and no expensive entry
+/// outlasts the phase.
 const MARGIN_MS: u64 = 5_000;
 
 /// An episode delays the expiry of leases for this long after its end: an election, and the time for holders to reconnect.

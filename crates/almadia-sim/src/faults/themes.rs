@@ -1,16 +1,16 @@
-//! Draws the faults of a seed with a theme.
+//! Generates the faults of a themed seed.
 //!
-//! The same few faults repeat at other times (see `theme.rs`). It only plans.
+//! Each theme repeats a few faults at varying times (see `theme.rs`).
 
 use super::{Fault, LEADER, Planned};
 use crate::chance::Chance;
 use crate::theme::Theme;
 use almadia_disk::Loss;
 
-/// The pause between two damaged disks: the first must be replaced before the second.
+/// Interval between disk corruptions. The first disk must be replaced before the second is corrupted.
 const ROT_PAUSE_MS: (u64, u64) = (10_000, 14_000);
 
-/// Draws all faults of a run with this theme.
+/// Generates all faults of a run with this theme.
 pub fn draw(theme: Theme, seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Vec<Planned> {
     let mut plan = Plan {
         chance: Chance::new(seed, "theme"),
@@ -56,7 +56,7 @@ impl Plan {
         LEADER + 1 + self.chance.below(self.size as u64 - 1) as usize
     }
 
-    /// Disks are slow, so that a vote takes long to persist; then an election must happen, and one of the voters loses power.
+    /// Slows all disks so that votes take long to persist, forces an election, and cuts the power of one voter.
     fn power_goes_at_a_vote(&mut self, at_ms: u64) {
         let sync_ms = *self.chance.pick(&[20, 100, 400]);
         for host in 0..self.size {
@@ -105,8 +105,8 @@ impl Plan {
         self.at(at_ms + 7_500, Fault::Purge { host: fills });
     }
 
-    /// The cut lasts longer than the shortest leases. Responses from before it are always in flight, and in half of the cases they
-    /// arrive before the news of another leader.
+    /// Partitions the leader for longer than the shortest leases. Earlier responses are always in flight, and in half
+    /// of the cases they arrive before it learns of the new leader.
     fn leader_is_cut_off(&mut self, at_ms: u64) {
         let for_ms = self.chance.between(3_000, 7_500);
         if self.chance.per_mille(500) {
@@ -144,7 +144,7 @@ impl Plan {
         }
     }
 
-    /// The follower had applied entries that its disk had not synced, and messages of the others take long to arrive.
+    /// Restarts a follower on a slow network after it has applied entries that its disk has not synced.
     fn follower_comes_back_slowly(&mut self, at_ms: u64) {
         let host = self.follower();
         let slow = Fault::SlowDisk {
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_theme_has_faults_in_the_order_of_time() {
+    fn every_theme_generates_sorted_faults() {
         for theme in Theme::ALL {
             let plan = draw(theme, 9, 3, 3_000, 40_000);
             assert!(!plan.is_empty(), "{theme:?}");

@@ -3,7 +3,7 @@
 use super::{Fault, Planned};
 use crate::chance::Chance;
 
-/// The seeds of each round of twenty in which the version is held back.
+/// The seeds, modulo 20, in which the version is held back.
 const HELD: std::ops::RangeInclusive<u64> = 5..=6;
 
 /// The time between two restarts.
@@ -17,7 +17,7 @@ pub(crate) fn released_at_ms(seed: u64) -> u64 {
     }
 }
 
-/// Adds the restarts of all machines to the faults of a run, which stay in the order of their times.
+/// Adds a rolling restart of all machines to `faults`, keeping them sorted by time.
 pub(crate) fn add_restarts(faults: &mut Vec<Planned>, seed: u64, machines: usize, until_ms: u64) {
     let released_at_ms = released_at_ms(seed);
     if released_at_ms == 0 {

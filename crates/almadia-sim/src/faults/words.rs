@@ -1,4 +1,4 @@
-//! Formats faults for timelines that people read.
+//! Formats faults for human-readable timelines.
 
 use super::{Fault, LEADER};
 use almadia_disk::Loss;
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_names_its_machines() {
+    fn partition_display_lists_machines() {
         let cut = |group| Fault::Partition {
             group,
             resets: false,

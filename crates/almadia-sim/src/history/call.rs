@@ -1,18 +1,18 @@
-//! Names the calls that clients make, with etcd's messages for requests and responses.
+//! Defines client calls in terms of etcd's request and response messages.
 
 use super::compare::{CompareResult, CompareTarget, TargetUnion};
 use super::*;
 use serde::{Deserialize, Serialize};
 
-/// Declares the calls that the checks know: for each its request and its response.
+/// Declares the supported calls with their request and response types.
 macro_rules! calls {
     ($($name:ident($request:ty, $response:ty),)*) => {
-        /// What a client asked for.
+        /// A client request.
         #[derive(Clone, Debug, PartialEq)]
         #[allow(missing_docs, reason = "they are etcd's calls")]
         pub enum Request { $($name($request),)* }
 
-        /// What a client was answered. Only what depends on the data: headers are taken off.
+        /// A response to a client, without headers.
         #[derive(Clone, Debug, PartialEq)]
         #[allow(missing_docs, reason = "they are etcd's calls")]
         pub enum Response { $($name($response),)* }
@@ -30,7 +30,7 @@ macro_rules! calls {
         })*
 
         impl Request {
-            /// An empty response of the kind that this request is answered with.
+            /// Returns an empty response of the type that matches this request.
             pub(crate) fn empty_response(&self) -> Response {
                 match self {
                     $(Self::$name(_) => Response::$name(Default::default()),)*
@@ -91,13 +91,13 @@ impl From<response_op::Response> for Response {
 }
 
 impl Request {
-    /// What stands in a list of a transaction.
+    /// Returns the requests in one branch of a transaction.
     pub fn operations(list: &[RequestOp]) -> impl Iterator<Item = Request> {
         list.iter()
             .filter_map(|one| one.request.clone().map(Request::from))
     }
 
-    /// Whether carrying it out may make a revision.
+    /// Returns whether executing the request may create a revision.
     pub fn may_write(&self) -> bool {
         match self {
             Request::Put(_)
@@ -126,13 +126,13 @@ pub fn range_of(key: impl Into<Bytes>, range_end: impl Into<Bytes>) -> RangeRequ
     }
 }
 
-/// One step of a transaction.
+/// Wraps a request as a transaction operation.
 pub fn operation(request: request_op::Request) -> RequestOp {
     let request = Some(request);
     RequestOp { request }
 }
 
-/// A condition of a transaction on one key.
+/// Builds a transaction condition on one key.
 pub fn comparing(key: impl Into<Bytes>, result: CompareResult, operand: TargetUnion) -> Compare {
     Compare {
         result: result.into(),
@@ -143,7 +143,7 @@ pub fn comparing(key: impl Into<Bytes>, result: CompareResult, operand: TargetUn
     }
 }
 
-/// What a compare looks at, by what it is compared with.
+/// Returns the compare target that matches an operand.
 pub(super) fn target_of(operand: &TargetUnion) -> CompareTarget {
     match operand {
         TargetUnion::Value(_) => CompareTarget::Value,
@@ -155,7 +155,7 @@ pub(super) fn target_of(operand: &TargetUnion) -> CompareTarget {
 }
 
 impl Response {
-    /// Whether it says that something was changed.
+    /// Returns whether the response reports a write.
     pub fn wrote(&self) -> bool {
         match self {
             Response::Put(_) => true,
@@ -165,36 +165,36 @@ impl Response {
         }
     }
 
-    /// What a transaction answers, one for each request of the list that was taken.
+    /// Returns the responses of a transaction, one for each request in the executed branch.
     pub fn operations(list: &[ResponseOp]) -> impl Iterator<Item = Response> {
         list.iter()
             .filter_map(|one| one.response.clone().map(Response::from))
     }
 }
 
-/// How a call ended.
+/// The outcome of a call.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Outcome {
-    /// It was carried out, and this is the answer.
+    /// The call succeeded with this response.
     Done(Answer),
-    /// It was certainly not carried out.
+    /// The call was definitely not executed.
     Refused(Refusal),
-    /// It may have been carried out: a time-out, a connection that broke, an answer such as "timed out".
+    /// The call may have been executed, for example after a timeout or a broken connection.
     #[default]
     Unknown,
 }
 
-/// A response without what depends on the member that answered.
+/// A response without member-specific fields.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
-    /// The header's revision: for what wrote, the revision it made; else the one it was read at.
+    /// The header's revision: the one that a write created, or the one that a read observed.
     pub revision: Revision,
-    /// The rest.
+    /// The response body.
     pub response: Response,
 }
 
 impl Answer {
-    /// Takes the headers off a response.
+    /// Strips the headers from a response.
     pub fn of(response: impl Into<Response>) -> Answer {
         let mut response = response.into();
         if let Response::Txn(txn) = &mut response {
@@ -223,7 +223,7 @@ fn without_headers(txn: &mut TxnResponse) {
     }
 }
 
-/// Why a call was certainly not carried out.
+/// The reason why a call was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
@@ -235,12 +235,12 @@ pub enum Refusal {
     LeaseNotFound,
     /// "lease already exists"
     LeaseExists,
-    /// Anything else that promises that nothing was done, in the server's words.
+    /// Any other error that guarantees no effect, with the server's message.
     Other(String),
 }
 
 impl Refusal {
-    /// What etcd's text of an error says.
+    /// Classifies an etcd error message.
     pub fn of(text: &str) -> Refusal {
         let known = [
             ("required revision has been compacted", Refusal::Compacted),

@@ -1,7 +1,7 @@
-//! Writes a history's records as readable JSON, and reads them back.
+//! Converts history records to and from readable JSON.
 //!
-//! Each message lists its fields once, for both directions. Their names are those of the first histories that were kept, so that
-//! these can still be read.
+//! Each message lists its fields once for both directions. The field names are stable, so that old histories remain
+//! readable.
 
 use super::call::target_of;
 use super::compare::{CompareResult, TargetUnion};
@@ -10,23 +10,23 @@ use super::text::{of_shown, shown};
 use super::*;
 use serde_json::{Value, json};
 
-/// What is wrong with a value, in words.
+/// A decoding error message.
 type Wrong = String;
 
-/// Something with a form in JSON.
+/// A type that converts to and from JSON.
 pub(super) trait Json: Sized {
     fn to_json(&self) -> Value;
     fn from_json(value: &Value) -> Result<Self, Wrong>;
 }
 
-/// A JSON object beside a message: each field is copied to whichever of the two is being made.
+/// Copies fields between a JSON object and a message, in either direction.
 pub(super) struct Fields {
     json: Value,
     is_read: bool,
 }
 
 impl Fields {
-    /// A field that is always there. `outer/inner` is one of an object inside this one.
+    /// Maps a required field. A path such as `outer/inner` refers to a nested object.
     fn field<T: Json>(&mut self, path: &str, field: &mut T) -> Result<(), Wrong> {
         if !self.is_read {
             let place = path
@@ -41,7 +41,7 @@ impl Fields {
         Ok(())
     }
 
-    /// A field that is left out where it has its default.
+    /// Maps a field that is omitted when it has its default value.
     fn optional<T: Json + Default + PartialEq>(&mut self, path: &str, field: &mut T) -> Result<(), Wrong> {
         let is_there = match self.is_read {
             true => self.json.pointer(&format!("/{path}")).is_some(),
@@ -51,7 +51,7 @@ impl Fields {
     }
 }
 
-/// A message as the list of its fields.
+/// A message that can enumerate its fields.
 pub(super) trait Listed: Clone + Default {
     fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong>;
 }
@@ -77,7 +77,7 @@ impl<T: Listed> Json for T {
     }
 }
 
-/// What serde knows by itself.
+/// Implements `Json` for types that serde already supports.
 macro_rules! plain {
     ($($type:ty)*) => { $(impl Json for $type {
         fn to_json(&self) -> Value {
@@ -129,7 +129,7 @@ impl<T: Json> Json for Vec<T> {
     }
 }
 
-/// Messages with their fields: which kind, the name in JSON, the name here.
+/// Declares the fields of messages, each with its kind, JSON name and Rust name.
 macro_rules! listed {
     ($($message:ident { $($how:ident $name:literal $field:ident),* })*) => { $(impl Listed for $message {
         fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong> {
@@ -218,7 +218,7 @@ impl Listed for WatchCreateRequest {
     }
 }
 
-/// The only field of an object, with its name; of a string only the name.
+/// Splits a single-field object into its tag and value. A string is a tag without a value.
 fn untagged(value: &Value) -> Result<(&str, &Value), Wrong> {
     if let Some(name) = value.as_str() {
         return Ok((name, &Value::Null));
@@ -230,7 +230,7 @@ fn untagged(value: &Value) -> Result<(&str, &Value), Wrong> {
     }
 }
 
-/// Enums that are written as an object with one field, which says the variant.
+/// Implements `Json` for externally tagged enums.
 macro_rules! tagged {
     ($($kind:ty { $($tag:literal $variant:ident),* })*) => { $(impl Json for $kind {
         fn to_json(&self) -> Value {
@@ -373,7 +373,7 @@ impl Listed for Call {
     }
 }
 
-/// Names responses. Which of them has a name is known by the request.
+/// Declares the tags of responses. The request disambiguates responses that share a tag.
 macro_rules! bodies {
     ($($tag:literal $variant:ident),*) => {
         fn body_to_json(response: &Response) -> Value {

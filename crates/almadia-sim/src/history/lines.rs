@@ -1,6 +1,6 @@
 //! Stores a history as JSON lines, so that a run can be checked again.
 //!
-//! One record a line, in any order, except that a watcher's responses follow their order.
+//! Each line holds one record. Lines may be in any order, except that a watcher's responses must stay in order.
 
 use super::json::Json;
 use super::{Call, Change, Disturbance, History, Received, Watch};
@@ -8,57 +8,57 @@ use serde::de::Error;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
 
-/// One line.
+/// One line of a history file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Record {
-    /// A call that is over.
+    /// A finished call.
     Call(Call),
     /// A watcher, with the responses known so far.
     Watch(Watch),
-    /// One more response to a watcher of an earlier line.
+    /// An additional response for a watcher declared on an earlier line.
     Sent(Sent),
-    /// What a member did at a revision.
+    /// A member's changes at one revision.
     Change(Change),
-    /// A time of faults.
+    /// A period affected by faults.
     Disturbance(Disturbance),
 }
 
-/// One more response to a watcher.
+/// An additional response for a watcher.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sent {
     /// The watcher's id.
     pub watch: u64,
-    /// What came.
+    /// The received response.
     pub response: Received,
 }
 
-/// Why lines are not a history.
+/// An error from reading a history file.
 #[derive(Debug, thiserror::Error)]
 pub enum LineError {
     /// The reader failed.
     #[error("reading line {line} of the history: {cause}")]
     Read {
-        /// 1-based.
+        /// Line number, starting at 1.
         line: usize,
-        /// What it said.
+        /// The underlying I/O error.
         cause: io::Error,
     },
-    /// Not a record.
+    /// The line is not a valid record.
     #[error("line {line} of the history: {cause}")]
     Malformed {
-        /// 1-based.
+        /// Line number, starting at 1.
         line: usize,
-        /// What is wrong.
+        /// The parse error.
         cause: serde_json::Error,
     },
-    /// A response without a watcher, or a second watcher of the same id.
+    /// A response for an unknown watcher, or a duplicate watcher ID.
     #[error("line {line} of the history: watcher {watch} {trouble}")]
     Watcher {
-        /// 1-based.
+        /// Line number, starting at 1.
         line: usize,
         /// The watcher's id.
         watch: u64,
-        /// What is wrong with it.
+        /// Description of the problem.
         trouble: &'static str,
     },
 }
@@ -229,14 +229,14 @@ mod tests {
     }
 
     #[test]
-    fn a_history_survives_being_stored() {
+    fn history_round_trips() {
         let mut lines = Vec::new();
         write(&sample(), &mut lines).unwrap();
         assert_eq!(read(lines.as_slice()).unwrap(), sample());
     }
 
     #[test]
-    fn responses_may_follow_on_lines_of_their_own() {
+    fn reads_watch_responses_from_separate_lines() {
         let whole = sample();
         let mut bare = whole.clone();
         let responses = std::mem::take(&mut bare.watches[0].responses);
@@ -250,9 +250,9 @@ mod tests {
         assert_eq!(read(lines.as_slice()).unwrap(), whole);
     }
 
-    /// What was kept of the first histories, with every field that has no default, can be checked again.
+    /// The fixture has records from the earliest histories, with every non-default field.
     #[test]
-    fn lines_of_earlier_releases_are_read() {
+    fn reads_records_from_earlier_releases() {
         for line in include_str!("earlier.jsonl").lines() {
             let earlier: serde_json::Value = serde_json::from_str(line).unwrap();
             let record = Record::from_json(&earlier).unwrap();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_line() {
+    fn errors_include_line_number() {
         let complaint = |text: &str| read(text.as_bytes()).unwrap_err().to_string();
         assert!(complaint("\n{\"call\":1}").starts_with("line 2 of the history: "));
         let sent = r#"{"sent":{"watch":8,"response":{"at_us":1,"revision":1,"report":"created"}}}"#;

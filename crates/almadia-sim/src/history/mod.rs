@@ -1,8 +1,8 @@
-//! Records what clients of a cluster asked and were answered, in etcd's own messages.
+//! Records client requests and responses as etcd messages.
 //!
-//! The simulator records histories, and so does the soak test with real processes; `checks` judges them. All times are microseconds on one
-//! clock that never goes back, the recorder's. A call takes effect between `invoked_us` and `returned_us`; of one without a certain
-//! end it is not known whether or when it did.
+//! Both the simulator and the soak test record histories, and `checks` verifies them. All times are microseconds on the
+//! recorder's monotonic clock. A call takes effect between `invoked_us` and `returned_us`. If its outcome is unknown,
+//! it may take effect later or never.
 
 mod call;
 mod json;
@@ -26,78 +26,78 @@ pub use watch::{EventExt, Received, Watch};
 
 use bytes::Bytes;
 
-/// A position in the store's history, as in etcd's headers; an empty store stands at 1.
+/// A store revision, as in etcd's headers. An empty store is at revision 1.
 pub type Revision = i64;
 
-/// A lease's id; 0 is none.
+/// A lease ID, or 0 for no lease.
 pub type Lease = i64;
 
-/// One request of a client and what came back.
+/// A client request and its outcome.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Call {
-    /// The client that asked. Its calls follow each other.
+    /// Client ID. The calls of one client are sequential.
     pub client: u64,
-    /// The member that was asked, if the client was bound to one.
+    /// The target member, if the client was bound to one.
     pub member: Option<u64>,
-    /// When it was sent.
+    /// Time at which the request was sent.
     pub invoked_us: u64,
-    /// When its end was known; for an unknown outcome, when the client gave up.
+    /// Time at which the response arrived or the client gave up.
     pub returned_us: u64,
-    /// What was asked.
+    /// The request that was sent.
     pub request: Request,
-    /// What came back.
+    /// The outcome of the request.
     pub outcome: Outcome,
 }
 
-/// What one member says its store did at one revision: all keys it changed, in the order of the changes. The
-/// simulator reads it from the store, the soak test from a watch of all keys.
+/// The events that one member reports for one revision, in order. The simulator reads them from the store, and the soak
+/// test from a watch on all keys.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Change {
-    /// The member that says so.
+    /// The reporting member.
     pub member: u64,
-    /// The revision that these changes made.
+    /// The revision of the events.
     pub revision: Revision,
-    /// Never empty.
+    /// The events, of which there is at least one.
     pub events: Vec<Event>,
 }
 
-/// A time in which promises about lateness are suspended: a fault, or what it left behind.
+/// A period in which timing guarantees are suspended because of a fault or its aftermath.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disturbance {
-    /// Its first moment.
+    /// Start of the period.
     pub from_us: u64,
-    /// Its last moment.
+    /// End of the period, inclusive.
     pub until_us: u64,
-    /// What was done, for people.
+    /// Human-readable description of the fault.
     pub what: String,
 }
 
-/// A time in which a client believed to hold a lock that it took by a recipe of its own.
+/// An interval in which a client considered itself the holder of a client-side lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// The lock.
+    /// Name of the lock.
     pub name: Bytes,
-    /// Its place in the queue.
+    /// The client's key in the lock queue.
     pub key: Bytes,
-    /// The lease that its place is attached to.
+    /// The lease attached to the key.
     pub lease: Lease,
-    /// It had seen that it is its turn.
+    /// Time at which the client acquired the lock.
     pub from_us: u64,
-    /// It gave the lock back; never, when that was left to the lease.
+    /// Time at which the client released the lock, or `u64::MAX` if it let the lease expire.
     pub until_us: u64,
 }
 
-/// All that was recorded in one run.
+/// The recorded history of one run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
-    /// In any order.
+    /// Client calls, in any order.
     pub calls: Vec<Call>,
-    /// In any order; the responses of each in the order in which they came.
+    /// Watchers, in any order. The responses of each are in arrival order.
     pub watches: Vec<Watch>,
-    /// In any order; the same revision from several members, if they were asked.
+    /// Changes, in any order. Several members may report the same revision.
     pub changes: Vec<Change>,
-    /// In any order.
+    /// Fault periods, in any order.
     pub disturbances: Vec<Disturbance>,
-    /// In any order. Only the simulator's clients take locks by themselves: these are not written to a file.
+    /// Client-side lock intervals, in any order. Only the simulator records them, and they are not written to files.
     pub holds: Vec<Hold>,
 }

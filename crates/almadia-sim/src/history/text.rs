@@ -1,6 +1,6 @@
-//! Shows keys and values as ASCII that can be read back.
+//! Escapes keys and values as ASCII, reversibly.
 
-/// Bytes as text: every byte but printable ASCII, and `%`, is written as `%` and two hexadecimal digits.
+/// Percent-encodes `%` and all bytes that are not printable ASCII.
 pub fn shown(bytes: &[u8]) -> String {
     let mut shown = String::with_capacity(bytes.len());
     for byte in bytes {
@@ -12,7 +12,7 @@ pub fn shown(bytes: &[u8]) -> String {
     shown
 }
 
-/// The bytes that a shown form stands for; `None` if it is not one.
+/// Decodes percent-encoded text. Returns `None` if it is malformed.
 pub(super) fn of_shown(shown: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(shown.len());
     let mut rest = shown.as_bytes();
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_bytes_survive_being_shown() {
+    fn escaping_round_trips_all_bytes() {
         let all: Vec<u8> = (0..=255).collect();
         assert_eq!(of_shown(&shown(&all)), Some(all));
         assert_eq!(shown(b"a/b c"), "a/b c");
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_sequences_are_refused() {
+    fn rejects_malformed_escapes() {
         for shown in ["%", "a%1", "%+1", "%zz"] {
             assert_eq!(of_shown(shown), None, "{shown}");
         }

@@ -1,37 +1,37 @@
-//! Keeps what a watcher asked for and was sent.
+//! Records watch requests and their responses.
 
 use super::{Event, EventType, KeyValue, Revision, WatchCreateRequest, WatchResponse};
 use bytes::Bytes;
 
-/// One watcher from its request to whatever ended it. A client that resumes after a broken connection is a new
-/// watcher, with the start revision it asked for.
+/// The request and responses of one watcher. A client that resumes after a broken connection counts as a new watcher
+/// with its own start revision.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Watch {
-    /// Unlike any other watcher's in this history.
+    /// Watcher ID, unique within the history.
     pub id: u64,
-    /// The member that was asked, if known.
+    /// The target member, if known.
     pub member: Option<u64>,
-    /// When it was asked for.
+    /// Time at which the request was sent.
     pub invoked_us: u64,
-    /// What it asked for.
+    /// The create request.
     pub request: WatchCreateRequest,
-    /// In the order in which they came.
+    /// The responses, in arrival order.
     pub responses: Vec<Received>,
 }
 
-/// A watcher's response, its header apart.
+/// A watch response without its header.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Received {
-    /// When it came.
+    /// Arrival time.
     pub at_us: u64,
     /// The header's revision.
     pub revision: Revision,
-    /// The rest.
+    /// The response body.
     pub response: WatchResponse,
 }
 
 impl Received {
-    /// Takes the header off a response.
+    /// Strips the header from a response.
     pub fn of(at_us: u64, mut response: WatchResponse) -> Received {
         let header = response.header.take();
         Received {
@@ -41,26 +41,26 @@ impl Received {
         }
     }
 
-    /// Whether it only says that everything up to its revision has been sent.
+    /// Returns whether this is a progress notification.
     pub fn is_progress(&self) -> bool {
         let response = &self.response;
         !response.created && !response.canceled && response.events.is_empty()
     }
 }
 
-/// What the checks ask of etcd's events.
+/// Helper methods on etcd events for the checks.
 pub trait EventExt {
-    /// Whether a key was written; else it was deleted.
+    /// Returns true for a put and false for a delete.
     fn is_put(&self) -> bool;
 
-    /// The key as it stands since; of a deleted one only the key and the revision.
+    /// Returns the key-value pair after the event. A delete has only the key and revision.
     fn changed(&self) -> &KeyValue;
 
-    /// The same without what was there before.
+    /// Returns a copy without `prev_kv`.
     fn bare(&self) -> Event;
 }
 
-/// What an event without a key would be about; no server sends one.
+/// Placeholder for an event without a key, which no server sends.
 static NO_KEY: KeyValue = KeyValue {
     key: Bytes::new(),
     create_revision: 0,

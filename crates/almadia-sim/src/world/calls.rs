@@ -1,6 +1,6 @@
-//! Counts a process's open client calls, and lets them finish before it stops.
+//! Counts a process's in-flight client calls and drains them before shutdown.
 //!
-//! It stands for a server's sockets: a process that stops in good order accepts no new calls.
+//! This replaces a server's sockets: a process that is shutting down gracefully accepts no new calls.
 
 use tokio::sync::watch;
 
@@ -10,11 +10,11 @@ struct Counted {
     is_closed: bool,
 }
 
-/// The open calls of one process. Clones share them.
+/// The in-flight calls of one process. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Calls(watch::Sender<Counted>);
 
-/// A call that is not answered yet.
+/// A guard for an in-flight call.
 #[derive(Debug)]
 pub struct UnderWay(watch::Sender<Counted>);
 
@@ -37,7 +37,7 @@ impl Calls {
     pub async fn finish(&self) {
         self.0.send_modify(|counted| counted.is_closed = true);
         let mut counted = self.0.subscribe();
-        // The sender lives as long as this.
+        // Cannot fail, because `self` holds the sender.
         let _ = counted.wait_for(|counted| counted.under_way == 0).await;
     }
 }

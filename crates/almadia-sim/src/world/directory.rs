@@ -1,4 +1,4 @@
-//! Lists the members that take requests, so that clients find them.
+//! Lists the running members so that clients can find them.
 
 use super::calls::Calls;
 use super::host::Host;
@@ -9,20 +9,20 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 
-/// A member that takes requests.
+/// A member that accepts requests.
 #[derive(Clone)]
 pub struct Entry {
-    /// The member.
+    /// Handle to the member.
     pub member: Member,
-    /// Its process: what is spawned there dies with it.
+    /// The runtime of the member's process. Its tasks are dropped when the process dies.
     pub process: Handle,
-    /// Its open calls, and whether it accepts more.
+    /// Tracker of in-flight calls.
     pub calls: Calls,
-    /// What answers them.
+    /// The member's API layer.
     pub edge: Edge<Member>,
 }
 
-/// The members that take requests, by machine. Clones are the same directory.
+/// The running members, by machine. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Directory {
     entries: Arc<Mutex<BTreeMap<usize, (u64, Entry)>>>,
@@ -35,7 +35,7 @@ impl Directory {
             .expect("nobody panics while holding the directory")
     }
 
-    /// Notes how a machine stands.
+    /// Updates the entry for a machine.
     pub fn set(&self, index: usize, host: &Host) {
         let mut entries = self.lock();
         let life = host.life_number();
@@ -63,12 +63,12 @@ impl Directory {
         self.lock().get(&index).map(|(_, entry)| entry.clone())
     }
 
-    /// Machines with a member that takes requests.
+    /// Returns the machines that have a running member.
     pub fn up(&self) -> Vec<usize> {
         self.lock().keys().copied().collect()
     }
 
-    /// Forgets all.
+    /// Removes all entries.
     pub fn clear(&self) {
         self.lock().clear();
     }

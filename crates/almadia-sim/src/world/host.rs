@@ -1,8 +1,8 @@
-//! Simulates a machine: a disk, a clock, power, and one process at a time.
+//! Simulates a machine with a disk, a clock, power and one process at a time.
 //!
-//! Each life of a process has a runtime of its own with a clock of its own. The world lets it run up to a moment and goes on
-//! to the next machine. So a process can be killed between two awaits, paused while the world goes on, and have a clock that
-//! goes fast or slow. The log's writer is driven from here: a write and its sync are two events.
+//! Each incarnation of a process has its own runtime and clock. The simulation advances one machine at a time, so a
+//! process can be killed between two awaits, be paused, or have a drifting clock. The WAL writer is driven from here,
+//! with a write and its sync as separate events.
 
 use super::calls::Calls;
 use super::life::{Flags, SharedSigns, Surroundings, live_in, look};
@@ -24,28 +24,28 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A supervisor starts a process that has ended after this.
+/// Delay before the supervisor restarts an exited process.
 const RESTART_MS: u64 = 300;
 
-/// A volume of this size is large enough for everything.
+/// A volume size that no run can fill.
 pub const PLENTY_BYTES: u64 = 1 << 40;
 
 /// After a clock jump all timeouts of the process expire at once. It has recovered within this time.
 const LEAP_FELT_MS: u64 = 3_000;
 
-/// A pod that is asked to stop is killed after this.
+/// Termination grace period, after which a stopping pod is killed.
 const GRACE_MS: u64 = 10_000;
 
-/// How a disk behaves.
+/// The latency profile of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskPace {
-    /// A sync takes up to this long.
+    /// Maximum latency of a normal sync.
     pub sync_ms_max: u64,
-    /// Of a thousand syncs, this many take `stall_ms`.
+    /// Probability, per mille, that a sync stalls.
     pub stall_per_mille: u64,
-    /// How long a slow one takes.
+    /// Additional latency of a stalled sync.
     pub stall_ms: u64,
-    /// A job of the keeper, which has the segments, takes up to this long.
+    /// Maximum duration of a job on the storage thread.
     pub keeper_ms_max: u64,
 }
 
@@ -60,33 +60,33 @@ impl Default for DiskPace {
     }
 }
 
-/// A process that runs.
+/// One incarnation of a running process.
 struct Life {
     runtime: Runtime,
     signs: SharedSigns,
-    /// The runtime's clock when it began.
+    /// The runtime's clock at startup.
     base: Instant,
-    /// When its clock's rate was set, in the world's time and in its own.
+    /// Simulated time and local time at the last change of clock rate.
     since_ms: (u64, u64),
-    /// How far its clock has come.
+    /// Current local time.
     clock_ms: u64,
-    /// Added to its clock at the next turn.
+    /// Clock jump to apply in the next step.
     leap_ms: u64,
     /// The signal that asks the process to stop.
     stop: watch::Sender<bool>,
     writer: Option<Writer>,
-    /// A written group is being synced until then.
+    /// Completion time of the sync in progress.
     sync_at_ms: Option<u64>,
     number: u64,
-    /// It accepts only the initial cluster version.
+    /// Whether the process accepts only the initial cluster version.
     holds_version: bool,
-    /// The number of task polls after its last turn.
+    /// Number of task polls at the end of the last step.
     polls: u64,
 }
 
 impl Life {
-    /// Whether any of its tasks was polled since the last call. If not, nothing has changed in it. Only a tokio that takes a seed counts
-    /// polls.
+    /// Returns whether any task was polled since the last call; otherwise the process is unchanged. Polls are counted
+    /// only with `tokio_unstable`.
     fn has_polled(&mut self) -> bool {
         #[cfg(tokio_unstable)]
         let polls = self.runtime.metrics().worker_poll_count(0);
@@ -97,7 +97,7 @@ impl Life {
 }
 
 impl Life {
-    /// The time that its clock must show.
+    /// Converts simulated time to the process's local time.
     fn local_ms(&self, now_ms: u64, ppm: i64) -> u64 {
         let (since_ms, local_ms) = self.since_ms;
         let passed_ms = i128::from(now_ms - since_ms);
@@ -105,77 +105,77 @@ impl Life {
     }
 }
 
-/// Whether and how a machine works.
+/// The power state of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Power {
-    /// A process runs, or will be started at that time.
+    /// A process is running or scheduled to start.
     On {
-        /// When it is started, if it is not running.
+        /// Time at which the process starts if it is not running.
         start_ms: u64,
     },
-    /// Its pod is asked to stop and is not started again; at that time it is killed.
+    /// The pod is terminating and will not be restarted.
     Ending {
-        /// When.
+        /// Time at which the process is killed.
         kill_ms: u64,
     },
-    /// Down until it is turned on again.
+    /// The machine is powered off.
     Off,
 }
 
 /// A disk that can be moved from machine to machine.
 #[derive(Clone)]
 pub struct Volume {
-    /// What is on it.
+    /// The contents of the volume.
     pub disk: MemDisk,
-    /// Unique in the world: the machine that had the disk first, and the disk's number there.
+    /// Unique ID: the disk's original machine and its sequence number there.
     pub name: (usize, u64),
 }
 
-/// A machine.
+/// A simulated machine.
 pub struct Host {
-    /// Which.
+    /// Index of the machine.
     pub index: usize,
-    /// How its process is started.
+    /// Startup flags of the process.
     pub flags: Flags,
-    /// Its disk; a wiped machine gets another one.
+    /// The current disk, which is replaced when the machine is wiped.
     pub disk: MemDisk,
-    /// Whether it works.
+    /// Current power state.
     pub power: Power,
-    /// It gets no processor before that time.
+    /// Time until which the process is paused.
     pub paused_until_ms: u64,
-    /// Its clock gains this many millionths.
+    /// Clock drift in parts per million.
     clock_ppm: i64,
-    /// Its clock has jumped, and the effects last until then.
+    /// Time until which the last clock jump has effects.
     leapt_until_ms: u64,
-    /// Its time of day.
+    /// The machine's wall clock.
     pub(crate) wall_clock: WallClock,
-    /// Its disk's speed.
+    /// Current disk latency.
     pub pace: DiskPace,
-    /// The disk stops working after this many more calls, as in a power loss; then the power goes.
+    /// The data loss to apply when a power loss scheduled inside a disk operation occurs.
     pub dies_inside: Option<Loss>,
-    /// Its disk has been full or has returned errors at some time in this run.
+    /// Whether the disk has been full or has returned errors during this run.
     pub(crate) has_had_disk_errors: bool,
     pub(super) features: Features,
-    /// Its member joins as a read replica.
+    /// Whether the member joins as a read replica.
     pub(crate) is_replica: bool,
     /// The load of its current process.
     pub(crate) load: ProcessLoad,
     life: Option<Life>,
     lives: u64,
     disks: u64,
-    /// The name of its disk; see [`Volume`].
+    /// ID of the current disk; see [`Volume`].
     volume: (usize, u64),
-    /// What must be on the disk when the next process begins.
+    /// Durable state that the next process must recover.
     owed: Owed,
     chance: Chance,
     seed: u64,
-    /// Whether something may have changed in its last turn, or since.
+    /// Whether anything may have changed during or since the last step.
     has_acted: bool,
-    /// The life in it.
+    /// Incarnation number at the last step.
     last_number: u64,
 }
 
-/// What the next process must find on a disk.
+/// Durable state that the next process must find on the disk.
 #[derive(Clone, Copy, Debug, Default)]
 struct Owed {
     /// The last entry and the vote in the log, if everything was synced when the last process ended.
@@ -185,7 +185,7 @@ struct Owed {
 }
 
 impl Owed {
-    /// Compares it with a log that was just opened.
+    /// Checks a newly opened log against the expected state.
     fn check(&self, wal: &Wal) -> Result<(), String> {
         let (last, vote) = (wal.last(), wal.vote());
         if let Some(kept) = self.kept.filter(|kept| *kept != (last, vote)) {
@@ -206,25 +206,25 @@ impl Owed {
     }
 }
 
-/// An event in a machine's turn.
+/// An event that occurred on a machine during a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The process ended of its own accord, or with this error.
+    /// The process exited, normally or with an error.
     Ended(Result<Ending, String>),
     /// The log could not be written; the process aborted.
     LogFailed(String),
-    /// The power went while the disk was working.
+    /// The machine lost power during a disk operation.
     DiedInside,
-    /// A bug: the process has panicked.
+    /// The process panicked, which is always a bug.
     Panicked(String),
-    /// What must be on its disk is not there.
+    /// Durable state is missing from the disk.
     Forgot(String),
-    /// It was started.
+    /// The process started.
     Started,
 }
 
 impl Host {
-    /// A machine with an empty disk that is started at once.
+    /// Creates a machine with an empty disk. Its process starts immediately.
     pub fn new(flags: Flags, seed: u64) -> Self {
         let host = flags.host;
         Self {
@@ -254,32 +254,32 @@ impl Host {
         }
     }
 
-    /// Whether a process runs.
+    /// Returns whether a process is running.
     pub fn is_up(&self) -> bool {
         self.life.is_some()
     }
 
-    /// Whether anything may have changed here in its last turn. If not, the checks skip it.
+    /// Returns whether anything may have changed in the last step. The checks skip unchanged machines.
     pub fn has_acted(&self) -> bool {
         self.has_acted
     }
 
-    /// Whether it runs and has the processor.
+    /// Returns whether the process is running and not paused.
     pub fn is_awake(&self, now_ms: u64) -> bool {
         self.is_up() && self.paused_until_ms <= now_ms
     }
 
-    /// Whether its disk and its clock have no fault, and its process is not asked to stop.
+    /// Returns whether the machine is healthy: it has no disk or clock fault and is not shutting down.
     pub fn is_sound(&self, now_ms: u64) -> bool {
         self.is_intact(now_ms) && self.pace == DiskPace::default() && !self.load.state().is_busy
     }
 
-    /// Whether it is sound, except that its disk may be slow and an entry may be costly.
+    /// Like `is_sound`, but allows a slow disk and expensive entries.
     pub(crate) fn is_intact(&self, now_ms: u64) -> bool {
         self.is_undamaged(now_ms) && !self.load.has_fault()
     }
 
-    /// Whether it is intact, except that its process may hang or lack memory.
+    /// Like `is_intact`, but allows the process to hang or run out of memory.
     pub(crate) fn is_undamaged(&self, now_ms: u64) -> bool {
         self.clock_ppm == 0
             && !self.has_leapt(now_ms)
@@ -296,22 +296,22 @@ impl Host {
         self.life.as_ref().is_some_and(|life| *life.stop.borrow())
     }
 
-    /// Whether its clock has jumped lately.
+    /// Returns whether the clock has jumped recently.
     pub(crate) fn has_leapt(&self, now_ms: u64) -> bool {
         now_ms < self.leapt_until_ms
     }
 
-    /// Whether a process runs that accepts only the initial cluster version.
+    /// Returns whether the running process accepts only the initial cluster version.
     pub(crate) fn holds_version(&self) -> bool {
         self.life.as_ref().is_some_and(|life| life.holds_version)
     }
 
-    /// The longest time that a sync takes now.
+    /// Returns the current maximum sync latency.
     pub(crate) fn sync_ms_max(&self) -> u64 {
         self.pace.sync_ms_max + self.pace.stall_ms
     }
 
-    /// Ends a slow or hung disk. The sync in progress completes at once.
+    /// Restores normal disk latency. The sync in progress completes immediately.
     pub(crate) fn restore_pace(&mut self) {
         self.pace = DiskPace::default();
         if let Some(at_ms) = self.life.as_mut().and_then(|life| life.sync_at_ms.as_mut()) {
@@ -319,41 +319,41 @@ impl Host {
         }
     }
 
-    /// The member, when the process has come that far.
+    /// Returns the member once it has started.
     pub fn member(&self) -> Option<Member> {
         self.life
             .as_ref()
             .and_then(|life| look(&life.signs).member.clone())
     }
 
-    /// Its clients' calls.
+    /// Returns the tracker of in-flight client calls.
     pub fn calls(&self) -> Calls {
         let life = self.life.as_ref();
         life.map_or_else(Calls::default, |life| look(&life.signs).calls.clone())
     }
 
-    /// The log, when the process has come that far.
+    /// Returns the log once it is open.
     pub fn wal(&self) -> Option<Wal> {
         self.life.as_ref().and_then(|life| look(&life.signs).wal.clone())
     }
 
-    /// The member's id, when the process has come that far.
+    /// Returns the member ID once it is assigned.
     pub fn member_id(&self) -> Option<MemberId> {
         let identity = self.identity()?;
         (identity.cluster().get() != 0).then(|| identity.member())
     }
 
-    /// Which life this is; 0 before the first.
+    /// Returns the incarnation number of the process, or 0 if none is running.
     pub fn life_number(&self) -> u64 {
         self.life.as_ref().map_or(0, |life| life.number)
     }
 
-    /// The name of its disk.
+    /// Returns the ID of the current volume.
     pub fn volume_name(&self) -> (usize, u64) {
         self.volume
     }
 
-    /// Takes its disk out and puts another one in. No process may be running.
+    /// Replaces the volume and returns the old one. No process may be running.
     pub fn exchange(&mut self, volume: Volume) -> Volume {
         assert!(self.life.is_none(), "a disk is not taken from under a process");
         // Faults stay with the machine, not with the disk.
@@ -366,7 +366,7 @@ impl Host {
         Volume { disk, name }
     }
 
-    /// An empty disk.
+    /// Creates an empty volume.
     pub fn fresh_volume(&mut self) -> Volume {
         self.disks += 1;
         let name = (self.index, self.disks);
@@ -374,7 +374,7 @@ impl Host {
         Volume { disk, name }
     }
 
-    /// The identity of its process, once it is known; also of one that belongs to no cluster.
+    /// Returns the process's identity once it is known, even if it has not joined a cluster.
     pub fn identity(&self) -> Option<PeerIdentity> {
         let life = self.life.as_ref()?;
         look(&life.signs).identity.clone()
@@ -386,14 +386,14 @@ impl Host {
         life.sync_at_ms.is_none() && life.writer.as_ref().is_some_and(|writer| !writer.has_work())
     }
 
-    /// Notes a vote that its member has sent to a peer.
+    /// Records a vote that the member has sent to a peer.
     pub fn has_given(&mut self, vote: VoteGiven) {
         if self.flags.set.is_none() && self.owed.given.is_none_or(|given| given.term <= vote.term) {
             self.owed.given = Some(vote);
         }
     }
 
-    /// Where its tasks run.
+    /// Returns the runtime of the current process.
     pub fn runtime(&self) -> Option<tokio::runtime::Handle> {
         self.life.as_ref().map(|life| life.runtime.handle().clone())
     }
@@ -440,7 +440,7 @@ impl Host {
         });
     }
 
-    /// Makes its clock gain this many millionths from now on.
+    /// Sets the clock drift in parts per million.
     pub fn set_clock(&mut self, now_ms: u64, ppm: i64) {
         let before = std::mem::replace(&mut self.clock_ppm, ppm);
         if let Some(life) = &mut self.life {
@@ -448,7 +448,7 @@ impl Host {
         }
     }
 
-    /// Its clock leaps ahead; false when no process runs.
+    /// Makes the clock jump forward. Returns false if no process is running.
     pub fn leap(&mut self, now_ms: u64, by_ms: u64) -> bool {
         let Some(life) = &mut self.life else { return false };
         life.leap_ms += by_ms;
@@ -456,7 +456,7 @@ impl Host {
         true
     }
 
-    /// Asks the process to stop in good order; it is started again some time later.
+    /// Requests a graceful shutdown and schedules a restart after `down_ms`.
     pub fn stop_gracefully(&mut self, now_ms: u64, down_ms: u64) -> bool {
         let Some(life) = &self.life else { return false };
         life.stop.send_replace(true);
@@ -464,7 +464,7 @@ impl Host {
         true
     }
 
-    /// Asks its pod to stop, and kills it when that takes too long. It is not started again.
+    /// Terminates the pod without a restart, killing it after the grace period.
     pub fn end_pod(&mut self, now_ms: u64) {
         match &self.life {
             Some(life) => {
@@ -477,20 +477,20 @@ impl Host {
         }
     }
 
-    /// Starts an ended process again at that time, unless its pod must go.
+    /// Schedules a restart at `start_ms`, unless the pod is terminating or off.
     pub fn start_again(&mut self, start_ms: u64) {
         if let Power::On { .. } = self.power {
             self.power = Power::On { start_ms };
         }
     }
 
-    /// Ends the process at once, wherever it is. Its disk's cache survives.
+    /// Kills the process immediately. The disk's cache survives.
     pub fn kill(&mut self, net: &Net) {
         self.end_life(net, false);
     }
 
     fn end_life(&mut self, net: &Net, is_silent: bool) {
-        // A dead disk has stored nothing more, and pods that leave for good empty their disks.
+        // A failed disk has stopped persisting writes, and pods that leave permanently wipe their disks.
         let is_settled = self.is_log_settled() && !self.disk.is_dead() && self.flags.set.is_none();
         self.owed.kept = self
             .wal()
@@ -510,14 +510,14 @@ impl Host {
         drop(life.runtime);
     }
 
-    /// Takes the power away: unsynced bytes go as `loss` says.
+    /// Cuts the power. `loss` determines which unsynced bytes are lost.
     pub fn lose_power(&mut self, net: &Net, loss: Loss) {
         self.end_life(net, true);
         self.disk.power_loss(loss);
         self.dies_inside = None;
     }
 
-    /// An empty disk takes the place of the old one.
+    /// Kills the process and replaces the disk with an empty one.
     pub fn wipe(&mut self, net: &Net) {
         self.end_life(net, false);
         let fresh = self.fresh_volume();
@@ -525,14 +525,14 @@ impl Host {
         net.has_other_disk(self.index);
     }
 
-    /// Lets the machine run up to `now_ms` of the world's time.
+    /// Runs the machine up to simulated time `now_ms`.
     pub fn turn(&mut self, now_ms: u64, net: &Net) -> Option<Event> {
         self.wall_clock.advance(now_ms);
         let before = self.life.as_ref().map(|life| (life.number, life.sync_at_ms));
         let event = self.take_turn(now_ms, net);
         let after = self.life.as_ref().map(|life| (life.number, life.sync_at_ms));
         let has_polled = self.life.as_mut().is_some_and(Life::has_polled);
-        // A process that ended between two turns was there in the last one.
+        // Comparing incarnations detects a process that ended between two steps.
         self.has_acted =
             event.is_some() || has_polled || before != after || self.last_number != self.life_number();
         self.last_number = self.life_number();
@@ -636,7 +636,7 @@ impl Host {
         failed.map(Event::LogFailed)
     }
 
-    /// The log's thread: what is written is synced a while later.
+    /// Simulates the WAL thread, syncing each write after a delay.
     fn drive_log(&mut self, now_ms: u64) -> Option<String> {
         let pace = self.pace;
         let life = self.life.as_mut()?;
@@ -657,7 +657,7 @@ impl Host {
             };
             match is_written {
                 Ok(true) => {}
-                // All is written, or there is no room for more.
+                // Everything is written, or the disk is full.
                 Ok(false) => {
                     if let Some(tell) = look(&life.signs).log_end.take() {
                         let _ = tell.send(());
@@ -690,7 +690,7 @@ fn panic_words(panic: &(dyn std::any::Any + Send)) -> String {
         .to_owned()
 }
 
-/// A runtime with a clock that stands still until it is advanced, and with random numbers from `seed`.
+/// Creates a runtime with a paused clock and an RNG seeded from `seed`.
 pub fn seeded_runtime(seed: u64) -> Runtime {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);

@@ -1,6 +1,6 @@
-//! Runs one life of a process: the product's [`Node`] on a simulated machine.
+//! Runs one incarnation of the production [`Node`] on a simulated machine.
 //!
-//! Its disk, network, clock and random numbers are the world's.
+//! Its disk, network, clock and random numbers come from the simulation.
 
 use super::calls::Calls;
 use super::load::ProcessLoad;
@@ -27,33 +27,34 @@ use tokio::sync::{oneshot, watch};
 /// Small log files, so that short runs have many.
 const LOG_FILE_BYTES: (u64, u64) = (64 * 1024, 256 * 1024);
 
-/// Small blocks, for the same reason.
+/// Small blocks, so that short runs have many.
 const BLOCK_BYTES: usize = 512;
 
-/// How a member is started: its flags.
+/// The startup flags of a member.
 #[derive(Clone, Debug)]
 pub struct Flags {
-    /// Its machine.
+    /// Index of the member's machine.
     pub host: HostIndex,
-    /// Its name.
+    /// Member name.
     pub name: String,
-    /// The deployment.
+    /// Deployment ID.
     pub group: GroupId,
     /// `--initial-cluster`.
     pub initial: Vec<InitialPeer>,
     /// `--initial-cluster-state`.
     pub state: InitialState,
-    /// Timers.
+    /// Raft timers and batch sizes.
     pub settings: Settings,
     /// How long a request waits for its outcome.
     pub request_limit: Duration,
-    /// For a member of a set: such members join and leave by themselves.
+    /// Settings for a member of a self-managed cluster.
     pub set: Option<SetFlags>,
-    /// The store evicts all records except so many bytes of the newest. `None`: as in the product, where a run is too small for eviction.
+    /// Bytes of recent records to keep in memory. `None` uses the production behavior, under which a run is too small
+    /// to cause eviction.
     pub recent_bytes: Option<u64>,
 }
 
-/// What a process gets from its machine and its operator besides [`Flags`].
+/// The environment of a process, in addition to its [`Flags`].
 #[derive(Default)]
 pub(super) struct Surroundings {
     pub(super) features: Features,
@@ -64,24 +65,24 @@ pub(super) struct Surroundings {
     pub(super) version_max: Option<ClusterVersion>,
 }
 
-/// What the world sees of a life. Shared with the tasks inside.
+/// Process state that is shared between its tasks and the simulation.
 #[derive(Default)]
 pub struct Signs {
-    /// Once it is known.
+    /// The peer identity, once it is known.
     pub identity: Option<PeerIdentity>,
-    /// The log, for looking.
+    /// The log, for inspection by the checks.
     pub wal: Option<Wal>,
     /// The log's writer, until the machine takes it to drive it.
     pub writer: Option<Writer>,
-    /// The process has closed its log, and waits for this signal that everything is written.
+    /// Notifies a process that has closed its log once everything is written.
     pub log_end: Option<oneshot::Sender<()>>,
     /// The member, once it has started.
     pub member: Option<Member>,
-    /// Its open client calls.
+    /// In-flight client calls.
     pub calls: Calls,
-    /// How the process has ended; the error of one that did not start or end well.
+    /// The exit status, once the process has ended.
     pub ended: Option<Result<Ending, String>>,
-    /// Set by the machine: a job of the keeper takes up to this long.
+    /// Maximum duration of a storage job, set by the machine.
     pub keeper_ms_max: u64,
 }
 
@@ -94,7 +95,7 @@ pub(super) fn look(signs: &SharedSigns) -> MutexGuard<'_, Signs> {
         .expect("nobody panics while holding the signs of a life")
 }
 
-/// Runs the member until its process ends of its own accord. Runs on the machine's runtime.
+/// Runs the member on the machine's runtime until the process exits.
 pub async fn live(
     flags: Flags,
     disk: MemDisk,
@@ -208,7 +209,7 @@ pub(crate) fn log_options(life: Box<dyn FnMut() -> u64 + Send>) -> Options {
     }
 }
 
-/// Does the file work: the log's is driven by [`super::host::Host`], the store's is a task.
+/// Simulated storage driver. [`super::host::Host`] drives the log's I/O, and a task drives the store's.
 struct Machine {
     load: ProcessLoad,
     has_short_log: bool,

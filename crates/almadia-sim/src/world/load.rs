@@ -1,4 +1,4 @@
-//! Gives a process's work a duration, and its memory a limit.
+//! Simulates the CPU time and memory limit of a process.
 
 use almadia_consensus::{ApplyPace, ApplyThread};
 use almadia_member::MemoryBudget;
@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The time of one visited key, the unit of [`almadia_store::Store::cost`].
+/// Time to visit one key, which is the unit of [`almadia_store::Store::cost`].
 const TIME_PER_COST: Duration = Duration::from_micros(2);
 
-/// tokio's timers are no finer, so shorter work adds up until it reaches this time.
+/// Resolution of tokio's timers. Shorter work accumulates until it reaches this duration.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 /// An entry that takes this long delays clients noticeably.
@@ -27,9 +27,9 @@ pub(crate) struct LoadState {
     pub(crate) blocks_apply: bool,
     /// A fault: the process has used up its memory.
     pub(crate) lacks_memory: bool,
-    /// The apply thread hangs now.
+    /// Whether the apply thread is currently hung.
     pub(crate) is_hung: bool,
-    /// A costly entry is being applied now.
+    /// Whether an expensive entry is being applied.
     pub(crate) is_busy: bool,
     /// The longest time for which one entry has occupied the Raft thread.
     pub(crate) raft_time_max: Duration,

@@ -1,7 +1,7 @@
-//! Simulates machines, the network between them, the clients' side, and the time they share.
+//! Simulates machines, their network and clients on a shared clock.
 //!
-//! Everything runs on the calling thread. Time goes in steps: in each, every machine runs up to the end of the step, in a new random order,
-//! then the network, then the clients. A message that is sent in one step arrives in the next at the earliest.
+//! Everything runs on the calling thread. Time advances in steps. Each step runs the machines in a random order, then
+//! the network, then the clients. A message arrives no earlier than the step after it was sent.
 
 pub mod calls;
 pub mod directory;
@@ -29,13 +29,13 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use wall_clock::WallClock;
 
-/// One step of the world's time. Shorter ones cost as much each: what a step brings is compared in orders drawn anew, not in time.
+/// Duration of one step. Shorter steps would cost as much each; events within a step are ordered randomly, not by time.
 pub const STEP_MS: u64 = 10;
 
-/// A machine's clock leaps when it is further behind than this.
+/// A machine's clock jumps forward when it lags by more than this.
 const LEAP_MIN_MS: u64 = 20;
 
-/// A runtime of the world's own, on the world's clock.
+/// A runtime for the network or the clients, which follows simulated time.
 struct Side {
     runtime: Runtime,
     base: Instant,
@@ -55,40 +55,40 @@ impl Side {
     }
 }
 
-/// How a world begins.
+/// The initial configuration of a simulation.
 #[derive(Clone, Debug)]
 pub struct Beginning {
-    /// Everything comes from it.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Machines with members, from the beginning.
+    /// Initial number of members.
     pub size: usize,
-    /// Machines with members that may join later.
+    /// Number of spare machines that may join later.
     pub spare: usize,
-    /// How long a member lets a request wait.
+    /// Server-side request timeout.
     pub request_limit: Duration,
     /// The members' timers.
     pub settings: Settings,
-    /// Machines that are turned on later, and when.
+    /// Machines that start late, with their start times.
     pub late: Vec<(usize, u64)>,
-    /// Its members are the pods of a set, of which `size` found the cluster.
+    /// Whether the members are StatefulSet pods, of which `size` bootstrap the cluster.
     pub is_set: bool,
 }
 
-/// A whole cluster.
+/// A simulated cluster.
 pub struct World {
-    /// The machines.
+    /// The simulated machines.
     pub hosts: Vec<Host>,
-    /// The network.
+    /// The simulated network.
     pub net: Net,
-    /// Where clients find members.
+    /// The running members, for lookup by clients.
     pub directory: Directory,
-    /// What happened.
+    /// The event trace.
     pub trace: Trace,
     /// Machines with members that have sent a vote to a peer in the last step.
     pub voted: Vec<usize>,
-    /// Until then leadership is being handed over, or the handover is retried.
+    /// Time until which a leadership transfer may be in progress or retried.
     pub hands_over_until_ms: u64,
-    /// The platform, when the members are pods of a set.
+    /// The simulated StatefulSet, if the cluster is self-managed.
     pub set: Option<Set>,
     pub(crate) features: Features,
     roads: Side,
@@ -99,7 +99,7 @@ pub struct World {
 }
 
 impl World {
-    /// A world with all its machines turned on, the spare ones off. What happens goes into `trace`.
+    /// Creates a simulation with all machines on except the spares. Events are recorded in `trace`.
     pub fn new(beginning: &Beginning, trace: Trace) -> Self {
         let Beginning { seed, size, .. } = *beginning;
         almadia_consensus::seed_rng(crate::chance::mix(seed));
@@ -157,17 +157,17 @@ impl World {
         }
     }
 
-    /// The world's time.
+    /// Returns the simulated time.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// Where clients run: their clock is the world's.
+    /// Returns the clients' runtime, which follows simulated time, and its start instant.
     pub fn clients(&self) -> (&Runtime, Instant) {
         (&self.clients.runtime, self.clients.base)
     }
 
-    /// Advances by one step, and returns what happened to machines.
+    /// Advances by one step and returns the machines' events.
     pub fn step(&mut self) -> Vec<(usize, Event)> {
         self.now_ms += STEP_MS;
         if let Some(set) = &mut self.set {
@@ -199,16 +199,16 @@ impl World {
 
 impl Drop for World {
     fn drop(&mut self) {
-        // Clients hold members, so they go first. Doors hold members, members hold the network, and the network holds the doors: this cycle
-        // would keep every world in memory.
+        // Clear the directory first, because it holds members. Then break the reference cycle from listeners to members
+        // to the network, which would leak every simulation.
         self.directory.clear();
         self.net.close();
     }
 }
 
-/// Makes each world begin at the same place of tokio's task count. tokio counts tasks in one number for the whole process. A dropped
-/// runtime ends its tasks in an order that follows that number modulo 4, and this order decides which peer learns first that a process has
-/// died. It holds as long as one thread at a time has a world.
+/// Aligns tokio's process-wide task ID counter, for determinism. A dropped runtime cancels tasks in an order that
+/// depends on their IDs modulo 4, which decides which peer first notices that a process has died. This works as long as
+/// only one simulation runs at a time.
 fn align_task_ids() {
     const STRIDE: u64 = 64;
     let aside = seeded_runtime(0);

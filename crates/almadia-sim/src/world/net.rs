@@ -23,26 +23,26 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Time between two looks at a link that is cut.
+/// Polling interval for a partitioned link.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Which machine, from 0.
+/// Zero-based index of a machine.
 pub type HostIndex = usize;
 
-/// How frames travel.
+/// Latency and loss parameters of the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkConditions {
-    /// Every frame takes this long at least.
+    /// Minimum delay of a frame.
     pub delay_ms: u64,
-    /// And up to this much more.
+    /// Maximum additional random delay.
     pub spread_ms: u64,
-    /// Of a thousand frames, this many are lost and sent again.
+    /// Probability, per mille, that a frame is lost and retransmitted.
     pub loss_per_mille: u64,
-    /// The delay of a frame that is sent again.
+    /// Additional delay of a retransmitted frame.
     pub resend_ms: u64,
-    /// Of a thousand lost frames, this many break the connection.
+    /// Probability, per mille, that a lost frame breaks the connection.
     pub break_per_mille: u64,
-    /// A leader's frames wait from the first one that has an entry of its own term.
+    /// Whether to hold back a leader's frames, starting with the first that has an entry of its own term.
     pub holds_own: bool,
 }
 
@@ -59,7 +59,7 @@ impl Default for NetworkConditions {
     }
 }
 
-/// The network. Clones are the same network.
+/// The simulated network. Clones share their state.
 #[derive(Clone)]
 pub struct Net {
     handle: Handle,
@@ -74,22 +74,22 @@ struct State {
     doors: BTreeMap<HostIndex, Door>,
     /// The machine on which a dialer finds the pod of an ordinal. Names are resolved at each dial, and may be stale.
     names: BTreeMap<(HostIndex, u32), HostIndex>,
-    /// Machines without power: their peers receive nothing, not even the end of connections.
+    /// Machines without power. Their peers receive nothing, not even connection resets.
     silent: BTreeSet<HostIndex>,
-    /// Pairs of sender and receiver that are cut: no frame arrives.
+    /// Partitioned (sender, receiver) pairs.
     cut: BTreeSet<(HostIndex, HostIndex)>,
-    /// Pairs of dialer and listener: members that have shaken hands since both started, and since their connections last broke.
+    /// (Dialer, listener) pairs that have completed a handshake since their last restart or connection reset.
     dialed: BTreeSet<(HostIndex, HostIndex)>,
     pumps: Vec<Pump>,
     frames: u64,
-    /// How often connections were broken.
+    /// Number of connection resets.
     resets: u64,
     given: Vec<VoteGiven>,
-    /// How often a machine has got another disk.
+    /// Number of disk replacements per machine.
     disks: BTreeMap<HostIndex, u64>,
 }
 
-/// Where connections to a member come in.
+/// A member's listener for peer connections.
 #[derive(Clone)]
 pub struct Door {
     /// The member's identity.
@@ -104,14 +104,14 @@ impl State {
     }
 }
 
-/// What carries one direction of a connection.
+/// The task that forwards one direction of a connection.
 struct Pump {
     from: HostIndex,
     to: HostIndex,
     /// Whether it carries frames from the dialer.
     is_outward: bool,
     lane: Lane,
-    /// The frames that have arrived.
+    /// Number of frames delivered.
     delivered: Arc<AtomicU64>,
     handle: AbortHandle,
 }
@@ -119,15 +119,15 @@ struct Pump {
 /// A vote that a member on this machine has sent to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteGiven {
-    /// Its machine.
+    /// The voter's machine.
     pub host: HostIndex,
-    /// Its term.
+    /// The term of the vote.
     pub term: Term,
     /// The candidate.
     pub member: MemberId,
 }
 
-/// The vote requests sent over one connection, by number: answers refer to these.
+/// IDs of the vote requests sent over one connection, for matching responses.
 type Asked = Arc<Mutex<BTreeSet<u64>>>;
 
 /// One direction of a connection.
@@ -140,12 +140,12 @@ struct Road {
     /// Whether it carries frames from the dialer.
     is_outward: bool,
     asked: Asked,
-    /// The disk of the sender's machine when it sent these frames: frames wait while the link is cut, and may outlive the disk.
+    /// The sender's disk generation. Frames queue during a partition and may outlive the disk.
     disk: u64,
 }
 
 impl Net {
-    /// A network that carries frames on this runtime, with a clock that was at `base` in the beginning.
+    /// Creates a network on the given runtime, whose clock started at `base`.
     pub fn new((handle, base): (Handle, Instant), chance: Chance, trace: Trace) -> Self {
         let state = State {
             chance,
@@ -180,12 +180,12 @@ impl Net {
         format!("sim://m{host}")
     }
 
-    /// Makes `dialer` find the pod of an ordinal there from now on.
+    /// Makes `dialer` resolve the pod with this ordinal to machine `to`.
     pub fn point(&self, dialer: HostIndex, ordinal: u32, to: HostIndex) {
         self.lock().names.insert((dialer, ordinal), to);
     }
 
-    /// The machine on which a dialer finds the pod of an ordinal.
+    /// Returns the machine to which `dialer` resolves the pod with this ordinal.
     pub fn finds(&self, dialer: HostIndex, ordinal: u32) -> Option<HostIndex> {
         self.lock().names.get(&(dialer, ordinal)).copied()
     }
@@ -221,7 +221,7 @@ impl Net {
         state.doors.insert(host, door);
     }
 
-    /// Accepts no more connections there. A machine without power is silent; else its system ends the connections.
+    /// Stops listening on a machine. Its connections are closed, unless it is silent because it lost power.
     pub fn leave(&self, host: HostIndex, is_silent: bool) {
         let mut state = self.lock();
         state.doors.remove(&host);
@@ -231,9 +231,9 @@ impl Net {
         }
     }
 
-    /// Accepts no more connections anywhere.
+    /// Closes all listeners.
     pub fn close(&self) {
-        // Dropping a door may drop a member, which locks the network. So this must not happen under the lock.
+        // Dropping a listener may drop a member, which locks the network, so release the lock first.
         let doors = std::mem::take(&mut self.lock().doors);
         drop(doors);
     }
@@ -248,14 +248,14 @@ impl Net {
         }
     }
 
-    /// Heals everything.
+    /// Removes all partitions and restores normal conditions.
     pub fn heal(&self) {
         let mut state = self.lock();
         state.cut.clear();
         state.network_conditions = NetworkConditions::default();
     }
 
-    /// Whether frames get from one to the other.
+    /// Returns whether frames from `from` to `to` are blocked.
     pub fn is_cut(&self, from: HostIndex, to: HostIndex) -> bool {
         self.lock().cut.contains(&(from, to))
     }
@@ -272,12 +272,12 @@ impl Net {
         delivers.then_some(2 * (conditions.delay_ms + conditions.spread_ms))
     }
 
-    /// How frames travel from now on.
+    /// Sets the network conditions.
     pub fn set_weather(&self, network_conditions: NetworkConditions) {
         self.lock().network_conditions = network_conditions;
     }
 
-    /// Breaks the connections between two machines, as a firewall that forgets them.
+    /// Resets the connections selected by `hit`, like a firewall that loses its state.
     pub fn break_connections(&self, hit: impl Fn(HostIndex, HostIndex) -> bool) {
         let is_hit = |one, other| hit(one, other) || hit(other, one);
         let mut state = self.lock();
@@ -292,24 +292,24 @@ impl Net {
         });
     }
 
-    /// How often connections were broken so far.
+    /// Returns the number of connection resets so far.
     pub(crate) fn resets(&self) -> u64 {
         self.lock().resets
     }
 
-    /// Frames carried so far.
+    /// Returns the number of frames delivered so far.
     pub fn frames(&self) -> u64 {
         self.lock().frames
     }
 
-    /// How long a client's message takes.
+    /// Returns a random delay for a client message.
     pub fn client_delay(&self) -> Duration {
         let mut state = self.lock();
         let spread = state.network_conditions.spread_ms;
         Duration::from_millis(state.chance.between(0, spread))
     }
 
-    /// How long the next frame takes; none when it breaks the connection.
+    /// Returns the delay of the next frame, or `None` if it breaks the connection.
     fn draw(&self) -> Option<Duration> {
         let mut state = self.lock();
         let network_conditions = state.network_conditions;
@@ -324,7 +324,7 @@ impl Net {
         Some(Duration::from_millis(ms))
     }
 
-    /// Notes that a machine has another disk.
+    /// Records that a machine's disk was replaced.
     pub fn has_other_disk(&self, host: HostIndex) {
         *self.lock().disks.entry(host).or_default() += 1;
     }
@@ -334,7 +334,7 @@ impl Net {
         std::mem::take(&mut self.lock().given)
     }
 
-    /// Looks for votes in a frame when a member sends it.
+    /// Inspects an outgoing frame for votes.
     fn overhear(&self, road: &Road, frame: &Bytes) {
         if road.lane != Lane::Control {
             return;
@@ -365,7 +365,7 @@ impl Net {
         self.lock().silent.contains(&host)
     }
 
-    /// Whether the next frame on a road waits for its content.
+    /// Returns whether the next frame is held back because of its contents.
     fn is_held(&self, way: &Road, next: Option<&(Instant, Bytes)>) -> bool {
         way.lane == Lane::Append
             && way.is_outward
@@ -380,7 +380,7 @@ impl Net {
             .note(&[from as u64, to as u64, lane as u64, frame.len() as u64, sum]);
     }
 
-    /// Carries one direction of a connection.
+    /// Forwards frames in one direction of a connection.
     async fn pump(
         self,
         way: Road,
@@ -396,7 +396,7 @@ impl Net {
         if sends_snapshot {
             self.tell(format!("m{from} begins to send m{to} a snapshot"));
         }
-        // Ended, and everything sent before has arrived. The other end learns of it even if it sends nothing itself.
+        // Run until the sender has closed and all frames are delivered. Even an idle receiver sees the close.
         while !(has_ended && road.is_empty()) {
             let due = road.front().map(|(at, _)| *at);
             let room = !has_ended && road.len() < PIPE_FRAMES_MAX;
@@ -441,7 +441,7 @@ impl Net {
         let pump = self.clone().pump(road, receive, send, Arc::clone(&delivered));
         let pump = self.handle.spawn(pump);
         let mut state = self.lock();
-        // Each holds its task's memory until it is let go.
+        // Each handle keeps its task's memory alive until it is dropped.
         state.pumps.retain(|pump| !pump.handle.is_finished());
         state.pumps.push(Pump {
             from,

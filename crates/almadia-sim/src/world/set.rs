@@ -18,22 +18,22 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// The highest number of ordinals.
+/// Maximum number of pods.
 pub const PODS_MAX: usize = 5;
 
-/// Machines beyond those on which pods start.
+/// Number of spare machines, which initially have no pod.
 pub const SPARE: usize = 3;
 
-/// How long the first start of a pod may take, where pods do not start at once.
+/// Maximum delay of a pod's first start when starts are staggered.
 const START_MS_MAX: u64 = 6_000;
 
-/// The controller may be busy: it stops surplus pods this much later, so they read the new size first.
+/// Delay before a busy controller stops surplus pods, which lets them read the new size first.
 const LATE_MS: u64 = 4_000;
 
 /// A member polls the target size this often.
 const POLL: Duration = Duration::from_millis(1_000);
 
-/// The platform's API, as members see it: the target size, when it answers. Clones are the same API.
+/// The platform API from which members read the target size. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Api {
     size: Arc<AtomicU32>,
@@ -41,7 +41,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// A set of this size.
+    /// Creates an API with the given target size.
     pub fn new(size: u32) -> Self {
         Self {
             size: Arc::new(AtomicU32::new(size)),
@@ -54,12 +54,12 @@ impl Api {
         self.size.load(Ordering::Relaxed)
     }
 
-    /// From now on this is the target size.
+    /// Sets the target size.
     pub fn scale(&self, size: u32) {
         self.size.store(size, Ordering::Relaxed);
     }
 
-    /// Whether it answers.
+    /// Sets whether the API is unavailable.
     pub fn set_down(&self, is_down: bool) {
         self.is_down.store(is_down, Ordering::Relaxed);
     }
@@ -109,36 +109,36 @@ impl TargetSize for Polled {
     }
 }
 
-/// The settings of a member of a set, instead of a list of peers.
+/// The settings that replace the peer list in a self-managed cluster.
 #[derive(Clone, Debug)]
 pub struct SetFlags {
-    /// Names and addresses.
+    /// Naming scheme for pods and their addresses.
     pub naming: Naming,
-    /// Its ordinal.
+    /// The pod's ordinal.
     pub own: u32,
-    /// Where it asks for the target size.
+    /// Source of the target size.
     pub api: Api,
 }
 
-/// A set of pods on the world's machines.
+/// A simulated StatefulSet.
 pub struct Set {
-    /// Names and addresses.
+    /// Naming scheme for pods and their addresses.
     pub naming: Naming,
-    /// What members ask.
+    /// The platform API that members poll.
     pub api: Api,
     founders: u32,
     /// The machine of each ordinal's pod.
     places: Vec<usize>,
-    /// Pods that the platform has forgotten and that still run, and when they end.
+    /// Abandoned pods that are still running, with their end times.
     ghosts: BTreeMap<usize, u64>,
     /// Surplus pods are asked to stop this long after the size has changed.
     late_ms: u64,
-    /// The size, and since when.
+    /// The target size and the time of its last change.
     size: (usize, u64),
 }
 
 impl Set {
-    /// A set with pods that start in any order.
+    /// Creates a StatefulSet whose pods start in random order.
     pub fn new(hosts: &mut [Host], founders: usize, net: &Net, seed: u64) -> Self {
         let mut chance = Chance::new(seed, "set");
         let mut set = Self {
@@ -168,7 +168,7 @@ impl Set {
         set
     }
 
-    /// The machine on which an ordinal's pod is.
+    /// Returns the machine that runs the pod with this ordinal.
     pub fn place(&self, ordinal: usize) -> usize {
         self.places[ordinal]
     }
@@ -188,7 +188,7 @@ impl Set {
         (0..hosts.len()).find(is_free)
     }
 
-    /// Makes a machine's process the pod of an ordinal.
+    /// Configures a machine to run the pod with this ordinal.
     fn install(&self, host: &mut Host, ordinal: usize) {
         let own = ordinal as u32;
         let mut initial = self.naming.first(self.founders);
@@ -223,17 +223,17 @@ impl Set {
         hosts[machine].power = Power::On { start_ms };
     }
 
-    /// The platform forgets the pod on this machine; the pod runs on until then.
+    /// Abandons the pod on this machine. It keeps running until `until_ms`.
     pub fn forget(&mut self, machine: usize, until_ms: u64) {
         self.ghosts.insert(machine, until_ms);
     }
 
-    /// Whether forgotten pods still run.
+    /// Returns whether any abandoned pod is still running.
     pub fn has_ghosts(&self) -> bool {
         !self.ghosts.is_empty()
     }
 
-    /// Ends all forgotten pods.
+    /// Terminates all abandoned pods.
     pub fn end_ghosts(&mut self) {
         for until_ms in self.ghosts.values_mut() {
             *until_ms = 0;
@@ -262,7 +262,7 @@ impl Set {
             }
             let is_gone = host.power == Power::Off;
             if is_gone {
-                // Its volume goes with it.
+                // The volume is deleted with the pod.
                 let fresh = host.fresh_volume();
                 host.exchange(fresh);
             }
@@ -270,7 +270,7 @@ impl Set {
         });
     }
 
-    /// Whether the members and running pods are exactly the ordinals below the target size, and each one votes by its own pod.
+    /// Returns whether the members and running pods are exactly the ordinals below the target size, and all are voters.
     pub fn is_whole(&self, hosts: &[Host]) -> bool {
         let size = self.api.size() as usize;
         let Some(leader) = leader(hosts) else { return false };

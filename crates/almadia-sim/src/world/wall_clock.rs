@@ -1,4 +1,4 @@
-//! Simulates the time of day on each machine: right, or far ahead, behind and stepping.
+//! Simulates each machine's wall clock, which is either accurate or steps between large offsets.
 //!
 //! Wall clocks are a function of the seed and not part of the plan's faults, so shrinking keeps them.
 
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The true time of day at which every run begins: 2026-01-01T00:00:00Z.
 const START_MS: u64 = 1_767_225_600_000;
 
-/// A right clock differs from the true time by up to this.
+/// Maximum skew of an accurate clock.
 const SKEW_MS_MAX: u64 = 300;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -18,7 +18,7 @@ const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
 /// The errors between which a faulty clock steps.
 const ERRORS_MS: [i64; 6] = [YEAR_MS, YEAR_MS, -YEAR_MS, HOUR_MS, -HOUR_MS, 0];
 
-/// The true time of day at a moment of the world's time.
+/// Returns the true wall-clock time at a simulated time.
 pub(crate) fn true_time_ms(now_ms: u64) -> u64 {
     START_MS + now_ms
 }
@@ -31,7 +31,7 @@ pub(crate) struct WallClock {
     fault: Option<Stepping>,
 }
 
-/// A clock that has another error in each period.
+/// A clock fault whose offset changes in each period.
 #[derive(Clone, Copy, Debug)]
 struct Stepping {
     period_ms: u64,
@@ -58,12 +58,12 @@ impl WallClock {
         }
     }
 
-    /// Whether it is ever wrong.
+    /// Returns whether the clock is ever wrong.
     pub(crate) fn is_faulty(&self) -> bool {
         self.fault.is_some()
     }
 
-    /// Sets it to its reading at this moment of the world's time.
+    /// Updates the reading for simulated time `now_ms`.
     pub(super) fn advance(&self, now_ms: u64) {
         let error_ms = self.fault.map_or(0, |fault| {
             let drawn = mix(fault.seed.wrapping_add(now_ms / fault.period_ms));
@@ -73,7 +73,7 @@ impl WallClock {
         self.reading_ms.store(reading_ms, Ordering::Relaxed);
     }
 
-    /// The function through which a member reads it.
+    /// Returns the function through which a member reads the clock.
     pub(super) fn reader(&self) -> almadia_member::WallClock {
         let reading_ms = Arc::clone(&self.reading_ms);
         Arc::new(move || reading_ms.load(Ordering::Relaxed))
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_faulty_clock_steps_through_all_errors() {
+    fn faulty_clock_steps_through_all_offsets() {
         let clock = WallClock::draw(2, 1, 0);
         let error_at = |now_ms: u64| {
             clock.advance(now_ms);

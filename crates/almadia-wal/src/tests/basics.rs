@@ -1,4 +1,4 @@
-//! Tests the promises of each call without any failure.
+//! Tests each WAL operation without faults.
 
 use almadia_command::LogIndex;
 use almadia_disk::{Disk, Loss, MemDisk, RealDisk};
@@ -8,7 +8,7 @@ use super::support::*;
 use crate::*;
 
 #[test]
-fn entries_are_readable_at_once_and_durable_when_told() {
+fn entries_are_readable_immediately_and_durable_on_completion() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append_range(1, 3, 1, 10);
@@ -36,7 +36,7 @@ fn entries_are_readable_at_once_and_durable_when_told() {
 }
 
 #[test]
-fn a_truncation_voids_the_end_and_what_comes_after_counts() {
+fn truncate_drops_suffix_and_keeps_later_appends() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append_range(1, 8, 1, 2000);
@@ -68,7 +68,7 @@ fn a_truncation_voids_the_end_and_what_comes_after_counts() {
 }
 
 #[test]
-fn a_read_stops_at_its_bytes_but_gives_at_least_one() {
+fn read_respects_byte_limit_but_returns_at_least_one_entry() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append_range(1, 100, 1, 1000);
@@ -82,7 +82,7 @@ fn a_read_stops_at_its_bytes_but_gives_at_least_one() {
 }
 
 #[test]
-fn purged_entries_are_gone_and_their_segments_come_back() {
+fn purge_removes_entries_and_recycles_segments() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.wal.save_vote(vote(1, 3), log.done(0));
@@ -144,7 +144,7 @@ fn purged_entries_are_gone_and_their_segments_come_back() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_empties_the_log() {
+fn purge_past_end_empties_log() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append_range(1, 5, 1, 10);
@@ -158,7 +158,7 @@ fn a_purge_beyond_the_end_empties_the_log() {
 }
 
 #[test]
-fn an_entry_may_be_larger_than_a_segment_and_a_group_than_a_frame() {
+fn supports_oversized_entries_and_groups() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append(&[entry(1, 1, 10), entry(2, 1, 200_000), entry(3, 1, 10)]);
@@ -172,7 +172,7 @@ fn an_entry_may_be_larger_than_a_segment_and_a_group_than_a_frame() {
 }
 
 #[test]
-fn an_idle_log_is_small_and_a_busy_one_grows() {
+fn segment_size_starts_small_and_grows_under_load() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.wal.prepare_spares().unwrap();
@@ -188,7 +188,7 @@ fn an_idle_log_is_small_and_a_busy_one_grows() {
 }
 
 #[test]
-fn the_hint_of_what_is_committed_rides_along() {
+fn commit_hint_is_written_with_next_group() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append_range(1, 5, 1, 10);
@@ -207,7 +207,7 @@ fn the_hint_of_what_is_committed_rides_along() {
 }
 
 #[test]
-fn appending_nothing_is_told_without_a_write() {
+fn empty_append_completes_without_write() {
     let mut log = open(&MemDisk::new()).unwrap();
     log.append(&[]);
     log.flush();
@@ -216,15 +216,15 @@ fn appending_nothing_is_told_without_a_write() {
 
 #[test]
 #[should_panic(expected = "does not follow")]
-fn a_gap_is_a_bug() {
+fn append_with_gap_panics() {
     let log = open(&MemDisk::new()).unwrap();
     log.append_range(1, 2, 1, 1);
     log.append_range(4, 4, 1, 1);
 }
 
-/// Promise: the thread writes everything queued, also what was queued before the last handle was dropped, and then ends.
+/// After the last handle is dropped, the thread drains the queue and exits.
 #[test]
-fn the_thread_serves_real_files() {
+fn writer_thread_works_on_real_files() {
     let place = tempfile::tempdir().unwrap();
     let open = || {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(place.path()).unwrap());

@@ -9,7 +9,7 @@ use crate::*;
 
 const SECTOR_BYTES: usize = 512;
 
-/// A log with one group, and what the disk has of a second one that was being written.
+/// A log with one complete group and a partially written second one.
 struct Unfinished {
     disk: MemDisk,
     name: String,
@@ -42,7 +42,7 @@ impl Unfinished {
         }
     }
 
-    /// The log after opening, when the disk has these bytes in place of the second group.
+    /// Opens the log with these bytes in place of the second group.
     fn open_with(&self, bytes: &[u8]) -> Log {
         let disk = self.disk.copy();
         disk.open(&self.name)
@@ -74,9 +74,9 @@ fn any_sector() -> impl Strategy<Value = Sector> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Promise: whichever sectors of the last group reached the disk, it is read as it was written, or not at all.
+    /// Whichever sectors of the last group reached the disk, it is read as it was written, or not at all.
     #[test]
-    fn a_torn_group_is_never_repaired_into_another(
+    fn torn_group_is_never_repaired_into_different_data(
         lens in prop::collection::vec(0usize..2500, 1..5),
         sectors in prop::collection::vec(any_sector(), 1..24),
     ) {
@@ -107,10 +107,10 @@ proptest! {
     }
 }
 
-/// Promise: a torn group is cut off even if the first checksum takes it for one with a flipped bit. (By chance that happens to one in
-/// 130,000 of a block, so the test constructs it; the entry's own checksum matches as well.)
+/// A torn group is truncated even if the first checksum suggests a single flipped bit. This happens by chance to one in
+/// 130,000 single-block groups, so the test constructs the case. The entry's own checksum matches too.
 #[test]
-fn the_first_checksum_alone_repairs_nothing() {
+fn repair_requires_both_checksums() {
     let unfinished = Unfinished::new(&[entry(4, 2, 3000)]);
     let Unfinished {
         frame, salt, offset, ..
@@ -131,9 +131,9 @@ fn the_first_checksum_alone_repairs_nothing() {
     assert!(log.recovered.torn.is_some());
 }
 
-/// Promise: whichever bit of a group of several blocks flips, the group is read, and the log reports which bit it was.
+/// Whichever bit of a group of several blocks flips, the group is read, and the log reports which bit it was.
 #[test]
-fn a_bit_of_a_long_group_is_repaired() {
+fn repairs_flipped_bit_in_multi_block_group() {
     let entries: Vec<_> = (4..9).map(|index| entry(index, 2, 2400)).collect();
     let unfinished = Unfinished::new(&entries);
     assert_eq!(unfinished.frame.len(), 3 * 4096);
@@ -152,10 +152,10 @@ fn a_bit_of_a_long_group_is_repaired() {
     }
 }
 
-/// Promise: the contents that an earlier segment left in a file are never read as a group with a flipped bit, also when the two salts differ
-/// only in that bit.
+/// The contents that an earlier segment left in a file are never read as a group with a flipped bit, even when the two
+/// salts differ only in that bit.
 #[test]
-fn a_frame_with_an_earlier_salt_is_never_repaired() {
+fn frame_with_old_salt_is_never_repaired() {
     let unfinished = Unfinished::new(&[entry(4, 2, 30)]);
     for bit in 0..64 {
         let mut old = FrameBuilder::new();

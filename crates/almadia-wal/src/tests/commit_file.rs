@@ -28,7 +28,7 @@ fn recovered(disk: &MemDisk) -> Option<LogId> {
 }
 
 #[test]
-fn the_last_commit_survives_a_kill_and_costs_no_sync() {
+fn last_commit_survives_kill_without_extra_sync() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     disk.start_recording();
@@ -42,7 +42,7 @@ fn the_last_commit_survives_a_kill_and_costs_no_sync() {
 }
 
 #[test]
-fn the_thread_writes_the_hint_when_idle_and_syncs_it_at_the_end() {
+fn thread_writes_hint_when_idle_and_syncs_on_close() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append_range(1, 3, 1, 10);
@@ -64,7 +64,7 @@ fn the_thread_writes_the_hint_when_idle_and_syncs_it_at_the_end() {
 
 /// A segment's header must match the frames before it, whatever the file adds.
 #[test]
-fn the_log_continues_into_new_segments_after_every_restart() {
+fn log_rotates_segments_after_every_restart() {
     let disk = MemDisk::new();
     for index in 1..=20 {
         commit(&mut open(&disk).unwrap(), index);
@@ -74,7 +74,7 @@ fn the_log_continues_into_new_segments_after_every_restart() {
 }
 
 #[test]
-fn a_damaged_or_foreign_file_is_ignored() {
+fn ignores_corrupt_or_foreign_commit_file() {
     let disk = MemDisk::new();
     let _log = committed_up_to(&disk, 3);
     let record = disk.contents(COMMIT_FILE).unwrap();
@@ -93,7 +93,7 @@ fn a_damaged_or_foreign_file_is_ignored() {
 }
 
 #[test]
-fn a_file_that_cannot_be_written_stops_nothing() {
+fn commit_file_write_failure_is_not_fatal() {
     for operation in [Operation::Create, Operation::Write] {
         let disk = MemDisk::new();
         disk.inject(Fault {

@@ -1,4 +1,4 @@
-//! Tests truncated files, flipped bits and stale bytes: never wrong data, never silent damage.
+//! Tests that truncation, bit flips and stale bytes never cause wrong data or silent loss.
 
 use almadia_disk::{Disk, Loss, MemDisk};
 
@@ -29,7 +29,7 @@ fn small_log() -> (MemDisk, Vec<Vec<Entry>>) {
     (disk, frames)
 }
 
-/// The result of opening: the entries, or None for damage.
+/// Reopens the log and returns its entries, or `None` if it is corrupt.
 fn reopen(disk: &MemDisk) -> Option<Vec<Entry>> {
     match open(disk) {
         Ok(log) => {
@@ -41,9 +41,9 @@ fn reopen(disk: &MemDisk) -> Option<Vec<Entry>> {
     }
 }
 
-/// Promise: a truncated file gives a prefix that ends with a complete frame, or an error; and the log continues from there.
+/// A truncated file gives a prefix that ends with a complete frame, or an error; and the log continues from there.
 #[test]
-fn the_last_segment_may_be_cut_anywhere() {
+fn handles_last_segment_truncated_at_any_offset() {
     let (disk, frames) = small_log();
     let last = segments(&disk).pop().unwrap();
     // Frames 7 and 8 are in the last segment, a block each.
@@ -70,9 +70,9 @@ fn the_last_segment_may_be_cut_anywhere() {
     }
 }
 
-/// Promise: the last frame is read completely or not at all, wherever its write stopped, whatever was there before.
+/// The last frame is read completely or not at all, wherever its write stopped, whatever was there before.
 #[test]
-fn the_last_frame_may_be_torn_at_every_byte() {
+fn handles_last_frame_torn_at_any_byte() {
     let (disk, frames) = small_log();
     let last = segments(&disk).pop().unwrap();
     let (start, end) = (2 * 4096, 3 * 4096);
@@ -102,7 +102,7 @@ fn the_last_frame_may_be_torn_at_every_byte() {
 }
 
 #[test]
-fn a_cut_older_segment_is_damage() {
+fn truncated_older_segment_is_corruption() {
     let (disk, _) = small_log();
     for name in &segments(&disk)[..2] {
         for block in 0..4 {
@@ -114,7 +114,7 @@ fn a_cut_older_segment_is_damage() {
 }
 
 #[test]
-fn a_missing_segment_is_damage() {
+fn missing_segment_is_corruption() {
     let (disk, frames) = small_log();
     let names = segments(&disk);
     for name in &names[..2] {
@@ -125,10 +125,9 @@ fn a_missing_segment_is_damage() {
     assert_eq!(reopen(&disk).unwrap(), frames.concat());
 }
 
-/// Promise: no flipped bit is ever read as data, or loses data silently. It is damage; or it is in the last frame and is repaired, also on
-/// disk; or it is in unused space.
+/// A flipped bit is reported as corruption, is repaired on disk if it is in the last frame, or lies in unused space.
 #[test]
-fn every_bit_may_rot() {
+fn bit_flip_never_causes_silent_corruption() {
     let (disk, frames) = small_log();
     let names = segments(&disk);
     for (position, name) in names.iter().enumerate() {
@@ -150,9 +149,9 @@ fn every_bit_may_rot() {
     }
 }
 
-/// Promise: the chain of checksums detects even the loss of a frame that changes nothing.
+/// The checksum chain detects the loss of a frame even if it changes no state.
 #[test]
-fn a_repeated_vote_is_missed_too() {
+fn detects_loss_of_frame_with_repeated_vote() {
     let disk = MemDisk::new();
     let options = Options {
         segment_bytes_min: 16 * 1024,
@@ -169,9 +168,8 @@ fn a_repeated_vote_is_missed_too() {
     assert_eq!(reopen(&disk), None);
 }
 
-/// Promise: damage while the log is running is detected when the bytes are read.
 #[test]
-fn rot_is_found_when_reading() {
+fn read_detects_corruption_after_open() {
     let (disk, frames) = small_log();
     let log = open(&disk).unwrap();
     for offset in 2 * 4096..3 * 4096 {
@@ -183,9 +181,8 @@ fn rot_is_found_when_reading() {
     assert_eq!(log.read_all(), frames.concat());
 }
 
-/// Promise: an entry that was damaged in memory before the write is detected by the checksum that came with it.
 #[test]
-fn an_entry_that_was_bent_before_is_found_when_reading() {
+fn read_detects_entry_corrupted_before_write() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     let mut bent = entry(2, 1, 100);
@@ -204,9 +201,9 @@ fn an_entry_that_was_bent_before_is_found_when_reading() {
     );
 }
 
-/// Promise: frames with a valid checksum and invalid content give an error: a bug wrote them, or a newer release.
+/// Such frames could be written by a bug or by a newer release.
 #[test]
-fn senseless_frames_are_refused() {
+fn rejects_invalid_frames_with_valid_checksums() {
     let (disk, frames) = small_log();
     let last = segments(&disk).pop().unwrap();
     let salt = SegmentHeader::decode(&disk.contents(&last).unwrap()[..4096])
@@ -243,7 +240,7 @@ fn senseless_frames_are_refused() {
 }
 
 #[test]
-fn a_newer_format_is_named() {
+fn reports_newer_format_version() {
     let (disk, _) = small_log();
     let name = &segments(&disk)[0];
     let mut block = disk.contents(name).unwrap()[..4096].to_vec();
@@ -287,9 +284,9 @@ fn recycle(disk: &MemDisk, salt: impl FnMut() -> u64 + Send + 'static) -> Log {
     log
 }
 
-/// Promise: the earlier contents of a recycled segment never come back. The planted bug: salts that repeat.
+/// The test also plants a bug, repeating salts, to show that stale frames would be noticed.
 #[test]
-fn stale_bytes_of_a_recycled_segment_stay_dead() {
+fn ignores_stale_frames_in_recycled_segment() {
     let disk = MemDisk::new();
     let mut salt = 0;
     let log = recycle(&disk, move || {

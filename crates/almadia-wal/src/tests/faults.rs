@@ -60,7 +60,7 @@ fn check_fault(operation: Operation, skip: u64, failure: Failure) -> bool {
             pair.history
                 .expect_prefix(&log, pair.history.acknowledged, pair.history.len());
         }
-        // Also after a mere kill, where the page cache may have more than the medium.
+        // Also check after a kill, when the page cache may hold more than the device.
         pair.reopen();
         for seed in 0..4 {
             pair.apply(&Op::Append { count: 3, len: 100 }).unwrap();
@@ -125,8 +125,8 @@ fn check_stopped(log: &mut Log) {
     assert!(next == 1 || matches!(log.wal.read(1.into(), next.into(), 1), Err(WalError::Stopped(_))));
 }
 
-/// Promise: after an error nothing is retried, nothing more is acknowledged, and nothing acknowledged is missing. The one exception is a
-/// full disk when a new segment is needed: then the log waits.
+/// After an error nothing is retried, nothing more is acknowledged, and nothing acknowledged is missing. The one
+/// exception is a full disk when a new segment is needed: then the log waits.
 #[test]
 fn every_fault_stops_the_log() {
     let operations = [
@@ -146,9 +146,8 @@ fn every_fault_stops_the_log() {
     }
 }
 
-/// Promise: a disk that cannot be read at opening gives an error, and never looks like the end of the log.
 #[test]
-fn an_unreadable_disk_is_not_an_empty_one() {
+fn read_error_on_open_is_not_treated_as_end_of_log() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.append_range(1, 30, 1, 3000);
@@ -182,9 +181,9 @@ fn an_unreadable_disk_is_not_an_empty_one() {
     assert_eq!(log.read_all().len(), 30, "a failed read does not stop the log");
 }
 
-/// Promise: a start needs no new space, and a full disk stops the log only when it has no spare left.
+/// Startup needs no free space, and a full disk blocks the log only once no spare is left.
 #[test]
-fn a_full_disk_is_met_by_the_spares() {
+fn spares_allow_writes_on_full_disk() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     log.wal.prepare_spares().unwrap();
@@ -207,9 +206,9 @@ fn a_full_disk_is_met_by_the_spares() {
     );
 }
 
-/// Promise: without a spare and without space the log acknowledges nothing and does not stop; it continues as soon as there is space.
+/// Without a spare and without space the log acknowledges nothing and does not stop; it resumes once there is space.
 #[test]
-fn without_room_it_waits() {
+fn writer_waits_for_free_space() {
     let disk = MemDisk::new();
     let mut log = open(&disk).unwrap();
     disk.set_capacity(0);
@@ -241,9 +240,8 @@ fn without_room_it_waits() {
     assert_eq!(log.recovered.vote, Some(vote(2, 1)));
 }
 
-/// Promise: a thread that waits for space continues when maintenance has freed some, and ends when the log closes.
 #[test]
-fn the_thread_goes_on_when_there_is_room_and_ends_when_it_closes() {
+fn waiting_thread_resumes_with_free_space_and_exits_on_close() {
     for has_room in [true, false] {
         let disk = MemDisk::new();
         let log = open(&disk).unwrap();
@@ -269,7 +267,7 @@ fn the_thread_goes_on_when_there_is_room_and_ends_when_it_closes() {
 }
 
 #[test]
-fn a_dropped_writer_tells_those_who_wait() {
+fn dropping_writer_fails_pending_calls() {
     let mut log = open(&MemDisk::new()).unwrap();
     log.append_range(1, 2, 1, 10);
     log.writer.step_write().unwrap();

@@ -33,7 +33,7 @@ fn sample_header() -> SegmentHeader {
     }
 }
 
-/// Released bytes: a change here is a new format version.
+/// These bytes are a released format. Changing them requires a new format version.
 #[test]
 fn golden_header() {
     let block = sample_header().encode();
@@ -86,7 +86,7 @@ fn sample_frame() -> (FrameBuilder, u32) {
     (frame, crc)
 }
 
-/// Released bytes: a change here is a new format version.
+/// These bytes are a released format. Changing them requires a new format version.
 #[test]
 fn golden_frame() {
     let (frame, crc) = sample_frame();
@@ -130,9 +130,8 @@ fn golden_frame() {
     assert_eq!(&crc.to_le_bytes(), &bytes[4..8]);
 }
 
-/// Promise: a frame verifies only at the position and with the salt with which it was written.
 #[test]
-fn a_frame_verifies_only_at_its_offset_and_with_its_salt() {
+fn frame_verifies_only_with_original_offset_and_salt() {
     let (frame, crc) = sample_frame();
     let bytes = Bytes::copy_from_slice(frame.bytes());
     let verify = |salt, offset| Frame::verify(bytes.clone(), salt, offset);
@@ -166,9 +165,9 @@ fn sealed(content: &[u8], count: u32, len: u32) -> Bytes {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Promise: garbage never causes a panic, and never counts as a header or a frame.
+    /// Garbage never causes a panic, and never counts as a header or a frame.
     #[test]
-    fn garbage_is_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..9000), salt: u64, offset: u64) {
+    fn rejects_random_bytes(mut bytes in prop::collection::vec(any::<u8>(), 0..9000), salt: u64, offset: u64) {
         prop_assert!(SegmentHeader::decode(&bytes).is_err());
         bytes.resize(4096, 0);
         bytes[..8].copy_from_slice(b"ALMADWAL");
@@ -179,9 +178,8 @@ proptest! {
         prop_assert!(Frame::verify(Bytes::from(bytes), salt, offset).is_none());
     }
 
-    /// Promise: invalid content with a valid checksum gives an error, not a panic.
     #[test]
-    fn senseless_content_is_an_error(
+    fn invalid_content_with_valid_checksum_never_panics(
         content in prop::collection::vec(prop_oneof![0u8..6, any::<u8>()], 0..300),
         count in prop_oneof![0u32..8, any::<u32>()],
         short in 0u32..50,
@@ -194,9 +192,8 @@ proptest! {
         prop_assert!(errors == 0 || (errors == 1 && items.last().is_some_and(Result::is_err)));
     }
 
-    /// Promise: what is written into a frame is read from it.
     #[test]
-    fn items_come_back(lens in prop::collection::vec(0usize..3000, 1..20), salt: u64, block in 1u64..1000) {
+    fn frame_items_round_trip(lens in prop::collection::vec(0usize..3000, 1..20), salt: u64, block in 1u64..1000) {
         let mut frame = FrameBuilder::new();
         let entries: Vec<_> = lens.iter().zip(1..).map(|(len, index)| entry(index, 5, *len)).collect();
         entries.iter().for_each(|entry| frame.entry(entry));

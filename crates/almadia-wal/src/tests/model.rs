@@ -1,7 +1,7 @@
-//! The log against a naive twin, through kills and power losses.
+//! Compares the log with a reference model across kills and power losses.
 //!
-//! The twin keeps the history of all items. After a crash the log must be what some prefix of that history
-//! makes: at least all that was acknowledged, at most all that was asked.
+//! The model keeps the history of all items. After a crash the log must equal a prefix of that history, which includes
+//! everything acknowledged and nothing that was not requested.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use super::support::*;
 use crate::*;
 
-/// One thing that happens to the log.
+/// An operation on the log.
 #[derive(Clone, Debug)]
 pub(super) enum Op {
     Append { count: u64, len: usize },
@@ -80,7 +80,7 @@ impl Twin {
         }
     }
 
-    /// Whether the log says just this.
+    /// Returns whether the log matches this state.
     fn is(&self, log: &Log, entries: &[Entry]) -> bool {
         let recovered = &log.recovered;
         (recovered.vote, recovered.purged, recovered.last) == (self.vote, self.purged, self.last)
@@ -88,7 +88,7 @@ impl Twin {
     }
 }
 
-/// The beginning of a history, what came after it, and how much of that was acknowledged.
+/// An initial state, the changes made since, and how many of them were acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     start: Twin,
@@ -107,7 +107,7 @@ impl History {
         twin
     }
 
-    /// Finds what the log is, between `acknowledged` and the first `asked` changes.
+    /// Finds the prefix that matches the log, with between `acknowledged` and `asked` changes.
     pub fn expect_prefix(&self, log: &Log, acknowledged: usize, asked: usize) -> Twin {
         let entries = log.read_all();
         let mut twin = self.start.clone();
@@ -126,7 +126,7 @@ impl History {
     }
 }
 
-/// A log and its twin.
+/// A log and its reference model.
 pub(super) struct Pair {
     pub disk: MemDisk,
     pub log: Log,
@@ -234,7 +234,7 @@ impl Pair {
         self.history.acknowledged = good.max().unwrap_or(0);
     }
 
-    /// Opens again what a crash has left, and goes on from there.
+    /// Reopens the log after a crash and continues from the recovered state.
     pub fn reopen(&mut self) {
         self.note_acknowledged();
         self.log = open(&self.disk).unwrap_or_else(|error| panic!("{error}: {:?}", self.history));
@@ -254,7 +254,7 @@ impl Pair {
         };
     }
 
-    /// Compares what callers see with the twin.
+    /// Compares the log's visible state with the model.
     pub fn check(&self) {
         let now = self.history.now();
         let wal = &self.log.wal;
@@ -297,9 +297,9 @@ pub(super) fn any_op() -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Promise: what callers see is what they did, and no crash takes what was acknowledged or brings back what was not.
+    /// Reads reflect all earlier operations, and a crash never loses acknowledged changes or invents others.
     #[test]
-    fn the_log_is_its_twin(ops in prop::collection::vec(any_op(), 1..80)) {
+    fn log_matches_reference_model(ops in prop::collection::vec(any_op(), 1..80)) {
         let mut pair = Pair::new(MemDisk::new());
         for op in &ops {
             pair.apply(op).unwrap();

@@ -77,9 +77,9 @@ fn check_every_moment(ops: &[Op], seed: u64) {
     }
 }
 
-/// Promise: after a power loss at any moment, everything acknowledged is there and the log continues.
+/// After recovery, the log must also accept new entries.
 #[test]
-fn power_may_go_at_every_moment() {
+fn acknowledged_entries_survive_power_loss_at_any_point() {
     let is_no_crash = |op: &Op| !matches!(op, Op::Kill | Op::PowerLoss { .. });
     let strategy = prop::collection::vec(any_op().prop_filter("no crash", is_no_crash), 60);
     let mut runner = TestRunner::deterministic();

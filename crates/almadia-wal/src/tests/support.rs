@@ -19,7 +19,7 @@ pub(super) struct Log {
     pub fatal: Arc<AtomicU64>,
 }
 
-/// Salts never repeat, also not after reopening.
+/// Global, so that salts never repeat even after reopening.
 static SALT: AtomicU64 = AtomicU64::new(0x1234_5678_9abc_def0);
 
 pub(super) fn small_options() -> Options {

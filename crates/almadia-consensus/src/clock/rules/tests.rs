@@ -61,7 +61,7 @@ fn placements(responding_count: usize, wrong_count: usize, error: i64) -> Vec<Ve
     (0..responding_count).map(rotated).collect()
 }
 
-/// Voters, those that respond, and those of them with a wrong clock.
+/// Test cases, as (voters, responding voters, responding voters with a wrong clock).
 const MINORITIES: [(usize, usize, usize); 7] = [
     (2, 2, 1),
     (3, 3, 1),
@@ -73,7 +73,7 @@ const MINORITIES: [(usize, usize, usize); 7] = [
 ];
 
 #[test]
-fn wrong_clocks_of_a_minority_do_not_matter_at_a_restart() {
+fn restart_ignores_wrong_clocks_of_minority() {
     for (voters, responding, wrong) in MINORITIES {
         for errors in [YEAR, -YEAR, -START]
             .into_iter()
@@ -89,7 +89,7 @@ fn wrong_clocks_of_a_minority_do_not_matter_at_a_restart() {
 }
 
 #[test]
-fn steps_of_a_minority_do_not_matter() {
+fn ignores_clock_steps_of_minority() {
     for (voters, responding, wrong) in MINORITIES {
         for errors in [YEAR, -YEAR, HOUR]
             .into_iter()
@@ -106,7 +106,7 @@ fn steps_of_a_minority_do_not_matter() {
 }
 
 #[test]
-fn a_new_cluster_takes_the_majority_or_else_the_earliest_clock() {
+fn new_cluster_uses_majority_or_earliest_clock() {
     for (voters, errors, expected) in [
         (1, &[0][..], 0),
         (2, &[YEAR, 0], 0),
@@ -124,7 +124,7 @@ fn a_new_cluster_takes_the_majority_or_else_the_earliest_clock() {
 }
 
 #[test]
-fn there_is_no_first_time_without_a_majority_or_while_a_voter_may_settle_a_dispute() {
+fn initial_time_waits_for_majority_and_tie_breaker() {
     let cluster = Cluster::start(None);
     let first = |errors: &[i64], is_overdue| {
         let round = Round {
@@ -144,7 +144,7 @@ fn there_is_no_first_time_without_a_majority_or_while_a_voter_may_settle_a_dispu
 }
 
 #[test]
-fn an_isolated_leader_follows_its_monotonic_clock() {
+fn isolated_leader_follows_monotonic_clock() {
     let mut cluster = Cluster::start(None);
     cluster.after(0, 3, &[0, 0, 0]);
     assert_eq!(cluster.after(HOUR, 3, &[YEAR]), Some(0));
@@ -152,7 +152,7 @@ fn an_isolated_leader_follows_its_monotonic_clock() {
 
 /// The voter that is down had the fastest of three good clocks.
 #[test]
-fn a_clock_that_is_slightly_before_the_log_time_beats_one_that_is_a_year_ahead() {
+fn prefers_slightly_slow_clock_to_one_far_ahead() {
     let mut cluster = Cluster::start(Some(500));
     assert_eq!(cluster.after(0, 3, &[YEAR, 0]), Some(500));
     assert_eq!(cluster.after(100, 3, &[YEAR, 0]), Some(490));
@@ -160,7 +160,7 @@ fn a_clock_that_is_slightly_before_the_log_time_beats_one_that_is_a_year_ahead()
 }
 
 #[test]
-fn a_log_time_that_is_ahead_of_all_clocks_keeps_advancing_until_they_catch_up() {
+fn log_time_ahead_of_clocks_advances_until_they_catch_up() {
     for voters in [1, 2, 3, 5] {
         let (mut cluster, correct) = (Cluster::start(None), vec![0; voters]);
         assert_eq!(cluster.after(0, voters, &vec![YEAR; voters]), Some(YEAR));
@@ -178,14 +178,14 @@ fn a_log_time_that_is_ahead_of_all_clocks_keeps_advancing_until_they_catch_up() 
 }
 
 #[test]
-fn a_wrong_time_that_has_not_reached_the_log_is_forgotten() {
+fn wrong_time_is_discarded_if_not_yet_in_log() {
     let mut cluster = Cluster::start(Some(-SECOND));
     cluster.anchor = cluster.rules.next(None, &cluster.round(3, &[YEAR; 3]));
     assert_eq!(cluster.after(SECOND, 3, &[0; 3]), Some(0));
 }
 
 #[test]
-fn a_sole_voter_believes_a_large_step_only_if_it_lasts() {
+fn sole_voter_accepts_large_step_only_if_it_persists() {
     let confirmation = STEP_CONFIRMATION_MS as i64;
     let mut cluster = Cluster::start(None);
     cluster.after(0, 1, &[0]);
@@ -204,7 +204,7 @@ fn a_sole_voter_believes_a_large_step_only_if_it_lasts() {
 
 proptest! {
     #[test]
-    fn the_time_never_decreases_and_is_never_later_than_a_clock_or_its_own_progress(
+    fn time_is_monotonic_and_bounded_by_clocks_or_elapsed_time(
         voters in 1_usize..=5,
         rounds in proptest::collection::vec(
             (0..HOUR, proptest::collection::vec(proptest::sample::select(vec![0, 300, -HOUR, YEAR, -YEAR]), 1..=5)),

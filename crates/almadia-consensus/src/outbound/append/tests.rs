@@ -1,4 +1,4 @@
-//! Tests which batches reach the peer, and when a stream is given up.
+//! Tests which batches reach the peer and when a stream is abandoned.
 
 use super::*;
 use crate::liveness::{HeartbeatResponse, PeerHealth};
@@ -19,7 +19,7 @@ fn at(index: u64) -> RaftLogId {
     from_position(LogIndex(index), Term(3)).expect("a position")
 }
 
-/// All before it is committed.
+/// Builds a batch whose preceding entries are all committed.
 fn batch(after: u64, count: u64) -> AppendEntriesRequest<Types> {
     batch_from(LEADER, after, count)
 }
@@ -51,7 +51,7 @@ fn shared() -> SharedState {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unanswered_batches_are_bounded_in_bytes() {
+async fn in_flight_batches_are_bounded_in_bytes() {
     let (mut idle_pipe, (pipe, mut peer)) = (None, Pipe::pair());
     let large = |after| {
         let mut batch = batch(after, 1);
@@ -67,7 +67,7 @@ async fn unanswered_batches_are_bounded_in_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_reports_pending_syncs_is_not_given_up() {
+async fn stream_stays_open_while_peer_reports_pending_syncs() {
     let (mut idle_pipe, (pipe, _peer), shared) = (None, Pipe::pair(), shared());
     let liveness = shared.liveness.clone();
     let session = AppendSession::begin(
@@ -99,7 +99,7 @@ async fn a_peer_that_reports_pending_syncs_is_not_given_up() {
     assert!(matches!(ended, Ok(Some(Err(_)))), "the reports have stopped");
 }
 
-/// Gives each batch after its pause. Returns the commit index of each frame without entries, and how long after its batch it was sent.
+/// Sends each batch after its pause. Returns the commit index and delay of each frame without entries.
 async fn lone_commits(batches: Vec<(Duration, AppendEntriesRequest<Types>)>) -> Vec<(u64, Duration)> {
     let (mut idle_pipe, (pipe, mut peer)) = (None, Pipe::pair());
     let given = Arc::new(std::sync::Mutex::new(Instant::now()));
@@ -137,7 +137,7 @@ async fn lone_commits(batches: Vec<(Duration, AppendEntriesRequest<Types>)>) -> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_waits_only_while_entries_follow_closely_and_the_peer_does_not_await_it() {
+async fn commit_is_delayed_only_under_load_and_if_not_awaited() {
     let now = Duration::ZERO;
     let rounds = |pause, origin| {
         let rounds = (9..12).flat_map(move |at| [(now, batch(at, 0)), (pause, batch_from(origin, at, 1))]);
@@ -153,7 +153,7 @@ async fn a_commit_waits_only_while_entries_follow_closely_and_the_peer_does_not_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_peer_is_given_up() {
+async fn stream_to_unresponsive_peer_times_out() {
     let (mut idle_pipe, (pipe, _peer)) = (None, Pipe::pair());
     let session = AppendSession::begin(
         &mut idle_pipe,
@@ -169,7 +169,7 @@ async fn a_silent_peer_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_delays_a_purge_ends_even_without_entries() {
+async fn stream_that_delays_purge_ends_even_without_entries() {
     for (count, purged, ends) in [(2, 9, true), (0, 9, true), (2, 8, false)] {
         let (mut idle_pipe, (pipe, _peer), shared) = (None, Pipe::pair(), shared());
         shared.purge_guards.request_purge(LogIndex(purged), LogIndex(0));
@@ -187,9 +187,8 @@ async fn a_stream_that_delays_a_purge_ends_even_without_entries() {
     }
 }
 
-/// Nothing is in flight: the next stream goes over the same connection.
 #[tokio::test(start_paused = true)]
-async fn a_pipe_without_batches_in_flight_is_reused() {
+async fn idle_connection_is_reused() {
     let (mut idle_pipe, (pipe, mut peer)) = (None, Pipe::pair());
     let session = AppendSession::begin(
         &mut idle_pipe,

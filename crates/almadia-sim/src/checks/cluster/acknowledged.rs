@@ -1,4 +1,4 @@
-//! Checks that the committed log holds each acknowledged write once, in order of time.
+//! Checks that the committed log contains each acknowledged write once, in real-time order.
 //!
 //! Each write must be at the revision that its client received.
 
@@ -11,7 +11,7 @@ use almadia_command::{Kind, MemberId, Proposal};
 use almadia_wal::EntryKind;
 use std::collections::BTreeMap;
 
-/// Checks everything that clients were promised.
+/// Checks all acknowledged writes against the committed log.
 pub fn check(
     recorded: &Recorded,
     committed: &Committed,
@@ -47,7 +47,7 @@ fn is_there(
             "acknowledged at {index}, but another command or author stands there: {content:?}"
         ));
     }
-    // The rest of the answer is compared with the reference model.
+    // The rest of the response is compared with the reference model.
     let wanted = reference.revision_after(index);
     if wanted != Some(applied.revision) {
         return Err(format!(
@@ -58,7 +58,7 @@ fn is_there(
     Ok(())
 }
 
-/// A request that began after another one's answer gets a later place.
+/// Checks that a request sent after another was acknowledged has a higher log index.
 fn are_in_order(acknowledged: &[Acknowledged]) -> Result<(), String> {
     let mut by_return: Vec<&Acknowledged> = acknowledged.iter().collect();
     by_return.sort_by_key(|one| one.returned_us);
@@ -80,7 +80,7 @@ fn are_in_order(acknowledged: &[Acknowledged]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that no proposal is in the committed log twice, neither as itself nor as another one for the same request.
+/// Checks that no proposal is committed twice, and that no request is committed through two proposals.
 pub fn once(recorded: &Recorded, committed: &Committed, slots: &Slots) -> Result<(), String> {
     let (mut tickets, mut commands) = (BTreeMap::new(), BTreeMap::new());
     for index in 1..=committed.len() {
@@ -105,8 +105,8 @@ pub fn once(recorded: &Recorded, committed: &Committed, slots: &Slots) -> Result
                 proposal.origin()
             ));
         }
-        // Clients never write a value twice, unless they ask for the same again: a command that stands twice was carried out twice.
-        // One that was refused because authentication had just been enabled is proposed again with an actor.
+        // Values are unique unless a client retries, so a duplicate command was executed twice. A command that was
+        // rejected because authentication had just been enabled is proposed again with an actor.
         let mut command = content_of(entry)?.command;
         let actor = command.actor.take().map(|actor| actor.user);
         let bytes = command.encode_bytes();

@@ -1,8 +1,8 @@
-//! Checks that writes succeed during faults while a sound majority of voters is connected.
+//! Checks that writes succeed during faults while a healthy majority of voters is connected.
 //!
-//! Then there is a leader, and each member of that majority carries out its writes. A machine is sound when it runs, is not paused or
-//! stopping, and has a disk and a clock without faults. The network between all members must have normal conditions, apart from cuts, and
-//! pods of a set must find each other under their names.
+//! Such a majority must have a leader, and each of its members must serve writes. A machine is healthy if it is
+//! running, is not paused or stopping, and has no disk or clock fault. Apart from partitions, network conditions must
+//! be normal, and the names of StatefulSet pods must resolve correctly.
 
 use crate::history::{Call, Outcome, Refusal, Request};
 use crate::world::World;
@@ -10,18 +10,18 @@ use crate::world::host::Host;
 use almadia_command::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time between two looks: shorter than any fault.
+/// Polling interval, which is shorter than any fault.
 const LOOK_MS: u64 = 20;
 
-/// Such a majority must elect a leader within this time. A leader that can send but not receive notices after 1.2 s, and waits as long
-/// before it sends again. Its lease and an election timeout come on top, and a split vote costs another round.
+/// Deadline for a healthy majority to elect a leader. A leader that can send but not receive notices after 1.2 s, and
+/// waits as long again before it sends. Add its lease, an election timeout, and one more round for a split vote.
 const LEADERLESS_MS: u64 = 6_000;
 
-/// A member of such a majority must carry out writes after this time under the same leader: by then connections are made anew and the log
-/// is caught up.
+/// Time under one leader after which members of a healthy majority must serve writes. It allows for reconnecting and
+/// catching up.
 const SETTLED_MS: u64 = 4_000;
 
-/// A time in which a machine's member had to serve.
+/// An interval in which a machine's member was required to serve writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Duty {
     machine: usize,
@@ -29,26 +29,26 @@ struct Duty {
     until_ms: u64,
 }
 
-/// The machines that could have served, and since when.
+/// Tracks which machines are required to serve writes.
 #[derive(Default)]
 pub struct Availability {
-    /// Since when a majority is without a leader.
+    /// Start of the current period with a majority but no leader.
     leaderless_since_ms: Option<u64>,
-    /// Machines that serve with this leader, in this life, since then.
+    /// Leader, incarnation and start time of each serving machine.
     serving: BTreeMap<usize, (MemberId, u64, u64)>,
     duties: Vec<Duty>,
     /// The network's count of resets at the last step.
     resets: u64,
-    /// When connections were reset while a prefix had a rate limit.
+    /// Times at which connections were reset while a prefix had a rate limit.
     limited_resets_ms: Vec<u64>,
-    /// The longest that a sound majority was without a leader.
+    /// Longest time for which a healthy majority had no leader.
     pub leaderless_ms_max: u64,
 }
 
-/// Sets of voters that all decide: two during a joint change.
+/// The voter sets that each need a majority. There are two during joint consensus.
 pub(super) type Voters = [BTreeSet<MemberId>];
 
-/// A voter's machine, as seen from outside.
+/// Identifies a voter and the process that runs it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Voter {
     pub(super) machine: usize,
@@ -57,11 +57,11 @@ pub(super) struct Voter {
 }
 
 impl Availability {
-    /// Looks at a world with these sets of voters in its newest committed membership. `own` returns the sets in a machine's own log, where
-    /// a change may have begun.
+    /// Samples the cluster. `voters` is the latest committed membership. `own` returns the membership in a machine's
+    /// own log, which may be uncommitted.
     ///
     /// # Errors
-    /// When there should be a leader by now.
+    /// Fails if no leader was elected before the deadline.
     pub fn look<'a>(
         &mut self,
         world: &World,
@@ -93,8 +93,8 @@ impl Availability {
             || majority.iter().any(is_leaving)
             || majority.iter().any(is_outranked)
         {
-            // A leader that hands over leadership takes no writes meanwhile, and does not know whether its successor runs. A surplus member
-            // of a set may hand over at any time, and so may a leader without the highest priority.
+            // A leader accepts no writes during a leadership transfer, and does not know whether the target is running.
+            // A surplus pod may start a transfer at any time, and so may a leader without the highest priority.
             self.serve_no_more(|_| false, now_ms);
         } else {
             self.note_serving(&majority, leader, now_ms);
@@ -116,8 +116,8 @@ impl Availability {
         ))
     }
 
-    /// A write that is in flight at a reset is sent again, and times out if the leader rejects it for a rate: the follower cannot
-    /// know that the first copy was rejected too.
+    /// Records connection resets. A write in flight at a reset is resent, and times out if the leader rate-limits it,
+    /// because the follower cannot know that the first copy was rejected too.
     pub(super) fn note_resets(&mut self, resets: u64, has_rate_limit: impl FnOnce() -> bool, now_ms: u64) {
         if std::mem::replace(&mut self.resets, resets) != resets && has_rate_limit() {
             self.limited_resets_ms.push(now_ms);
@@ -182,7 +182,7 @@ impl Availability {
         let duties = &mut self.duties;
         self.serving.retain(|machine, (_, _, since_ms)| {
             let keeps = stays(*machine);
-            // The look before this one was the last good one.
+            // The conditions last held at the previous sample.
             let until_ms = now_ms - LOOK_MS;
             if !keeps && *since_ms + SETTLED_MS < until_ms {
                 duties.push(Duty {
@@ -195,10 +195,10 @@ impl Availability {
         });
     }
 
-    /// Checks that every write that ended while a machine had to serve was carried out.
+    /// Checks that every write succeeded while its machine was required to serve.
     ///
     /// # Errors
-    /// With the first write that was not.
+    /// Reports the first write that failed.
     pub fn finish(&mut self, calls: &[Call], now_ms: u64) -> Result<(), String> {
         self.serve_no_more(|_| false, now_ms);
         let mut by_machine: BTreeMap<usize, Vec<Duty>> = BTreeMap::new();
@@ -213,7 +213,7 @@ impl Availability {
                 .member
                 .and_then(|machine| by_machine.get(&(machine as usize)));
             let met = duties.into_iter().flatten().find(|duty| {
-                // A call that ends in the step after the last look may have the time of that look.
+                // A call that ends in the step after the last sample may have that sample's timestamp.
                 duty.from_ms * 1000 <= call.invoked_us && call.returned_us < duty.until_ms * 1000
             });
             if let Some(duty) = met {
@@ -241,7 +241,7 @@ fn has_failed(call: &Call) -> bool {
         }
 }
 
-/// The voters that are sound and all reach each other, if they are a majority of each set.
+/// Returns the healthy, fully connected voters, if they are a majority of each voter set.
 pub(super) fn connected_majority<'a>(
     world: &World,
     voters: &Voters,
@@ -300,8 +300,8 @@ pub(super) fn connected_majority<'a>(
     is_quorum(&ids, voters, machines.filter_map(own)).then_some(sound)
 }
 
-/// Whether these are a majority of the committed voters, and of each membership in their own logs: members count votes by the latest
-/// one, even if it is uncommitted.
+/// Returns whether `ids` are a majority of the committed voters and of each membership in `in_logs`. Members count
+/// votes by their latest membership, even if it is uncommitted.
 pub(super) fn is_quorum<'a>(
     ids: &BTreeSet<MemberId>,
     committed: &Voters,
@@ -310,7 +310,7 @@ pub(super) fn is_quorum<'a>(
     is_majority(ids, committed) && in_logs.all(|voters| is_majority(ids, voters))
 }
 
-/// Whether a machine finds another one. It finds a pod of a set by the name of its ordinal, which may still point to another machine.
+/// Returns whether `from` resolves the name of `to` correctly. A pod's name may still point to its old machine.
 fn is_found(world: &World, from: usize, to: usize) -> bool {
     let set = world.hosts[to].flags.set.as_ref();
     set.is_none_or(|set| world.net.finds(from, set.own) == Some(to))
@@ -370,7 +370,7 @@ mod tests {
         }
     }
 
-    /// Two machines of which the first leads, from 1,000 ms to 9,000 ms, and then the second is started anew.
+    /// Simulates two machines that serve from 1,000 ms to 9,000 ms. The first leads, and the second then restarts.
     fn watched() -> Availability {
         let mut availability = Availability::default();
         let leader = Some(MemberId(1));
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_fails_while_a_majority_is_sound_is_found() {
+    fn detects_failed_write_with_healthy_majority() {
         for outcome in [
             Outcome::Unknown,
             Outcome::Refused(Refusal::Other("no leader".into())),
@@ -394,9 +394,9 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_at_other_times_or_for_a_reason_is_not() {
+    fn ignores_failures_outside_serving_period_and_valid_rejections() {
         let failed = |machine, from, to| put(machine, from, to, Outcome::Unknown);
-        // Before it is settled, across its end, in its next life, and at a machine that is not of the majority.
+        // Before the period, across its end, after a restart, and on a machine outside the majority.
         for call in [
             failed(1, 3_000, 6_000),
             failed(1, 8_500, 9_010),
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_write_in_flight_at_a_reset_under_a_rate_limit_may_time_out() {
+    fn timeout_is_allowed_only_across_reset_with_rate_limit() {
         for (reset_ms, has_rate_limit, is_found) in
             [(6_010, true, false), (6_010, false, true), (5_990, true, true)]
         {
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_that_depends_on_a_newcomer_gets_time_to_settle() {
+    fn quorum_with_new_voter_gets_time_to_catch_up() {
         let voters = [BTreeSet::from([1, 2, 3].map(MemberId))];
         for (at_ms, is_found) in [(9_500, true), (11_000, false), (13_500, true)] {
             let mut availability = Availability::default();
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_is_one_by_both_counts() {
+    fn joint_majority_requires_both_voter_sets() {
         let set = |ids: &[u64]| ids.iter().map(|id| MemberId(*id)).collect::<BTreeSet<_>>();
         assert!(is_majority(&set(&[1, 2]), &[set(&[1, 2, 3])]));
         assert!(!is_majority(&set(&[1, 2]), &[set(&[1, 2, 3]), set(&[1, 4, 5])]));

@@ -1,4 +1,4 @@
-//! Checks that a sound member's resources stay bounded, whatever happens to its peers and clients.
+//! Checks that a healthy member's resource usage stays bounded regardless of its peers and clients.
 
 use crate::features::SHORT_CHECKPOINT_BYTES;
 use crate::world::World;
@@ -16,16 +16,16 @@ const RAFT_TIME_MAX: Duration = Duration::from_millis(10);
 
 const VIEW_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// The time for a purge: a dial to a silent peer, and a few rounds of maintenance.
+/// Time allowed for a purge: one dial to an unresponsive peer and a few maintenance rounds.
 const PURGE_MS: u64 = 8_000;
 
-/// The time in which a sound machine finishes a backup.
+/// Time allowed for a backup on a healthy machine.
 const BACKUP_MS: u64 = 4_000;
 
-/// Several bursts of clients.
+/// Maximum number of queued requests, enough for several client bursts.
 const QUEUED_MAX: usize = 500;
 
-/// What was seen of the current process of each machine.
+/// Resource samples for the current process of each machine.
 #[derive(Default)]
 pub(super) struct Bounds(BTreeMap<usize, Observed>);
 
@@ -33,11 +33,11 @@ pub(super) struct Bounds(BTreeMap<usize, Observed>);
 struct Observed {
     life: u64,
     views: ViewAges,
-    /// The clock for the ages of views, which runs only while the machine is sound.
+    /// Clock for view ages. It advances only while the machine is healthy.
     sound_ms: u64,
-    /// By that clock, when the number of snapshots was last within its bound.
+    /// Value of `sound_ms` when the snapshot count was last within its bound.
     few_snapshots_ms: u64,
-    /// Since the machine became sound.
+    /// Samples taken since the machine became healthy.
     log: Vec<LogSample>,
 }
 
@@ -62,7 +62,7 @@ impl Bounds {
                     ..Observed::default()
                 };
             }
-            // In every step, or the views between two of the member's own samples could be missed.
+            // Sample at every step, so that views between two of the member's own samples are not missed.
             let view_age = observed
                 .views
                 .sample(&member.view(), Duration::from_millis(observed.sound_ms));
@@ -126,8 +126,8 @@ impl Observed {
         self.check_log(world.now_ms(), vitals.progress.purged.0)
     }
 
-    /// Entries must be purged [`PURGE_MS`] after they have left the longest retention, that for a snapshot transfer, and
-    /// the two checkpoints that are kept contain them.
+    /// Checks that entries are purged within [`PURGE_MS`] once they are outside the longest retention (for snapshot
+    /// transfers) and covered by both retained checkpoints.
     fn check_log(&mut self, now_ms: u64, purged: u64) -> Result<(), String> {
         self.log.retain(|sample| sample.applied > purged);
         let Some((oldest, due)) = self

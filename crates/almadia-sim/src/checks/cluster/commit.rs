@@ -1,4 +1,4 @@
-//! Checks that all members commit the same entries, and that none takes a commit back.
+//! Checks that all members commit the same entries and that commit indexes never decrease.
 
 use super::Glimpse;
 use super::log_matching::{Followed, Slots};
@@ -55,7 +55,7 @@ impl Committed {
                     self.terms.push(here);
                 }
                 (None, None) => return Ok(()),
-                // A snapshot replaces it: the state is compared instead.
+                // The entry may be covered by a snapshot, in which case the state is compared instead.
                 (Some(_) | None, Some(_)) => {}
             }
             *checked = index;

@@ -1,7 +1,7 @@
-//! Checks election safety, leader completeness, and that durable votes are kept.
+//! Checks election safety, leader completeness and vote durability.
 //!
-//! There is at most one leader in a term. It has everything that was committed before. And a durable vote is never given to another
-//! candidate in the same term, whatever happened to the disk that kept it.
+//! Each term has at most one leader, which has all previously committed entries. A member that has persisted a vote
+//! never votes for another candidate in that term, regardless of disk faults.
 
 use super::Glimpse;
 use super::commit::Committed;
@@ -50,7 +50,7 @@ fn is_complete(term: u64, applied: u64, log: &Followed, committed: &Committed) -
         return Ok(());
     }
     let Some((first, last)) = log.bounds() else {
-        // Its whole log is behind a checkpoint, which must hold everything.
+        // The whole log is purged, so the checkpoint must cover every committed entry.
         return match applied >= newest {
             true => Ok(()),
             false => Err(format!(
@@ -79,7 +79,7 @@ pub struct Votes {
 }
 
 impl Votes {
-    /// Checks the vote of a member with a settled log: that vote is durable. Returns its term and candidate when it is new.
+    /// Checks the vote of a member whose log is fully synced. Returns the term and candidate if the vote is new.
     pub fn check(&mut self, glimpse: &Glimpse) -> Result<Option<(u64, MemberId)>, String> {
         let Some(vote) = glimpse.wal.vote() else {
             return Ok(None);

@@ -1,12 +1,12 @@
-//! Checks that a group bootstraps one cluster, and that each id keeps its disk.
+//! Checks that only one cluster is bootstrapped and that member IDs never change disks.
 //!
-//! So a wiped member can never vote under its old id.
+//! This ensures that a wiped member never votes under its old ID.
 
 use super::Glimpse;
 use almadia_command::{ClusterId, MemberId};
 use std::collections::BTreeMap;
 
-/// The disk of each id, and the cluster.
+/// The cluster ID, and the volume that belongs to each member ID.
 #[derive(Default)]
 pub struct Identities {
     pub(super) volumes: BTreeMap<MemberId, (usize, u64)>,

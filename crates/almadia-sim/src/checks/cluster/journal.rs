@@ -1,18 +1,18 @@
 //! Checks that all members have the same journal, numbered without gaps.
 //!
-//! The reference cannot make the journal, because only consensus describes membership changes. So each event is compared with the
-//! one that was first seen under its number.
+//! The reference store cannot produce the journal, because only the consensus layer describes membership changes. Each
+//! event is therefore compared with the first one observed at its sequence number.
 
 use almadia_store::Journal;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The payloads of all events that any member has shown.
+/// The payloads of all events observed on any member.
 #[derive(Default)]
 pub(super) struct KnownEvents(BTreeMap<u64, Bytes>);
 
 impl KnownEvents {
-    /// Compares the events after the sequence number `checked`, and advances that.
+    /// Compares the events after sequence number `checked`, and advances `checked`.
     pub(super) fn check(&mut self, journal: &Journal, checked: &mut u64) -> Result<(), String> {
         if journal.last_sequence() == *checked {
             return Ok(());

@@ -1,6 +1,6 @@
 //! Checks that no leader lease is used once a later term has a leader.
 //!
-//! Clients would notice that only if a read fell into the same moment.
+//! Clients would notice a violation only if a read happened to coincide with it.
 
 use super::Glimpse;
 use crate::world::World;

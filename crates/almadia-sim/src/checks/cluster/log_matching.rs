@@ -1,17 +1,17 @@
-//! Checks that logs with the same term at an index match up to there.
+//! Checks Raft's Log Matching property.
 //!
-//! Every entry of every log is stored once by index and term, with the term of the entry before it. A log with another entry there, or with
-//! another entry before it, breaks the promise.
+//! Every observed entry is stored by index and term, with the term of its predecessor. A log that has a different entry
+//! or predecessor at that index and term violates the property.
 
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::read_membership_entry;
 use almadia_wal::{Entry, EntryKind, Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Bytes read from a log at once.
+/// Maximum size of one log read.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// The followed part of one log: the term at each index.
+/// The observed part of one log, as the term at each index.
 #[derive(Default)]
 pub struct Followed {
     terms: BTreeMap<u64, u64>,
@@ -30,7 +30,7 @@ impl Followed {
         Some((*first, *last))
     }
 
-    /// Forgets what the log has purged.
+    /// Drops the entries that the log has purged.
     pub fn forget_purged(&mut self, wal: &Wal) {
         let purged = wal.purged().map_or(0, |purged| purged.index.0);
         if self.bounds().is_some_and(|(first, _)| first <= purged) {
@@ -48,7 +48,7 @@ struct Slot {
 #[derive(Default)]
 pub struct Slots {
     slots: BTreeMap<(u64, u64), Slot>,
-    /// The voters by each membership entry.
+    /// The voters in each membership entry.
     voters: BTreeMap<(u64, u64), Vec<BTreeSet<MemberId>>>,
 }
 
@@ -58,16 +58,16 @@ impl Slots {
         self.slots.get(&(index, term)).map(|slot| &slot.entry)
     }
 
-    /// The voters by the newest membership entry in a log, committed or not: the member counts their votes. None when only a snapshot holds
-    /// it.
+    /// Returns the voters in a log's latest membership entry, committed or not, which the member uses to count votes.
+    /// Returns `None` if that entry is only in a snapshot.
     pub fn voters_of(&self, followed: &Followed) -> Option<&[BTreeSet<MemberId>]> {
         let is_there = |name: &(u64, u64)| followed.term_at(name.0) == Some(name.1);
         let newest = self.voters.iter().rev().find(|(name, _)| is_there(name));
         newest.map(|(_, voters)| &**voters)
     }
 
-    /// Follows the changes of a log. Returns what the log has truncated, from the last entry down, as index and term. Purged entries stay
-    /// known until they are forgotten: an entry may be committed and purged in one step.
+    /// Updates `followed` from the log. Returns the index and term of each truncated entry, in descending order. Purged
+    /// entries are kept until `forget_purged`, because an entry may be committed and purged in one step.
     pub fn follow(&mut self, followed: &mut Followed, wal: &Wal) -> Result<Vec<(u64, u64)>, String> {
         let purged = wal.purged().map_or(0, |purged| purged.index.0);
         let was_there = wal
@@ -138,7 +138,8 @@ impl Slots {
     }
 }
 
-/// Describes what a log has truncated. Entries of one term that equally many machines had, this one included, are reported together.
+/// Formats truncated entries for the timeline, grouped by term and by the number of machines that had them, including
+/// this one.
 pub fn tell_truncated(truncated: &[(u64, u64)], others: &[&Followed]) -> Vec<String> {
     let machines = others.len() + 1;
     let had = |(index, term): (u64, u64)| {
@@ -167,7 +168,7 @@ mod tests {
     use almadia_wal::{LogId, Options};
     use std::sync::Arc;
 
-    /// A log with three entries of term 1 that was followed, and has then purged all up to the third, which is of this term.
+    /// Observes a log with three entries of term 1, and then purges it up to index 3 with the given term.
     fn purged(term: u64) -> (Followed, Wal) {
         let options = Options::new(Box::new(|| 7), Box::new(|_| {}));
         let (wal, _writer, _) = Wal::open(Arc::new(MemDisk::new()), options).unwrap();
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_committed_and_purged_at_once_is_known_until_it_is_forgotten() {
+    fn purged_entries_are_kept_until_forget_purged() {
         let (mut followed, wal) = purged(1);
         assert_eq!(followed.bounds(), Some((1, 3)));
         followed.forget_purged(&wal);
@@ -193,13 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn what_the_snapshot_of_another_one_replaces_is_forgotten_at_once() {
+    fn entries_replaced_by_snapshot_are_dropped_immediately() {
         let (followed, _) = purged(2);
         assert_eq!(followed.bounds(), None);
     }
 
     #[test]
-    fn what_is_truncated_is_told_by_who_had_it() {
+    fn truncated_entries_are_grouped_by_replica_count() {
         let log = |terms: &[(u64, u64)]| Followed {
             terms: terms.iter().copied().collect(),
         };

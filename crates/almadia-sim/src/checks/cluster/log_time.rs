@@ -1,7 +1,7 @@
-//! Checks that the log time never decreases, and follows the true time while it can.
+//! Checks that the log time never decreases and tracks the true time where possible.
 //!
-//! It can while the voters with faulty wall clocks are a minority, and no monotonic clock has leapt. An error ahead is permanent, so
-//! nothing is demanded after either condition has failed once.
+//! Tracking requires that only a minority of voters have faulty wall clocks and that no monotonic clock has jumped. A
+//! forward error is permanent, so tracking is no longer checked once either condition has failed.
 
 use super::availability::Voters;
 use super::state::Reference;
@@ -16,18 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// and may take it from a heartbeat that was delayed. A faulty wall clock is wrong by an hour or more.
 const ERROR_MS_MAX: u64 = 60_000;
 
-/// A leader gives up on a first time after 3 s of its own clock, which may run 20 % fast.
+/// A leader stops waiting for its first timestamp after 3 s on its own clock, which may run 20 % fast.
 const FIRST_TIME_MS_MAX: u64 = 2_000;
 
 #[derive(Default)]
 pub(super) struct LogTime {
-    /// Until when the leader of each term certainly waits for a first time.
+    /// Time until which each term's leader is certain to wait for its first timestamp.
     waits_until_ms: BTreeMap<Term, u64>,
-    /// The terms whose leader had a time before it could give up, so that each write must have one.
+    /// Terms whose leader obtained a timestamp before its deadline, so that every write must have one.
     dated_terms: BTreeSet<Term>,
     /// Members that have run on a machine with a faulty wall clock.
     suspects: BTreeSet<MemberId>,
-    /// The world's time from which the log time may be wrong.
+    /// Simulated time from which the log time may be wrong.
     excused_from_ms: Option<u64>,
 }
 
@@ -70,8 +70,9 @@ impl LogTime {
         }
     }
 
-    /// Checks that no write has a time from long before it was sent. The first time of a log may be too early, because the earliest clock
-    /// wins when there is nothing to compare with. A write has a time if its leader found one soon, and so has the last, made without faults.
+    /// Checks that no write is timestamped long before it was sent. A log's first timestamp may be too early, because
+    /// the earliest clock wins when there is no reference. A write must have a timestamp if its leader obtained one
+    /// promptly, and so must the last write, which runs without faults.
     pub(super) fn finish(&self, acknowledged: &[Acknowledged], reference: &Reference) -> Result<(), String> {
         let mut writes: Vec<&Acknowledged> = acknowledged.iter().collect();
         writes.sort_by_key(|write| write.applied.index);

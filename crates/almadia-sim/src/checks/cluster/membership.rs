@@ -1,6 +1,7 @@
-//! Checks that membership changes keep majorities that overlap, and that removed members stay removed.
+//! Checks that consecutive memberships have overlapping majorities and that removed members stay removed.
 //!
-//! Votes come and go one at a time or by a joint change, so that two majorities always share a member. An id belongs to one data directory.
+//! Voters change one at a time or through joint consensus, so that any two majorities share a member. Each ID belongs
+//! to one data directory.
 
 use almadia_command::MemberId;
 use almadia_consensus::{MembershipEntry, read_membership_entry};
@@ -15,14 +16,14 @@ pub struct Memberships {
     left: BTreeSet<MemberId>,
     /// Voters that the newest joint change replaces, until the caller takes them.
     replaced: Vec<MemberId>,
-    /// The number of entries followed at the last report, and its text.
+    /// Number of entries processed at the last report, and the text of that report.
     told: (usize, String),
     /// The data directory of each id. A directory that never received its id may get another one later.
     instances: BTreeMap<MemberId, u64>,
 }
 
 impl Memberships {
-    /// Follows these entries up to the newest; there are never fewer than before.
+    /// Checks the entries added since the last call. `entries` never shrinks.
     pub fn follow(&mut self, entries: &[Entry]) -> Result<(), String> {
         while let Some(entry) = entries.get(self.followed) {
             self.followed += 1;
@@ -35,7 +36,7 @@ impl Memberships {
         Ok(())
     }
 
-    /// The voters by the newest of these entries: two sets during a joint change.
+    /// Returns the voters of the latest entry: two sets during joint consensus.
     pub fn voters(&self) -> &[BTreeSet<MemberId>] {
         self.newest.as_ref().map_or(&[], |newest| &newest.voters)
     }
@@ -115,7 +116,7 @@ fn in_words(charter: &MembershipEntry) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// Checks that each majority of the one shares a member with each majority of the other.
+/// Checks that every majority of `before` overlaps every majority of `now`.
 fn is_safe(before: &[BTreeSet<MemberId>], now: &[BTreeSet<MemberId>]) -> Result<(), String> {
     let is_one_step = match (before, now) {
         ([before], [now]) => before.symmetric_difference(now).count() <= 1,
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_come_and_go_one_at_a_time_or_by_a_joint_change() {
+    fn voters_change_one_at_a_time_or_by_joint_consensus() {
         let three = charter(&[&[1, 2, 3]], &[(1, 0), (2, 0), (3, 0)]);
         let all = [(1, 0), (2, 0), (3, 0), (4, 7)];
         check(&[three.clone(), charter(&[&[1, 2, 3]], &all)], Ok(()));
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_left_never_comes_back_and_an_id_has_one_directory() {
+    fn detects_rejoined_member_and_reused_id_or_directory() {
         let two = charter(&[&[1]], &[(1, 0), (2, 7)]);
         let one = charter(&[&[1]], &[(1, 0)]);
         check(&[two.clone(), one, two.clone()], Err("had left"));

@@ -1,6 +1,6 @@
-//! Checks a cluster's promises after every step of the world, one file for each.
+//! Checks the cluster's invariants after every simulation step, with one module per invariant.
 //!
-//! The observer sees what no client can: every log, every vote, every state.
+//! Unlike a client, the observer can inspect every member's log, vote and state.
 
 mod acknowledged;
 mod availability;
@@ -35,45 +35,45 @@ use almadia_wal::Wal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A broken promise.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The check that found it.
+    /// Name of the failed check.
     pub check: &'static str,
-    /// When it was found, in the world's time.
+    /// Simulated time of the failure.
     pub at_ms: u64,
-    /// What was seen.
+    /// Description of the violation.
     pub text: String,
 }
 
-/// What an observer sees of one member at one moment.
+/// A point-in-time observation of one member.
 pub struct Glimpse {
-    /// Its machine.
+    /// Index of the member's machine.
     pub host: usize,
-    /// The life of its process.
+    /// Incarnation number of the process.
     pub life: u64,
-    /// Its disk: the machine that had it first, and its number there.
+    /// Volume ID: the disk's original machine and its sequence number there.
     pub volume: (usize, u64),
-    /// Its id.
+    /// Member ID.
     pub id: MemberId,
-    /// Its cluster.
+    /// Cluster ID.
     pub cluster: ClusterId,
-    /// The leader and the term that it knows.
+    /// Leader and term, as known to the member.
     pub standing: Standing,
-    /// Its log.
+    /// The member's write-ahead log.
     pub wal: Wal,
     /// Whether everything appended to its log is durable, as far as the member knows.
     pub is_log_settled: bool,
-    /// The last index that it knows to be committed.
+    /// The member's commit index.
     pub committed: u64,
-    /// Its state.
+    /// The member's applied state.
     pub view: Arc<View>,
-    /// Whether the member itself has found its state wrong.
+    /// Whether the member has fenced itself after detecting incorrect state.
     pub is_fenced: bool,
 }
 
 impl Glimpse {
-    /// None when no member has started there.
+    /// Returns `None` if no member is running on the host.
     fn of(host: &Host) -> Option<Self> {
         let member: Member = host.member()?;
         let standing = *member.standing().borrow();
@@ -95,24 +95,24 @@ impl Glimpse {
     }
 }
 
-/// What was seen of a machine before.
+/// Results of earlier observations of a machine.
 #[derive(Default)]
 struct Seen {
     life: u64,
     log: log_matching::Followed,
-    /// Checked up to here.
+    /// Highest commit index checked so far.
     committed: u64,
     applied: u64,
     revision: i64,
     journal_event: u64,
-    /// All of its state was compared once in this life.
+    /// Whether the full state has been compared in this incarnation.
     is_compared: bool,
-    /// It was looked at before in this life.
+    /// Whether this incarnation has been observed before.
     is_known: bool,
     standing: Standing,
 }
 
-/// Looks at everything after every step.
+/// Runs all cluster checks after every step.
 #[derive(Default)]
 pub struct Observer {
     seen: BTreeMap<usize, Seen>,
@@ -131,21 +131,21 @@ pub struct Observer {
     replicated: replicated::Replicated,
     log_time: log_time::LogTime,
     events: journal::KnownEvents,
-    /// Pods may lose a cluster that they have bootstrapped before any other pod joins it. So the observer waits for the cluster that
-    /// commits something first.
+    /// Whether to wait for the first cluster that commits an entry. A pod may lose a cluster that it bootstrapped
+    /// before any other pod joined.
     awaits_cluster: bool,
     cluster: Option<ClusterId>,
     reference: Reference,
     failures: Vec<Failure>,
-    /// How many times each check was asked, for the summary.
+    /// Number of checks performed, for the summary.
     pub asked: u64,
 }
 
-/// Failures kept at most: the first is what matters.
+/// Maximum number of failures to keep. Usually only the first matters.
 const FAILURES_MAX: usize = 20;
 
 impl Observer {
-    /// Looks at the members of a set, or at others.
+    /// Creates an observer. `is_set` is true for a self-managed cluster.
     pub fn new(is_set: bool) -> Self {
         Self {
             awaits_cluster: is_set,
@@ -153,7 +153,7 @@ impl Observer {
         }
     }
 
-    /// Whether this member is one of the cluster that is looked at.
+    /// Returns whether the member belongs to the observed cluster.
     fn is_of_cluster(&mut self, glimpse: &Glimpse, now_ms: u64) -> bool {
         if !self.awaits_cluster {
             return true;
@@ -173,7 +173,7 @@ impl Observer {
         is_it
     }
 
-    /// Looks at a world.
+    /// Runs the checks on the current state of the simulation.
     pub fn observe(&mut self, world: &World) {
         let now_ms = world.now_ms();
         let glimpses: Vec<Glimpse> = world
@@ -260,7 +260,7 @@ impl Observer {
         }
     }
 
-    /// Notes a fault or an operator's action, which may rightly cause an election.
+    /// Records a fault or an operator action, which may legitimately cause an election.
     pub(crate) fn note_disturbance(&mut self) {
         self.progress.note_disturbance();
     }
@@ -270,7 +270,7 @@ impl Observer {
         self.progress.has_ended = true;
     }
 
-    /// The machine to which the progress check wants a write sent now.
+    /// Takes the machine to which the progress check needs a probe write sent.
     pub(crate) fn take_probe(&mut self) -> Option<usize> {
         self.progress.probe.take()
     }
@@ -393,12 +393,12 @@ impl Observer {
         }
     }
 
-    /// The longest that a sound majority was without a leader.
+    /// Returns the longest time for which a healthy majority had no leader.
     pub fn leaderless_ms_max(&self) -> u64 {
         self.availability.leaderless_ms_max
     }
 
-    /// What is known to be committed.
+    /// Returns the number of entries known to be committed.
     pub fn committed_len(&self) -> u64 {
         self.committed.len()
     }
@@ -413,7 +413,7 @@ impl Observer {
         &self.identities.volumes
     }
 
-    /// Whether these are a majority of the voters, by each of the sets that decide.
+    /// Returns whether `ids` are a majority of every voter set.
     pub fn is_majority(&self, ids: &BTreeSet<MemberId>) -> bool {
         availability::is_majority(ids, self.memberships.voters())
     }
@@ -438,7 +438,7 @@ impl Observer {
         &self.reference
     }
 
-    /// The highest term that had a leader, and how many had.
+    /// Returns the number of terms that had a leader.
     pub fn terms_with_leader(&self) -> u64 {
         self.leaders.count()
     }
@@ -455,7 +455,7 @@ impl Observer {
         }
     }
 
-    /// Checks at the end what clients were promised.
+    /// Runs the end-of-run checks against the recorded client calls.
     pub fn finish(&mut self, recorded: &Recorded, now_ms: u64) {
         let result = acknowledged::check(recorded, &self.committed, &self.slots, &self.reference);
         if let Err(text) = result {
@@ -476,7 +476,7 @@ impl Observer {
         }
     }
 
-    /// The broken promises.
+    /// Returns the violations found so far.
     pub fn failures(&self) -> &[Failure] {
         &self.failures
     }

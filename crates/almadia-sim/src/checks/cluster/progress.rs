@@ -11,23 +11,23 @@ use super::availability::{Voter, Voters, connected_majority, is_majority};
 use crate::world::World;
 use crate::world::host::Host;
 
-/// A slower disk does not count as working.
+/// Maximum sync latency of a disk that counts as working.
 const SYNC_MS_MAX: u64 = 3_000;
 
-/// Nor does a link with a longer round trip.
+/// Maximum round-trip time of a link that counts as working.
 const ROUND_TRIP_MS_MAX: u64 = 310;
 
-/// The bound on fast disks and links: an election that replaces a deaf leader, with one split vote.
+/// The bound on fast disks and links: time to replace a leader that cannot receive, with one split vote.
 const BASE_MS: u64 = 7_000;
 
 /// The syncs and round trips that the bound allows for: an election, a split vote, a truncation, the new leader's first
 /// entry and the write, each of which may queue behind a sync in progress.
 const STEPS_MAX: u64 = 10;
 
-/// The disk jobs of a snapshot transfer besides one for each frame: opening it, installing it, and a job in progress.
+/// Disk jobs of a snapshot transfer in addition to one per frame: open, install, and one already in progress.
 const SNAPSHOT_EXTRA_JOBS: u64 = 3;
 
-/// A write is sent whenever the clients have committed none for this long, so that there always is one to commit.
+/// Time without a committed write after which a probe is sent, so that a write is always pending.
 const PROBE_MS: u64 = 500;
 
 const LOOK_MS: u64 = 100;
@@ -78,7 +78,7 @@ struct SteadyState {
 pub(super) struct Progress {
     wait: Option<Wait>,
     steady: Option<SteadyState>,
-    /// Since when a member with a hung disk has led this working majority.
+    /// Start time, working majority and delays of the current period under a hung leader.
     hung_leader: Option<(u64, Vec<Voter>, Delays)>,
     pub(super) has_ended: bool,
     /// The machine to which a write should be sent now.
@@ -86,7 +86,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Restarts the steady state after a fault or an operator's action, which may rightly cause an election.
+    /// Resets the steady state after a fault or an operator action, which may legitimately cause an election.
     pub(super) fn note_disturbance(&mut self) {
         self.steady = None;
     }
@@ -125,7 +125,7 @@ impl Progress {
         };
         let are_all_equal = matches!(voters, [all] if all.len() == majority.len())
             && syncs().all(|sync_ms| sync_ms == delays.sync_ms);
-        // The members of a set transfer leadership when its size changes.
+        // A self-managed cluster transfers leadership when it is scaled.
         if are_all_equal && world.set.is_none() {
             self.check_stability(world, &majority, delays)?;
         } else {
@@ -236,8 +236,8 @@ impl Progress {
     }
 }
 
-/// The time that the disks may need for what has arrived of a snapshot for one of these voters. It is zero on fast disks, and if the
-/// others can commit alone.
+/// Returns the disk time allowed for the snapshot frames that a voter has received so far. It is zero on fast disks, or
+/// if the other voters can commit alone.
 fn snapshot_ms(world: &World, majority: &[Voter], voters: &Voters) -> u64 {
     let others = (majority.iter()).filter(|voter| world.net.snapshot_frames(voter.machine).is_none());
     if is_majority(&others.map(|voter| voter.id).collect(), voters) {
@@ -260,7 +260,7 @@ mod tests {
     use super::*;
     use almadia_command::MemberId;
 
-    /// When the check fails for a majority that never commits, given the time allowed for a snapshot at each look.
+    /// Returns when the check fails for a majority that never commits, given each sample's snapshot allowance.
     fn fails_at_ms(snapshot_ms: impl Fn(u64) -> u64) -> Option<u64> {
         let mut progress = Progress::default();
         let voter = Voter {
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_extends_the_bound_once() {
+    fn snapshot_extends_deadline_only_once() {
         assert_eq!(fails_at_ms(|_| 0), Some(BASE_MS + LOOK_MS));
         let extended = Some(BASE_MS + 5_000 + LOOK_MS);
         assert_eq!(

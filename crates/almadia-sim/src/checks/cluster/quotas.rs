@@ -1,10 +1,10 @@
-//! Checks that quotas count what a recount finds, and reject exactly what exceeds them.
+//! Checks that quota usage matches a recount and that only excess writes are rejected.
 
 use almadia_command::{AlarmKind, ClusterVersion, Put, Quota, Range};
 use almadia_store::View;
 use bytes::Bytes;
 
-/// The live keys under a prefix, and their size with their values.
+/// Number of live keys under a prefix, and the total size of their keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Usage {
     keys: u64,
@@ -37,7 +37,7 @@ impl Usage {
         }
     }
 
-    /// Whether it has grown from `before` in a measure in which it is over its limit.
+    /// Returns whether the key count or size has grown since `before` and exceeds its limit.
     fn outgrows(self, before: Self, quota: &Quota) -> bool {
         let outgrows =
             |now, before, limit: Option<u64>| now > before && limit.is_some_and(|limit| now > limit);
@@ -60,7 +60,7 @@ pub(super) fn check_entry(before: &View, after: &View) -> Result<(), String> {
             continue;
         }
         let earlier = Usage::of(before, quota)?;
-        // Ten small keys cannot use up the allowance, so the store's tests check its end.
+        // Ten small keys cannot exhaust the allowance; the store's tests cover that case.
         let has_allowance = before.cluster_version() >= ClusterVersion::QUOTA_ALLOWANCE
             && before.quotas().has_high_priority()
             && usage.keys <= earlier.keys
@@ -72,7 +72,7 @@ pub(super) fn check_entry(before: &View, after: &View) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a put which was rejected for lack of space would have outgrown a quota.
+/// Checks that a put rejected for lack of space would have exceeded a quota.
 pub(super) fn check_rejected(view: &View, put: &Put) -> Result<(), String> {
     if view.alarms().is_raised(AlarmKind::NoSpace) {
         return Ok(());

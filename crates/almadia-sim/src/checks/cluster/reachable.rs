@@ -1,4 +1,4 @@
-//! Checks that a reachable member never loses its vote to an empty namesake.
+//! Checks that a reachable voter is never replaced by an empty pod with its name.
 
 use crate::world::World;
 use crate::world::host::Host;
@@ -6,14 +6,14 @@ use crate::world::set::leader;
 use almadia_command::MemberId;
 use std::collections::BTreeMap;
 
-/// A member that one leader could reach for this long is alive: it is twice the silence that counts as a failure.
+/// A member that one leader could reach for this long is alive. This is twice the failure detection timeout.
 const HEARD_MS: u64 = 3_000;
 
-/// Between two looks: shorter than any fault lasts.
+/// Polling interval, which is shorter than any fault.
 const LOOK_MS: u64 = 20;
 
-/// Since when each member runs undisturbed and is connected with the same leader. The leader finds it under its name, or over a connection
-/// that it made before the name pointed to another pod.
+/// Tracks how long each member has been running and reachable from the same leader, either by name or over a connection
+/// opened before the name moved to another pod.
 #[derive(Default)]
 pub struct Reachable {
     since_ms: BTreeMap<MemberId, u64>,
@@ -21,7 +21,7 @@ pub struct Reachable {
 }
 
 impl Reachable {
-    /// Looks at a set of pods; others are replaced by hand.
+    /// Samples a self-managed cluster. Static clusters are skipped, because their members are replaced manually.
     pub fn look(&mut self, world: &World) {
         let now_ms = world.now_ms();
         if world.set.is_none() || !now_ms.is_multiple_of(LOOK_MS) {

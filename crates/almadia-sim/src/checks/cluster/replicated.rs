@@ -1,6 +1,7 @@
-//! Checks that a member has every committed entry for which a leader has counted it.
+//! Checks that a member has every committed entry that it acknowledged to a leader.
 //!
-//! The leader repairs a follower that lacks such an entry, so clients would notice only if the other copies were lost as well.
+//! The leader repairs a follower that lacks such an entry, so clients would notice only if the other copies were lost
+//! as well.
 
 use super::Glimpse;
 use super::commit::Committed;

@@ -18,13 +18,13 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Old revisions that are dropped after each entry.
+/// Number of old revisions to compact after each entry.
 const SLICE: usize = 64;
 
-/// The table with the announcement that a journaled membership change uses up. The reference journals none.
+/// The table holding the announcement that a journaled membership change consumes. The reference store journals none.
 const CLUSTER_TABLE: &str = "cluster";
 
-/// What can be compared of a state.
+/// Digest of the state that is compared with the reference store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sum {
     revision: i64,
@@ -36,7 +36,7 @@ struct Sum {
     quota_usage: u64,
 }
 
-/// What the reference does not have of a state.
+/// Digest of the state that members have but the reference store lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemberSum {
     membership: u32,
@@ -44,13 +44,13 @@ struct MemberSum {
     last_event: u64,
 }
 
-/// The replica that never stops.
+/// A reference replica that applies every committed entry and never restarts.
 pub struct Reference {
     store: Store,
     sums: Vec<Sum>,
-    /// Of the first member that was seen at each index.
+    /// Digest of the first member observed at each index.
     member_sums: BTreeMap<u64, MemberSum>,
-    /// The time of each command's changes, by index, once the cluster keeps times.
+    /// Timestamp of each command by log index, once the cluster records timestamps.
     times_ms: BTreeMap<u64, u64>,
     changes: Vec<Change>,
     /// Every committed membership entry, in order.
@@ -73,7 +73,7 @@ impl Default for Reference {
 }
 
 impl Reference {
-    /// Applies what has been committed since.
+    /// Applies the entries committed since the last call.
     pub fn catch_up(&mut self, committed: &Committed, slots: &Slots) -> Result<(), String> {
         while (self.sums.len() as u64) <= committed.len() {
             let index = self.sums.len() as u64;
@@ -95,7 +95,7 @@ impl Reference {
         self.store.views().load()
     }
 
-    /// The time of a command's changes: 0 if it is unknown, and none if the cluster kept no times yet.
+    /// Returns a command's timestamp: 0 if unknown, or `None` if the cluster did not record timestamps yet.
     pub(super) fn time_of(&self, index: u64) -> Option<u64> {
         self.times_ms.get(&index).copied()
     }
@@ -153,7 +153,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Compares a member's state.
+    /// Compares a member's state with the reference at the same index.
     pub fn check(&mut self, glimpse: &Glimpse) -> Result<(), String> {
         let index = glimpse.view.applied().0.0;
         let Some(wanted) = self.sums.get(index as usize) else {
@@ -173,7 +173,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Compares everything readable in a member's state, record by record: a stored checksum does not prove the records.
+    /// Compares all readable records of a member, because a matching stored checksum does not prove them correct.
     pub fn check_whole(&self, view: &View) -> Result<(), String> {
         let own = self.store.views().load();
         let newest = view.revision();
@@ -199,7 +199,7 @@ impl Reference {
                 let mut parts = ["changes", "keys", "keys"].into_iter().zip(found).zip(wanted);
                 parts.try_for_each(|((what, found), wanted)| same(what, found, wanted))
             }
-            // Only the disk is an excuse: a record that is in no segment is lost.
+            // Only disk corruption excuses this error. Otherwise a record is missing from the segments.
             (Err(Refusal::Corrupt), _) if view.has_damage() => Ok(()),
             (Err(refusal), _) | (_, Err(refusal)) => Err(format!(
                 "revisions {oldest} to {newest} cannot be read: {refusal}"
@@ -207,7 +207,7 @@ impl Reference {
         }
     }
 
-    /// Unpacks a backup onto an empty disk: it must be the state at the position that it names.
+    /// Restores a backup to an empty disk and compares it with the reference at the backup's index.
     pub fn check_backup(&self, bytes: &[u8]) -> Result<(), String> {
         self.unpack_and_check(bytes).map(drop)
     }
@@ -254,7 +254,7 @@ impl Reference {
     }
 }
 
-/// A record, and the time and author of its revision if it is the first change of that.
+/// A record, with the time and author of its revision if it is the revision's first change.
 type Stored = (KeyValue, Option<Provenance>);
 
 fn same(what: &str, found: Vec<Stored>, wanted: Vec<Stored>) -> Result<(), String> {
@@ -277,8 +277,8 @@ fn everything_at(revision: Revision) -> Range {
     }
 }
 
-/// Known failure 19: only the leader of a term knows which leases were renewed in it. So a revoke by the cluster itself names that term,
-/// and is rejected in every other.
+/// Checks that an internal lease revocation carries its term, so that it is rejected in any other term. Only the leader
+/// of a term knows which leases were renewed in it.
 fn names_its_term(command: &Command) -> Result<(), String> {
     let is_own = command.actor.as_ref().is_some_and(|actor| actor.internal);
     match &command.kind {

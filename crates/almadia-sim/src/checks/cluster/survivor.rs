@@ -1,7 +1,7 @@
-//! Checks what a cluster's only survivor keeps in snapshots and forced clusters.
+//! Checks snapshots and forced recovery on the only surviving member of a cluster.
 //!
-//! The disk of a running member is copied twice in each run. At the end a member starts alone on each copy, first as usual and then with
-//! `--force-new-cluster`. So the run itself is not disturbed.
+//! The disk of a running member is copied twice in each run. At the end a member starts alone on each copy, first
+//! normally and then with `--force-new-cluster`. The run itself is not affected.
 
 use super::Glimpse;
 use super::commit::Committed;
@@ -21,38 +21,38 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// Copies are due at times in this range, which the shortest runs reach too.
+/// Time range in which disks are copied. Even the shortest runs cover it.
 const DUE_MS: std::ops::Range<u64> = 3_000..15_000;
 
-/// A member on a disk in memory starts within this time, or never.
+/// Startup timeout for a member on an in-memory disk.
 const START_MAX: Duration = Duration::from_secs(5);
 
-/// A member's disk, and what was true when it was copied.
+/// A copy of a member's disk, with the cluster's state at the time of the copy.
 struct Image {
     disk: MemDisk,
     group: GroupId,
     name: String,
     cluster: ClusterId,
     at_ms: u64,
-    /// The end of its log, which was synced.
+    /// Last entry of the synced log.
     last: LogId,
-    /// The index up to which its snapshot must reach.
+    /// Minimum index that the member's snapshot must cover.
     applied_min: u64,
-    /// The index up to which any member had committed.
+    /// Highest commit index of any member.
     committed: u64,
 }
 
-/// The copies of a run.
+/// The disk images taken during a run.
 #[derive(Default)]
 pub struct Survivors {
-    /// Of a killed member that had applied its whole log: no later entry carries that commit.
+    /// Image of a member killed after applying its whole log, so that no later entry carries the commit index.
     killed: Option<Image>,
-    /// Of a member that lost its power with entries whose commit it had not learnt.
+    /// Image of a member that lost power with entries it did not know to be committed.
     powerless: Option<Image>,
 }
 
 impl Survivors {
-    /// Copies this member's disk if a copy is due and the member is in the state for it.
+    /// Copies the member's disk if a copy is due and the member is in a suitable state.
     pub fn look(&mut self, glimpse: &Glimpse, host: &Host, committed: &Committed, now_ms: u64) {
         let Some(last) = glimpse.wal.last() else { return };
         let applied = glimpse.view.applied().0.0;
@@ -65,7 +65,7 @@ impl Survivors {
         let due_ms =
             DUE_MS.start + mix(glimpse.cluster.0 ^ u64::from(has_tail)) % (DUE_MS.end - DUE_MS.start);
         let is_due = slot.is_none() && now_ms >= due_ms && (has_tail || applied == last.index.0);
-        // A member that is a majority by itself loses no quorum.
+        // A member that is a majority by itself cannot lose quorum.
         let needs_peers =
             |member: almadia_member::Member| member.members().iter().filter(|one| one.votes).count() >= 3;
         if !(is_due
@@ -85,7 +85,7 @@ impl Survivors {
             cluster: glimpse.cluster,
             at_ms: now_ms,
             last,
-            // A failed write of the commit index stops nothing; the snapshot's warning covers that case.
+            // A failed write of the commit index is not fatal; the snapshot's warning covers that case.
             applied_min: if has_tail || host.has_had_disk_errors {
                 0
             } else {
@@ -111,7 +111,7 @@ impl Survivors {
 
 impl Image {
     async fn check(&self, committed: &Committed, reference: &Reference) -> Result<(), String> {
-        // A fault may have damaged the disk unnoticed; whether members start is for other checks.
+        // A fault may have silently corrupted the disk. Other checks verify that members start.
         let Ok(restarted) = self.start(false).await else {
             return Ok(());
         };

@@ -10,20 +10,20 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-/// A dial is given up after this time, as in the server.
+/// Connect timeout, as in the server.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 /// A socket whose peer acknowledges nothing is closed after this time, as in the server.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
-/// Connects one life of a process with its peers.
+/// Connects one incarnation of a process to its peers.
 #[derive(Clone)]
 pub struct Wire {
-    /// Its machine.
+    /// Index of the local machine.
     pub host: HostIndex,
-    /// Its identity.
+    /// Identity of the local process.
     pub identity: PeerIdentity,
-    /// The network.
+    /// The simulated network.
     pub net: Net,
 }
 
@@ -69,8 +69,8 @@ impl Wire {
         Ok(self.open(target, &door, lane))
     }
 
-    /// Uses the connection that a peer offers to each member that it has dialed. If its URL is right, the fault that stopped the dial
-    /// stops that connection too.
+    /// Uses the reverse connection that a peer offers to each member that it has dialed. If the peer's URL is correct,
+    /// the fault that blocked the dial blocks that connection too.
     async fn connect_in_reverse(&self, to: &PeerAddress, lane: Lane) -> Option<Pipe> {
         let target = {
             let state = self.net.lock();
@@ -135,8 +135,8 @@ impl Wire {
 }
 
 impl Net {
-    /// Waits until the other end learns that a connection has ended. While nothing gets through, it does so by a timeout, or by
-    /// finding the member on another machine.
+    /// Waits until the other end notices that a connection has closed. During a partition, this takes a timeout or the
+    /// discovery of the member on another machine.
     pub(super) async fn wait_for_close(&self, road: &Road) {
         let (from, to, began) = (road.from, road.to, Instant::now());
         while (self.is_silent(from) || self.is_silent(to) || self.is_cut(from, to))
@@ -161,7 +161,7 @@ impl State {
         doors.find_map(|(host, door)| (door.identity.member() == member).then_some(*host))
     }
 
-    /// Whether `own` has met a process of the member on another machine than `old`, and finds that machine by name.
+    /// Returns whether `own` has been connected to the member on a machine other than `old`, and resolves a name to it.
     fn knows_of_move(&self, own: HostIndex, member: MemberId, old: HostIndex) -> bool {
         self.host_of_member(member).is_some_and(|new| {
             let has_met = self.dialed.contains(&(own, new)) || self.dialed.contains(&(new, own));
