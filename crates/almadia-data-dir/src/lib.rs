@@ -24,21 +24,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::{info, warn};
 
-/// The marker, or etcd's directory.
+/// The name of the marker file, and of etcd's data subdirectory.
 const MEMBER: &str = "member";
-/// The next marker, until the id file has its name.
+/// The temporary name of a new marker until the ID file has been renamed.
 const NEXT_MARKER: &str = "member.new";
 /// The id file is empty; the id follows this prefix in its name. A directory that was copied over another has two.
 const ID_FILE_PREFIX: &str = "DIRECTORY-";
-/// New data while it is written.
+/// The staging directory while new data is being written.
 const INCOMPLETE: &str = "restore.incomplete";
 /// New data that is complete and only has to be moved into place.
 const COMPLETE: &str = "restore.complete";
 /// The directory of the WAL, or the file that pairs the data directory with a separate one.
 const WAL: &str = "wal";
-/// The next version of that file.
+/// The temporary name of a new pairing file.
 const NEXT_WAL: &str = "wal.new";
-/// The directory, once its files have been copied to a separate one.
+/// The name of the old WAL directory after its files were copied to a separate directory.
 const PREVIOUS_WAL: &str = "wal.moved";
 /// Keeps replaced data until the operator deletes it.
 const SET_ASIDE: &str = "set-aside";
@@ -108,7 +108,7 @@ fn replace<T>(
     Ok(written)
 }
 
-/// Where the identity is that [`prepare`] will leave in place; `None` if it will leave none.
+/// Returns the path of the identity file that [`prepare`] will keep, if any.
 pub fn identity_file(root: &Path, state: InitialState) -> Option<PathBuf> {
     let staged = root.join(COMPLETE).join(IDENT_FILE);
     match Listing::read(root).ok()?.contents() {

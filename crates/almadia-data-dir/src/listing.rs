@@ -32,7 +32,7 @@ const MANIFEST_PREFIX: &str = "MANIFEST-";
 /// The lock of a [`almadia_disk::RealDisk`].
 pub(super) const LOCK: &str = "LOCK";
 
-/// What a data directory contains.
+/// The classification of a data directory's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contents {
     /// Nothing, or data of Almadia with its own marker, or data that never had a marker.
@@ -47,11 +47,11 @@ pub(super) enum Contents {
     InterruptedRestore,
     MarkerRemoved,
     MarkerReplaced,
-    /// The files of several directories.
+    /// Files from several data directories are mixed.
     Merged,
 }
 
-/// What is at the path of a marker.
+/// The kind of entry found at the marker's path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MemberEntry {
     /// Nothing, an empty file, or directories without a file. Scripts create the latter two for etcd's tools.
@@ -65,9 +65,9 @@ pub(super) enum MemberEntry {
 /// The entries of a data directory.
 #[derive(Debug)]
 pub(super) struct Listing {
-    /// In order.
+    /// The sorted entry names.
     names: Vec<String>,
-    /// The regular files among them.
+    /// The names of the regular files.
     files: Vec<String>,
     pub(super) member: MemberEntry,
     next_marker: MemberEntry,
@@ -75,7 +75,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    /// A missing directory is empty.
+    /// Lists a directory, treating a missing one as empty.
     pub(super) fn read(root: &Path) -> Result<Self, DiskError> {
         let names = names_in(root)?;
         let entry = |name: &str| match names.iter().any(|found| found == name) {

@@ -1,21 +1,21 @@
-//! Draws random numbers from the operating system.
+//! Reads random numbers from the operating system.
 //!
-//! Below the program, randomness enters only here.
+//! This is the only source of randomness for the server and the layers below it.
 
 use std::fs::File;
 use std::io::{self, Read};
 
-/// Draws evenly distributed numbers from `/dev/urandom`.
+/// A random number generator backed by `/dev/urandom`.
 #[derive(Debug)]
 pub struct Chance {
     source: File,
 }
 
 impl Chance {
-    /// Opens the source.
+    /// Opens the random source.
     ///
     /// # Errors
-    /// When the system has none (`/dev` not mounted).
+    /// Fails if it is unavailable, for example if `/dev` is not mounted.
     pub fn open() -> io::Result<Self> {
         let mut chance = Self {
             source: File::open("/dev/urandom")?,
@@ -24,7 +24,7 @@ impl Chance {
         Ok(chance)
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub fn draw(&mut self) -> u64 {
         self.try_draw()
             .expect("a source that could be read once can be read again")
@@ -41,9 +41,9 @@ impl Chance {
 mod tests {
     use super::*;
 
-    /// Two sources do not repeat each other: an id drawn twice would be one member in two places.
+    /// Two generators must not repeat each other, or two members could get the same ID.
     #[test]
-    fn numbers_differ() {
+    fn generators_produce_different_numbers() {
         let (mut one, mut other) = (Chance::open().unwrap(), Chance::open().unwrap());
         let mut numbers: Vec<u64> = (0..100).flat_map(|_| [one.draw(), other.draw()]).collect();
         numbers.sort_unstable();

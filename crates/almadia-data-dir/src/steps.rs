@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// One change; paths are absolute, or relative to the data directory.
+/// A file system operation. Paths are absolute, or relative to the data directory.
 #[derive(Debug)]
 pub(super) enum Step {
     Write(PathBuf, String),
@@ -184,7 +184,7 @@ pub(super) fn rename(from: impl Into<PathBuf>, to: impl Into<PathBuf>) -> Step {
     Step::Rename(from.into(), to.into())
 }
 
-/// `set-aside/KIND-N`, with a number above all that are there.
+/// Returns `set-aside/KIND-N`, where N exceeds all existing numbers.
 fn unused_name(root: &Path, kind: &str) -> Result<String, DiskError> {
     let names = names_in(&root.join(SET_ASIDE))?;
     let number_of = |name: &String| name.strip_prefix(kind)?.strip_prefix('-')?.parse::<u32>().ok();

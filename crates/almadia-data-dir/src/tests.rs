@@ -51,7 +51,7 @@ fn swap_in_etcd(root: &Path) {
     put(&root.join("member/snap/db"), "etcd");
 }
 
-/// What the program does before it opens the log.
+/// Runs the startup steps that precede opening the log.
 fn start(root: &Path) -> Result<Marker, String> {
     if needs_import(root) {
         import(root, writing("imported")).unwrap();
@@ -61,7 +61,7 @@ fn start(root: &Path) -> Result<Marker, String> {
     Ok(Marker::write(root, disk))
 }
 
-/// The data in a directory, which must be whole and unmixed.
+/// Returns the name of a directory's data, asserting that it is complete and not mixed.
 #[track_caller]
 fn data(root: &Path) -> String {
     let found = FILES.map(|name| fs::read_to_string(root.join(name)).unwrap());
@@ -89,7 +89,7 @@ fn delete_marker_and_id(root: &Path) {
 
 /// Gardener's check deletes a directory where `member/wal` is not found, and stops at any other error.
 #[test]
-fn a_directory_of_release_0_1_opens_and_gets_a_marker() {
+fn release_0_1_directory_gets_a_marker() {
     let placeholders: [fn(&Path); 3] = [
         |_| {},
         |root| put(&root.join(MEMBER), ""),
@@ -105,7 +105,7 @@ fn a_directory_of_release_0_1_opens_and_gets_a_marker() {
 }
 
 #[test]
-fn a_removed_marker_is_refused_until_the_operator_decides() {
+fn removed_marker_blocks_startup() {
     let directory = marked("old");
     let root = directory.path();
     fs::remove_file(root.join(MEMBER)).unwrap();
@@ -117,7 +117,7 @@ fn a_removed_marker_is_refused_until_the_operator_decides() {
 }
 
 #[test]
-fn a_marker_that_is_removed_while_the_member_runs_stays_removed() {
+fn marker_removed_at_runtime_is_not_recreated() {
     let directory = unmarked("old");
     let running = start(directory.path()).unwrap();
     fs::remove_file(directory.path().join(MEMBER)).unwrap();
@@ -126,7 +126,7 @@ fn a_marker_that_is_removed_while_the_member_runs_stays_removed() {
 }
 
 #[test]
-fn a_removed_marker_empties_the_directory_for_a_join_and_for_a_restore() {
+fn removed_marker_allows_join_and_restore() {
     let directory = marked("old");
     let root = directory.path();
     put(&root.join("backup.db"), "the operator's");
@@ -146,7 +146,7 @@ fn a_removed_marker_empties_the_directory_for_a_join_and_for_a_restore() {
 }
 
 #[test]
-fn a_marker_of_another_directory_is_refused() {
+fn marker_from_another_directory_is_rejected() {
     for directory in [marked("old"), unmarked("old"), empty()] {
         let beside = empty();
         restore(beside.path(), writing("new")).unwrap();
@@ -158,7 +158,7 @@ fn a_marker_of_another_directory_is_refused() {
 
 /// With etcd, a copy of `member` is a backup.
 #[test]
-fn an_older_copy_of_the_marker_is_refused() {
+fn outdated_marker_is_rejected() {
     let directory = marked("old");
     let (root, path) = (directory.path(), directory.path().join(MEMBER));
     let while_stopped = fs::read(&path).unwrap();
@@ -174,7 +174,7 @@ fn an_older_copy_of_the_marker_is_refused() {
 }
 
 #[test]
-fn a_directory_copied_over_another_is_refused() {
+fn merged_directories_are_rejected() {
     let (directory, other) = (marked("old"), marked("new"));
     let listing = Listing::read(other.path()).unwrap();
     for name in listing.id_files().chain([MEMBER]).chain(FILES) {
@@ -184,7 +184,7 @@ fn a_directory_copied_over_another_is_refused() {
 }
 
 #[test]
-fn files_of_etcd_beside_data_that_never_had_a_marker_are_refused() {
+fn etcd_files_next_to_unmarked_data_are_rejected() {
     let directory = unmarked("old");
     put(&directory.path().join("LOCK"), "");
     swap_in_etcd(directory.path());
@@ -192,7 +192,7 @@ fn files_of_etcd_beside_data_that_never_had_a_marker_are_refused() {
 }
 
 #[test]
-fn a_failed_import_changes_nothing() {
+fn failed_import_changes_nothing() {
     let directory = marked("old");
     let root = directory.path();
     swap_in_etcd(root);
@@ -209,7 +209,7 @@ fn a_failed_import_changes_nothing() {
 }
 
 #[test]
-fn an_emptied_directory_loses_its_marker() {
+fn emptied_directory_loses_its_marker() {
     let directory = marked("old");
     let running = start(directory.path()).unwrap();
     fs::remove_file(directory.path().join("IDENT")).unwrap();
@@ -222,7 +222,7 @@ fn an_emptied_directory_loses_its_marker() {
     );
 }
 
-/// Runs as many of the steps as are left of `budget`; false if that was not all.
+/// Runs steps until `budget` is exhausted. Returns false if any remain.
 fn run_some(root: &Path, steps: &[steps::Step], budget: &mut usize) -> bool {
     let count = steps.len().min(*budget);
     steps::run(root, &steps[..count]).unwrap();
@@ -230,7 +230,7 @@ fn run_some(root: &Path, steps: &[steps::Step], budget: &mut usize) -> bool {
     count == steps.len()
 }
 
-/// [`replace`], killed after `budget` steps of its commit; false if it did not get to its end.
+/// Like [`replace`], but interrupted after `budget` commit steps. Returns false if it did not finish.
 fn replace_killed(root: &Path, data: &str, mut budget: usize) -> bool {
     let staged = marked(data);
     fs::rename(staged.path(), root.join(INCOMPLETE)).unwrap();
@@ -261,7 +261,7 @@ fn marking_survives_two_kills_at_any_steps() {
 }
 
 #[test]
-fn an_import_survives_a_kill_at_any_step() {
+fn import_survives_a_kill_at_any_step() {
     for budget in 0.. {
         let directory = marked("old");
         let root = directory.path();
@@ -281,7 +281,7 @@ fn an_import_survives_a_kill_at_any_step() {
 }
 
 #[test]
-fn a_killed_restore_never_serves_other_data_and_can_be_repeated() {
+fn interrupted_restore_is_safe_and_repeatable() {
     for has_old_data in [false, true] {
         for budget in 0.. {
             let directories = [marked("old"), marked("old")];

@@ -28,7 +28,7 @@ const NEXT_OWNER: &str = "OWNER.new";
 /// an older copy of either directory is noticed.
 pub struct WalDirectory {
     data_dir: PathBuf,
-    /// As it is in the WAL directory.
+    /// The pairing as stored in the WAL directory.
     pairing: Pairing,
     /// Keeps both directories locked until the pairing is written for the last time.
     disk: Arc<dyn Disk>,
@@ -69,7 +69,7 @@ impl WalDirectory {
         self.disk.clone()
     }
 
-    /// A failure leaves a valid pair, so a member on a full disk starts without a new token.
+    /// Renews the token. A failure leaves a valid pair, so a member on a full disk can still start.
     fn renew(&mut self) {
         if let Err(error) = self.try_renew() {
             warn!(%error, "failed to renew the pairing of the data directory and the WAL directory");
@@ -171,7 +171,7 @@ fn replace_owner(pairing: &Pairing) -> [Step; 2] {
     ]
 }
 
-/// The errors of [`RealDisk`] would blame `--data-dir`.
+/// Locks the WAL directory, and rewrites the errors of [`RealDisk`], which would blame `--data-dir`.
 fn lock(path: &Path) -> Result<RealDisk, DiskError> {
     RealDisk::open(path).map_err(|error| match error.cause.kind() {
         ErrorKind::ResourceBusy => unusable(

@@ -4,7 +4,7 @@
 
 use almadia_command::GroupId;
 
-/// Not a UUID.
+/// The group ID is not a valid UUID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("--group {text}: expected a UUID, 32 hexadecimal digits")]
 pub struct GroupError {
@@ -42,9 +42,9 @@ pub fn group_from_token(token: &str) -> GroupId {
 mod tests {
     use super::*;
 
-    /// The values of the draft: a group never changes between releases.
+    /// Uses the test vectors of the FNV draft. A token's group ID must never change between releases.
     #[test]
-    fn a_token_gives_a_fixed_group() {
+    fn group_id_from_token_is_stable() {
         assert_eq!(
             group_from_token("").to_string(),
             "6c62272e-07bb-0142-62b8-21756295c58d"
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_uuid_is_read_as_it_is_printed() {
+    fn group_uuid_round_trips() {
         let text = "0f8fad5b-d9cb-469f-a165-70867728950e";
         assert_eq!(parse_group(text).unwrap().to_string(), text);
         assert_eq!(

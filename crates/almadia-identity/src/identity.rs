@@ -1,8 +1,8 @@
-//! Keeps a member's identity in the file `IDENT` of its data directory.
+//! Stores a member's identity in the `IDENT` file of its data directory.
 //!
-//! The id of a member (its instance id) is drawn once for an empty directory and never used for another one: a wiped directory is a new
-//! member. The file is replaced as a whole (temporary file, sync, rename, sync of the directory), so that a crash leaves the old or the new
-//! one. This file never decides which member bootstraps a cluster.
+//! The member ID (instance ID) is generated once for an empty directory and never reused, so a wiped directory is a new
+//! member. The file is replaced atomically (write a temporary file, sync, rename, sync the directory). This module does
+//! not decide which member bootstraps a cluster.
 
 use almadia_command::membership::MemberInfo;
 use almadia_command::planted::{Bug, planted};
@@ -23,13 +23,13 @@ const RETIRED_FILE: &str = "RETIRED";
 const MANIFEST_PREFIX: &str = "MANIFEST-";
 const OWNED_DIRECTORIES: [&str; 2] = ["wal", "seg"];
 
-/// The directories of etcd's data. They must be imported first: a start beside them would look like the loss of all keys.
+/// etcd's data directories, which must be imported first. Ignoring them would look like the loss of all keys.
 pub(crate) const ETCD_DIRECTORIES: [&str; 2] = ["member/wal", "member/snap"];
 
 const MAGIC: [u8; 8] = *b"ALMIDENT";
 const FORMAT_VERSION: u32 = 1;
 
-/// The file's size at most: far above 9 members with all their addresses.
+/// Maximum file size, far more than 9 members with all their URLs need.
 const IDENT_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Magic, format version, length of the body.
@@ -41,34 +41,34 @@ const CHECKSUM_BYTES: usize = 4;
 /// Invariants: `member` is not 0; `cluster` is 0 exactly as long as the member may not vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The deployment it was made for.
+    /// The deployment that the member belongs to.
     pub group: GroupId,
-    /// Its cluster; 0 until the member bootstraps one or is admitted to one.
+    /// The cluster ID, or 0 until the member bootstraps or joins a cluster.
     pub cluster: ClusterId,
-    /// Its own id, kept across restarts, never given to another directory.
+    /// The member ID, which survives restarts and is never assigned to another data directory.
     pub member: MemberId,
-    /// Its name.
+    /// The member name.
     pub name: String,
-    /// The first members of its cluster, in name order; empty without a cluster.
+    /// The cluster's initial members, sorted by name. Empty if there is no cluster.
     pub initial: Vec<InitialMember>,
 }
 
-/// One of the first members of a cluster.
+/// An initial member of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
-    /// Its id.
+    /// The member ID.
     pub id: MemberId,
-    /// Its name.
+    /// The member name.
     pub name: String,
-    /// The URLs where other members reach it.
+    /// The advertised peer URLs.
     pub peer_urls: Vec<String>,
-    /// Its client URLs, as it reported them when the cluster was bootstrapped.
+    /// The client URLs that the member reported during the bootstrap.
     pub client_urls: Vec<String>,
-    /// It was silent when the cluster was bootstrapped: the first data directory that claims its id gets it.
+    /// Whether the member was unreachable during the bootstrap. The first data directory to claim its ID gets it.
     pub is_awaited: bool,
 }
 
-/// Why a member cannot know its identity.
+/// An error from loading or saving a member's identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The disk failed.
@@ -83,13 +83,13 @@ pub enum IdentityError {
         /// The format found.
         found: u32,
     },
-    /// The bytes are not what was written.
+    /// The file is corrupt.
     #[error(
         "the member identity file {IDENT_FILE} is corrupt ({what}); restore the data directory, or remove \
          the whole data directory to rejoin as a new member"
     )]
     Damaged {
-        /// The defect.
+        /// A description of the corruption.
         what: &'static str,
     },
     /// There is a log without an identity.
@@ -108,30 +108,30 @@ pub enum IdentityError {
          restore\""
     )]
     Etcd {
-        /// Where its files were found.
+        /// The directory that contains etcd's files.
         directory: &'static str,
     },
-    /// The directory was made for another member of a set in which names identify members.
+    /// The data directory belongs to another member of a cluster that identifies members by name.
     #[error(
         "the data directory belongs to member {found}, but --name is {wanted}; check --name and --data-dir"
     )]
     AnotherName {
         /// The name in the file.
         found: String,
-        /// The name configured.
+        /// The configured name.
         wanted: String,
     },
 }
 
 impl Identity {
-    /// Reads the identity; in an empty directory a new id is drawn and persisted before this returns. `random` yields evenly distributed
-    /// numbers.
+    /// Loads the identity, or generates and persists a new one in an empty directory. `random` must return uniformly
+    /// distributed numbers.
     ///
-    /// For members that are identified by their names: a directory with another name is rejected. See [`Identity::open_renaming`] for the
-    /// other members, and for the effect of `group`.
+    /// Use this for members that are identified by name: a directory with a different name is rejected. See
+    /// [`Identity::open_renaming`] for other members, and for the effect of `group`.
     ///
     /// # Errors
-    /// [`IdentityError`]; the disk is unchanged then.
+    /// [`IdentityError`], in which case the disk is unchanged.
     pub fn open(
         disk: &dyn Disk,
         group: GroupId,
@@ -182,7 +182,7 @@ impl Identity {
         Ok(identity)
     }
 
-    /// A new member.
+    /// Creates the identity of a new member.
     fn begin(
         disk: &dyn Disk,
         group: GroupId,
@@ -205,10 +205,10 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Reads the file; `None` when there is none.
+    /// Loads the identity, or returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// [`IdentityError`] on damage, on a newer format, on a failing disk.
+    /// [`IdentityError`] if the file is corrupt, has a newer format, or cannot be read.
     pub fn load(disk: &dyn Disk) -> Result<Option<Self>, IdentityError> {
         if !has(disk, IDENT_FILE)? {
             return Ok(None);
@@ -225,18 +225,18 @@ impl Identity {
         Self::read(&bytes).map(Some)
     }
 
-    /// Reads the bytes of the file.
+    /// Decodes the contents of the identity file.
     ///
     /// # Errors
-    /// [`IdentityError`] on damage and on a newer format.
+    /// [`IdentityError`] if the data is corrupt or has a newer format.
     pub fn read(bytes: &[u8]) -> Result<Self, IdentityError> {
         decode(bytes)
     }
 
-    /// Replaces the file. When this returns, the identity survives a power loss.
+    /// Replaces the identity file atomically and durably.
     ///
     /// # Errors
-    /// The disk's; the old file is then still there, whole.
+    /// Returns a disk error, in which case the old file is intact.
     pub fn save(&self, disk: &dyn Disk) -> Result<(), IdentityError> {
         assert!(self.member.get() != 0, "a member without an id cannot be kept");
         let bytes = encode(self);
@@ -255,11 +255,12 @@ impl Identity {
         Ok(())
     }
 
-    /// Empties the data directory of a removed member, so that the next start on it is a new member. A crash in between leaves a mark with
-    /// which [`Identity::open`] finishes the work: there is never a log without an identity, nor an identity without its log.
+    /// Wipes the data directory of a removed member, so that the next start creates a new member. After a crash, a
+    /// marker file makes [`Identity::open`] finish the wipe, so the log and the identity are never used without each
+    /// other.
     ///
     /// # Errors
-    /// The disk's; call it again then.
+    /// Returns a disk error, after which the call can be retried.
     pub fn retire(disk: &dyn Disk) -> Result<(), IdentityError> {
         if planted(Bug::RetiresNothing) {
             return Ok(());
@@ -271,7 +272,8 @@ impl Identity {
         finish_retirement(disk)
     }
 
-    /// The first members of its cluster as its log knows them. A member that was silent during the bootstrap can claim its id.
+    /// Returns the cluster's initial members as recorded in the log. A member that was unreachable during the bootstrap
+    /// can claim its ID later.
     pub fn founders(&self) -> Vec<(MemberId, MemberInfo)> {
         let members = self.initial.iter().map(|member| {
             let info = MemberInfo {
@@ -286,13 +288,13 @@ impl Identity {
         members.collect()
     }
 
-    /// True when it belongs to a cluster.
+    /// Returns true if the member belongs to a cluster.
     pub fn is_founded(&self) -> bool {
         self.cluster.get() != 0
     }
 }
 
-/// Draws an id that is not 0, which stands for no member.
+/// Generates a random non-zero ID. Zero means no member.
 pub fn draw_id(random: &mut dyn FnMut() -> u64) -> u64 {
     loop {
         let id = random();
@@ -302,7 +304,7 @@ pub fn draw_id(random: &mut dyn FnMut() -> u64) -> u64 {
     }
 }
 
-/// Finishes what [`Identity::retire`] has begun, if anything. The mark is deleted last.
+/// Completes a pending [`Identity::retire`], if any. The marker file is deleted last.
 fn finish_retirement(disk: &dyn Disk) -> Result<(), IdentityError> {
     if !has(disk, RETIRED_FILE)? {
         return Ok(());
@@ -389,7 +391,7 @@ fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
     Identity::try_from(read).map_err(damaged)
 }
 
-/// [`Identity`] as bytes.
+/// The on-disk encoding of [`Identity`].
 #[derive(Clone, PartialEq, Message)]
 struct IdentityBytes {
     #[prost(bytes = "vec", tag = "1")]
@@ -404,7 +406,7 @@ struct IdentityBytes {
     initial: Vec<InitialMemberBytes>,
 }
 
-/// [`InitialMember`] as bytes, in the file and in the bootstrap messages.
+/// The encoding of [`InitialMember`] in the identity file and in bootstrap messages.
 #[derive(Clone, PartialEq, Message)]
 pub struct InitialMemberBytes {
     #[prost(fixed64, tag = "1")]

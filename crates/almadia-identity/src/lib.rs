@@ -14,10 +14,10 @@ pub use phase::{NOT_YET, Phase};
 /// The file in the data directory that holds the state of the bootstrap protocol.
 pub const FOUNDING_FILE: &str = "FOUNDING";
 
-/// Length of a member's name at most (a DNS name has 253 bytes).
+/// Maximum length of a member name. A DNS name has up to 253 bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// Members of a set at most: every one more makes writes slower and none safer.
+/// Maximum cluster size. More members would slow down writes without making them safer.
 pub const MEMBERS_MAX: u32 = 9;
 
 /// The value of `--initial-cluster-state`.

@@ -1,30 +1,28 @@
-//! Names a member's phase in one word, for metrics and people.
-//!
-//! Decides nothing.
+//! Defines a member's lifecycle phases for metrics and status output.
 
 use almadia_metrics::MetricsWriter;
 
 /// The prefix of the errors of a member that is still starting; `almadia status` recognizes it.
 pub const NOT_YET: &str = "this member does not serve yet: ";
 
-/// The phases, from an empty directory to the end.
+/// The lifecycle phase of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It has no cluster, and waits to bootstrap one with the others.
+    /// The member is waiting to bootstrap a cluster with its peers.
     Founding,
-    /// It has no cluster, and waits for admission to one.
+    /// The member is waiting to be admitted to a cluster.
     Admission,
-    /// It belongs to a cluster and reads its log and store.
+    /// The member belongs to a cluster and is loading its log and store.
     Starting,
-    /// It receives the log and has no vote yet.
+    /// The member replicates the log but does not vote yet.
     Learner,
-    /// It takes part as a voter.
+    /// The member is a voter.
     Member,
     /// A stop was requested.
     Stopping,
     /// A stop was requested and the target size is lower: the member is removed first.
     Leaving,
-    /// It was removed, or another member has taken its place.
+    /// The member was removed or replaced.
     Removed,
 }
 
@@ -56,7 +54,7 @@ impl Phase {
         }
     }
 
-    /// Its name in metrics.
+    /// Returns the phase's name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Founding => "founding",
@@ -76,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_have_the_same_name() {
+    fn phase_names_are_unique() {
         let names: std::collections::BTreeSet<_> = Phase::ALL.into_iter().map(Phase::name).collect();
         assert_eq!(names.len(), Phase::ALL.len());
     }

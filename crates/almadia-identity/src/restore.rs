@@ -1,8 +1,9 @@
-//! Makes the data directory of a new cluster's member from a backup.
+//! Restores a backup into the data directory of a new cluster's member.
 //!
-//! The member starts from it as if the cluster had just been bootstrapped with everything in the backup. Every member of the new cluster
-//! restores the same backup with the same list of members; they get the same ids without talking, because ids are derived from backup,
-//! token and list. A backup restored twice with the same token gives the same cluster: a new cluster needs a new token.
+//! The member starts as if the cluster had just been bootstrapped with the backup's data. Every member restores the
+//! same backup with the same member list. They agree on the IDs without communicating, because the IDs are derived from
+//! the backup, the token and the list. Restoring twice with the same token therefore gives the same cluster, and a new
+//! cluster needs a new token.
 
 use crate::identity::{ETCD_DIRECTORIES, Identity, IdentityError, InitialMember};
 use almadia_command::membership::{BOOTSTRAP_POSITION, MemberInfo, bootstrap_membership};
@@ -22,22 +23,22 @@ pub struct Wishes<'a> {
     pub name: String,
     /// All members with their peer URLs, this one included, in any order.
     pub members: Vec<(String, Vec<String>)>,
-    /// Added to the revision.
+    /// The amount by which to bump the revision.
     pub revisions_more: u64,
     /// Cancels watches from before the restore.
     pub mark_compacted: bool,
-    /// A hash function with the same result on every machine; ids come from it.
+    /// A deterministic, portable hash function from which the IDs are derived.
     pub digest: &'a dyn Fn(&[u8]) -> u64,
-    /// Numbers that do not repeat, for the log's files.
+    /// Generates unique numbers for the WAL segments.
     pub life: Box<dyn FnMut() -> u64 + Send>,
 }
 
-/// The restored directory.
+/// The result of a restore.
 #[derive(Debug)]
 pub struct Restored {
-    /// The member that starts from the directory.
+    /// The identity of the restored member.
     pub identity: Identity,
-    /// The state it starts with.
+    /// The restored store.
     pub store: Store,
 }
 
@@ -47,14 +48,14 @@ pub enum RestoringError {
     /// The directory is in use.
     #[error("the data directory is not empty (it contains {0}); empty it, or specify a new directory")]
     NotEmpty(String),
-    /// The member is not one of the members.
+    /// The member's name is not in the member list.
     #[error(
         "{name} is not in the list of members ({members}); --name must match an entry of --initial-cluster"
     )]
     NotAMember {
         /// The member's name.
         name: String,
-        /// The list.
+        /// The member list.
         members: String,
     },
     /// The backup cannot be used.
@@ -71,11 +72,11 @@ pub enum RestoringError {
     Disk(#[from] DiskError),
 }
 
-/// Makes the directory. The identity is written last, so that the directory of an interrupted restore belongs to no member: the next
-/// restore and a start both refuse it.
+/// Restores a backup into a data directory. The identity is written last, so that both a start and another restore
+/// reject the directory of an interrupted restore.
 ///
 /// # Errors
-/// [`RestoringError`]; the directory must then be emptied.
+/// [`RestoringError`], after which the directory must be emptied.
 pub fn restore<R: Read>(
     disk: Arc<dyn Disk>,
     archive: Archive<R>,
@@ -87,10 +88,10 @@ pub fn restore<R: Read>(
     })
 }
 
-/// The same for any snapshot at `revision`, which `unpack` writes to the directory.
+/// Like [`restore`], for any snapshot at `revision` that `unpack` writes to the directory.
 ///
 /// # Errors
-/// As [`restore`].
+/// See [`restore`].
 pub fn restore_with(
     disk: &Arc<dyn Disk>,
     revision: Revision,

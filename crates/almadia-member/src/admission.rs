@@ -21,7 +21,7 @@ use tokio::time::Instant;
 /// Lease grants may use the reserve only at this rate, so that a flood of them cannot spend it.
 const RESERVED_GRANTS_PER_SECOND: u64 = 10;
 
-/// Why a submitted command has no outcome.
+/// An error from submitting a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubmitError {
@@ -36,7 +36,7 @@ pub enum SubmitError {
     RateLimited {
         /// The prefix of the quota.
         prefix: Bytes,
-        /// Its limit.
+        /// The quota's rate limit.
         writes_per_second: u64,
     },
     /// Disk space or memory is short, and the command has low priority. It was not applied.
@@ -133,7 +133,8 @@ impl Admission {
             priority = writes::priority(kind, view.quotas());
             charges = writes::rate_charges(kind, view.quotas());
         }
-        // Permissions are enforced at apply. Until then, a stranger must not use a prefix's priority or spend its rate.
+        // Permissions are enforced at apply. Until then, an unauthorized client must not use a prefix's priority or
+        // rate.
         if (priority == Priority::High || !charges.is_empty()) && !is_permitted(command, view) {
             (priority, charges) = (Priority::Normal, Vec::new());
         }

@@ -21,7 +21,7 @@ pub(crate) struct AppliedUpdates {
     pub(crate) installed: watch::Receiver<u64>,
 }
 
-/// Returns the sink for applied batches and their receiving side. Callers are answered on the current runtime.
+/// Returns the sink for applied batches and its receiving side. Callers are woken on the current runtime.
 pub(crate) fn subscribe(store: &Store, incarnation: u32) -> (Arc<dyn ApplySink>, AppliedUpdates) {
     let waiters = Arc::new(ProposalWaiters::new(incarnation));
     let (sink, updates, batches) = connect(store.views().load().applied().0, waiters);
@@ -85,7 +85,7 @@ impl ApplySink for BatchSink {
     }
 }
 
-/// Answers the callers of each batch, in order.
+/// Delivers the outcomes of each batch to their callers, in order.
 async fn settle(mut batches: mpsc::UnboundedReceiver<AppliedBatch>, waiters: Arc<ProposalWaiters>) {
     while let Some(batch) = batches.recv().await {
         waiters.applied(batch);
@@ -105,9 +105,9 @@ mod tests {
         }
     }
 
-    /// Writes of other members cost this member's clients nothing; a new term and a snapshot are passed on to all waiting tasks.
+    /// Writes from other members wake no local task. A new term or a snapshot is forwarded to all waiting tasks.
     #[test]
-    fn only_news_is_passed_on() {
+    fn only_relevant_batches_are_forwarded() {
         let (sink, updates, mut batches) = connect(LogIndex(1), Arc::new(ProposalWaiters::new(1)));
         sink.applied(batch(2, 3));
         assert_eq!(batches.try_recv().unwrap().term, Term(3), "a term begins");

@@ -1,4 +1,4 @@
-//! Reads backups of a running member from immutable files, on the keeper's thread.
+//! Reads backups of a running member from immutable files, on the storage thread.
 
 use crate::member::Member;
 use almadia_command::LogIndex;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// deliver its data.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 
-/// A member cannot know whether a snapshot of it has all acknowledged writes. Displays as the warning for the operator.
+/// A warning for the operator that a snapshot may not contain all acknowledged writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnconfirmedSnapshot {
     applied: LogIndex,
@@ -59,7 +59,7 @@ impl Member {
     }
 }
 
-/// A backup that can be read in pieces as long as it is held. It holds disk space, not memory.
+/// A backup that can be read in chunks until it is dropped. It pins disk space, but no memory.
 #[derive(Debug)]
 pub struct Backup {
     archive: Arc<ArchiveSource>,
@@ -68,10 +68,10 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Makes a checkpoint of the newest view and a backup of it.
+    /// Checkpoints the latest view and opens a backup of it.
     ///
     /// # Errors
-    /// A text for people, when the disk does not allow it.
+    /// Returns an error message if the disk fails.
     pub async fn open(keeper: KeeperHandle, newest: NewestView) -> Result<Self, String> {
         let views = newest.clone();
         let opened = keeper.run(move |keeper| keeper.snapshot(&views.load())).await;
@@ -85,15 +85,15 @@ impl Backup {
         })
     }
 
-    /// Its size.
+    /// Returns the size of the backup in bytes.
     pub fn bytes(&self) -> u64 {
         self.archive.bytes()
     }
 
-    /// Returns up to `bytes_max` bytes from `offset` on; none at the end.
+    /// Reads up to `bytes_max` bytes at `offset`. Returns no bytes at the end of the backup.
     ///
     /// # Errors
-    /// A text for people, when the bytes cannot be read or are damaged.
+    /// Returns an error message if the data is unreadable or corrupt.
     pub async fn read(&self, offset: u64, bytes_max: usize) -> Result<Bytes, String> {
         let archive = Arc::clone(&self.archive);
         let read = move || archive.read(offset, bytes_max);

@@ -1,13 +1,15 @@
-//! Bootstraps one cluster, and never two, from members with empty directories.
+//! Bootstraps exactly one cluster from members with empty data directories.
 //!
-//! A member with an empty directory asks all members of its list. If one of them belongs to a cluster, no new cluster is made: a member
-//! that the cluster's configuration names by its instance id receives that configuration. Any other member waits for admission: the members
-//! of the cluster tell it the id that was allotted to it, either when the cluster was bootstrapped without it or by `MemberAdd`. If no
-//! cluster exists, one member has a majority of the list accept a new one ([`ballot`]): the first in name order when all members answer and
-//! know the same instance ids, or any member after a moment. Every member persists its promise before it answers, and before it votes.
+//! A member with an empty data directory queries all initial members. If any of them belongs to a cluster, no new
+//! cluster is created. A member whose instance ID is in that cluster's initial configuration receives the
+//! configuration. Any other member waits for admission, and receives the ID that was reserved for it, either by
+//! `MemberAdd` or when the cluster was bootstrapped without it. If no cluster exists, one member proposes a new cluster
+//! to a majority of the initial members ([`ballot`]). The proposer is the first member by name if all members respond
+//! and agree on the instance IDs, or any member after a delay. Every member persists its promise before it responds or
+//! votes.
 //!
-//! [`decide`] and [`BootstrapState`] are pure; [`BootstrapService`] acts on them. This module never decides which members join an existing
-//! cluster ([`Admission`] does), and never opens a socket. `docs/internals/founding.md` has the proof.
+//! [`decide`] and [`BootstrapState`] are pure; [`BootstrapService`] performs the I/O. This module does not open sockets
+//! or decide which members join an existing cluster (see [`Admission`]). `docs/internals/founding.md` has the proof.
 
 mod ballot;
 mod keeping;
@@ -32,9 +34,9 @@ pub use voting::Learned;
 /// One member of `--initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialPeer {
-    /// Its name; the first in name order bootstraps the cluster.
+    /// The member name. The first member by name bootstraps the cluster.
     pub name: String,
-    /// The URLs where other members reach it.
+    /// The advertised peer URLs.
     pub peer_urls: Vec<String>,
 }
 

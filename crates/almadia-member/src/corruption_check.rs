@@ -1,9 +1,9 @@
-//! Detects and repairs members with a state that differs from the majority's.
+//! Detects and repairs members whose state has diverged from the majority.
 //!
-//! At each compaction every member hashes its state as of that log entry, and the followers compare their hash with the leader's. A member
-//! that differs from a majority stops serving, replaces its state with the leader's, and goes on; its log and vote stay. A leader that
-//! differs hands leadership over first. Where no majority agrees, the right state is unknown: the alarm CORRUPT is raised and people must
-//! decide. [`ReportedHashes`] compares; the rest acts on the result.
+//! At each compaction, every member hashes its state as of that log entry, and the followers compare their hashes with
+//! the leader's. A diverged member stops serving, replaces its state with the leader's, and resumes, keeping its log
+//! and vote. A diverged leader transfers leadership first. If no majority agrees, the correct state is unknown, so the
+//! CORRUPT alarm is raised and an operator must intervene. [`ReportedHashes`] compares the hashes.
 
 use crate::leader::{LeaderClient, LeaderRequest, LeaderRequestKind, LeaderResponseKind, StateHash};
 use almadia_command::{
@@ -16,25 +16,25 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Between two checks for a new compaction.
+/// Polling interval for new compactions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compactions with remembered hashes: the other members may be that many behind.
+/// Number of compactions whose hashes are retained for members that lag.
 const REMEMBERED_MAX: usize = 8;
 
-/// After this long without a result, the member waits for the next compaction.
+/// Timeout of a comparison, after which the member waits for the next compaction.
 const JUDGED_WITHIN: Duration = Duration::from_secs(60);
 
-/// A member that differs waits this long for the leader's state before it asks again.
+/// Time that a diverged member waits for the leader's state before requesting it again.
 const STATE_WITHIN: Duration = Duration::from_secs(60);
 
-/// A ticket that no caller's proposal has: no task waits for the entry.
+/// A reserved ticket for entries that no caller waits for.
 const NOBODYS: Ticket = Ticket(u64::MAX);
 
-/// The leader's result for a member's hash.
+/// The result of comparing a member's hash on the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HashComparison {
-    /// The member's hash is the leader's.
+    /// The member's hash matches the leader's.
     Same,
     /// A majority agrees with the leader and not with the member.
     Differs,
@@ -42,7 +42,7 @@ pub(crate) enum HashComparison {
     LeaderDiffers,
     /// All voters have reported, and no majority agrees.
     NobodyKnows,
-    /// Not known yet.
+    /// The comparison is not decided yet.
     Open,
 }
 
@@ -105,22 +105,22 @@ impl ReportedHashes {
     }
 }
 
-/// Set while a member refuses all clients because its state differs. Cheap to clone.
+/// A flag that is set while a diverged member rejects all client requests. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Quarantine(watch::Sender<bool>);
 
 impl Quarantine {
-    /// True while no client is served.
+    /// Returns true while the member is quarantined.
     pub(crate) fn is_active(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Returns once the quarantine begins.
+    /// Waits until the member is quarantined.
     pub(crate) fn raised(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut up = self.0.subscribe();
         async move {
             if up.wait_for(|up| *up).await.is_err() {
-                // The member is gone, which ends its callers by other means.
+                // The member has stopped, which cancels the callers anyway.
                 std::future::pending().await
             }
         }
@@ -136,7 +136,7 @@ impl Quarantine {
     }
 }
 
-/// The leader's side. Cheap to clone.
+/// Compares the members' state hashes on the leader. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct HashChecker {
     own: MemberId,
@@ -148,7 +148,7 @@ pub(crate) struct HashChecker {
 }
 
 impl HashChecker {
-    /// For this member; a member that is silent for longer than `silent_max` counts as down.
+    /// Creates a checker. A member that has not responded for longer than `silent_max` is considered down.
     pub(crate) fn new(own: MemberId, consensus: Consensus, silent_max: Duration) -> Self {
         Self {
             own,
@@ -165,7 +165,7 @@ impl HashChecker {
             .expect("no task panics while holding the reported hashes")
     }
 
-    /// Compares a member's hash with those of the others, and acts when a member other than the sender must.
+    /// Compares a member's hash with the others, and takes any action that is not the sender's responsibility.
     pub(crate) async fn hash_checker(&self, reported: StateHash) -> HashComparison {
         let members = self.consensus.members();
         let voters = members.iter().filter(|member| !member.is_learner);
@@ -192,15 +192,15 @@ impl HashChecker {
                  alarm. Compare the members' data, or restore the cluster from a backup");
                 self.write(alarm(true, from)).await;
             }
-            // Without this member's acknowledgements there is no majority now, and it takes no entries until it has the leader's state; so
-            // that state could not even be sent. Other members that have reported are down since then. It is compared again later.
+            // Other members have failed since they reported, so the quorum now depends on this one. It accepts no
+            // entries during a repair, so the leader's state could not even be sent. Compare again later.
             HashComparison::Differs if !self.can_do_without(from) => return HashComparison::Open,
             HashComparison::Same | HashComparison::Differs | HashComparison::Open => {}
         }
         verdict
     }
 
-    /// True when this leader reaches a majority of the voters without the member.
+    /// Returns true if this leader reaches a majority of the voters without the member.
     fn can_do_without(&self, member: MemberId) -> bool {
         let membership = self.consensus.membership_view();
         let voters = || membership.members.iter().filter(|one| one.member.votes);
@@ -211,7 +211,7 @@ impl HashChecker {
         voters().filter(is_heard).count() > voters().count() / 2
     }
 
-    /// Sends this leader's state to a member that has asked for it; returns at once.
+    /// Starts sending the leader's state to a member that requested it, without waiting.
     pub(crate) fn send_state(&self, member: MemberId) {
         let is_new = self.sending().insert(member);
         if !is_new {
@@ -219,7 +219,7 @@ impl HashChecker {
         }
         let hash_checker = self.clone();
         tokio::spawn(async move {
-            // An entry of its own, so that the state is newer than everything the member has.
+            // Append an entry first, so that the state is newer than anything the member has.
             hash_checker.write(alarm(false, member)).await;
             match hash_checker.consensus.send_state_to(member).await {
                 Ok(index) => {
@@ -237,7 +237,7 @@ impl HashChecker {
         self.sending.lock().expect("no task panics while holding the set")
     }
 
-    /// Proposes a command of the cluster itself; gives up after a while.
+    /// Proposes an internal alarm command, with a timeout.
     async fn write(&self, change: AlarmChange) {
         let command = Command {
             kind: Some(Kind::Alarm(change)),
@@ -265,14 +265,15 @@ fn alarm(raise: bool, member: MemberId) -> AlarmChange {
     }
 }
 
-/// Ignores rejections: one means that this member does not lead any more, and then the member concerned asks the next leader.
+/// Ignores rejections. They mean that this member lost leadership, and the affected member then retries with the next
+/// leader.
 struct Unheard;
 
 impl RejectionSink for Unheard {
     fn refused(&self, _: Ticket) {}
 }
 
-/// Every member's side: hashes at each compaction, compares with the leader, and has a wrong state replaced.
+/// Hashes the local state at each compaction, reports it to the leader, and requests a repair if it has diverged.
 pub(crate) struct HashReporter {
     pub(crate) own: MemberId,
     pub(crate) consensus: Consensus,
@@ -288,7 +289,7 @@ impl HashReporter {
     /// Runs until the member stops.
     pub(crate) async fn run(mut self) {
         let mut ticks = self.consensus.ticks(CHECK_INTERVAL);
-        // The last result, with its term; a new leader may know better.
+        // The last result and its term, because a new leader may decide differently.
         let mut settled = (LogIndex(0), Term(0));
         let mut since = Instant::now();
         loop {
@@ -325,7 +326,7 @@ impl HashReporter {
         }
     }
 
-    /// `None` without an answer.
+    /// Sends a hash to the leader for comparison. Returns `None` if there is no response.
     async fn ask(&self, index: LogIndex, hash: u64) -> Option<HashComparison> {
         let question = LeaderRequest::from(LeaderRequestKind::CompareState(StateHash {
             member: self.own.0,
@@ -338,7 +339,7 @@ impl HashReporter {
         }
     }
 
-    /// Refuses clients and entries until the leader's state has arrived.
+    /// Rejects client requests and log entries until the leader's state has been installed.
     async fn repair_from_leader(&mut self, index: LogIndex) -> Result<(), Ended> {
         tracing::error!(
             %index,
@@ -350,7 +351,7 @@ impl HashReporter {
         self.installed.mark_unchanged();
         loop {
             let question = LeaderRequest::from(LeaderRequestKind::SendState(self.own.0));
-            // Without an answer, or after a rejection, the leader is asked again.
+            // The request is retried after a timeout or a rejection.
             let _ = self.leader_client.ask(question).await;
             match tokio::time::timeout(STATE_WITHIN, self.installed.changed()).await {
                 Ok(Ok(())) => break,
@@ -378,7 +379,7 @@ pub(crate) fn number_of(verdict: HashComparison) -> u32 {
     }
 }
 
-/// An unknown number counts as open.
+/// Decodes a result. Unknown values are treated as undecided.
 fn verdict_of(number: u32) -> HashComparison {
     let known = [
         HashComparison::Same,
@@ -400,7 +401,7 @@ mod tests {
         (1..=count).map(MemberId).collect()
     }
 
-    /// The leader's results for these reports in turn; its own hash is 7.
+    /// Returns the result of each report, in order, on a leader whose hash is 7.
     fn judged(count: u64, reported: &[(u64, u64)]) -> Vec<HashComparison> {
         let mut hashes = ReportedHashes::default();
         hashes.note(LogIndex(5), 7);
@@ -411,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_decides() {
+    fn majority_determines_the_correct_hash() {
         use HashComparison::{Differs, LeaderDiffers, NobodyKnows, Open, Same};
         assert_eq!(judged(3, &[(2, 7), (3, 7)]), [Same, Same]);
         assert_eq!(judged(3, &[(2, 7), (3, 8)]), [Same, Differs]);
@@ -426,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_remembered_is_open() {
+    fn comparison_without_retained_hash_is_undecided() {
         let mut hashes = ReportedHashes::default();
         for index in 1..=20 {
             hashes.note(LogIndex(index), index);
@@ -440,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_come_back() {
+    fn comparison_result_round_trips() {
         for number in 0..=4 {
             assert_eq!(number_of(verdict_of(number)), number);
         }

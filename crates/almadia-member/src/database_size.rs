@@ -9,10 +9,10 @@ use almadia_metrics::Gauge;
 use almadia_store::disk::KeeperError;
 use std::time::Duration;
 
-/// Between two checks whether a compaction has finished in memory.
+/// Polling interval while a compaction finishes in memory.
 const COMPACTION_POLL: Duration = Duration::from_millis(5);
 
-/// etcd's API has no larger number. It is the quota of a volume that reports no size.
+/// The largest quota that etcd's API can express, used for a volume that reports no size.
 const QUOTA_BYTES_MAX: u64 = i64::MAX as u64;
 
 /// The sizes in `Status` and in etcd's metrics. They count what the limit on writes counts, so they are not the size of the files.
@@ -23,7 +23,7 @@ pub struct DatabaseSize {
     pub total_bytes: u64,
     /// With a quota, the live keys and values. Without one, also the history that can be read.
     pub in_use_bytes: u64,
-    /// The total at which puts are refused: the operator's quota, or without one the total when the volume is full.
+    /// The total at which puts are rejected: the configured quota, or otherwise the total at which the volume is full.
     pub quota_bytes: u64,
 }
 

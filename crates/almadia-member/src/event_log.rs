@@ -1,7 +1,7 @@
-//! Records this member's events since its start: elections, leaders, membership, snapshots.
+//! Records this member's events since startup: elections, leader changes, membership changes and snapshots.
 //!
-//! A bounded ring for people, filled by a task of its own from the status that consensus publishes. It is a pure observer: nothing waits
-//! for it or decides by it, and a change that lasts shorter than the task's wake-up may be missing.
+//! A dedicated task fills a bounded ring buffer from the status that consensus publishes. The event log is only
+//! informational, and may miss a state that ends before the task wakes up.
 
 use crate::member::Member;
 use almadia_command::{LogIndex, MemberId, Term};
@@ -11,57 +11,57 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Events kept; beyond it the oldest are dropped.
+/// Maximum number of retained events. The oldest are dropped first.
 pub const EVENTS_MAX: usize = 256;
 
-/// Members named in the text about a membership; the rest are counted.
+/// Maximum number of members listed by name in a membership event. The rest are only counted.
 const NAMED_MAX: usize = 9;
 
-/// An event of a member.
+/// The kind and details of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberEvent {
-    /// Its process started.
+    /// The process started.
     Started,
-    /// It became this in a term.
+    /// The member changed to the given role.
     Became(Role),
-    /// It received a higher term and kept its role.
+    /// The member saw a higher term and kept its role.
     HeardOfTerm,
-    /// It received a message from the leader of its term.
+    /// The member received a message from the leader of its term.
     Follows(MemberId),
-    /// It knows of no leader any more.
+    /// The member lost its leader.
     Leaderless,
-    /// A membership entry entered its log; the change, as text.
+    /// A membership entry was appended to the log. Holds a description of the change.
     Membership(String),
-    /// It has sent a snapshot whole.
+    /// The member finished sending a snapshot to the given peer.
     SnapshotSent(MemberId),
-    /// A snapshot replaced its store.
+    /// The member installed a snapshot.
     SnapshotInstalled,
-    /// Its state differs from a majority's: it serves no client.
+    /// The member's state diverged from the majority, so it stopped serving clients.
     Differs,
-    /// It has the right state again.
+    /// The member's diverged state was repaired.
     SetRight,
-    /// It was isolated from these peers on purpose; from all, if none is named.
+    /// The member was deliberately isolated from the given peers, or from all if the list is empty.
     Isolated(Vec<MemberId>),
-    /// Its isolation ended.
+    /// The isolation ended.
     Healed,
 }
 
-/// One event.
+/// An entry in the event log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Counted from 1 since the start.
+    /// The sequence number, which starts at 1 in each process.
     pub number: u64,
-    /// When it was observed.
+    /// The time at which the event was observed.
     pub at: Instant,
-    /// The member's term then.
+    /// The member's term at the time of the event.
     pub term: Term,
-    /// The commit index that it knew then.
+    /// The member's commit index at the time of the event.
     pub committed: LogIndex,
     /// The kind of event, with its details.
     pub what: MemberEvent,
 }
 
-/// The ring. Cheap to clone.
+/// A ring buffer of recent events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct EventLog(Arc<Mutex<Ring>>);
 
@@ -93,7 +93,7 @@ impl EventLog {
         });
     }
 
-    /// Returns the oldest events after the one with this number, `count_max` at most.
+    /// Returns up to `count_max` events after the given sequence number, oldest first.
     pub fn after(&self, number: u64, count_max: usize) -> Vec<Event> {
         let ring = self.ring();
         let later = ring.events.iter().filter(|event| event.number > number);
@@ -102,8 +102,8 @@ impl EventLog {
 }
 
 impl Member {
-    /// Records that this member was isolated from its peers on purpose, or that this is over: in its event log and in its reports. Changes
-    /// nothing else.
+    /// Records the start or end of a deliberate isolation in the event log and in status reports. This does not affect
+    /// any connection.
     pub fn note_isolation(&self, what: Isolation) {
         let consensus = &self.inner.consensus;
         let overview = &self.inner.overview;
@@ -118,12 +118,12 @@ impl Member {
     }
 }
 
-/// Whether a member is isolated on purpose.
+/// Whether a member is deliberately isolated from its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// From these peers; from all, if none is named.
+    /// Isolated from the given peers, or from all if the list is empty.
     From(Vec<MemberId>),
-    /// Not any more.
+    /// No longer isolated.
     Over,
 }
 
@@ -170,7 +170,7 @@ pub(crate) async fn observe(member: Member, mut installed: watch::Receiver<u64>)
     }
 }
 
-/// The events that lead from one status to the next, without the membership.
+/// Returns the events implied by a status change, except membership changes.
 fn between(seen: RaftStatus, now: RaftStatus, own: MemberId) -> Vec<MemberEvent> {
     let mut happened = Vec::new();
     if now.role != seen.role || (now.term != seen.term && matches!(now.role, Role::Candidate | Role::Leader))
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_change_of_members_has_one_line() {
+    fn each_membership_change_produces_one_line() {
         let member = |id, name: &str, votes: bool| ClusterMember {
             id: MemberId(id),
             info: almadia_consensus::MemberInfo {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_step_by_step() {
+    fn election_records_each_transition() {
         use MemberEvent::{Became, Follows, HeardOfTerm, Leaderless};
         let start = RaftStatus::default();
         check(start, start, &[]);
@@ -318,9 +318,9 @@ mod tests {
         );
     }
 
-    /// The ring keeps the newest events, and returns them in order and in pieces.
+    /// The ring buffer keeps the latest events, and returns them in order and in pages.
     #[tokio::test]
-    async fn the_ring_is_bounded() {
+    async fn event_log_is_bounded() {
         let event_log = EventLog::default();
         for term in 0..EVENTS_MAX as u64 + 10 {
             event_log.note(MemberEvent::HeardOfTerm, Term(term), LogIndex(0));

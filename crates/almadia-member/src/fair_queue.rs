@@ -31,7 +31,7 @@ const PRIORITY_FACTOR: u64 = 8;
 /// The bounds of the size classes, in which the small items of a connection pass its own large ones.
 const SIZE_CLASS_BYTES: [u64; 2] = [4 * 1024, 64 * 1024];
 
-/// Higher costs count as this, so that no sum overflows.
+/// Costs are clamped to this value, so that sums cannot overflow.
 const COST_MAX: u64 = u32::MAX as u64;
 
 /// The client that work is accounted to. The default is one anonymous client.
@@ -104,7 +104,7 @@ struct Node<T> {
     turns: BTreeMap<Turn, u64>,
     /// The flows' weights, multiplied by their strides, with their keys.
     weights: BTreeSet<(u64, u64)>,
-    /// Virtual time: that of the last bulk turn.
+    /// The virtual time of the last bulk turn.
     now: u64,
     sequence: u64,
     sparse_lead: u64,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-/// The free disk space, by the proposals that it allows.
+/// The level of free disk space, which determines the commands that are accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskSpace {
     /// All commands are accepted.
@@ -36,10 +36,10 @@ impl ResourceLimit {
     }
 }
 
-/// The bit of the disk, beside those of the other limits.
+/// The flag bit for disk space, distinct from the bits of the other limits.
 const DISK_BIT: u8 = 4;
 
-/// The steps of one resource before and after the limit at which puts are rejected.
+/// The usage of a resource relative to the limit at which puts are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Margin {
     Wide,
@@ -53,7 +53,7 @@ pub(crate) enum Margin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
     Everything,
-    /// All but those that store data with low priority.
+    /// All commands except low-priority ones that store data.
     NoLowPriority,
     /// High-priority overwrites, and commands that store no data.
     Reserve,
@@ -62,7 +62,7 @@ pub(crate) enum Access {
     Nothing,
 }
 
-/// Shared by the maintenance, which closes and opens it, and the proposers.
+/// The write gate, updated by the maintenance task and checked by proposers.
 #[derive(Clone, Debug, Default)]
 pub struct SpaceGate {
     disk_space: Arc<AtomicU8>,
@@ -71,18 +71,18 @@ pub struct SpaceGate {
     /// A bit for each resource whose margin is not wide, and for each whose margin is spent.
     narrow: Arc<AtomicU8>,
     spent: Arc<AtomicU8>,
-    /// A prefix has high priority.
+    /// Whether any prefix has high priority.
     has_reserve: Arc<AtomicBool>,
     defers_to_leader: Arc<AtomicBool>,
 }
 
 impl SpaceGate {
-    /// Closes or opens the gate by the free disk space; true when that is a change.
+    /// Updates the disk space level. Returns true if it changed.
     pub fn set(&self, disk_space: DiskSpace) -> bool {
         self.disk_space.swap(disk_space as u8, Ordering::Relaxed) != disk_space as u8
     }
 
-    /// Closes or opens the gate by a limit; true when that is a change.
+    /// Sets whether a limit is reached. Returns true if that changed.
     pub fn set_reached(&self, limit: ResourceLimit, is_reached: bool) -> bool {
         set_bit(&self.reached, limit.bit(), is_reached)
     }
@@ -109,22 +109,22 @@ impl SpaceGate {
         self.defers_to_leader.store(defers, Ordering::Relaxed);
     }
 
-    /// True while a limit closes the gate.
+    /// Returns true while a limit closes the gate.
     pub fn is_reached(&self, limit: ResourceLimit) -> bool {
         self.reached.load(Ordering::Relaxed) & limit.bit() != 0
     }
 
-    /// True while puts are rejected.
+    /// Returns true while puts are rejected.
     pub fn rejects_puts(&self) -> bool {
         self.is_disk_low() || self.reached.load(Ordering::Relaxed) != 0
     }
 
-    /// True while puts are rejected because of the disk.
+    /// Returns true while puts are rejected because of the disk.
     pub fn is_disk_low(&self) -> bool {
         self.disk_space.load(Ordering::Relaxed) >= DiskSpace::Low as u8
     }
 
-    /// True while every command is rejected.
+    /// Returns true while every command is rejected.
     pub(crate) fn rejects_all_writes(&self) -> bool {
         self.disk_space.load(Ordering::Relaxed) >= DiskSpace::Exhausted as u8
     }
@@ -145,7 +145,7 @@ impl SpaceGate {
         }
     }
 
-    /// The same for this member's own clients, about which the leader may decide instead.
+    /// Returns the commands allowed for local clients, for which this member may defer to the leader.
     pub(crate) fn local_access(&self) -> Access {
         let access = self.access();
         let defers = self.defers_to_leader.load(Ordering::Relaxed) && !self.is_reached(ResourceLimit::Quota);
@@ -155,7 +155,7 @@ impl SpaceGate {
         access
     }
 
-    /// True while the remaining space is kept for high-priority writes.
+    /// Returns true while the remaining space is kept for high-priority writes.
     pub(crate) fn guards_reserve(&self) -> bool {
         self.has_reserve() && self.local_access() >= Access::Reserve
     }
@@ -166,7 +166,7 @@ impl SpaceGate {
     }
 }
 
-/// True when that is a change.
+/// Sets or clears a bit. Returns true if it changed.
 fn set_bit(bits: &AtomicU8, bit: u8, is_set: bool) -> bool {
     let before = if is_set {
         bits.fetch_or(bit, Ordering::Relaxed)
@@ -185,7 +185,7 @@ mod tests {
 
     /// etcd's rule for NOSPACE: puts and transactions with a put are rejected, other commands continue.
     #[test]
-    fn closed_it_refuses_what_stores_and_nothing_else() {
+    fn closed_gate_rejects_only_commands_that_store_data() {
         let put = || Operation {
             kind: Some(OperationKind::Put(Put::default())),
         };
@@ -230,9 +230,8 @@ mod tests {
         }
     }
 
-    /// One limit does not open the gate that another one closes.
     #[test]
-    fn limits_do_not_get_into_each_other_s_way() {
+    fn limits_are_independent() {
         let gate = SpaceGate::default();
         gate.set_reached(ResourceLimit::Memory, true);
         gate.set_reached(ResourceLimit::Quota, true);

@@ -1,8 +1,8 @@
-//! Encodes and checks the first frame of every connection between members.
+//! Encodes and validates the handshake that starts every peer connection.
 //!
-//! In its hello each side names itself and the member it wants. Pure: it turns a [`Hello`] into bytes and back and checks whether two of
-//! them match. It never opens a connection and never reads what follows. A rejected side gets a refusal frame with the reason as text, so
-//! that the dialing member can log it.
+//! Each side sends a [`Hello`] that identifies itself and the member that it expects. This module encodes, decodes and
+//! compares these messages, and does no I/O. A rejection frame carries the reason as text, so that the dialing member
+//! can log it.
 
 mod process;
 
@@ -20,22 +20,22 @@ pub const PROTOCOL_VERSION: u16 = 3;
 /// The oldest version of the peer protocol that this release still speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
 
-/// Size of a hello or refusal frame at most: this is all that is read into memory from an unknown sender.
+/// Maximum size of a hello or rejection frame, which bounds the memory that an unknown sender can use.
 pub const HELLO_BYTES_MAX: usize = 2048;
 
-/// Length of a refusal's reason at most; longer ones are cut.
+/// Maximum length of a rejection reason. Longer reasons are truncated.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// Follows the fields of a hello when its sender must join a cluster, see [`Hello::join`]. Older releases do not read on.
+/// Trailer byte of a sender that must join a cluster, see [`Hello::join`]. Older releases ignore the trailer.
 const JOINS: u8 = 1;
 
-/// Follows them when the sender offers the connection to the listener, see [`Hello::encode_offering`].
+/// Trailer byte of a sender that offers the connection to the listener, see [`Hello::encode_offering`].
 const OFFERS: u8 = 2;
 
-/// Follows them when the sender only wants the listener's hello, see [`Hello::encode_probing`].
+/// Trailer byte of a sender that only needs the listener's hello, see [`Hello::encode_probing`].
 const PROBES: u8 = 3;
 
-/// Takes the place of the three above in an ordinary hello that has a [`PeerProcess`].
+/// Trailer byte of an ordinary hello that is followed by a [`PeerProcess`].
 const NO_PURPOSE: u8 = 0;
 
 const MAGIC: [u8; 4] = *b"ALMD";
@@ -43,55 +43,55 @@ const KIND_HELLO: u8 = 1;
 const KIND_REFUSAL: u8 = 2;
 const KIND_REMOVED: u8 = 3;
 
-/// The sender and the member it wants to reach.
+/// The handshake message, which identifies the sender and the intended recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The newest protocol version that the sender knows.
     pub version: u16,
     /// The oldest protocol version that the sender knows.
     pub version_min: u16,
-    /// The deployment it is configured for.
+    /// The deployment that the sender is configured for.
     pub group: GroupId,
-    /// The cluster it belongs to; 0 while it belongs to none.
+    /// The sender's cluster ID, or 0 if it has none.
     pub cluster: ClusterId,
-    /// Its id; never 0.
+    /// The sender's member ID, which is never 0.
     pub from: MemberId,
-    /// Its name.
+    /// The sender's name.
     pub from_name: String,
-    /// The id of the wanted member; 0 when the sender does not know it (bootstrap) or accepts any member (listener).
+    /// The recipient's member ID, or 0 if the sender does not know it (bootstrap) or accepts any member (listener).
     pub to: MemberId,
-    /// The name of the wanted member, checked only when `to` is 0; empty accepts any name.
+    /// The recipient's name, checked only if `to` is 0. An empty name matches any member.
     pub to_name: String,
-    /// The lane's number, kept as received so that the refusal can name an unknown one.
+    /// The raw lane number, so that a rejection can report an unknown lane.
     pub lane: u8,
 }
 
-/// The kinds of first frame.
+/// The first frame received on a peer connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FirstFrame {
-    /// The other side introduces itself.
+    /// The peer's handshake message.
     Hello(Hello),
-    /// The other side rejects us, with its reason.
+    /// The peer rejected the connection for the given reason.
     Refusal(String),
-    /// The other side belongs to this cluster and knows that we were removed from it.
+    /// The peer reports that this member was removed from the given cluster.
     Removed(ClusterId),
 }
 
-/// The bytes are no first frame of this protocol.
+/// An error from decoding the first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// The other side is no Almadia member.
+    /// The remote side is not an Almadia member.
     #[error("peer handshake failed: the remote side is not an Almadia member; check the peer URLs")]
     Magic,
-    /// The bytes end too early, are too many, or contain invalid text.
+    /// The frame is truncated, too long, or contains invalid text.
     #[error("peer handshake failed: malformed handshake message")]
     Damaged,
-    /// A kind of first frame that this release does not know.
+    /// The frame type is unknown to this release.
     #[error("peer handshake failed: unknown message type {0}; the peer may be running a newer release")]
     Kind(u8),
 }
 
-/// Why two members do not talk to each other, as text for the log of either side.
+/// The reason why a handshake was rejected. The message is suitable for the log of either side.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloRefusal {
     /// The two sides have no protocol version in common.
@@ -102,16 +102,16 @@ pub enum HelloRefusal {
     Version {
         /// The other member's name.
         name: String,
-        /// Its oldest version.
+        /// The oldest version that the peer supports.
         theirs_min: u16,
-        /// Its newest version.
+        /// The newest version that the peer supports.
         theirs: u16,
-        /// Our oldest version.
+        /// The oldest version that this member supports.
         ours_min: u16,
-        /// Our newest version.
+        /// The newest version that this member supports.
         ours: u16,
     },
-    /// Another deployment: the addresses or the tokens are mixed up.
+    /// The peer belongs to another deployment, because of a wrong address or cluster token.
     #[error(
         "cluster token mismatch: {name} is in group {theirs}, but this member is in group {ours}; check \
      --initial-cluster-token and the peer URLs"
@@ -119,9 +119,9 @@ pub enum HelloRefusal {
     Group {
         /// The other member's name.
         name: String,
-        /// Its group.
+        /// The peer's group ID.
         theirs: GroupId,
-        /// Our group.
+        /// This member's group ID.
         ours: GroupId,
     },
     /// The same deployment, but bootstrapped separately (for example before its data was wiped).
@@ -132,9 +132,9 @@ pub enum HelloRefusal {
     Cluster {
         /// The other member's name.
         name: String,
-        /// Its cluster.
+        /// The peer's cluster ID.
         theirs: ClusterId,
-        /// Our cluster.
+        /// This member's cluster ID.
         ours: ClusterId,
     },
     /// Without a cluster, only the bootstrap lane is allowed.
@@ -143,15 +143,15 @@ pub enum HelloRefusal {
         /// The name of the member without a cluster.
         name: String,
     },
-    /// The address leads to another member than the wanted one.
+    /// The member at the address is not the expected one.
     #[error("peer identity mismatch: expected {wanted}, found {found}")]
     Member {
-        /// The wanted member.
+        /// The expected member.
         wanted: String,
         /// The member at this address.
         found: String,
     },
-    /// A member that reached itself.
+    /// The member connected to itself.
     #[error(
         "{name} connected to itself: the peer URL of another member resolves to {name}; check the peer URLs"
     )]
@@ -159,7 +159,7 @@ pub enum HelloRefusal {
         /// The member's name.
         name: String,
     },
-    /// It was removed from the cluster.
+    /// The peer was removed from the cluster.
     #[error(
         "{name} (member {member}) was removed from cluster {cluster}; it can rejoin only as a new member with \
      an empty data directory"
@@ -167,12 +167,12 @@ pub enum HelloRefusal {
     Removed {
         /// The other member's name.
         name: String,
-        /// Its id.
+        /// The peer's member ID.
         member: MemberId,
-        /// Our cluster.
+        /// This member's cluster ID.
         cluster: ClusterId,
     },
-    /// An unknown lane, or not the one that was asked for.
+    /// The lane is unknown, or differs from the requested one.
     #[error(
         "{name} requested an unsupported peer connection type ({lane}); it may be running a newer release"
     )]
@@ -190,8 +190,9 @@ impl Hello {
         Lane::from_number(self.lane)
     }
 
-    /// Treats a member without a cluster as the one that `member` expects, since it has reached it by its address, as etcd does. A member
-    /// that must join a cluster (`--initial-cluster-state existing`) need not know the cluster's token, nor the members' current names.
+    /// Makes a member without a cluster match the expectations of `member`, because it is identified by address, as in
+    /// etcd. A joining member (`--initial-cluster-state existing`) need not know the cluster token or the current
+    /// member names.
     pub fn join(&mut self, member: &Self) {
         let is_bootstrap = self.known_lane() == Some(Lane::Founding);
         if is_bootstrap && self.cluster.get() == 0 && member.cluster.get() != 0 {
@@ -260,7 +261,7 @@ pub(crate) fn protocol_version_min(cluster_version: ClusterVersion, lane: u8) ->
     }
 }
 
-/// Encodes a refusal with its reason.
+/// Encodes a rejection frame with the given reason.
 pub fn encode_refusal(reason: &str) -> Bytes {
     let mut end = reason.len().min(REASON_BYTES_MAX);
     while !reason.is_char_boundary(end) {
@@ -279,17 +280,17 @@ pub fn encode_removed(cluster: ClusterId) -> Bytes {
     bytes.freeze()
 }
 
-/// True for the bytes of [`Hello::encode_joining`].
+/// Returns true for the bytes of [`Hello::encode_joining`].
 pub fn is_joining(bytes: &[u8]) -> bool {
     has_purpose(bytes, JOINS)
 }
 
-/// True for the bytes of [`Hello::encode_offering`].
+/// Returns true for the bytes of [`Hello::encode_offering`].
 pub fn is_offering(bytes: &[u8]) -> bool {
     has_purpose(bytes, OFFERS)
 }
 
-/// True for the bytes of [`Hello::encode_probing`].
+/// Returns true for the bytes of [`Hello::encode_probing`].
 pub fn is_probing(bytes: &[u8]) -> bool {
     has_purpose(bytes, PROBES)
 }
@@ -307,10 +308,10 @@ fn trailer(mut bytes: &[u8]) -> Option<&[u8]> {
     (is_hello && take_hello(&mut bytes).is_some()).then_some(bytes)
 }
 
-/// Decodes a first frame. Bytes after the known fields are ignored: a later version may add some.
+/// Decodes a first frame without panicking. Trailing bytes are ignored, so that later versions can add fields.
 ///
 /// # Errors
-/// [`HelloError`], whatever the bytes; never panics.
+/// [`HelloError`] if the frame is invalid.
 pub fn decode(mut bytes: &[u8]) -> Result<FirstFrame, HelloError> {
     if bytes.len() > HELLO_BYTES_MAX {
         return Err(HelloError::Damaged);
@@ -334,11 +335,11 @@ pub fn decode(mut bytes: &[u8]) -> Result<FirstFrame, HelloError> {
     }
 }
 
-/// Checks whether two members match: `ours` is this side's hello, `theirs` the received one. Both sides check, and both get the same result
-/// for group, cluster and version; each also checks that it is the member that the other wants.
+/// Validates the received hello (`theirs`) against the local one (`ours`). Both sides get the same result for group,
+/// cluster and version, and each also checks that it is the intended recipient.
 ///
 /// # Errors
-/// [`HelloRefusal`], the first of the reasons that holds.
+/// The first [`HelloRefusal`] that applies.
 pub fn check(ours: &Hello, theirs: &Hello) -> Result<(), HelloRefusal> {
     let name = || theirs.from_name.clone();
     if theirs.version < ours.version_min || ours.version < theirs.version_min {
@@ -372,8 +373,8 @@ pub fn check(ours: &Hello, theirs: &Hello) -> Result<(), HelloRefusal> {
     check_clusters(ours, theirs, lane)
 }
 
-/// The listener's check: like [`check`], but a member that was removed from this very cluster always learns that, even when it wants
-/// another member: all members that it knew may have been replaced while it was away.
+/// Like [`check`], for the listener. A member that was removed from this cluster is always notified, even if it dialed
+/// a different member, because all members that it knew may have been replaced.
 ///
 /// # Errors
 /// [`HelloRefusal`].

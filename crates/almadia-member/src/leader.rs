@@ -1,7 +1,7 @@
-//! Sends requests that only the leader ca response: one request, one response.
+//! Sends unary requests that only the leader can handle.
 //!
-//! They use the forward lane. The kinds of requests are defined here; the modules with the knowledge answer them. A request carries
-//! everything that it needs, and a repeated one does no harm.
+//! The requests use the forward lane. Their types are defined here, and the modules that own the state handle them.
+//! Every request is self-contained and idempotent.
 
 use crate::access::leader_check::{AuthVersion, confirmed_view};
 use crate::corruption_check::{self, HashChecker};
@@ -19,7 +19,7 @@ use prost::Message;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// The pause before a request is repeated: a new leader needs a moment before it answers.
+/// Delay before a retry, which gives a new leader time to become ready.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A request to the leader.
@@ -35,16 +35,16 @@ pub enum LeaderRequestKind {
     /// Renew these leases.
     #[prost(message, tag = "2")]
     KeepAlive(LeaseIds),
-    /// The time that this lease has left.
+    /// Get the remaining TTL of a lease.
     #[prost(int64, tag = "3")]
     LeaseTimeLeft(i64),
-    /// Leases, soonest to end first, after skipping this many; [`LEASES_MAX`] at most.
+    /// List up to [`LEASES_MAX`] leases in order of expiry, starting at the given offset.
     #[prost(uint64, tag = "4")]
     LeasesByExpiry(u64),
     /// A change of the membership.
     #[prost(message, tag = "10")]
     Membership(ChangeRequest),
-    /// The cluster's status, for people.
+    /// Get the cluster status.
     #[prost(bool, tag = "11")]
     ClusterStatus(bool),
     /// Compares the member's state with the leader's.
@@ -53,16 +53,16 @@ pub enum LeaderRequestKind {
     /// Send the whole state to this member.
     #[prost(uint64, tag = "21")]
     SendState(u64),
-    /// The status of the asked member: any member answers it for itself, not the leader for all.
+    /// Get the recipient's own status. Any member can handle this request.
     #[prost(message, tag = "30")]
     StatusQuery(ReportOptions),
-    /// The records at these positions, to repair a segment. Any member answers; releases before this request answer nothing.
+    /// Read the records at these positions to repair a segment. Any member can respond, except on older releases.
     #[prost(message, tag = "31")]
     ReadRecords(Records),
-    /// The [`almadia_command::COMMANDS_VERSION`] of the asked member. Releases with version 1 answer nothing.
+    /// Get the recipient's [`almadia_command::COMMANDS_VERSION`]. Releases with version 1 send an empty response.
     #[prost(bool, tag = "32")]
     CommandsVersion(bool),
-    /// The version of the leader's users and roles. Releases before this request answer nothing.
+    /// Get the version of the leader's users and roles. Older releases send an empty response.
     #[prost(bool, tag = "40")]
     AuthVersion(bool),
 }
@@ -70,21 +70,21 @@ pub enum LeaderRequestKind {
 /// The hash of a member's state at a compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct StateHash {
-    /// The member.
+    /// The ID of the reporting member.
     #[prost(uint64, tag = "1")]
     pub member: u64,
     /// The index of the compaction's entry.
     #[prost(uint64, tag = "2")]
     pub index: u64,
-    /// The hash.
+    /// The state hash.
     #[prost(fixed64, tag = "3")]
     pub hash: u64,
 }
 
-/// Leases in one response at most: with eight bytes each, they fit easily into a frame.
+/// Maximum number of leases per response. At eight bytes each, they easily fit into a frame.
 pub const LEASES_MAX: usize = 500_000;
 
-/// Several leases.
+/// A list of lease IDs.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaseIds {
     #[prost(sfixed64, repeated, tag = "1")]
@@ -94,18 +94,18 @@ pub struct LeaseIds {
 /// The results of renewing several leases, in their order.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct KeptAlive {
-    /// Seconds granted; 0 for no such lease, -1 when the result is pending: retry.
+    /// The granted TTLs in seconds. 0 means that the lease does not exist, and -1 that the caller must retry.
     #[prost(int64, repeated, tag = "1")]
     pub ttls: Vec<i64>,
 }
 
-/// The time that a lease has left.
+/// The granted and remaining TTL of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LeaseLeft {
-    /// Seconds.
+    /// The granted TTL in seconds.
     #[prost(int64, tag = "1")]
     pub granted: i64,
-    /// Milliseconds; 0 when there is no such lease or it has reached its end.
+    /// The remaining TTL in milliseconds, or 0 if the lease has expired or does not exist.
     #[prost(int64, tag = "2")]
     pub remaining_ms: i64,
 }
@@ -138,16 +138,16 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::LeasesByExpiry`].
     #[prost(message, tag = "4")]
     Leases(LeaseIds),
-    /// See [`LeaderRequestKind::CompareState`]: the result's number.
+    /// The encoded result of a [`LeaderRequestKind::CompareState`].
     #[prost(uint32, tag = "20")]
     StateCompared(u32),
-    /// See [`LeaderRequestKind::SendState`]: it is on its way.
+    /// Confirms that the transfer requested by [`LeaderRequestKind::SendState`] has started.
     #[prost(bool, tag = "21")]
     StateComes(bool),
     /// See [`LeaderRequestKind::StatusQuery`].
     #[prost(message, tag = "30")]
     StatusReport(Box<Report>),
-    /// See [`LeaderRequestKind::ReadRecords`]: the first of those that the member has.
+    /// The response to [`LeaderRequestKind::ReadRecords`]: the first requested records that the member has.
     #[prost(message, tag = "31")]
     Records(Records),
     /// See [`LeaderRequestKind::CommandsVersion`].
@@ -172,27 +172,27 @@ impl LeaderRequest {
 }
 
 impl LeaderResponse {
-    /// `None` when the bytes are no response: the asked member does not lead, or is of another release.
+    /// Decodes a response. Returns `None` if the responder is not the leader or does not support the request.
     pub fn from_bytes(bytes: Bytes) -> Option<Self> {
         Self::decode(bytes).ok().filter(|answer| answer.kind.is_some())
     }
 }
 
-/// Why there is no response.
+/// An error from a request to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaderRequestError {
-    /// There was no leader in time; the request was not sent.
+    /// No leader was found before the timeout. The request was not sent.
     #[error("there is no leader")]
     NoLeader,
-    /// No response in time; the leader may have done the work.
+    /// The request timed out, but the leader may have executed it.
     #[error("timed out waiting for a response from the leader")]
     TimedOut,
-    /// The member stops; the request was not sent.
+    /// The member is stopping. The request was not sent.
     #[error("the member is stopping")]
     Stopped,
 }
 
-/// The leader's side. Cheap to clone.
+/// Handles requests on the leader. Cheap to clone.
 #[derive(Clone)]
 pub struct LeaderService {
     consensus: Consensus,
@@ -202,7 +202,7 @@ pub struct LeaderService {
 }
 
 impl LeaderService {
-    /// For this member.
+    /// Creates the service for this member.
     pub fn new(
         consensus: Consensus,
         lessor: Lessor,
@@ -217,12 +217,12 @@ impl LeaderService {
         }
     }
 
-    /// Renews a lease without waiting, if this member certainly leads.
+    /// Renews a lease without waiting, if this member's leadership is confirmed.
     pub fn renew_at_once(&self, lease: LeaseId) -> Option<i64> {
         self.lessor.renew_at_once(lease)
     }
 
-    /// Answers, if this member leads and knows the request.
+    /// Handles a request. Returns `None` if this member is not the leader or does not support the request.
     pub async fn answer(&self, request: LeaderRequest) -> Option<LeaderResponse> {
         if !self.consensus.standing().borrow().leading {
             return None;
@@ -242,7 +242,7 @@ impl LeaderService {
             LeaderRequestKind::ClusterStatus(_) => {
                 LeaderResponseKind::ClusterStatus(self.change_service.reconciler().cluster_status())
             }
-            // The member itself answers these, before the request gets here.
+            // The member handles these requests before they reach this service.
             LeaderRequestKind::StatusQuery(_)
             | LeaderRequestKind::ReadRecords(_)
             | LeaderRequestKind::CommandsVersion(_) => return None,
@@ -280,21 +280,21 @@ impl LeaderService {
 /// Sends requests to the leader. Cheap to clone.
 #[derive(Clone)]
 pub struct LeaderClient {
-    /// Knows the leader.
+    /// Provides the current leader.
     pub consensus: Consensus,
-    /// Sends to another member that leads.
+    /// Forwards requests to a remote leader.
     pub forward: mpsc::Sender<client::ForwardMessage>,
-    /// Answers while this member leads itself.
+    /// Handles requests while this member is the leader.
     pub leader_service: LeaderService,
     /// How long to wait for a response.
     pub timeout: Duration,
 }
 
 impl LeaderClient {
-    /// Asks the leader, which may be this member, and retries when no response comes: a repeated request must do no harm.
+    /// Sends an idempotent request to the leader, which may be this member, and retries until it responds.
     ///
     /// # Errors
-    /// [`LeaderRequestError`] without a response in time.
+    /// [`LeaderRequestError`] if there is no response before the timeout.
     pub async fn ask(&self, request: LeaderRequest) -> Result<LeaderResponse, LeaderRequestError> {
         let mut is_sent = false;
         let sending = self.send_until_answered(request, &mut is_sent);

@@ -1,16 +1,16 @@
-//! Detects that there is no leader, for clients that can ask another member.
+//! Detects the loss of the leader, so that clients can switch to another member.
 
 use crate::member::{Member, ReadError};
 use std::time::Duration;
 
 impl Member {
-    /// True when there is proof of a leader, not only a belief. Cheap; about a second late at most.
+    /// Returns true if a leader was recently confirmed. Cheap, and stale by about a second at most.
     pub fn has_leader(&self) -> bool {
         self.inner.consensus.has_leader()
     }
 
-    /// Returns once this member has known no leader for `limit`, without interruption. A member that is cut off may continue believing in a
-    /// leader, itself or another: so it checks now and then that a read can be confirmed.
+    /// Waits until this member has continuously had no leader for `limit`. A partitioned member may still assume that
+    /// it or a peer is the leader, so this also checks periodically that a read can be confirmed.
     pub fn leaderless(&self, limit: Duration) -> impl Future<Output = ()> + Send + 'static {
         let (member, mut standing) = (self.clone(), self.standing());
         async move {
@@ -31,14 +31,14 @@ impl Member {
                     }
                 };
                 if !is_running {
-                    // The member stops, which ends the caller by other means.
+                    // The member is stopping, which cancels the caller anyway.
                     return std::future::pending().await;
                 }
             }
         }
     }
 
-    /// True when no leader with a majority can be reached.
+    /// Returns true if no leader with a majority can be reached.
     async fn is_cut_off(&self, limit: Duration) -> bool {
         let proof = tokio::time::timeout(limit, self.read_barrier()).await;
         matches!(proof, Err(_) | Ok(Err(ReadError::NoLeader | ReadError::TimedOut)))

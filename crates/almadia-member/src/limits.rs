@@ -5,14 +5,14 @@
 
 use crate::gate::{Margin, ResourceLimit, SpaceGate};
 
-/// The gate closes when this much of the memory is used, in hundredths: requests in flight, the next checkpoint and reads must fit into the
-/// rest.
+/// Percentage of memory use at which the gate closes. Requests in flight, reads and the next checkpoint must fit into
+/// the rest.
 const MEMORY_PERCENT: u64 = 85;
 
 /// Low-priority puts are rejected from this percentage of the level at which the gate closes.
 const LOW_PRIORITY_PERCENT: u64 = 90;
 
-/// High-priority overwrites continue until this much of the memory is used, in hundredths.
+/// Percentage of memory use up to which high-priority overwrites are accepted.
 const RESERVE_MEMORY_PERCENT: u64 = 93;
 
 /// From this percentage of a limit on, usage is checked more often.
@@ -21,22 +21,23 @@ const NEAR_LIMIT_PERCENT: u64 = 70;
 /// The limits of a member. By default there are none.
 #[derive(Default)]
 pub struct Limits {
-    /// Bytes of live keys and values at most (`--quota-backend-bytes`).
+    /// Maximum size of the live keys and values in bytes (`--quota-backend-bytes`).
     pub live_bytes_max: Option<u64>,
-    /// Memory of the whole process at most. The store's own budget bounds its index.
+    /// The memory limit of the whole process. The store has a separate budget for its index.
     pub memory: Option<MemoryBudget>,
 }
 
 /// The memory that this member may use, and a way to measure it.
 pub struct MemoryBudget {
-    /// Bytes at most.
+    /// The limit in bytes.
     pub bytes_max: u64,
     /// Bytes in use now; `None` when the system does not report them.
     pub used: Box<dyn Fn() -> Option<u64> + Send + Sync>,
 }
 
 impl Limits {
-    /// Sets the gate by the current use. `index` has the bytes of the store's index and its budget. Returns true when no limit is near.
+    /// Updates the gate from the current usage. `index` is the size and budget of the key index. Returns true if no
+    /// limit is near.
     pub(crate) fn check(&self, gate: &SpaceGate, live_bytes: u64, index: Option<(u64, u64)>) -> bool {
         let quota = self
             .live_bytes_max
@@ -122,14 +123,14 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     #[test]
-    fn a_limit_closes_at_once_and_opens_a_little_later() {
+    fn limit_has_hysteresis() {
         assert!(!is_reached(99, 100, false) && is_reached(100, 100, false));
         assert!(is_reached(94, 100, true) && !is_reached(93, 100, true));
         assert!(is_reached(0, 0, false), "nothing at all may be stored");
     }
 
     #[test]
-    fn each_limit_is_looked_at() {
+    fn every_limit_is_checked() {
         let used = Arc::new(AtomicU64::new(0));
         let seen = used.clone();
         let limits = Limits {

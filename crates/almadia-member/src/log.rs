@@ -1,6 +1,6 @@
-//! Describes log entries for people, in one line each.
+//! Formats log entries as human-readable one-line summaries.
 //!
-//! For reading and comparing only; nothing decides by it.
+//! The output is used only for inspecting and comparing logs.
 
 use almadia_command::{
     AuthChange, AuthChangeKind, Author, Cause, Command, ControlKind, Kind, LogIndex, Operation,
@@ -10,49 +10,49 @@ use almadia_wal::{Entry, EntryKind, Wal};
 use chrono::{DateTime, SecondsFormat};
 use prost::Message;
 
-/// Entries of one page at most.
+/// Maximum number of entries per page.
 pub const PAGE_ENTRIES_MAX: usize = 2_000;
 
-/// Bytes of entries read for one page at most; one larger entry is still shown.
+/// Maximum bytes of entries read per page. A single larger entry is still shown.
 const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Bytes of a key shown at most.
+/// Maximum number of key bytes shown.
 const KEY_BYTES_SHOWN: usize = 64;
 
 /// A range of a member's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPage {
-    /// The oldest index that it still has; 0 when it has none.
+    /// The index of the oldest retained entry, or 0 if the log is empty.
     pub first: LogIndex,
-    /// The last index.
+    /// The index of the last entry.
     pub last: LogIndex,
     /// The last index known to be committed.
     pub committed: LogIndex,
-    /// Entries without gaps.
+    /// The consecutive entries of this page.
     pub rows: Vec<LogRow>,
 }
 
-/// One entry.
+/// A summary of one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRow {
-    /// Its index.
+    /// The log index.
     pub index: LogIndex,
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
-    /// Its kind.
+    /// The entry type.
     pub kind: EntryKind,
-    /// CRC-32C of its bytes, as its proposer computed it.
+    /// The entry's CRC-32C, as computed by its proposer.
     pub checksum: u32,
-    /// Its size.
+    /// The entry size in bytes.
     pub bytes: u64,
-    /// Its content, for people.
+    /// A human-readable description of the entry.
     pub description: String,
 }
 
-/// Reads a page that begins at `from`, or at the oldest entry if that is later. Blocks on files.
+/// Reads a page that starts at `from`, or at the oldest entry if that is later. Blocks on file I/O.
 ///
 /// # Errors
-/// The log's message, when it cannot be read.
+/// Returns an error message if the log cannot be read.
 pub fn read(wal: &Wal, from: LogIndex, limit: usize, committed: LogIndex) -> Result<LogPage, String> {
     let Some((first, last)) = wal.first_last() else {
         return Ok(LogPage {
@@ -199,7 +199,7 @@ fn describe_command(command: &Command) -> String {
     }
 }
 
-/// Without the names of the changed users and roles, which `almadia history` shows.
+/// Describes an auth change without the user and role names, which `almadia history` shows.
 fn describe_auth(change: &AuthChange) -> &'static str {
     match &change.kind {
         Some(AuthChangeKind::Enable(_)) => "enable authentication",
@@ -224,7 +224,7 @@ fn describe_txn(txn: &Txn) -> String {
     format!("transaction: {compares} compares, {success} success operations, {failure} failure operations")
 }
 
-/// A key for people: bytes that are not plain text are escaped, and a long key is cut.
+/// Formats a key for display, escaping non-printable bytes and truncating long keys.
 fn shown(key: &[u8]) -> String {
     let cut = &key[..key.len().min(KEY_BYTES_SHOWN)];
     let dots = if cut.len() < key.len() { "…" } else { "" };
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_told_in_one_line() {
+    fn commands_are_described_in_one_line() {
         let key = Bytes::from_static(b"a/\xff\n");
         let put = Put {
             key: key.clone(),
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_and_not_a_panic() {
+    fn corrupt_entry_is_reported_without_panic() {
         let mut damaged = entry(Kind::Put(Put::default()));
         damaged.checksum ^= 1;
         assert!(describe(&damaged).contains("checksum"));

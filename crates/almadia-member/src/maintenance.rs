@@ -1,6 +1,6 @@
 //! Runs a member's background work: checkpoints, purges, compaction, garbage collection, disk space checks.
 //!
-//! It runs on the keeper's thread or in slices; none of it delays a request.
+//! The work runs on the storage thread or in slices, so it does not delay requests.
 
 mod reclaim;
 mod repair;
@@ -29,20 +29,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between two checks for work.
+/// Polling interval for background work.
 const TICK: Duration = Duration::from_millis(500);
 
-/// A checkpoint is made at the latest this long after the first change since the last one.
+/// Maximum time from the first uncheckpointed change to the next checkpoint.
 const CHECKPOINT_AGE: Duration = Duration::from_secs(60);
 
-/// A checkpoint is made at the latest after this many bytes of log: a restart replays them, and the log keeps up to twice as many. A lower
-/// bound would make more small segments, which a later merge writes once more.
+/// Maximum log growth between checkpoints. A restart replays this many bytes, and the log keeps up to twice as many. A
+/// lower limit would create more small segments, which a later merge has to rewrite.
 pub(crate) const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The pause between two segments when the member verifies their checksums again.
+/// Interval between checksum scrubs of consecutive segments.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Between two checks of the free disk space, unless there is plenty.
+/// Polling interval for free disk space, unless space is ample.
 const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Space is ample at this many times the headroom: no client writes that much between two slow checks.
@@ -82,7 +82,7 @@ metrics! {
 }
 
 impl Sizes {
-    /// Measures the store's files. It runs on the keeper's thread, so that an older measurement never replaces a newer one.
+    /// Measures the store's files. Runs on the storage thread, so that an older measurement never replaces a newer one.
     pub(crate) fn measure_files(&self, keeper: &Keeper, view: &View) {
         self.disk_bytes.set(keeper.disk_bytes() + keeper.manifest_bytes());
         self.segments.set(keeper.segment_count() as u64);
@@ -91,29 +91,29 @@ impl Sizes {
     }
 }
 
-/// The parts that the maintenance works on.
+/// The dependencies of the maintenance task.
 pub struct Maintenance {
-    /// This member.
+    /// This member's ID.
     pub own: MemberId,
-    /// The way to the peers, for repairs.
+    /// The peer network, used for repairs.
     pub network: Arc<dyn PeerNetwork>,
     /// Consensus, for checkpoints and purges.
     pub consensus: Consensus,
-    /// The thread for file work.
+    /// The handle of the storage thread.
     pub keeper: KeeperHandle,
-    /// The log, for its spare files.
+    /// The WAL, whose spare files this task prepares.
     pub wal: Wal,
-    /// The disk, for its free space.
+    /// The disk whose free space is monitored.
     pub disk: Arc<dyn Disk>,
-    /// The gate that the maintenance closes and opens.
+    /// The write gate that this task controls.
     pub gate: SpaceGate,
     /// Further limits that close the gate.
     pub limits: Limits,
     /// [`CHECKPOINT_BYTES`], or less in a simulation.
     pub checkpoint_bytes: u64,
-    /// Updated by the maintenance.
+    /// The size metrics that this task updates.
     pub sizes: Arc<Sizes>,
-    /// Drops cancelled callers, now and then.
+    /// The proposal waiters, from which cancelled callers are removed periodically.
     pub waiters: Arc<ProposalWaiters>,
 }
 
@@ -211,7 +211,7 @@ impl Maintenance {
         )
     }
 
-    /// Verifies one segment again: a damaged one is repaired while memory or peers still have its records.
+    /// Verifies one segment, so that corruption is repaired while memory or peers still have the records.
     async fn scrub(&self) {
         let _slice = self.keeper.scheduler().begin(BackgroundJob::Scrub);
         match self.on_keeper(Keeper::scrub).await {
@@ -320,7 +320,7 @@ impl Maintenance {
         }
     }
 
-    /// Sets the gate by memory and quota; true when no limit is near.
+    /// Updates the gate from memory and quota usage. Returns true if no limit is near.
     fn check_limits(&self) -> bool {
         let view = self.consensus.view();
         let budget = view
@@ -348,7 +348,7 @@ impl Maintenance {
         }
     }
 
-    /// Sets the gate by the free space; returns the time until the next check.
+    /// Updates the gate from the free disk space. Returns the time until the next check.
     fn check_space(&self, volumes: Volumes, files: &DiskState, reserve: &mut DiskReserve) -> Duration {
         let written = self.wal.counters().bytes;
         let data_need = SpaceRequirement {
@@ -416,7 +416,7 @@ struct DiskState {
     space_unknown: AtomicBool,
 }
 
-/// Sets a flag; true when that is a change.
+/// Sets a flag. Returns true if it changed.
 fn set_flag(flag: &AtomicBool, value: bool) -> bool {
     flag.swap(value, Ordering::Relaxed) != value
 }
@@ -432,7 +432,7 @@ fn checkpoint_bytes(bytes_max: u64, own: MemberId, last: LogIndex) -> u64 {
 struct CheckpointRequest {
     at: Instant,
     bytes: u64,
-    /// The checkpoint that existed then.
+    /// The index of the latest checkpoint at the time of the request.
     index: LogIndex,
     compacted: Revision,
 }
@@ -444,7 +444,7 @@ mod tests {
     const MIB: u64 = 1024 * 1024;
 
     #[test]
-    fn members_with_the_same_log_rarely_make_checkpoints_together() {
+    fn checkpoints_are_jittered_across_members() {
         let positions = |member| {
             let next = move |at: &u64| {
                 Some(at + checkpoint_bytes(CHECKPOINT_BYTES, MemberId(member), LogIndex(at / 1000)))

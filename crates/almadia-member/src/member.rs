@@ -27,13 +27,13 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// Size of a command at most: it travels between members in one frame, together with its envelope.
+/// Maximum command size. A command and its envelope must fit into one peer frame.
 pub const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
 
-/// A stop waits this long for another member to take leadership.
+/// Timeout of the leadership transfer during shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A member that runs. Cheap to clone.
+/// A handle to a running member. Cheap to clone.
 #[derive(Clone)]
 pub struct Member {
     pub(crate) inner: Arc<Inner>,
@@ -63,24 +63,24 @@ impl fmt::Debug for Member {
 /// An applied command.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// Its result.
+    /// The result of applying the command.
     pub outcome: Outcome,
-    /// Its index in the log.
+    /// The log index of the command's entry.
     pub index: LogIndex,
-    /// The term of its entry.
+    /// The term of the command's entry.
     pub term: Term,
 }
 
-/// Why a command has no outcome.
+/// An error from proposing a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Too many commands wait already; this one was not applied.
+    /// Too many commands are queued. The command was not applied.
     #[error("too many pending requests; retry later")]
     Busy,
-    /// No outcome in time: the command may or may not be applied.
+    /// The proposal timed out. The command may or may not be applied.
     #[error("request timed out; it may still be applied")]
     TimedOut,
-    /// The member stops and has not proposed the command; it was not applied.
+    /// The member is stopping. The command was not proposed or applied.
     #[error("the member is stopping")]
     Stopped,
     /// The disk is nearly full; the command was not applied.
@@ -88,13 +88,13 @@ pub enum ProposeError {
         "request rejected: disk space, memory or the storage quota is exhausted; the member's log names which"
     )]
     NoSpace,
-    /// This member's state differs from the others'; the command was not applied.
+    /// This member's state has diverged from its peers. The command was not applied.
     #[error("this member is corrupt and is being repaired")]
     Corrupt,
-    /// Its bytes fit no frame between members; it was not applied.
+    /// The command does not fit into a peer frame, and was not applied.
     #[error("the request is larger than the maximum of {COMMAND_BYTES_MAX} bytes")]
     TooLarge,
-    /// Its bytes could not be decoded from the log (nested too deeply); it was not applied.
+    /// The command is nested too deeply to be decoded from the log, and was not applied.
     #[error("the transaction exceeds the maximum nesting depth")]
     Malformed,
 }
@@ -102,19 +102,19 @@ pub enum ProposeError {
 /// Why a read could not be confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Too many reads wait already.
+    /// Too many reads are queued.
     #[error("too many pending requests; retry later")]
     Busy,
-    /// There was no leader in time.
+    /// No leader was found before the timeout.
     #[error("there is no leader")]
     NoLeader,
-    /// No confirmation in time.
+    /// The read was not confirmed before the timeout.
     #[error("timed out waiting for the leader to confirm a linearizable read")]
     TimedOut,
-    /// The member stops.
+    /// The member is stopping.
     #[error("the member is stopping")]
     Stopped,
-    /// This member's state differs from the others'.
+    /// This member's state has diverged from its peers.
     #[error("this member is corrupt and is being repaired")]
     Corrupt,
 }
@@ -122,36 +122,36 @@ pub enum ReadError {
 /// A member's status.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// This member.
+    /// The member ID.
     pub member: MemberId,
-    /// Its name.
+    /// The member name.
     pub name: String,
-    /// The highest term it has seen.
+    /// The highest term that the member has seen.
     pub term: Term,
     /// The leader of that term, if known.
     pub leader: Option<MemberId>,
-    /// This member leads.
+    /// Whether this member is the leader.
     pub is_leader: bool,
-    /// It receives entries but does not count in majorities.
+    /// Whether this member is a learner.
     pub is_learner: bool,
-    /// The last entry in its log.
+    /// The index of the last log entry.
     pub last_log: LogIndex,
-    /// The last entry it knows to be committed.
+    /// The commit index.
     pub committed: LogIndex,
-    /// The last entry in its store.
+    /// The applied index.
     pub applied: LogIndex,
-    /// Size of its segment files. Never below `live_bytes`, since data that are in no segment yet are in the log: readers compare the two
-    /// to find garbage.
+    /// The size of the segment files, but at least `live_bytes`, because recent data is only in the log. The difference
+    /// between the two is garbage.
     pub disk_bytes: u64,
     /// Size of the data that can still be read.
     pub live_bytes: u64,
-    /// Its disk is nearly full and writes are rejected.
+    /// Whether writes are rejected because the disk is nearly full.
     pub no_space: bool,
-    /// Its state differs from the others'; it serves no client until that is repaired.
+    /// Whether the member's state has diverged. It serves no clients until it is repaired.
     pub corrupt: bool,
-    /// All members, by the newest membership entry.
+    /// All members in the latest membership entry.
     pub members: Vec<ClusterMember>,
 }
 
@@ -161,8 +161,8 @@ fn is_nested(txn: &Txn) -> bool {
 }
 
 impl Member {
-    /// Has a command applied, wherever the leader is, and waits for the outcome. A change of leader in between is invisible: the command is
-    /// applied exactly once or not at all, or the response is "timed out".
+    /// Proposes a command through the leader and waits for its outcome. Leader changes are transparent: the command is
+    /// applied at most once, and only a timeout leaves the outcome unknown.
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -220,10 +220,10 @@ impl Member {
         self.inner.proposals.admission().count_refusal(&self.view());
     }
 
-    /// Asks the leader, which may be this member, and retries when no response comes: a repeated request must do no harm.
+    /// Sends an idempotent request to the leader, which may be this member, and retries until it responds.
     ///
     /// # Errors
-    /// [`LeaderRequestError`] without a response within the request limit.
+    /// [`LeaderRequestError`] if there is no response within the request timeout.
     pub(crate) async fn ask_leader(
         &self,
         request: LeaderRequest,
@@ -250,32 +250,33 @@ impl Member {
         self.inner.reads.barrier().await
     }
 
-    /// Waits until a serializable read is safe: right after a start, this member may not have applied yet everything that it showed before
-    /// it stopped. Without a leader it waits no longer than the request limit, so that such reads continue without a majority.
+    /// Waits until serializable reads are safe. Right after a start, the member may not have reapplied everything that
+    /// it served before. Without a leader, the wait ends after the request timeout, so that such reads work without a
+    /// quorum.
     ///
     /// # Errors
-    /// [`ReadError::Corrupt`] when this member's state differs from the others'; [`ReadError::TimedOut`] when there is a leader and this
-    /// member has still not caught up after the request limit; [`ReadError::Stopped`] when this member ends before that.
+    /// [`ReadError::Corrupt`] if the member's state has diverged, [`ReadError::TimedOut`] if there is a leader but the
+    /// member has not caught up within the request timeout, and [`ReadError::Stopped`] if it stops first.
     pub async fn recovered(&self) -> Result<(), ReadError> {
         self.inner.reads.recovered().await
     }
 
-    /// True when its views hold everything that it has ever shown, also before its start.
+    /// Returns true once the member has reapplied everything that it served before its restart.
     pub fn has_recovered(&self) -> bool {
         self.inner.reads.has_recovered()
     }
 
-    /// True while this member serves no client, because its state differs from the others'.
+    /// Returns true while this member rejects clients because its state has diverged.
     pub fn is_fenced(&self) -> bool {
         self.inner.quarantine.is_active()
     }
 
-    /// Returns once that is so: earlier answers may already be wrong.
+    /// Waits until the member is fenced. Earlier responses may already have been wrong.
     pub fn fenced(&self) -> impl Future<Output = ()> + Send + 'static {
         self.inner.quarantine.raised()
     }
 
-    /// Paces its background work.
+    /// Returns the scheduler that paces background work.
     pub fn scheduler(&self) -> &BackgroundScheduler {
         self.inner.consensus.scheduler()
     }
@@ -290,7 +291,7 @@ impl Member {
         self.inner.storage.watches().clone()
     }
 
-    /// The highest term that it has seen; for response headers.
+    /// Returns the highest term that the member has seen, for response headers.
     pub fn term(&self) -> Term {
         self.inner.consensus.standing().borrow().term
     }
@@ -334,23 +335,23 @@ impl Member {
         self.inner.consensus.progress().committed
     }
 
-    /// True while the disk is full and the log waits: this member acknowledges nothing until there is space, and then continues.
+    /// Returns true while WAL writes are blocked by a full disk. The member acknowledges nothing until space is freed.
     pub fn log_waits_for_room(&self) -> bool {
         self.inner.storage.log_waits_for_room()
     }
 
-    /// A range of this member's log, for people and for comparing.
+    /// Reads a range of this member's log for inspection or comparison.
     ///
     /// # Errors
-    /// A text for people, when the log cannot be read.
+    /// Returns an error message if the log cannot be read.
     pub async fn log(&self, from: LogIndex, limit: usize) -> Result<LogPage, String> {
         self.inner.storage.read_log(from, limit, self.committed()).await
     }
 
-    /// Makes a backup of everything this member has applied.
+    /// Creates a backup of this member's applied state.
     ///
     /// # Errors
-    /// A text for people, when the disk does not allow it.
+    /// Returns an error message if the disk fails.
     pub async fn backup(&self) -> Result<Backup, String> {
         Backup::open(
             self.inner.storage.keeper().clone(),
@@ -359,7 +360,7 @@ impl Member {
         .await
     }
 
-    /// The current leader; changes can be awaited.
+    /// Subscribes to the leadership state.
     pub fn standing(&self) -> watch::Receiver<almadia_consensus::Standing> {
         self.inner.consensus.standing()
     }
@@ -401,18 +402,18 @@ impl Member {
         consensus.purge(applied).await
     }
 
-    /// Waits until consensus ends, by a stop or by an error, and returns the reason. A process that did not ask for it must exit: the
-    /// member takes part in nothing any more.
+    /// Waits until consensus stops or fails, and returns the reason. Unless it requested the stop, the process must
+    /// exit, because the member no longer participates in the cluster.
     pub async fn ended(&self) -> almadia_consensus::Ended {
         self.inner.consensus.ended().await
     }
 
-    /// Ends consensus without handing over, as a crash would. For tests.
+    /// Stops consensus without a leadership transfer, to simulate a crash in tests.
     pub async fn abandon(&self) {
         self.inner.consensus.shutdown().await;
     }
 
-    /// Hands leadership over if it has it, and continues as a follower.
+    /// Transfers leadership if this member is the leader, and continues as a follower.
     pub async fn resign(&self) {
         if self.is_surplus() {
             // Consensus does that by itself and knows the best successor: other members may be about to leave, too.
@@ -432,8 +433,8 @@ impl Member {
         }
     }
 
-    /// Stops: hands leadership over if it has it, then ends consensus. The log is synced by then, because
-    /// nothing was ever acknowledged that was not.
+    /// Transfers leadership if this member is the leader, then stops consensus. All acknowledged entries are already
+    /// synced.
     pub async fn shutdown(&self) {
         self.resign().await;
         // Consensus may be waiting for the sync of a vote, or begin to wait while it ends; without free space that would never finish.
@@ -449,9 +450,9 @@ impl Member {
         }
     }
 
-    /// After a shutdown, ends all file work in flight, too: a checkpoint, garbage collection, spare files. A caller that empties the
-    /// directory must wait for this, or finds new files in it afterwards. A plain stop need not: all of this work may be cut off at any
-    /// point.
+    /// Stops all background file I/O after a shutdown: checkpoints, garbage collection and spare files. Wait for this
+    /// before wiping the data directory, or new files may appear in it. A normal stop can skip it, because this work
+    /// can be interrupted at any point.
     pub async fn end_file_work(&self) {
         self.inner.storage.keeper().end().await;
     }

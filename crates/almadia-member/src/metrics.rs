@@ -24,7 +24,7 @@ metrics! {
             => "almadia_read_confirmation_seconds", "Time in seconds to obtain a read index and apply the log up to it, per batch of linearizable reads.";
         pub reads_failed: Counter
             => "etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.";
-        /// When this member's own commands left the queue, by the log index that they got.
+        /// The time at which each local command left the queue, keyed by log index.
         pub entered: IndexTimeline;
     }
 }
@@ -32,20 +32,20 @@ metrics! {
 /// When a command reached each stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stages {
-    /// It left the queue for the log, here or at the leader.
+    /// When the command left the proposal queue.
     pub entered: Option<Instant>,
-    /// Its entry came to this member's log: on a follower, from the leader.
+    /// When the entry was appended to this member's log.
     pub received: Option<Instant>,
-    /// Its entry was synced on this member's disk.
+    /// When the entry was synced to this member's disk.
     pub persisted: Option<Instant>,
-    /// It was known to be committed.
+    /// When the entry was known to be committed.
     pub committed: Option<Instant>,
-    /// It was applied and could be read.
+    /// When the entry was applied and became readable.
     pub applied: Option<Instant>,
 }
 
 impl Member {
-    /// Stages of the command at this index. Those that are not known, or not any more, are left out.
+    /// Returns the stage timestamps of the command at `index`. Unknown or expired stages are omitted.
     pub fn stages(&self, index: LogIndex) -> Stages {
         let consensus = self.inner.consensus.metrics();
         Stages {
@@ -70,7 +70,7 @@ impl Member {
         )
     }
 
-    /// Bytes at which writes are refused: the operator's quota, or without one what the volume has room for.
+    /// Returns the size at which writes are rejected: the configured quota, or otherwise the volume's capacity.
     pub fn quota_bytes(&self) -> u64 {
         self.database_size().quota_bytes
     }
@@ -177,7 +177,7 @@ impl Member {
             let lag = status.last_log.get().saturating_sub(index.get());
             writer.gauge_of("almadia_peer_lag_entries", "Number of log entries by which a peer lags behind the leader. Reported only by the leader.", &[("To", &id.to_string())], lag);
         }
-        // Shown only where members come and go by themselves.
+        // Exported only by self-managed clusters.
         let reconciled = self.inner.membership.reconcile_counters();
         if let Some(size) = reconciled.wished {
             writer.gauge("almadia_cluster_wished_size", "Target number of members. Reported only when membership is managed automatically.", size);

@@ -1,63 +1,63 @@
-//! Derives the names and addresses of a set's members from their ordinals.
+//! Derives member names and addresses in a self-managed cluster from ordinals.
 //!
-//! Pure. An ordinal says where a member is reached and in which order members come and go; it is never an id: two data directories with the
-//! same name are two members. No name is resolved here.
+//! An ordinal determines a member's address and the order of scaling. It is not an ID: two data directories with the
+//! same name are two members. This module does no I/O and resolves no names.
 
 use crate::bootstrap::InitialPeer;
 pub use almadia_identity::MEMBERS_MAX;
 
-/// The ordinal's place in a pattern.
+/// The placeholder for the ordinal in a pattern.
 const PLACE: &str = "%d";
 
-/// Separates the set's name from the ordinal in the name of a read replica.
+/// Separates the cluster name from the ordinal in the name of a read replica.
 const REPLICA_INFIX: &str = "-replica-";
 
-/// A family of names and addresses. Equal on all members of a set.
+/// The pattern of member names and peer URLs, which is the same on all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
     /// The text before the ordinal in a name, and the text after it.
     name: (String, String),
-    /// The peer URL, with the ordinal's place in it.
+    /// The text before and after the ordinal in a peer URL.
     url: (String, String),
 }
 
-/// A pattern or a name that does not fit.
+/// An invalid pattern or member name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NamingError {
-    /// The pattern cannot tell members apart, or needs more than the ordinal.
+    /// The pattern lacks the ordinal placeholder, or has other placeholders.
     #[error(
         "invalid peer URL pattern {pattern}: it must contain {PLACE} exactly once, for the ordinal, as in \
          http://almadia-{PLACE}.almadia:2380"
     )]
     Pattern {
-        /// The pattern.
+        /// The invalid pattern.
         pattern: String,
     },
-    /// The name has no ordinal, or not where it should be.
+    /// The name has no ordinal in the expected position.
     #[error(
         "invalid member name {name}: expected {expected}, ending in an ordinal like the name of a StatefulSet pod"
     )]
     Name {
-        /// The name.
+        /// The invalid name.
         name: String,
         /// The expected form of names.
         expected: String,
     },
-    /// A cluster has no member with this ordinal.
+    /// The ordinal exceeds the maximum cluster size.
     #[error(
         "invalid member name {name}: ordinal {ordinal} is too high; a cluster can have at most {MEMBERS_MAX} members"
     )]
     TooHigh {
-        /// The name.
+        /// The invalid name.
         name: String,
-        /// Its ordinal.
+        /// The ordinal in the name.
         ordinal: u64,
     },
 }
 
 impl Naming {
-    /// Returns the family of `own_name`, with its addresses by `pattern`. If the first label of the pattern's host contains the ordinal,
-    /// names are like that label; else they are like `own_name`.
+    /// Creates the name pattern for `own_name` and the peer URL `pattern`. Names follow the first label of the URL's
+    /// host if that contains the ordinal, and `own_name` otherwise.
     ///
     /// # Errors
     /// [`NamingError`].
@@ -75,7 +75,7 @@ impl Naming {
         Ok(naming)
     }
 
-    /// Returns the family of the voters that the read replica `own_name` belongs to, and the replica's ordinal.
+    /// Returns the voters' name pattern and the ordinal of the read replica `own_name`.
     ///
     /// # Errors
     /// [`NamingError`].
@@ -89,7 +89,7 @@ impl Naming {
         Ok((naming, ordinal))
     }
 
-    /// The ordinal in the name of a read replica of this set, which is `SET-replica-N`.
+    /// Parses the ordinal from a read replica name of the form `SET-replica-N`.
     pub fn replica_ordinal(&self, name: &str) -> Option<u32> {
         self.parse_replica(name).ok()
     }
@@ -98,7 +98,7 @@ impl Naming {
         parse_ordinal(name, &format!("{}{REPLICA_INFIX}", self.set_name()), "")
     }
 
-    /// The ordinal in a name of this family.
+    /// Parses the ordinal from a member name.
     ///
     /// # Errors
     /// [`NamingError::Name`] or [`NamingError::TooHigh`].
@@ -106,12 +106,12 @@ impl Naming {
         parse_ordinal(name, &self.name.0, &self.name.1)
     }
 
-    /// The ordinal in a name, if the name is one of this family.
+    /// Returns the ordinal of a name that matches this pattern.
     pub fn ordinal(&self, name: &str) -> Option<u32> {
         self.own(name).ok()
     }
 
-    /// The member with an ordinal.
+    /// Returns the name and peer URL for an ordinal.
     pub fn peer(&self, ordinal: u32) -> InitialPeer {
         InitialPeer {
             name: format!("{}{ordinal}{}", self.name.0, self.name.1),
@@ -119,7 +119,7 @@ impl Naming {
         }
     }
 
-    /// The first members, in order.
+    /// Returns the first `count` members in ordinal order.
     pub fn first(&self, count: u32) -> Vec<InitialPeer> {
         (0..count.min(MEMBERS_MAX))
             .map(|ordinal| self.peer(ordinal))
@@ -132,7 +132,7 @@ impl Naming {
     }
 }
 
-/// The name of the set that a pod belongs to, by the pod's name.
+/// Derives the StatefulSet name from a pod name.
 ///
 /// # Errors
 /// [`NamingError::Name`].
@@ -146,7 +146,7 @@ pub fn before_ordinal(name: &str) -> Result<String, NamingError> {
     Ok(format!("{before}-"))
 }
 
-/// The name of the set that a read replica belongs to, by the replica's name.
+/// Derives the cluster name from a read replica's name.
 ///
 /// # Errors
 /// [`NamingError::Name`].
@@ -174,7 +174,7 @@ fn parse_ordinal(name: &str, before: &str, after: &str) -> Result<u32, NamingErr
     })
 }
 
-/// The text before and after the ordinal's place; `None` unless there is one place and no other percent sign.
+/// Splits a pattern at its placeholder. Returns `None` unless there is exactly one, and no other percent sign.
 fn split(pattern: &str) -> Option<(String, String)> {
     let (before, after) = pattern.split_once(PLACE)?;
     let is_whole = !before.contains('%') && !after.contains('%');
@@ -186,7 +186,7 @@ fn first_label(url: &str) -> &str {
     host.split(['.', ':', '/']).next().unwrap_or(host)
 }
 
-/// A number as Kubernetes writes it: digits, no zero in front.
+/// Parses an ordinal in Kubernetes' format: decimal digits without leading zeros.
 fn number(digits: &str) -> Option<u64> {
     let is_plain = !digits.is_empty()
         && digits.bytes().all(|byte| byte.is_ascii_digit())
@@ -217,9 +217,9 @@ mod tests {
         }
     }
 
-    /// M1.11: the ordinal comes from the name; a name that does not fit is rejected in one line.
+    /// An invalid name is rejected with a one-line error.
     #[test]
-    fn names_and_ordinals() {
+    fn ordinal_is_parsed_from_name() {
         check("almadia-0", PATTERN, Ok(0));
         check("almadia-8", PATTERN, Ok(8));
         check("almadia-9", PATTERN, Err("ordinal 9 is too high"));
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_called_and_reached_by_its_ordinal() {
+    fn name_and_url_are_derived_from_ordinal() {
         let naming = Naming::new("almadia-1", PATTERN).unwrap();
         let peer = naming.peer(2);
         assert_eq!(peer.name, "almadia-2");
@@ -277,9 +277,9 @@ mod tests {
     }
 
     proptest! {
-        /// Each ordinal has one name, and that name has this ordinal; no text makes the reader panic.
+        /// Names and ordinals map one-to-one, and no input makes the parser panic.
         #[test]
-        fn names_and_ordinals_belong_together(prefix in "[a-z]([a-z0-9-]{0,10}[a-z0-9])?", ordinal in 0..MEMBERS_MAX, text in ".{0,20}") {
+        fn name_and_ordinal_round_trip(prefix in "[a-z]([a-z0-9-]{0,10}[a-z0-9])?", ordinal in 0..MEMBERS_MAX, text in ".{0,20}") {
             let own = format!("{prefix}-{ordinal}");
             let naming = Naming::new(&own, "http://10.1.2.%d:2380").unwrap();
             for each in 0..MEMBERS_MAX {

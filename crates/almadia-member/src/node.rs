@@ -1,12 +1,12 @@
-//! Runs a member from the start of its process to its end.
+//! Manages a member's lifecycle from process start to exit.
 //!
-//! Disk, peer network, random numbers, target size and what drives the file work come from outside, so that the server, the
-//! simulator and the tests start and stop members in one order:
+//! The disk, peer network, RNG, target size and storage driver are injected, so that the server, the simulator and the
+//! tests share one startup and shutdown sequence:
 //!
-//! 1. [`Node::open`] reads or draws the member's id, with which the process introduces itself to peers.
-//! 2. [`Opened::connect`] takes the connections of peers: bootstrap questions are answered at once, others when the member runs.
-//! 3. [`Joining::start`] waits until the member belongs to a cluster, opens log and store, and starts the member.
-//! 4. [`Node::run`] serves clients until the member stops, leaves its cluster, or cannot go on.
+//! 1. [`Node::open`] loads or generates the member ID that the process presents to peers.
+//! 2. [`Opened::connect`] accepts peer connections. Only bootstrap requests are served until the member runs.
+//! 3. [`Joining::start`] waits until the member belongs to a cluster, opens the log and store, and starts the member.
+//! 4. [`Node::run`] serves clients until the member stops, leaves its cluster, or fails.
 
 mod force_new_cluster;
 mod peer_acceptor;
@@ -45,22 +45,22 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-/// Clients have this long to finish their calls after a stop was requested.
+/// Timeout for draining client requests during shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 
-/// A member that was asked to stop, and that a scale-down must remove, waits this long for its removal.
+/// Maximum time that a stopping member waits to be removed by a scale-down.
 const LEAVE_MAX: Duration = Duration::from_secs(4);
 
-/// After its removal a member has this long to finish the answers that are under way: one of them may be to the request for it.
+/// Grace period for in-flight responses after a removal, which may include the response to the removal request.
 const LAST_ANSWERS: Duration = Duration::from_millis(500);
 
-/// After this long without a target size the log says what the start waits for.
+/// Delay before logging that startup is waiting for the target size.
 const TARGET_SIZE_QUIET: Duration = Duration::from_secs(3);
 
-/// Yields evenly distributed numbers.
+/// A source of uniformly distributed random numbers.
 pub type Random = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// The settings of a member that outlast its start.
+/// The configuration of a member.
 pub struct NodeOptions {
     /// The deployment: `--initial-cluster-token`.
     pub group: GroupId,
@@ -68,23 +68,23 @@ pub struct NodeOptions {
     pub name: String,
     /// `--initial-cluster-state`.
     pub state: InitialState,
-    /// `--initial-cluster`, with the member itself.
+    /// `--initial-cluster`, including this member.
     pub initial: Vec<InitialPeer>,
-    /// The names of a set: its members follow from the target size. `None` where `initial` lists all members.
+    /// The name pattern of a cluster whose members follow from the target size. `None` if `initial` lists all members.
     pub set: Option<Naming>,
-    /// The leader adds, replaces and removes members by itself.
+    /// Whether the leader adds, replaces and removes members automatically.
     pub is_unattended: bool,
-    /// Which membership changes clients may ask for.
+    /// The validation rules for membership changes requested by clients.
     pub change_rules: ChangeRules,
     /// `--advertise-client-urls`.
     pub client_urls: Vec<String>,
-    /// Timers of consensus.
+    /// The consensus timing settings.
     pub settings: Settings,
-    /// A request waits this long for its outcome before the answer is "unknown".
+    /// The request timeout, after which the outcome is reported as unknown.
     pub request_limit: Duration,
     /// Disk and memory that the member may use.
     pub limits: Limits,
-    /// Runs consensus and all connections to peers, apart from the clients.
+    /// The runtime for consensus and peer connections, separate from the client runtime.
     pub consensus_runtime: Handle,
 }
 
@@ -110,10 +110,10 @@ impl NodeOptions {
 
 /// A source of the cluster's target size.
 pub trait TargetSize: Send + Sync {
-    /// The newest size; `None` until it is known.
+    /// Subscribes to the target size, which is `None` until it is known.
     fn size(&self) -> watch::Receiver<Option<u32>>;
 
-    /// Looks it up now: the platform asks a member to stop at the moment at which it changes the size.
+    /// Refreshes the size immediately, because the platform stops a member at the same time as it changes the size.
     fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(std::future::ready(()))
     }
@@ -125,13 +125,13 @@ impl TargetSize for watch::Receiver<Option<u32>> {
     }
 }
 
-/// Why a member did not start, or did not end well.
+/// An error from starting or stopping a member.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The data directory cannot be read.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The data directory belongs to another member, or is damaged.
+    /// The data directory belongs to another member, or is corrupt.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The member cannot join or bootstrap a cluster.
@@ -140,7 +140,7 @@ pub enum NodeError {
     /// The log cannot be read or written.
     #[error("WAL failure: {0}")]
     Wal(#[from] WalError),
-    /// The store is there and the log is not.
+    /// The store exists, but the WAL is missing.
     #[error(
         "the WAL in wal/ is missing, but the store exists ({store}); starting could lose acknowledged \
          writes. Restore wal/, or empty the whole data directory to rejoin as a new member"
@@ -159,56 +159,56 @@ pub enum NodeError {
         index_bytes + index_bytes / 2
     )]
     BudgetTooSmall {
-        /// The budget.
+        /// The memory budget in bytes.
         budget_bytes: u64,
-        /// The memory of the index.
+        /// The size of the key index in bytes.
         index_bytes: u64,
     },
     /// Consensus did not start.
     #[error("failed to start Raft: {0}")]
     Consensus(#[from] Ended),
-    /// Nothing drives log or store.
+    /// The WAL writer or storage thread could not be started.
     #[error("failed to start storage threads: {0}; check the process and thread limits")]
     Threads(io::Error),
 }
 
-/// The reason why a member ended.
+/// The reason why a member stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// It stopped as requested and belongs to its cluster still.
+    /// The member stopped on request and still belongs to its cluster.
     Stopped,
-    /// A scale-down removed it, and its data directory is empty.
+    /// A scale-down removed the member, and its data directory was wiped.
     ScaledDown,
-    /// It was removed otherwise.
+    /// The member was removed for another reason.
     Removed,
     /// A scale-down was cancelled after the member had drained its clients: its process must be restarted.
     ScaleDownCancelled,
-    /// Consensus ended by itself.
+    /// Consensus stopped unexpectedly.
     ConsensusEnded(Ended),
 }
 
-/// A member that knows its id.
+/// A starting member whose identity has been loaded.
 pub struct Opened {
     options: NodeOptions,
     disk: Arc<dyn Disk>,
     random: Random,
     identity: Identity,
     peer_identity: PeerIdentity,
-    /// With one, `identity` is not on the disk yet.
+    /// A pending forced recovery. If set, `identity` has not been persisted yet.
     recovery: Option<Recovery>,
     published_name: Option<String>,
     start_options: StartOptions,
     is_read_replica: bool,
 }
 
-/// A member that peers can reach, and that asks them for a cluster.
+/// A starting member that accepts peer connections and is bootstrapping or joining a cluster.
 pub struct Joining {
     opened: Opened,
     network: Arc<dyn PeerNetwork>,
     acceptor: PeerAcceptor,
 }
 
-/// A member that runs, with everything below it.
+/// A running member and the resources that it owns.
 pub struct Node {
     member: Member,
     disk: Arc<dyn Disk>,
@@ -273,7 +273,7 @@ impl Opened {
         self
     }
 
-    /// Makes the member reachable: [`Joining::acceptor`] takes the connections of peers, `network` dials them.
+    /// Attaches the peer network. [`Joining::acceptor`] handles inbound connections, and `network` dials outbound ones.
     ///
     /// # Errors
     /// [`NodeError::Founding`].
@@ -288,7 +288,7 @@ impl Opened {
             client_urls: options.client_urls.clone(),
             random: draw_from(&self.random),
         })?;
-        // The platform starts all founders of a set; others may stay away.
+        // The platform starts all initial members of a StatefulSet. Elsewhere, some may never start.
         if options.set.is_none() {
             bootstrap.found_by_majority();
         }
@@ -302,12 +302,12 @@ impl Opened {
 }
 
 impl Joining {
-    /// Where accepted connections go.
+    /// Returns the handler of inbound peer connections.
     pub fn acceptor(&self) -> &PeerAcceptor {
         &self.acceptor
     }
 
-    /// Waits until the member belongs to a cluster, as long as it takes, and starts it.
+    /// Waits without a timeout until the member belongs to a cluster, then starts it.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -393,11 +393,11 @@ impl Joining {
                 // It would leave again at once.
                 Some(ordinal) if ordinal >= size => wait_until_included(target_size, ordinal).await,
                 Some(_) => {}
-                // Members that are no founders may know of a cluster.
+                // Members that joined after the bootstrap may know of an existing cluster.
                 None => bootstrap.ask_also(naming.first(size)),
             }
         }
-        // In a set, which ends the task with a start that is given up.
+        // The `JoinSet` aborts the task if the start is cancelled.
         let mut tasks = JoinSet::new();
         let establish = async move { bootstrap.establish().await };
         tasks.spawn_on(establish, &opened.options.consensus_runtime);
@@ -407,7 +407,7 @@ impl Joining {
 }
 
 impl Node {
-    /// Reads the member's id; draws one for an empty data directory.
+    /// Loads the member ID, or generates one for an empty data directory.
     ///
     /// # Errors
     /// [`NodeError::Identity`].
@@ -415,7 +415,7 @@ impl Node {
         Self::open_with(options, disk, random, &ForceNewCluster::default())
     }
 
-    /// The same for a member that may be the survivor of a lost quorum.
+    /// Like [`Node::open`], but can force a new cluster after a quorum loss.
     ///
     /// # Errors
     /// [`NodeError::Identity`], [`NodeError::Disk`].
@@ -427,7 +427,7 @@ impl Node {
     ) -> Result<Opened, NodeError> {
         let mut draw = draw_from(&random);
         let (group, name) = (options.group, &options.name);
-        // Where names say which member each is, a data directory with another name is a volume that was mixed up.
+        // If members are identified by name, a data directory with another name means that the wrong volume is mounted.
         let identity = if options.set.is_some() || options.is_unattended {
             Identity::open(&*disk, group, name, &mut *draw)?
         } else {
@@ -451,23 +451,23 @@ impl Node {
         })
     }
 
-    /// The member.
+    /// Returns the running member.
     pub fn member(&self) -> &Member {
         &self.member
     }
 
-    /// Serves clients with `serve` until `stop` is requested, a scale-down removes the member, or it cannot go on. `serve` is
-    /// told when to take no more calls, and ends when those under way have finished.
+    /// Serves clients with `serve` until `stop` is signalled, a scale-down removes the member, or the member fails.
+    /// `serve` is signalled to stop accepting requests, and returns once those in flight have finished.
     ///
     /// # Errors
-    /// [`NodeError`], when the log or the data directory failed at the end.
+    /// [`NodeError`] if the log or the data directory fails during shutdown.
     pub async fn run<Serving: Future<Output = ()>>(
         self,
         stop: watch::Receiver<bool>,
         serve: impl FnOnce(watch::Receiver<bool>) -> Serving,
     ) -> Result<Ending, NodeError> {
         let (close, closing) = watch::channel(false);
-        // Clients are served while leadership moves, so that their requests go where it goes.
+        // Keep serving clients during the leadership transfer, so that their requests reach the new leader.
         let overdue = async {
             self.resign(&stop).await;
             close.send_replace(true);
@@ -506,10 +506,10 @@ impl Node {
         })
     }
 
-    /// Hands leadership over, ends consensus, refuses peers, and returns when the log is written.
+    /// Transfers leadership, stops consensus, closes peer connections, and waits for the log to be written.
     ///
     /// # Errors
-    /// The error that had stopped the log, if any.
+    /// The error that stopped the log, if any.
     pub async fn shutdown(mut self) -> Result<(), NodeError> {
         self.member.begin_to_stop();
         self.member.shutdown().await;
@@ -520,8 +520,8 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until a stop is requested, or the leader waits for nothing but this member's clients to remove it. Then the member is
-    /// not ready any more, and hands leadership over.
+    /// Waits until a stop is requested or only this member's clients block its removal. Then marks the member as not
+    /// ready and transfers leadership.
     async fn resign(&self, stop: &watch::Receiver<bool>) {
         tokio::select! {
             biased;
@@ -535,7 +535,7 @@ impl Node {
         self.member.resign().await;
     }
 
-    /// Returns so long after this member has learned, from its log or from a peer, that the cluster removed it.
+    /// Waits until this member learns of its removal from its log or a peer, and then for `time`.
     async fn removed_for(&self, time: Duration) {
         tokio::select! {
             biased;
@@ -545,8 +545,8 @@ impl Node {
         sleep(time).await;
     }
 
-    /// Stops a member that was removed. Its data stays for the operator, except where members come and go by themselves: there
-    /// the data directory is emptied, so that the next start on it joins as a new member.
+    /// Stops a removed member. Its data is kept for the operator, except in a self-managed cluster, where the data
+    /// directory is wiped so that the next start joins as a new member.
     async fn leave(self) -> Result<Ending, NodeError> {
         // The leader may have learned of a new size before this member.
         self.target_size.refresh().await;
@@ -583,7 +583,7 @@ async fn requested(stop: &watch::Receiver<bool>) {
     }
 }
 
-/// Waits until the target size is known: no set bootstraps before.
+/// Waits until the target size is known, which a self-managed cluster needs before it bootstraps.
 async fn known(target_size: &dyn TargetSize) -> u32 {
     let mut size = target_size.size();
     let known = async { size.wait_for(Option::is_some).await.ok().and_then(|size| *size) };

@@ -7,7 +7,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The state of that decision for one queue.
+/// Tracks whether the batches of one queue should overlap.
 #[derive(Debug, Default)]
 pub(crate) struct BatchOverlap {
     /// The last batch outlasted its limit. Only then is a timer set: a short one costs a system call and often a wake-up.
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn batches_overlap_from_the_second_slow_one_until_a_quick_one() {
+    async fn batches_overlap_only_after_a_slow_batch() {
         let (mut overlap, mut waits) = (BatchOverlap::default(), Vec::new());
         for ms in [1, 9, 9, 9, 1, 9] {
             let (started_at, batch) = (Instant::now(), tokio::time::sleep(Duration::from_millis(ms)));

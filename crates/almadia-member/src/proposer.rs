@@ -1,7 +1,7 @@
-//! Batches commands and sends them to the log here or to the leader.
+//! Batches commands and sends them to the local log or to the leader.
 //!
-//! The commands that queue up during one batch make the next one; [`crate::overlap`] decides when it leaves, [`window`] how large it
-//! may be, and [`backlog`] whose commands it has. It never reads an outcome; [`crate::waiters`] matches outcomes and callers.
+//! Commands that queue up while one batch is in flight form the next. [`crate::overlap`] decides when a batch is sent,
+//! [`window`] limits its size, and [`backlog`] selects its commands. [`crate::waiters`] delivers the outcomes.
 
 mod backlog;
 mod closed_loop;
@@ -28,14 +28,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use window::{Capacity, SendWindow};
 
-/// A batch is slow after this time, and the next leaves beside it. Large batches get longer: they wait for processors, not for the network.
+/// Time after which a batch counts as slow and the next may overlap it. Large batches get more time, because they are
+/// CPU-bound.
 const OVERLAP_AFTER: Duration = Duration::from_millis(1);
 const OVERLAP_AFTER_PER_COMMAND: Duration = Duration::from_micros(30);
 
 /// Batches overlap only while fewer commands than this have no outcome.
 const UNDECIDED_MAX: usize = 2 * BATCH_MAX;
 
-/// The longest wait of a batch for the previous one.
+/// Maximum time that a batch waits for the previous one.
 const BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The queue counts as shared for this long after the commands of two users have followed each other.
@@ -167,7 +168,7 @@ impl Proposer {
         }
     }
 
-    /// The longest wait for this many writers.
+    /// Returns the maximum batch delay for the given number of writers.
     fn batch_delay(&self, writers: usize) -> Duration {
         match self.closed_loop.may_wait() {
             true => self.consensus.batch_delay().for_writes(writers),

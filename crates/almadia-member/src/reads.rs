@@ -22,10 +22,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The pause after a failed confirmation: a leader without a majority fails at once, and must not be asked in a tight loop.
+/// Delay after a failed confirmation. A leader without a quorum fails immediately, which would cause a busy loop.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// A round is slow after this time, and the next begins beside it. Each round in flight adds as much, which spreads them over a long round trip.
+/// Time after which the next round may overlap a slow one. It grows with each round in flight, to spread rounds over a
+/// long round trip.
 const OVERLAP_AFTER: Duration = Duration::from_micros(500);
 
 /// Maximum number of rounds in flight.
@@ -60,7 +61,7 @@ pub(crate) struct ReadQueue {
 
     consensus: Consensus,
     quarantine: Quarantine,
-    /// For its counters.
+    /// Provides the request metrics.
     waiters: Arc<ProposalWaiters>,
 }
 
@@ -160,7 +161,7 @@ struct ReadIndexTask {
     consensus: Consensus,
     applied: watch::Receiver<LogIndex>,
     forward: mpsc::Sender<ForwardMessage>,
-    /// For its counters.
+    /// Provides the request metrics.
     waiters: Arc<ProposalWaiters>,
 }
 
@@ -190,10 +191,10 @@ impl ReadIndexTask {
         }
     }
 
-    /// Waits until this member has applied everything that was committed at a moment after its start, as a majority has
-    /// confirmed: before that, it might show an older state than it showed before it stopped. Its own log is not enough, since it may
-    /// have applied and shown entries that its disk had not synced; nor is the commit index in a leader's heartbeat, which may
-    /// have been sent before the stop.
+    /// Waits until this member has applied a commit index that a majority confirmed after its start. Until then, it
+    /// could serve an older state than before its restart. The local log is not enough, because the member may have
+    /// applied and served unsynced entries. Neither is the commit index of a heartbeat, which may have been sent before
+    /// the restart.
     async fn recover(&self, last_log_id: Option<LogId>) -> Result<(), ReadError> {
         if let Some(last) = last_log_id.filter(|_| planted(Bug::RecoveredByOwnLog)) {
             let _ = self

@@ -23,14 +23,14 @@ pub mod restoring {
     };
 }
 
-/// Now `event_log`.
+/// The former name of `event_log`.
 pub mod chronicle {
     pub use crate::event_log::{
         EVENTS_MAX, Event, EventLog as Chronicle, Isolation, MemberEvent as Happening,
     };
 }
 
-/// Now `bootstrap`.
+/// The former name of `bootstrap`.
 pub mod founding {
     pub use crate::bootstrap::*;
     pub use crate::bootstrap::{
@@ -39,16 +39,16 @@ pub mod founding {
     };
 }
 
-/// Part of `membership`.
+/// Former names in `membership`.
 pub mod membership {
     pub use crate::membership::MembershipEvent as Happened;
 
-    /// Now `removal_check`.
+    /// The former name of `removal_check`.
     pub mod forlorn {
         pub use crate::membership::removal_check::watch_for_removal as look_around;
     }
 
-    /// Part of `reconcile`.
+    /// Former names in `reconcile`.
     pub mod reconcile {
         pub use crate::membership::reconcile::{
             ClusterStatus as Survey, EligibleMembers as Roll, MemberStatus as Surveyed,
@@ -57,7 +57,7 @@ pub mod membership {
     }
 }
 
-/// Part of `overview`.
+/// Former names in `overview`.
 pub mod overview {
     pub use crate::overview::{
         ClusterMonitor as Lookout, MemberObservation as Sighting, ReportOptions as Curiosity,

@@ -1,7 +1,7 @@
 //! Starts a member's tasks.
 //!
-//! The order: consensus, the clients of the leader, the leader's own tasks, then the member's upkeep. Once [`Member::start`] has
-//! returned, only the tasks that it started run on.
+//! Consensus starts first, followed by the leader clients, the leader's tasks and maintenance. After [`Member::start`]
+//! returns, all work happens in those tasks.
 
 use crate::access::auth_state::{self, AuthState};
 use crate::apply_events::{self, AppliedUpdates};
@@ -37,37 +37,37 @@ use tokio::sync::{mpsc, watch};
 
 /// The settings and resources that a member starts with.
 pub struct MemberOptions {
-    /// The cluster it belongs to.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// Its id.
+    /// The member ID.
     pub own: MemberId,
-    /// Its name.
+    /// The member name.
     pub name: String,
     /// The bootstrap members of the cluster.
     pub founders: Vec<(MemberId, MemberInfo)>,
-    /// Timers of consensus.
+    /// The consensus timing settings.
     pub settings: Settings,
-    /// A request waits this long for its outcome; then the response is "unknown".
+    /// The request timeout, after which the outcome is reported as unknown.
     pub request_limit: Duration,
-    /// The bounds on its resources.
+    /// The resource limits.
     pub limits: Limits,
-    /// Where clients reach it.
+    /// The advertised client URLs.
     pub client_urls: Vec<String>,
-    /// Evenly distributed numbers, for the ids of new members.
+    /// A source of uniformly distributed random numbers, used for new member IDs.
     pub random: Box<dyn FnMut() -> u64 + Send>,
-    /// A number drawn for this start of the process.
+    /// The random incarnation number of this process.
     pub drawn: u32,
-    /// The disk under log and store.
+    /// The disk that holds the log and the store.
     pub disk: Arc<dyn Disk>,
-    /// The log.
+    /// The write-ahead log.
     pub wal: Wal,
-    /// The store as its manifest had it.
+    /// The store as loaded from its manifest.
     pub store: Store,
-    /// Where file work is done.
+    /// The handle of the storage thread.
     pub keeper: KeeperHandle,
-    /// The way to the peers.
+    /// The network used to dial peers.
     pub network: Arc<dyn PeerNetwork>,
-    /// Where consensus and its tasks run: apart from the clients, so that no load delays a heartbeat.
+    /// The runtime for consensus. It is separate from the client runtime, so that load does not delay heartbeats.
     pub consensus_runtime: Handle,
 }
 
@@ -196,11 +196,11 @@ fn start_maintenance(
 }
 
 impl Member {
-    /// Starts a member on the current tokio runtime (that of the clients) and `consensus_runtime`. In a box for the reason that
-    /// [`Consensus::start`] has.
+    /// Starts a member on the current (client) runtime and on `consensus_runtime`. The future is boxed for the same
+    /// reason as in [`Consensus::start`].
     ///
     /// # Errors
-    /// When the log or the store cannot be taken over.
+    /// Fails if consensus cannot start from the log and the store.
     pub fn start(parts: MemberOptions) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
         Self::start_with(parts, StartOptions::default(), CHECKPOINT_BYTES)
     }

@@ -1,6 +1,6 @@
-//! Holds a running member's log, keeper, watches and measurements of space.
+//! Holds a running member's log, storage thread, watches and size metrics.
 //!
-//! Only consensus writes to the log: the other parts can read it and close it.
+//! Only consensus writes to the log. Other components can read it and close it.
 
 use crate::gate::SpaceGate;
 use crate::log::LogPage;
@@ -12,7 +12,7 @@ use almadia_wal::{Counters, LogId, Wal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two checks whether the log waits for space while consensus ends.
+/// Interval for checking whether the WAL is blocked by a full disk during shutdown.
 const DISK_FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The storage of a running member. The maintenance task keeps `gate` and `sizes` up to date.
@@ -73,7 +73,7 @@ impl MemberStorage {
         self.wal.waits_for_room()
     }
 
-    /// Reads on the keeper's thread, because old entries come from files.
+    /// Reads the log on the storage thread, because old entries come from files.
     pub(crate) async fn read_log(
         &self,
         from: LogIndex,
@@ -91,7 +91,7 @@ impl MemberStorage {
         self.wal.close();
     }
 
-    /// Closes the log once it waits for space; never returns before that.
+    /// Waits until the WAL is blocked by a full disk, then closes it.
     pub(crate) async fn close_log_when_full(&self) {
         while !self.wal.waits_for_room() {
             tokio::time::sleep(DISK_FULL_CHECK_INTERVAL).await;

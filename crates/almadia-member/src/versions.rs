@@ -1,6 +1,6 @@
-//! Reports the cluster version, and asks the peers whether they know an import's commands.
+//! Reports the cluster version, and checks that all peers support the import commands.
 //!
-//! A member ends at an entry that it cannot apply. Imports are older than the cluster version, so they have a check of their own.
+//! A member stops at an entry that it cannot apply. Imports predate the cluster version, so they have their own check.
 
 use crate::forward::wire::ask;
 use crate::leader::{LeaderRequestKind, LeaderResponseKind};
@@ -14,7 +14,7 @@ use std::time::Duration;
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Member {
-    /// The cluster version, and what holds it back.
+    /// Returns the cluster version and anything that blocks its upgrade.
     pub fn cluster_version_status(&self) -> ClusterVersionStatus {
         self.consensus().cluster_version_status()
     }
@@ -30,7 +30,7 @@ impl Member {
         }
     }
 
-    /// A peer that runs a release with fewer commands than this one, or does not answer.
+    /// Returns a peer that supports fewer commands than this member, or does not respond.
     pub async fn older_peer(&self) -> Option<MemberId> {
         let (members, network) = (self.consensus().members(), self.inner.overview.network());
         for peer in members.iter().filter(|peer| peer.id != self.id()) {

@@ -1,4 +1,4 @@
-//! Gathers a member's numbers in one struct, for programs written against earlier releases.
+//! Collects a member's statistics in one struct, for programs written against earlier releases.
 //!
 //! New code writes metrics with [`Member::write_metrics`].
 
@@ -15,7 +15,7 @@ use almadia_wal::Counters;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A member in numbers.
+/// A snapshot of a member's statistics.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Vitals {

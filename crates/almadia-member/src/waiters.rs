@@ -21,9 +21,9 @@ const INCARNATION_SHIFT: u32 = 40;
 /// The result of a proposal.
 #[derive(Debug)]
 pub enum ProposalResult {
-    /// It was applied, with this outcome.
+    /// The proposal was applied with the given outcome.
     Applied(OwnOutcome),
-    /// It was not appended, or will never be committed: it may be proposed again.
+    /// The proposal was not appended or will never be committed, so it is safe to retry.
     Lost,
     /// Disk space or memory is short, here or on the leader.
     NoSpace,
@@ -31,16 +31,16 @@ pub enum ProposalResult {
     RateLimit,
     /// The queue overflowed, and this proposal's client was the heaviest.
     Overload,
-    /// A snapshot covered its log index, or the member ends: the result cannot be known here.
+    /// The outcome is unknown, because a snapshot covered the entry or the member is stopping.
     Unknown,
 }
 
 /// Why a leader did not append a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// It does not lead in the proposal's term.
+    /// The member is not the leader of the proposal's term.
     NotLeader,
-    /// Its disk space or memory is short.
+    /// The leader is low on disk space or memory.
     NoSpace,
     /// A prefix has exceeded its rate.
     RateLimit,
@@ -49,7 +49,7 @@ pub enum Rejection {
 /// The tickets in use, and the callers that wait for them.
 #[derive(Debug)]
 pub struct ProposalWaiters {
-    /// The lowest ticket of this start of the member.
+    /// The first ticket of this incarnation.
     first: Ticket,
     state: Mutex<WaitersState>,
     /// Wakes the proposer when a proposal is settled.
@@ -71,7 +71,7 @@ struct PendingProposal {
     term: Term,
     proposal: Proposal,
     tx: oneshot::Sender<ProposalResult>,
-    /// The number of connections on which it was sent to a leader.
+    /// The number of connections on which the proposal was sent to a leader.
     sends: u32,
     entered: Instant,
 }
@@ -237,7 +237,7 @@ impl ProposalWaiters {
         self.progress.notified().await;
     }
 
-    /// Counts one more connection for these tickets.
+    /// Records that these tickets were sent on another connection.
     pub fn sent(&self, tickets: impl IntoIterator<Item = Ticket>) {
         let mut state = self.state();
         for ticket in tickets {
@@ -279,7 +279,7 @@ impl ProposalWaiters {
         of_term.map(|waiting| waiting.proposal.clone()).collect()
     }
 
-    /// Forgets cancelled callers.
+    /// Removes cancelled callers.
     pub fn sweep(&self) {
         self.state()
             .waiting
@@ -288,7 +288,7 @@ impl ProposalWaiters {
     }
 }
 
-/// A proposal with a ticket may have been sent. When the member ends, silence must not mean "it was never proposed".
+/// A proposal with a ticket may have been sent, so its caller must get "unknown" rather than "never proposed".
 impl Drop for ProposalWaiters {
     fn drop(&mut self) {
         for (_, waiting) in std::mem::take(&mut self.state().waiting) {
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_applied_one_is_told_and_the_other_waits() {
+    fn only_the_applied_proposal_is_resolved() {
         let waiters = ProposalWaiters::new(1);
         let (first, mut result_rx) = register(&waiters, 3);
         let (_, mut pending_rx) = register(&waiters, 3);
@@ -347,9 +347,9 @@ mod tests {
         assert_eq!(waiters.unsettled(Term(3)).len(), 1);
     }
 
-    /// etcd answers "request timed out, possibly due to previous leader failure" here; this member knows the result.
+    /// etcd returns "request timed out, possibly due to previous leader failure" here, but the result is known.
     #[test]
-    fn an_entry_of_a_later_term_settles_what_it_left_out() {
+    fn entry_of_later_term_marks_pending_proposals_lost() {
         let waiters = ProposalWaiters::new(1);
         let (_, mut old) = register(&waiters, 3);
         let (_, mut new) = register(&waiters, 4);
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_in_the_same_batch_as_the_later_term_is_not_lost() {
+    fn outcome_in_batch_with_later_term_is_delivered() {
         let waiters = ProposalWaiters::new(1);
         let (first, mut result_rx) = register(&waiters, 3);
         waiters.applied(batch(4, &[&first.unwrap()]));
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registration_that_comes_too_late_is_lost_at_once() {
+    fn registration_for_past_term_is_lost_immediately() {
         let waiters = ProposalWaiters::new(1);
         waiters.applied(batch(4, &[]));
         let (proposal, mut result_rx) = register(&waiters, 3);
@@ -377,7 +377,7 @@ mod tests {
 
     /// A snapshot may contain the effect of the proposal: proposing it again could apply it twice.
     #[test]
-    fn after_a_snapshot_nothing_is_certain() {
+    fn snapshot_makes_pending_outcomes_unknown() {
         let waiters = ProposalWaiters::new(1);
         let (_, mut result_rx) = register(&waiters, 3);
         waiters.applied(AppliedBatch {
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_of_an_earlier_life_is_not_taken_for_ours() {
+    fn ticket_from_earlier_incarnation_is_ignored() {
         let waiters = ProposalWaiters::new(1);
         let (first, mut result_rx) = register(&waiters, 3);
         let stranger = Proposal::new(OWN, first.unwrap().ticket(), b"another command");
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_that_was_sent_twice_does_not_hold_the_send_window() {
+    fn resent_proposal_does_not_hold_the_send_window() {
         let waiters = ProposalWaiters::new(1);
         let (proposal, _result_rx) = register(&waiters, 3);
         let ticket = proposal.unwrap().ticket();
@@ -411,7 +411,7 @@ mod tests {
     /// Found by the soak test: the leader was killed with the command in its log and on a majority, started again, and rejected the copy
     /// that was sent again; proposed once more, the command was applied twice.
     #[test]
-    fn a_refusal_of_what_was_sent_twice_decides_nothing() {
+    fn rejection_of_resent_proposal_is_ignored() {
         let waiters = ProposalWaiters::new(1);
         let (first, mut result_rx) = register(&waiters, 3);
         let first = first.unwrap();
@@ -435,7 +435,7 @@ mod tests {
 
     /// Only a proposal without a ticket gets no response: so its caller knows that it was not proposed.
     #[test]
-    fn at_the_end_what_has_a_ticket_is_unknown() {
+    fn drop_resolves_pending_proposals_as_unknown() {
         let waiters = ProposalWaiters::new(1);
         let (_, mut result_rx) = register(&waiters, 3);
         drop(waiters);
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_and_resends() {
+    fn rejected_proposals_are_not_resent() {
         let waiters = ProposalWaiters::new(1);
         let (first, mut result_rx) = register(&waiters, 3);
         let (second, _waits) = register(&waiters, 3);
@@ -457,7 +457,7 @@ mod tests {
 
     /// One stuck proposal holds up only its own batch.
     #[tokio::test(start_paused = true)]
-    async fn a_batch_waits_for_its_own() {
+    async fn batch_waits_only_for_its_own_proposals() {
         let waiters = ProposalWaiters::new(1);
         let (stuck, _held) = register(&waiters, 3);
         let (next, _other) = register(&waiters, 3);

@@ -10,9 +10,9 @@ use std::path::PathBuf;
 /// An address to listen on or to dial.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
-    /// `https://`.
+    /// Whether the scheme is `https://`.
     pub is_tls: bool,
-    /// A name in small letters, or an address in its shortest spelling, without the brackets of IPv6.
+    /// A lowercase host name or a canonical IP address, without IPv6 brackets.
     pub host: String,
     /// The port; 0 only for listening, on a free port.
     pub port: u16,
@@ -26,7 +26,7 @@ pub enum ClientUrl {
     /// `unix://PATH`, or with TLS `unixs://PATH`; as in etcd, the rest is the path, relative unless there are three slashes, or only one
     /// (`unix:/PATH`).
     Unix {
-        /// `unixs://`.
+        /// Whether the scheme is `unixs://`.
         is_tls: bool,
         /// The socket's file.
         path: PathBuf,
@@ -37,7 +37,7 @@ impl ClientUrl {
     /// Parses a client URL.
     ///
     /// # Errors
-    /// [`UrlError`], whatever the text.
+    /// [`UrlError`] if the URL is invalid.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let (is_tls, path) = match split_scheme(text) {
             Some(("unix", path)) => (false, path),
@@ -54,7 +54,7 @@ impl ClientUrl {
         })
     }
 
-    /// True when connections begin with a TLS handshake.
+    /// Returns true if connections begin with a TLS handshake.
     pub fn is_tls(&self) -> bool {
         match self {
             Self::Net(url) => url.is_tls,
@@ -74,7 +74,7 @@ pub struct GivenUrl {
 }
 
 impl GivenUrl {
-    /// Parses all of them; `error` gets the first invalid text and the reason.
+    /// Parses a list of URLs. `error` is called with the first invalid URL and the reason.
     pub fn parse_all<E>(texts: &[String], error: impl Fn(String, UrlError) -> E) -> Result<Vec<Self>, E> {
         let parse = |text: String| match ClientUrl::parse(&text) {
             Ok(url) => Ok(Self { text, url }),
@@ -97,7 +97,7 @@ impl GivenUrl {
     }
 }
 
-/// Why a text is no valid URL.
+/// An error from parsing a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
     /// Neither `http://` nor `https://`.
@@ -118,10 +118,10 @@ pub enum UrlError {
 }
 
 impl Url {
-    /// Parses `http://host:port`; a single `/` at the end is allowed.
+    /// Parses `http://host:port`, with an optional trailing `/`.
     ///
     /// # Errors
-    /// [`UrlError`], whatever the text.
+    /// [`UrlError`] if the URL is invalid.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let (is_tls, rest) = match split_scheme(text) {
             Some(("http", rest)) => (false, rest),
@@ -154,7 +154,7 @@ impl Url {
         })
     }
 
-    /// True when the host means every address of the machine, so that other machines cannot dial it.
+    /// Returns true if the host means every address of the machine, so that other machines cannot dial it.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "0.0.0.0" | "::")
     }
@@ -193,7 +193,7 @@ fn split_scheme(text: &str) -> Option<(&'static str, &str)> {
     Some((known, rest))
 }
 
-/// One text for each host: names ignore letter case, and IPv6 addresses have many spellings.
+/// Normalizes a host, because names are case-insensitive and IPv6 addresses have many spellings.
 fn normal_host(host: &str) -> String {
     match host.parse::<Ipv6Addr>().map(|address| address.to_canonical()) {
         Ok(IpAddr::V4(address)) => address.to_string(),
@@ -219,7 +219,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn urls_of_the_flags() {
+    fn parses_network_urls() {
         let check = |text: &str, expected: Result<(bool, &str, u16), UrlError>| {
             let read = Url::parse(text);
             let expected = expected.map(|(is_tls, host, port)| Url {
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_may_come_in_by_a_socket() {
+    fn parses_unix_socket_urls() {
         let unix = |is_tls, path: &str| {
             Ok(ClientUrl::Unix {
                 is_tls,
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_urls() {
+    fn splits_url_lists() {
         assert_eq!(
             split_urls("http://Node:1, HTTP://b:2/ ,,unix:///run/A/, nonsense,http://b:2"),
             ["http://Node:1", "http://b:2", "unix:///run/A/", "nonsense"]
@@ -285,7 +285,7 @@ mod tests {
     proptest! {
         /// A printed URL is parsed as the same URL, and no text makes the parser panic.
         #[test]
-        fn printing_and_reading_agree(text in "(http://|HTTPS://|)[a-zA-Z0-9:./\\[\\]@-]{0,30}") {
+        fn display_and_parse_round_trip(text in "(http://|HTTPS://|)[a-zA-Z0-9:./\\[\\]@-]{0,30}") {
             if let Ok(url) = Url::parse(&text) {
                 prop_assert_eq!(Url::parse(&url.to_string()), Ok(url));
             }

@@ -1,7 +1,6 @@
-//! Accepts clients' connections, shakes hands where they use TLS, and bounds their number.
+//! Accepts client connections, performs TLS handshakes, and limits the number of connections.
 //!
-//! Handshakes do not wait for each other. At their bound the oldest is ended, so that clients that never finish theirs keep no
-//! others out.
+//! Handshakes run concurrently. At the limit, the oldest is aborted, so that stalled clients cannot lock out others.
 
 mod socket;
 
@@ -23,19 +22,19 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-/// Accepted connections that wait for the edge at most.
+/// Maximum number of accepted connections queued for the API layer.
 const BACKLOG_MAX: usize = 128;
 
-/// A TLS handshake takes this long at most; then the connection is closed.
+/// Timeout of a TLS handshake, after which the connection is closed.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// TLS handshakes under way on one listening socket at most; one more ends the oldest.
+/// Maximum number of concurrent TLS handshakes per listening socket. At the limit, the oldest is aborted.
 pub const HANDSHAKES_MAX: usize = 512;
 
 /// The first byte of a TLS connection: a record of type "handshake".
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// The kind of a listening socket. The edge decides what is served there.
+/// The kind of a listening socket, which determines the services that the API layer exposes on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entrance {
     /// `--listen-client-urls`.
@@ -46,7 +45,7 @@ pub enum Entrance {
     Metrics,
 }
 
-/// The sockets for clients. Dropping it closes them; connections live on.
+/// The client listening sockets. Dropping this closes them, but not the established connections.
 #[derive(Debug)]
 pub struct ClientListener {
     accepted: mpsc::Receiver<ClientStream>,
@@ -55,7 +54,7 @@ pub struct ClientListener {
     addresses: Vec<SocketAddr>,
     urls: Vec<(Entrance, String)>,
     sockets: Vec<Arc<Listening>>,
-    /// Dropped with the listener, which ends the accepting.
+    /// The accept tasks, which are aborted when the listener is dropped.
     accepting: JoinSet<()>,
 }
 
@@ -70,8 +69,8 @@ pub struct ClientStream {
 }
 
 impl ClientListener {
-    /// Binds all addresses of `urls` and begins to accept on the current runtime, at most `connections_max` at the
-    /// same time; more wait in the kernel's queue. `tls` shakes hands where a URL asks for it.
+    /// Binds all addresses of `urls` and starts accepting on the current runtime. Connections beyond `connections_max`
+    /// wait in the kernel's backlog. `tls` is used for URLs with a TLS scheme.
     ///
     /// # Errors
     /// [`ListenError`], naming the URL.
@@ -100,10 +99,10 @@ impl ClientListener {
         }
     }
 
-    /// Opens one more entrance with a bound of its own, so that clients that fill one do not block the others.
+    /// Opens another listener with its own connection limit, so that one full listener does not block the others.
     ///
     /// # Errors
-    /// As [`ClientListener::bind`].
+    /// See [`ClientListener::bind`].
     pub async fn open(
         &mut self,
         entrance: Entrance,
@@ -151,23 +150,23 @@ impl ClientListener {
         Ok(())
     }
 
-    /// The addresses bound, with the ports the system chose where 0 was asked for; unix sockets have none.
+    /// Returns the bound TCP addresses, with the assigned port in place of port 0.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Everything that is bound for an entrance, as URLs.
+    /// Returns the bound URLs of one kind of listener.
     pub fn urls(&self, entrance: Entrance) -> Vec<&str> {
         let bound = self.urls.iter().filter(|(bound, _)| *bound == entrance);
         bound.map(|(_, url)| url.as_str()).collect()
     }
 
-    /// The next connection.
+    /// Accepts the next connection.
     pub async fn accept(&mut self) -> ClientStream {
         std::future::poll_fn(|context| self.poll_accept(context)).await
     }
 
-    /// The next connection, for a stream of them.
+    /// Polls for the next connection.
     pub fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<ClientStream> {
         match self.accepted.poll_recv(context) {
             Poll::Ready(Some(stream)) => Poll::Ready(stream),
@@ -186,17 +185,17 @@ impl Drop for ClientListener {
 }
 
 impl ClientStream {
-    /// The address at the other end; none on a unix socket.
+    /// Returns the remote address, or `None` on a Unix socket.
     pub fn peer(&self) -> Option<SocketAddr> {
         self.peer
     }
 
-    /// The user in the client's certificate, where certificates name users.
+    /// Returns the user from the client certificate, if certificate authentication is enabled.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }
 
-    /// The entrance that it came through.
+    /// Returns the kind of listener that accepted this connection.
     pub fn entrance(&self) -> Entrance {
         self.entrance
     }
@@ -245,7 +244,7 @@ impl Door {
         }
     }
 
-    /// Passes a plain connection on; false when the listener is gone.
+    /// Queues a plaintext connection. Returns false if the listener was dropped.
     async fn let_in(&self, comer: Comer) -> bool {
         let stream = ClientStream {
             stream: Transport::Plain(comer.socket),
@@ -257,7 +256,7 @@ impl Door {
         self.give.send(stream).await.is_ok()
     }
 
-    /// Clients speak first, and no request begins with the byte that begins a TLS handshake.
+    /// Detects TLS from the client's first byte, which no plaintext request shares with a TLS handshake.
     async fn tell_apart(self, tls: Arc<Acceptor>, comer: Comer) {
         match timeout(HANDSHAKE_MAX, comer.socket.peek()).await {
             Ok(Ok(Some(TLS_HANDSHAKE))) => self.shake_hands(tls, comer).await,
@@ -291,7 +290,7 @@ impl Door {
         }
     }
 
-    /// Logs a reason rarely: many misconfigured clients must not fill the log.
+    /// Logs a failure with rate limiting, so that misconfigured clients cannot flood the log.
     fn complain(&self, peer: Option<SocketAddr>, reason: &str) {
         if self.log_throttle.is_due(reason) {
             let peer = peer.map_or_else(|| "a unix socket".to_owned(), |peer| peer.to_string());

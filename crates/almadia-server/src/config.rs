@@ -1,8 +1,7 @@
-//! Checks the configuration of a server before anything is opened.
+//! Validates a server's configuration before any resource is opened.
 //!
-//! It never reads flags, environment or files: the program does, and puts them here. Only whether the data directory has a member
-//! already is looked up, because less is asked of its settings then. Every error names the etcd
-//! flag that is wrong, because that is what the operator has typed.
+//! The binary reads flags, environment variables and files, and passes the values here. This module only checks whether
+//! the data directory already has a member, which relaxes the validation. Every error names the offending etcd flag.
 
 mod ordinals;
 mod urls;
@@ -30,7 +29,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use urls::FlagUrls;
 
-/// Most members that can bootstrap a cluster: each further one makes writes slower and none safer.
+/// Maximum number of initial members. More would slow down writes without making them safer.
 pub const INITIAL_MEMBERS_MAX: usize = MEMBERS_MAX as usize;
 
 /// etcd's limit of `--election-timeout`.
@@ -49,41 +48,41 @@ pub struct ServerConfig {
     pub listen_client_urls: Vec<String>,
     /// `--initial-advertise-peer-urls`.
     pub advertise_peer_urls: Vec<String>,
-    /// `--listen-client-http-urls`; with any, `listen_client_urls` are for gRPC alone.
+    /// `--listen-client-http-urls`. If set, `listen_client_urls` serve only gRPC.
     pub listen_client_http_urls: Vec<String>,
     /// `--listen-metrics-urls`.
     pub listen_metrics_urls: Vec<String>,
     /// `--advertise-client-urls`.
     pub advertise_client_urls: Vec<String>,
-    /// `--initial-cluster`, see [`parse_initial_cluster`]; where there are ordinals, what follows from them.
+    /// `--initial-cluster` (see [`parse_initial_cluster`]), or the list derived from the ordinals.
     pub initial_cluster: Vec<InitialPeer>,
-    /// `--peer-domain` or `--peer-pattern`; `None` where the members were listed one by one.
+    /// `--peer-domain` or `--peer-pattern`, or `None` if the members are listed explicitly.
     pub ordinals: Option<Ordinals>,
-    /// `--unattended-admission`: empty members under a name of this cluster join by themselves, and dead ones are replaced.
+    /// `--unattended-admission`: whether new members with a valid name join, and dead ones are replaced, automatically.
     pub is_unattended: bool,
     /// `--strict-reconfig-check` and `--max-learners`.
     pub change_rules: ChangeRules,
-    /// `--leader-label`: this member's pod, where that is to have a label while the member leads.
+    /// `--leader-label`: the pod to label while this member is the leader.
     pub leader_label: Option<ApiObject>,
     /// `--initial-cluster-state`.
     pub initial_state: InitialState,
-    /// `--group`, or made of `--initial-cluster-token` by [`group_from_token`].
+    /// `--group`, or the ID that [`group_from_token`] derives from `--initial-cluster-token`.
     pub group: GroupId,
     /// `--heartbeat-interval` in milliseconds.
     pub heartbeat_ms: u64,
     /// `--election-timeout` in milliseconds.
     pub election_ms: u64,
-    /// Certificates, and the clients and peers that each admits.
+    /// The TLS settings for clients and peers.
     pub tls: TlsSettings,
-    /// The longest wait of a request for its outcome (etcd: 5 s plus two election timeouts).
+    /// The request timeout (etcd: 5 s plus two election timeouts).
     pub request_limit: Duration,
-    /// `--quota-backend-bytes`: live keys and values at most; `None` for no quota.
+    /// `--quota-backend-bytes`: the maximum size of live keys and values, or `None` for no quota.
     pub quota_bytes: Option<u64>,
-    /// `--memory-budget-bytes`: memory at most; `None` for 60 % of what this process can have, 0 for no bound.
+    /// `--memory-budget-bytes`: `None` means 60 % of the memory available to the process, and 0 means unlimited.
     pub memory_bytes_max: Option<u64>,
-    /// Client connections at the same time at most; more wait in the kernel's queue.
+    /// Maximum number of concurrent client connections. Further ones wait in the kernel's backlog.
     pub client_connections_max: usize,
-    /// Threads of the client runtime; 0 takes one for each core.
+    /// The number of client runtime threads, or 0 for one per core.
     pub client_threads_count: usize,
 }
 
@@ -121,12 +120,12 @@ impl Default for ServerConfig {
     }
 }
 
-/// Settings that a server can start with, their URLs parsed. Only [`ServerConfig::check`] makes one.
+/// A validated configuration with parsed URLs, created by [`ServerConfig::check`].
 #[derive(Clone, Debug)]
 pub struct CheckedConfig {
     pub(crate) config: ServerConfig,
     pub(crate) urls: OwnUrls,
-    /// Logged when the server starts.
+    /// Warnings to log when the server starts.
     pub(crate) start_warnings: Vec<String>,
     pub(crate) force_new_cluster: ForceNewCluster,
     pub(crate) leader_priority: u32,
@@ -154,42 +153,42 @@ impl CheckedConfig {
         }
     }
 
-    /// The same with `--leader-priority`: among healthy voters, the one with the highest priority leads. The default is 0.
+    /// Sets `--leader-priority`: among healthy voters, the one with the highest priority leads. The default is 0.
     #[must_use]
     pub fn with_leader_priority(mut self, priority: u32) -> Self {
         self.leader_priority = priority;
         self
     }
 
-    /// The same with `--max-batch-delay`.
+    /// Sets `--max-batch-delay`.
     #[must_use]
     pub fn with_batch_delay(mut self, delay: BatchDelay) -> Self {
         self.batch_delay = delay;
         self
     }
 
-    /// The same with `--max-cluster-version`: the leader does not raise the cluster version above it. The default is the latest.
+    /// Sets `--max-cluster-version`: the leader does not raise the cluster version above it. The default is the latest.
     #[must_use]
     pub fn with_max_cluster_version(mut self, version: ClusterVersion) -> Self {
         self.cluster_version_max = version;
         self
     }
 
-    /// The same with `--read-replica`: the member serves all client requests although it is a learner.
+    /// Sets `--read-replica`: the member serves all client requests although it is a learner.
     #[must_use]
     pub fn with_read_replica(mut self, is_read_replica: bool) -> Self {
         self.is_read_replica = is_read_replica;
         self
     }
 
-    /// The same with `--wal-dir`: a new member keeps its WAL there.
+    /// Sets `--wal-dir`: a new member keeps its WAL there.
     #[must_use]
     pub fn with_wal_dir(mut self, path: Option<PathBuf>) -> Self {
         self.wal_dir = path;
         self
     }
 
-    /// The same with a request to recover from a lost quorum.
+    /// Sets the request to recover from a lost quorum.
     #[must_use]
     pub fn with_force_new_cluster(mut self, force: ForceNewCluster) -> Self {
         self.force_new_cluster = force;
@@ -206,54 +205,54 @@ impl CheckedConfig {
     }
 }
 
-/// An error in a configuration.
+/// A configuration error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// A flag that needs a value has none.
+    /// A required flag has no value.
     #[error("--{flag} must not be empty")]
     Missing {
-        /// The flag.
+        /// The name of the flag.
         flag: &'static str,
     },
-    /// The name cannot be used.
+    /// The member name is invalid.
     #[error("--name {name}: must be 1 to {NAME_BYTES_MAX} bytes long and must not contain '=' or ','")]
     Name {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
-    /// A URL cannot be read.
+    /// A URL is invalid.
     #[error("--{flag}: {url}: {reason}")]
     Url {
-        /// The flag.
+        /// The name of the flag.
         flag: &'static str,
-        /// The URL.
+        /// The invalid URL.
         url: String,
-        /// Why.
+        /// The parse error.
         reason: UrlError,
     },
-    /// TLS without a certificate.
+    /// A URL requires TLS, but no certificate is configured.
     #[error("--{flag}: {url} needs a certificate; set {missing}")]
     NoCertificate {
-        /// The flag.
+        /// The name of the flag.
         flag: &'static str,
-        /// The URL.
+        /// The URL that requires TLS.
         url: String,
-        /// The flags that would name one.
+        /// The flags that configure the certificate.
         missing: &'static str,
     },
-    /// Settings of TLS that do not go together.
+    /// The TLS settings conflict.
     #[error("{reason}")]
     Tls {
-        /// Which, and why not.
+        /// A description of the conflict.
         reason: String,
     },
-    /// An entry of the list is not `name=url`.
+    /// An entry of `--initial-cluster` is not of the form `name=url`.
     #[error("--initial-cluster: {entry}: expected name=url")]
     InitialEntry {
-        /// The entry.
+        /// The invalid entry.
         entry: String,
     },
-    /// The list leaves this member out.
+    /// `--initial-cluster` does not include this member.
     #[error(
         "--initial-cluster does not include this member, {name} (--name); add it to the list or correct --name"
     )]
@@ -266,16 +265,16 @@ pub enum ConfigError {
         "--initial-cluster lists {count} members, but a cluster can be bootstrapped with at most {INITIAL_MEMBERS_MAX}"
     )]
     TooMany {
-        /// Their number.
+        /// The number of listed members.
         count: usize,
     },
-    /// Two members at one address.
+    /// Two members have the same peer URL.
     #[error("--initial-cluster: {url} is listed for two members; each member needs its own peer URL")]
     SharedUrl {
-        /// The address.
+        /// The duplicate URL.
         url: String,
     },
-    /// The list and the member's own flag differ.
+    /// `--initial-cluster` and `--initial-advertise-peer-urls` disagree.
     #[error(
         "--initial-cluster lists {listed} for {name}, but --initial-advertise-peer-urls is {advertised}; the two must match"
     )]
@@ -287,15 +286,15 @@ pub enum ConfigError {
         /// The value of the flag.
         advertised: String,
     },
-    /// A member that is not to be.
+    /// The member's ordinal or the cluster size is invalid.
     #[error("--name {name}: {reason}")]
     Ordinal {
         /// The member's name.
         name: String,
-        /// Why not.
+        /// The underlying error.
         reason: OrdinalsError,
     },
-    /// Timers that cannot work together.
+    /// The election timeout is invalid for the heartbeat interval.
     #[error(
         "--election-timeout {election_ms} ms must be at least five times --heartbeat-interval ({heartbeat_ms} ms, \
          minimum 1 ms) and at most {ELECTION_MS_MAX} ms"
@@ -309,10 +308,10 @@ pub enum ConfigError {
 }
 
 impl ServerConfig {
-    /// Parses the URLs and checks that the server can start with these settings.
+    /// Parses the URLs and validates the configuration.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// Returns the first error found.
     pub fn check(&self) -> Result<CheckedConfig, ConfigError> {
         check_name(&self.name)?;
         if let Some(ordinals) = &self.ordinals
@@ -350,25 +349,26 @@ impl ServerConfig {
         })
     }
 
-    /// The timers of consensus.
+    /// Returns the consensus timing settings.
     pub fn settings(&self) -> Settings {
         Settings::from_etcd(self.election_ms, self.heartbeat_ms)
     }
 
-    /// True for a read replica of a set. Its ordinal and target size count replicas, so `--cluster-size` does not limit them.
+    /// Returns true for a read replica of a self-managed cluster. `--cluster-size` does not limit its ordinal or target
+    /// size.
     pub(crate) fn is_replica_of_set(&self) -> bool {
         self.ordinals
             .as_ref()
             .is_some_and(|set| set.naming.replica_ordinal(&self.name).is_some())
     }
 
-    /// The first members, or all that a set can have.
+    /// Returns the initial members, or all possible members of a self-managed cluster.
     pub(crate) fn listed_peers(&self) -> Vec<InitialPeer> {
         let set = self.ordinals.as_ref().map(|set| set.naming.first(MEMBERS_MAX));
         set.unwrap_or_else(|| self.initial_cluster.clone())
     }
 
-    /// Their hosts.
+    /// Returns the hosts of the listed peers.
     pub(crate) fn hosts_of_peers(&self) -> Vec<String> {
         let peers = self.listed_peers();
         let parse = |peer: &InitialPeer| GivenUrl::parse_all(&peer.peer_urls, |_, _| ()).unwrap_or_default();

@@ -15,19 +15,19 @@ use dns::Resolver;
 use std::net::{SocketAddr, ToSocketAddrs};
 use tracing::{info, warn};
 
-/// Where a member looks for the first members of its cluster.
+/// The settings for discovering the initial members through DNS SRV records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SrvDiscovery {
     /// `--discovery-srv`.
     pub domain: String,
-    /// `--discovery-srv-name`: follows the name of the service, after a dash.
+    /// `--discovery-srv-name`: appended to the service name after a dash.
     pub service_suffix: Option<String>,
     /// `--discovery-srv-resolver`; `None` for the name servers in `/etc/resolv.conf`.
     pub resolver: Option<SocketAddr>,
 }
 
-/// Why the members cannot be taken from DNS.
+/// An error from DNS discovery.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DiscoveryError {
@@ -36,7 +36,7 @@ pub enum DiscoveryError {
     Lookup {
         /// The name that was looked up.
         name: String,
-        /// What the last server did.
+        /// The error from the last name server.
         reason: String,
     },
     /// The names have no SRV records.
@@ -59,7 +59,7 @@ pub enum DiscoveryError {
         "--discovery-srv: the SRV target {0} is outside the domain; set --peer-trusted-ca-file to allow such targets"
     )]
     OutsideDomain(String),
-    /// The records are no valid list of members.
+    /// The records do not form a valid member list.
     #[error("--discovery-srv: the SRV records are not valid as --initial-cluster: {0}")]
     List(#[from] ConfigError),
 }

@@ -1,7 +1,7 @@
-//! Sets aside the settings of a first start once a member has a cluster.
+//! Ignores the bootstrap settings once a member belongs to a cluster.
 //!
-//! As in etcd, the log holds the members and their addresses by then. The settings may be out of date: members have joined, left
-//! and moved. Nothing here changes the data directory.
+//! As in etcd, the log then holds the members and their addresses. The settings may be outdated because members have
+//! joined, left or moved. This module does not modify the data directory.
 
 use crate::config::ServerConfig;
 use almadia_identity::Identity;
@@ -15,19 +15,19 @@ use tracing::warn;
 pub(crate) const SET_ASIDE: &str = "ignoring --initial-cluster: this member already belongs to a cluster and uses \
     the stored membership";
 
-/// Whether the list of members is followed for good, because the cluster brings itself to it.
+/// Whether the member list stays authoritative, because the cluster reconciles its membership with it.
 pub(crate) fn names_say_who_belongs(config: &ServerConfig) -> bool {
     config.ordinals.is_some() || config.is_unattended
 }
 
-/// Whether a member without a cluster takes the one that it finds for its own, whatever its token.
+/// Whether a member without a cluster joins the cluster that it finds, regardless of the token.
 pub(crate) fn joins(config: &ServerConfig) -> bool {
     config.initial_state == InitialState::Existing && !names_say_who_belongs(config)
 }
 
-/// Whether the settings of a first start are not followed any more, because the data directory is that of a member with a cluster.
+/// Whether the bootstrap settings are ignored, because the data directory already belongs to a cluster.
 ///
-/// Anything that is wrong with the directory is left to the start, which says it.
+/// Problems with the directory are reported later, during startup.
 pub(crate) fn is_over(config: &ServerConfig) -> bool {
     if names_say_who_belongs(config) {
         return false;
@@ -45,7 +45,7 @@ pub(crate) fn identity(config: &ServerConfig) -> Option<Identity> {
     Identity::read(&bytes).ok().filter(Identity::is_founded)
 }
 
-/// `--initial-cluster` in line with this member's own name and addresses; this member comes first.
+/// Returns `--initial-cluster` with this member first, under its current name and addresses.
 pub(crate) fn corrected_list(config: &ServerConfig) -> Vec<InitialPeer> {
     let own = InitialPeer {
         name: config.name.clone(),
@@ -97,7 +97,7 @@ pub(crate) async fn warn_if_alone(member: Member, config: ServerConfig) {
     }
 }
 
-/// One text for each address, so that `http://a:1` and `http://a:1/` are the same.
+/// Normalizes a URL, so that `http://a:1` and `http://a:1/` compare equal.
 fn normal(url: &str) -> String {
     Url::parse(url).map_or_else(|_| url.to_owned(), |url| url.to_string())
 }
@@ -134,7 +134,7 @@ mod tests {
 
     /// The list may name the member as it was called before, or not at all, or at another address.
     #[test]
-    fn a_member_of_a_cluster_needs_no_list() {
+    fn existing_member_ignores_initial_cluster() {
         let directory = made(7);
         for (list, others) in [
             ("a=http://b:2380,c=http://c:2380", &["c"][..]),
@@ -158,9 +158,9 @@ mod tests {
         }
     }
 
-    /// The first start follows the list; and where the cluster brings itself to it, so does every other.
+    /// The list applies to the first start, and to every start in a self-managed cluster.
     #[test]
-    fn a_first_start_needs_the_list() {
+    fn first_start_requires_valid_initial_cluster() {
         let list = "a=http://a:2380";
         let not_listed = |config: ServerConfig| {
             assert!(matches!(config.check(), Err(ConfigError::NotListed { .. })));

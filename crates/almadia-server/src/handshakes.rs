@@ -1,12 +1,12 @@
-//! Runs and bounds the handshakes under way on one listening socket.
+//! Runs a limited number of concurrent handshakes for one listening socket.
 //!
-//! They do not wait for each other. At the bound the oldest ends, so that connections that never finish their handshake keep no other out.
-//! The caller defines the handshake.
+//! At the limit, the oldest handshake is aborted, so that stalled connections cannot lock out others. The caller
+//! supplies the handshake future.
 
 use std::collections::VecDeque;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// Handshakes under way; dropping this ends them.
+/// The handshakes in progress. Dropping this aborts them.
 pub(crate) struct Handshakes {
     count_max: usize,
     tasks: JoinSet<()>,
@@ -14,7 +14,7 @@ pub(crate) struct Handshakes {
 }
 
 impl Handshakes {
-    /// Begins without any; `count_max` run at the same time at most.
+    /// Creates an empty set that runs up to `count_max` handshakes concurrently.
     pub(crate) fn new(count_max: usize) -> Self {
         Self {
             count_max,
@@ -23,7 +23,7 @@ impl Handshakes {
         }
     }
 
-    /// Begins one more; at the bound the oldest ends.
+    /// Starts a handshake, aborting the oldest one if the limit is reached.
     pub(crate) fn begin(&mut self, handshake: impl Future<Output = ()> + Send + 'static) {
         while self.tasks.try_join_next().is_some() {}
         if self.oldest_first.len() >= self.count_max {
@@ -44,9 +44,8 @@ mod tests {
 
     const COUNT_MAX: usize = 8;
 
-    /// Row B12.5: at the bound the oldest handshake ends, and no other.
     #[tokio::test]
-    async fn the_oldest_handshake_gives_way() {
+    async fn only_oldest_handshake_is_aborted_at_limit() {
         let mut handshakes = Handshakes::new(COUNT_MAX);
         let mut gone = Vec::new();
         for _ in 0..COUNT_MAX {
@@ -68,9 +67,8 @@ mod tests {
         error == tokio::sync::oneshot::error::TryRecvError::Empty
     }
 
-    /// Finished handshakes free their places: none has to end for them.
     #[tokio::test]
-    async fn places_of_the_finished_are_free() {
+    async fn finished_handshakes_free_their_slots() {
         let mut handshakes = Handshakes::new(COUNT_MAX);
         let (held, mut dropped) = tokio::sync::oneshot::channel::<()>();
         handshakes.begin(async move {

@@ -24,26 +24,26 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Connecting, and an answer that is not a watch, take this long at most.
+/// Timeout for connecting, and for responses other than watches.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// Size of an object, and of a watch event, at most.
+/// Maximum size of an object or watch event.
 const OBJECT_BYTES_MAX: usize = 1024 * 1024;
 
 /// The permission that a request needs, for the message when it is missing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Right {
-    /// As in a Role.
+    /// The RBAC verbs, as written in a Role.
     pub(crate) verbs: &'static str,
     /// The kind of the object.
     pub(crate) kind: &'static str,
 }
 
-/// A request on a connection of its own.
+/// An API request with its dedicated connection.
 pub(crate) struct Conversation {
     answer: Response<Incoming>,
     read: Vec<u8>,
-    /// Drives the connection; ends with the conversation.
+    /// The task that drives the connection, aborted on drop.
     _driver: JoinSet<()>,
 }
 
@@ -137,7 +137,7 @@ impl Conversation {
         })
     }
 
-    /// Reads the whole answer.
+    /// Reads the whole response body.
     pub(crate) async fn whole(&mut self) -> Result<Vec<u8>, String> {
         while self.more().await? {}
         Ok(std::mem::take(&mut self.read))
@@ -156,7 +156,7 @@ impl Conversation {
         }
     }
 
-    /// Reads a piece; false at the end.
+    /// Reads the next chunk. Returns false at the end of the body.
     async fn more(&mut self) -> Result<bool, String> {
         let body = self.answer.body_mut();
         let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await else {

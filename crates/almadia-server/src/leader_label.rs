@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// The label; its value is `true`.
+/// The label key. Its value is `true`.
 const LEADER_LABEL: &str = "almadia/leader";
 
 /// The permission that the pod's account needs.
@@ -21,17 +21,17 @@ const RIGHT: Right = Right {
     kind: "Pod",
 };
 
-/// Between two checks whether this member leads.
+/// Polling interval for leadership changes.
 const TICK: Duration = Duration::from_millis(250);
 
-/// Pauses after a failure, from the first to the longest.
+/// The minimum and maximum backoff after a failure.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Keeps the label correct until it is dropped. It begins by removing a label that the container's predecessor may have left.
 pub(crate) fn keep(pod: ApiObject, member: &Member) -> JoinSet<()> {
     let member = member.clone();
-    // Needs proof, not belief: a member that is cut off would keep the label.
+    // Require confirmed leadership, or a partitioned member would keep the label.
     let leads = move || member.standing().borrow().leading && member.has_leader();
     let mut task = JoinSet::new();
     task.spawn(follow(pod, leads));

@@ -1,6 +1,6 @@
-//! Binds the listening sockets of a flag's URLs, and accepts connections.
+//! Binds the listening sockets for a flag's URLs, and accepts connections.
 //!
-//! Accepting never gives up.
+//! Accept errors are retried indefinitely.
 
 mod tcp;
 #[cfg(test)]
@@ -26,36 +26,36 @@ use tracing::warn;
 /// The pause after a failed accept (no file descriptors left): other connections need a moment to close theirs.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why a server cannot listen.
+/// An error from opening a listener.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// The URL is invalid.
     #[error("cannot listen on {url}: {reason}")]
     Url {
-        /// The URL.
+        /// The invalid URL.
         url: String,
-        /// The reason.
+        /// The parse error.
         reason: UrlError,
     },
     /// The address cannot be bound.
     #[error("cannot listen on {url}: {cause}{}", remedy(cause))]
     Bind {
-        /// The URL.
+        /// The URL that could not be bound.
         url: String,
         /// The system's error.
         cause: io::Error,
     },
-    /// TLS without a certificate.
+    /// The URL requires TLS, but no certificate is configured.
     #[error("cannot listen on {url}: no TLS certificate is configured; set {flags}")]
     NoCertificate {
-        /// The URL.
+        /// The URL that requires TLS.
         url: String,
-        /// The flags that name one.
+        /// The flags that configure the certificate.
         flags: &'static str,
     },
 }
 
-/// Suggests a remedy, if the system's error allows only one.
+/// Suggests a fix if the cause of the error is unambiguous.
 fn remedy(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::AddrInUse => ". Stop the process that listens there, or choose another port",
@@ -74,13 +74,13 @@ pub(crate) struct Listening {
     place: Place,
 }
 
-/// The protocol at the beginning of a connection.
+/// The protocol that a listener expects on new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Speaks {
     Plain,
-    /// With a TLS handshake.
+    /// Connections start with a TLS handshake.
     Tls,
-    /// Either, as the client chooses: one address was given with both schemes.
+    /// TLS or plaintext, as the client chooses, because the address was given with both schemes.
     Either,
 }
 
@@ -93,7 +93,7 @@ impl Speaks {
         if self == other { self } else { Self::Either }
     }
 
-    /// True when a certificate is needed.
+    /// Returns true if a certificate is needed.
     pub(crate) fn is_tls(self) -> bool {
         self != Self::Plain
     }
@@ -101,7 +101,7 @@ impl Speaks {
 
 #[derive(Debug)]
 enum Place {
-    /// With the address as it was given: `0.0.0.0` is bound as `[::]`.
+    /// A TCP listener and its configured address, which may differ: `0.0.0.0` is bound as `[::]`.
     Tcp(TcpListener, SocketAddr),
     Unix(UnixListener, RemoveOnDrop),
 }
@@ -117,12 +117,12 @@ impl Drop for RemoveOnDrop {
     }
 }
 
-/// Parses URLs that come as text.
+/// Parses a list of URLs.
 pub(crate) fn parse(urls: &[String]) -> Result<Vec<GivenUrl>, ListenError> {
     GivenUrl::parse_all(urls, |url, reason| ListenError::Url { url, reason })
 }
 
-/// Binds every address of every URL. One that is given with and without TLS speaks both.
+/// Binds every address of every URL. An address given with and without TLS accepts both.
 pub(crate) async fn bind(urls: &[GivenUrl]) -> Result<Vec<Listening>, ListenError> {
     let mut listeners: Vec<Listening> = Vec::new();
     let mut places: Vec<(&ClientUrl, Range<usize>)> = Vec::new();
@@ -152,7 +152,7 @@ pub(crate) async fn bind(urls: &[GivenUrl]) -> Result<Vec<Listening>, ListenErro
     Ok(listeners)
 }
 
-/// Port 0 means another port each time.
+/// Returns true if two URLs refer to the same socket. URLs with port 0 never do.
 fn is_same_place(one: &ClientUrl, other: &ClientUrl) -> bool {
     match (one, other) {
         (ClientUrl::Net(one), ClientUrl::Net(other)) => {
@@ -275,7 +275,7 @@ impl Listening {
         }
     }
 
-    /// Accepts the next connection and returns it with its source address. Errors of accepting pass: they are logged and waited out.
+    /// Accepts the next connection and returns it with its source address. Errors are logged and retried.
     pub(crate) async fn accept(&self) -> (Socket, Option<SocketAddr>) {
         loop {
             let accepted = match &self.place {
@@ -312,7 +312,7 @@ pub(crate) fn addresses(listeners: &[Listening]) -> Vec<SocketAddr> {
     listeners.iter().filter_map(Listening::address).collect()
 }
 
-/// Waits for a free place for one more connection.
+/// Waits for a free connection slot.
 pub(crate) async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
     semaphore
         .clone()

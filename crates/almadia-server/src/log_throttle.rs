@@ -6,7 +6,7 @@ use almadia_pacing::LogThrottle;
 use std::sync::Mutex;
 use tokio::time::Instant;
 
-/// Remembered messages at most; beyond it all are forgotten and logged again.
+/// Maximum number of tracked messages. At the limit, the throttle is reset.
 const REMEMBERED_MAX: usize = 256;
 
 #[derive(Debug)]

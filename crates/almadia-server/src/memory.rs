@@ -10,18 +10,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The default share of the memory that this process can have, in hundredths: the rest is for the page cache, connections and other
+/// The default budget as a percentage of the available memory. The rest is for the page cache, connections and other
 /// processes.
 const SHARE_PERCENT: u64 = 60;
 
-/// Between two readings of use and limit: Kubernetes resizes a pod while it runs.
+/// Polling interval for memory usage and limit, because Kubernetes can resize a running pod.
 const LIMIT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The store's budget, and the limit of the process.
 pub(crate) struct Budgets {
     /// `--memory-budget-bytes`: `None` for the default share, 0 for no bound.
     asked_bytes: Option<u64>,
-    /// `u64::MAX` while the system reports none.
+    /// The process memory limit, or `u64::MAX` if the system reports none.
     limit_bytes: AtomicU64,
     pub(crate) paging: Arc<Paging>,
 }
@@ -95,7 +95,7 @@ fn wait_for_disk(work: &mut dyn FnMut()) {
     }
 }
 
-/// Memory of this process that is in RAM now.
+/// Returns the resident set size of this process.
 fn resident_bytes() -> Option<u64> {
     bytes_after("VmRSS:", &std::fs::read_to_string("/proc/self/status").ok()?)
 }
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_closest_bound_counts() {
+    fn lowest_memory_limit_applies() {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = root.path().join(path);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn both_kinds_of_groups_are_known() {
+    fn supports_cgroup_v1_and_v2() {
         assert_eq!(
             bound_files("4:memory:/c\n0::/\n"),
             [
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_a_budget_unless_none_is_wanted() {
+    fn process_has_budget_unless_disabled() {
         let budget = |asked| Budgets::read(asked, Path::new("/")).of_process();
         let default = budget(None).expect("Linux tells");
         let used = (default.used)().expect("Linux tells");

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Certificates are read again for their end after this long.
+/// Time for which certificate expiry times are cached.
 const CERTIFICATES_KEPT: Duration = Duration::from_secs(30);
 
 metrics! {
@@ -46,11 +46,11 @@ pub struct ServerMetrics {
     certificates: Arc<Certificates>,
 }
 
-/// The name of earlier releases.
+/// The name used by earlier releases.
 #[doc(hidden)]
 pub use ServerMetrics as BodyVitals;
 
-/// The purpose of each certificate and its end, in seconds since 1970.
+/// The purpose and expiry of each certificate, in Unix seconds.
 pub type Ends = Vec<(&'static str, i64)>;
 
 /// Traffic of the peer port. Clones share it.
@@ -61,7 +61,7 @@ pub struct Traffic {
     pub strangers: Arc<UnidentifiedConnections>,
 }
 
-/// One such connection: refused when this is dropped, unless it turned out to be a peer's before.
+/// A connection that has not identified itself. It counts as rejected if it is dropped before that.
 #[derive(Debug)]
 pub(crate) struct UnidentifiedConnection {
     all: Arc<UnidentifiedConnections>,
@@ -71,11 +71,11 @@ pub(crate) struct UnidentifiedConnection {
 /// Bytes to and from one peer.
 #[derive(Debug, Default)]
 pub struct PeerTraffic {
-    /// Bytes of frames that went out.
+    /// Frame bytes sent.
     pub sent: AtomicU64,
-    /// Bytes of frames that came in.
+    /// Frame bytes received.
     pub received: AtomicU64,
-    /// Connections that are open.
+    /// The number of open connections.
     pub open: AtomicU64,
     /// The number of times that the last connection was closed.
     pub disconnected: AtomicU64,
@@ -87,9 +87,9 @@ pub(crate) struct Connected(Arc<PeerTraffic>);
 
 #[derive(Debug)]
 struct Certificates {
-    /// Purpose and path of each.
+    /// The purpose and path of each certificate file.
     files: Vec<(&'static str, PathBuf)>,
-    /// The ends, and when they were read.
+    /// The cached expiry times, and when they were read.
     read: Mutex<Option<(Instant, Ends)>>,
 }
 
@@ -187,7 +187,7 @@ impl ServerMetrics {
         }
     }
 
-    /// Writes all of them; `own` is this member.
+    /// Writes all server metrics. `own` is this member's ID.
     #[rustfmt::skip] // One metric a line.
     pub fn write(&self, own: MemberId, writer: &mut MetricsWriter) {
         self.log.write(writer, &[]);
@@ -206,7 +206,7 @@ impl ServerMetrics {
         }
     }
 
-    /// The ends of the certificates that this member shows, and of the last one in each CA file.
+    /// Returns the expiry times of this member's certificates, and the latest expiry in each CA file.
     pub fn certificates_end(&self) -> Ends {
         let certificates = &self.certificates;
         let mut read = certificates.read.lock().unwrap_or_else(PoisonError::into_inner);
@@ -269,7 +269,7 @@ mod tests {
     use almadia_net::tls::issue;
 
     #[test]
-    fn a_peer_is_gone_with_its_last_connection() {
+    fn peer_is_disconnected_when_last_connection_closes() {
         let traffic = Traffic::default();
         let (first, second) = (traffic.connect(MemberId(7)), traffic.connect(MemberId(7)));
         first.note_sent(3);
@@ -287,9 +287,9 @@ mod tests {
         assert_eq!((load(&counted.open), load(&counted.disconnected)), (0, 1));
     }
 
-    /// Shown with TLS only: when what is in use ends; what cannot be read is left out.
+    /// The metric is exported only with TLS, and omits unreadable files.
     #[test]
-    fn a_certificate_s_end_is_known() {
+    fn certificate_expiry_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("server.crt");
         let issued = issue::authority("somebody", Duration::from_secs(3600)).unwrap();
@@ -308,9 +308,9 @@ mod tests {
         );
     }
 
-    /// Promise: an expired CA fires the alert too, unless its successor is in the same file.
+    /// An expired CA fires the alert too, unless its successor is in the same file.
     #[test]
-    fn a_ca_file_ends_with_its_last_certificate() {
+    fn ca_file_reports_latest_expiry() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("ca.crt");
         let bundle = [1, 3, 2].map(|hours| {
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn each_group_s_write_and_sync_are_timed() {
+    fn wal_writes_and_syncs_are_timed() {
         let times = LogTimes::default();
         let counts = || [&times.writes, &times.syncs].map(|times| times.read().count());
         let mut timer = LogTimer::new(times.clone());

@@ -1,7 +1,7 @@
 //! Connects members: one TCP connection per lane and peer, a handshake, then frames.
 //!
-//! It carries bytes and knows the member at the other end; it never reads the content of a frame after the handshake.
-//! `docs/internals/peers.md` has its promises.
+//! The transport identifies the remote member, and treats frames after the handshake as opaque.
+//! `docs/internals/peers.md` lists its guarantees.
 
 mod dialer;
 mod duplicates;
@@ -33,39 +33,39 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
 
-/// Connecting to one address takes this long at most.
+/// Timeout for connecting to one address.
 pub const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// Resolving a name takes this long at most.
+/// Timeout for name resolution.
 pub const RESOLVE_MAX: Duration = Duration::from_secs(2);
 
-/// A handshake takes this long at most; then the connection is closed.
+/// Timeout of a handshake, after which the connection is closed.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 
-/// A peer that takes no byte for this long is cut off.
+/// Write timeout, after which a peer that reads nothing is disconnected.
 pub const STALL_MAX: Duration = Duration::from_secs(30);
 
-/// Accepted connections of one listening socket in the handshake at the same time; one more ends the oldest. A flood would have to open
-/// this many in the few ms that a member's handshake takes, or in a tenth of a second between data centres.
+/// Maximum number of concurrent handshakes per listening socket. At the limit, the oldest is aborted. A flood would
+/// have to open this many during one member's handshake: a few ms, or a tenth of a second between data centres.
 pub const HANDSHAKES_MAX: usize = 256;
 
-/// Connections after their handshake at the same time: far above lanes times members; more are closed.
+/// Maximum number of established connections, far more than lanes times members. Further ones are closed.
 pub const CONNECTIONS_MAX: usize = 1024;
 
-/// The peers from which a member is isolated, as an exercise for people.
+/// The peers from which a member is isolated by fault injection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PeerIsolation {
-    /// No peer.
+    /// The member is not isolated.
     #[default]
     None,
-    /// These peers. During a bootstrap, when members do not know each other's ids yet, none.
+    /// The given peers. This has no effect during a bootstrap, when member IDs are not known yet.
     Peers(BTreeSet<MemberId>),
     /// All peers.
     All,
 }
 
 impl PeerIsolation {
-    /// True when this member is isolated from that peer.
+    /// Returns true if this member is isolated from that peer.
     pub fn is_from(&self, peer: MemberId) -> bool {
         match self {
             Self::None => false,
@@ -114,31 +114,31 @@ impl From<PeerIdentity> for LocalPeer {
 }
 
 impl LocalPeer {
-    /// Describes the member by its identity file.
+    /// Creates the local peer from the member's identity.
     pub fn new(identity: &Identity) -> Self {
         PeerIdentity::new(identity).into()
     }
 
-    /// The same for a member that has no cluster and joins the one at the configured addresses.
+    /// Sets whether a member without a cluster joins the one at the configured addresses.
     #[must_use]
     pub fn joining(mut self, joins: bool) -> Self {
         self.joins = joins;
         self
     }
 
-    /// The same for a process that advertises these peer URLs.
+    /// Sets the peer URLs that this process advertises.
     pub(crate) fn advertising(mut self, peer_urls: &[String]) -> Self {
         self.process = PeerProcess::new(self.process.id, peer_urls);
         self
     }
 
-    /// Returns a peer's refusal once that peer has found another process at this member's registered URLs.
+    /// Waits for a rejection from a peer that has found another process at this member's registered URLs.
     pub(crate) async fn rejected_as_duplicate(&self) -> &str {
         self.duplicate_refusal.wait().await
     }
 
-    /// Isolates the member from peers, or ends that: open connections end, new ones are refused in both directions. An exercise for people;
-    /// the process goes on and serves its clients. Replaces the previous isolation.
+    /// Sets the isolation for fault injection, replacing the previous one. Affected connections are closed, and new
+    /// ones are rejected in both directions. The process continues to serve clients.
     pub fn cut_off(&self, cut: PeerIsolation) {
         if self.cut.send_replace(cut.clone()) == cut {
             return;

@@ -49,21 +49,21 @@ impl ServerConfig {
     }
 }
 
-/// A member that runs, for the program that serves clients with it.
+/// The handles that a program needs to serve clients with a running member.
 pub struct Serving {
-    /// The member.
+    /// The running member.
     pub member: Member,
-    /// Where clients come in; accepting already.
+    /// The client listener, which is already accepting.
     pub clients: ClientListener,
-    /// The switch that cuts the member off its peers.
+    /// The handle for isolating the member from its peers.
     pub who: LocalPeer,
     /// The metrics of the layers below the member.
     pub vitals: ServerMetrics,
-    /// Asks to stop serving.
+    /// The shutdown signal.
     pub stop: Stop,
 }
 
-/// Serves clients with a member. In boxes, so that a server is compiled with this crate and not with the program's.
+/// A callback that serves clients. It is boxed so that the server is compiled in this crate rather than the caller's.
 pub type Serve<'a> = Box<dyn FnOnce(Serving) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
 
 /// [`run_from_start`] for a program that serves no clients before the member has started.

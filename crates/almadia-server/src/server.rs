@@ -1,7 +1,7 @@
 //! Runs a member as a process: directory, sockets, certificates, threads and signals.
 //!
-//! In which order a member starts and ends is [`Node`]'s business. Every failure ends the start with one clear error. The
-//! program puts the clients' protocol on top of what [`run_checked`] gives it.
+//! [`Node`] defines the startup and shutdown sequence. Any failure aborts startup with a single error. The binary adds
+//! the client protocol through [`run_checked`].
 
 mod storage;
 
@@ -37,35 +37,35 @@ use tracing::warn;
 /// send a later leader's commit index under its own vote (`docs/internals/consensus.md`).
 const PEER_THREADS: usize = 1;
 
-/// Connections of supervisors and collectors of metrics at the same time at most.
+/// Maximum number of concurrent connections on the metrics listener.
 const METRICS_CONNECTIONS_MAX: usize = 256;
 
-/// Why a server did not start, or did not end well.
+/// An error from starting, running or stopping a server.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A socket cannot be had.
+    /// A listening socket cannot be opened.
     #[error(transparent)]
     Listen(#[from] ListenError),
     /// The data directory cannot be used.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The data directory cannot be used, and the operator can mend that.
+    /// The data directory has a problem that the operator can fix.
     #[error("cannot use the data directory {directory}: {cause}. {remedy}")]
     Directory {
-        /// As configured.
+        /// The configured path.
         directory: String,
         /// The underlying error.
         cause: Box<ServerError>,
         /// Advice for the operator.
         remedy: &'static str,
     },
-    /// The data directory is another member's, or damaged.
+    /// The data directory belongs to another member, or is corrupt.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The member cannot bootstrap or join a cluster.
@@ -77,7 +77,7 @@ pub enum ServerError {
     /// The log cannot be read.
     #[error("cannot open the WAL: {0}")]
     Wal(#[from] almadia_wal::WalError),
-    /// The store is there and the log is not.
+    /// The store exists, but the WAL is missing.
     #[error("{}", NodeError::LogMissing { store: store.clone() })]
     LogMissing {
         /// The evidence that there was a log.
@@ -89,7 +89,7 @@ pub enum ServerError {
     /// Consensus did not start.
     #[error("cannot start Raft: {0}")]
     Consensus(#[from] almadia_consensus::Ended),
-    /// Others have decided that it does not belong any more.
+    /// The member was removed from the cluster.
     #[error(
         "member {member} was removed from cluster {cluster} and cannot rejoin with this ID. To use this machine \
          again, run \"almadia member add\" with its peer URL and start it with an empty data directory"
@@ -97,23 +97,23 @@ pub enum ServerError {
     Removed {
         /// The removed member.
         member: almadia_command::MemberId,
-        /// From which cluster.
+        /// The cluster that it was removed from.
         cluster: almadia_command::ClusterId,
     },
     /// A scale-down was cancelled after this member had drained its clients.
     #[error("the scale-down was cancelled after this member had stopped serving clients; restart the member")]
     WantedAgain,
-    /// Consensus ended unasked.
+    /// Consensus stopped unexpectedly.
     #[error(
         "{0}; exiting because the member cannot continue. Check the preceding log messages, then restart it"
     )]
     Ended(almadia_consensus::Ended),
-    /// The system has no threads, no randomness, no signals.
+    /// The operating system failed to provide threads, randomness or signal handlers.
     #[error("failed to obtain {what} from the operating system: {cause}")]
     System {
         /// The requested resource.
         what: &'static str,
-        /// Its words.
+        /// The operating system's error.
         cause: io::Error,
     },
 }
@@ -137,14 +137,14 @@ impl From<NodeError> for ServerError {
     }
 }
 
-/// A member with everything below it.
+/// A running member and the resources that it owns.
 pub struct Server {
     node: Node,
     local_peer: LocalPeer,
     log_times: LogTimes,
     _peers: AbortOnDrop,
     _duplicates: AbortOnDrop,
-    /// Reads certificates again while the member lives.
+    /// Reloads certificates while the member runs.
     _certificates: Certificates,
     _marker: Marker,
     _wal_dir: Option<WalDirectory>,
@@ -158,11 +158,11 @@ pub fn run_from_start(config: &ServerConfig, serve: ServeFromStart<'_>) -> Resul
     run_checked(&config.check()?, serve)
 }
 
-/// Runs a server until a signal stops it, or a scale-down removes it: starts the member, lets `serve` serve clients until
-/// [`Starting::stop`] (and 3 s longer at most), then hands leadership over and closes the log. Waits for its cluster as long as it takes.
+/// Runs a server until a signal stops it or a scale-down removes it. Starts the member, runs `serve` until at most 3 s
+/// after [`Starting::stop`], then transfers leadership and closes the log. Waits for the cluster without a timeout.
 ///
 /// # Errors
-/// [`ServerError`]; the process should then end with a failure.
+/// [`ServerError`], after which the process should exit with a failure status.
 pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result<(), ServerError> {
     let config = &checked.config;
     for warning in &checked.start_warnings {
@@ -171,11 +171,11 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
     let peers = runtime("raft", PEER_THREADS, None)?;
     let apply = runtime("apply", 1, None)?;
     let clients = runtime("client", config.client_threads_count, Some(DISK_THREADS_PER_CORE))?;
-    // In a box: see `Foreground` of the commands.
+    // Boxed for the same reason as the commands' `Foreground`.
     let serving: Pin<Box<dyn Future<Output = Result<(), ServerError>> + '_>> =
         Box::pin(run_until_stopped(checked, peers.handle(), apply.handle(), serve));
     let end = clients.block_on(serving);
-    // What still runs waits for timers or peers; nothing of it may keep a process that has closed its log.
+    // The remaining tasks only wait for timers or peers, and must not delay the exit once the log is closed.
     peers.shutdown_background();
     apply.shutdown_background();
     clients.shutdown_background();
@@ -238,7 +238,7 @@ async fn run_until_stopped(
         Ending::Stopped | Ending::ScaledDown => Ok(()),
         Ending::Removed => Err(ServerError::Removed { member: id, cluster }),
         Ending::ScaleDownCancelled => Err(ServerError::WantedAgain),
-        // Nothing had requested it: a supervisor must see that.
+        // The stop was not requested, so the supervisor must see a failure.
         Ending::ConsensusEnded(error) => Err(ServerError::Ended(error)),
     }
 }
@@ -278,8 +278,8 @@ async fn listen_for_clients(
 }
 
 impl Server {
-    /// Starts a member on the current runtime (for what waits for clients) and on `peers` (for consensus and its
-    /// connections), which must have one thread. Returns when it belongs to a cluster and takes part in it.
+    /// Starts a member on the current runtime (for clients) and on `peers` (for consensus and its connections), which
+    /// must have one thread. Returns once the member participates in a cluster.
     ///
     /// # Errors
     /// [`ServerError`].
@@ -352,20 +352,20 @@ impl Server {
         })
     }
 
-    /// The member.
+    /// Returns the running member.
     pub fn member(&self) -> &Member {
         self.node.member()
     }
 
-    /// The switch that cuts the member off its peers.
+    /// Returns the handle for isolating the member from its peers.
     pub fn who(&self) -> &LocalPeer {
         &self.local_peer
     }
 
-    /// Hands leadership over, ends consensus, closes connections and log.
+    /// Transfers leadership, stops consensus, and closes the connections and the log.
     ///
     /// # Errors
-    /// The error that had stopped the log, if any.
+    /// The error that stopped the log, if any.
     pub async fn shutdown(self) -> Result<(), ServerError> {
         Ok(self.node.shutdown().await?)
     }
@@ -441,7 +441,7 @@ fn runtime(
     })
 }
 
-/// Takes the connections of peers until this is dropped.
+/// Aborts the task that accepts peer connections when dropped.
 struct AbortOnDrop(JoinHandle<()>);
 
 impl Drop for AbortOnDrop {

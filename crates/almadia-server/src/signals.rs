@@ -1,4 +1,4 @@
-//! Turns SIGTERM and SIGINT into a stop: one is graceful, two exit at once.
+//! Handles SIGTERM and SIGINT: the first signal stops gracefully, and the second exits immediately.
 
 use std::io;
 use tokio::signal::unix::{SignalKind, signal};
@@ -14,23 +14,23 @@ pub struct Stop {
     requested: watch::Receiver<bool>,
 }
 
-/// Requests the stop.
+/// A handle for requesting a stop.
 #[derive(Clone, Debug)]
 pub struct StopHandle {
     request: watch::Sender<bool>,
 }
 
 impl Stop {
-    /// A request that the caller makes through the handle.
+    /// Creates a stop request that is triggered through the returned handle.
     pub fn by_hand() -> (StopHandle, Self) {
         let (request, requested) = watch::channel(false);
         (StopHandle { request }, Self { requested })
     }
 
-    /// A request that the process's signals make. A second signal exits the process at once.
+    /// Creates a stop request that is triggered by a signal. A second signal exits the process immediately.
     ///
     /// # Errors
-    /// When the system refuses the handlers.
+    /// Fails if the signal handlers cannot be installed.
     pub fn by_signal() -> io::Result<Self> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
@@ -52,7 +52,7 @@ impl Stop {
         Ok(stop)
     }
 
-    /// True once the stop was requested.
+    /// Returns true once the stop was requested.
     pub fn is_requested(&self) -> bool {
         *self.requested.borrow()
     }

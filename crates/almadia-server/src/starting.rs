@@ -1,6 +1,6 @@
-//! Hands clients to the program from the first moment of a start.
+//! Exposes the client listener and the startup progress before the member has started.
 //!
-//! With them comes the reason why the member does not serve yet.
+//! The binary can thus report to clients why the member is not serving yet.
 
 use crate::clients::ClientListener;
 use crate::metrics::ServerMetrics;
@@ -13,29 +13,29 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
-/// A server that starts, for the program that serves its clients.
+/// The handles that a program needs to serve clients during startup.
 pub struct Starting {
-    /// Accepts clients already.
+    /// The client listener, which is already accepting.
     pub clients: ClientListener,
     /// The progress of the start.
     pub state: StartupState,
     /// The member, once it has started.
     pub started: oneshot::Receiver<Started>,
-    /// Asks to stop serving.
+    /// The shutdown signal.
     pub stop: Stop,
 }
 
-/// A member that runs, for the program that serves its clients.
+/// The handles that become available once the member has started.
 pub struct Started {
-    /// The member.
+    /// The running member.
     pub member: Member,
-    /// The switch that isolates the member from its peers.
+    /// The handle for isolating the member from its peers.
     pub who: LocalPeer,
-    /// Metrics of everything below the member.
+    /// The disk, network and certificate metrics.
     pub metrics: ServerMetrics,
 }
 
-/// Serves clients. In boxes, so that a server is compiled with this crate and not with the program's.
+/// A callback that serves clients. It is boxed so that the server is compiled in this crate rather than the caller's.
 pub type ServeFromStart<'a> = Box<dyn FnOnce(Starting) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
 
 /// The progress of a member's start. Clones share it.
@@ -46,18 +46,18 @@ pub struct StartupState {
 }
 
 impl StartupState {
-    /// From now on the member asks its peers for a cluster.
+    /// Records that the bootstrap has started.
     pub(crate) fn asks(&self, bootstrap: BootstrapService) {
         let is_new = self.bootstrap.set(bootstrap).is_ok();
         assert!(is_new, "a process asks for a cluster once");
     }
 
-    /// From now on the member runs, and the program waits for this before it serves.
+    /// Records that the member is running, and what the program waits for before it serves.
     pub fn waits_for(&self, what: &'static str) {
         self.awaited.get_or_init(|| what);
     }
 
-    /// Returns the member's phase, and in one line why it does not serve yet.
+    /// Returns the member's phase, and a one-line reason why it is not serving yet.
     pub fn now(&self) -> (Phase, String) {
         if let Some(what) = self.awaited.get() {
             return (Phase::Starting, format!("{NOT_YET}waiting for {what}"));

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// A member that stops looks the size up once more, and waits no longer than this.
+/// Timeout of the final size lookup during shutdown.
 const REFRESH_MAX: Duration = Duration::from_secs(1);
 
 /// The target size, kept up to date until this is dropped.
@@ -30,7 +30,7 @@ pub struct TargetSizeWatch {
 }
 
 impl TargetSizeWatch {
-    /// The size that a member is configured with: without ordinals it is that of `--initial-cluster`.
+    /// Creates a watch from the configuration. Without ordinals, the size is that of `--initial-cluster`.
     pub(crate) fn new(config: &ServerConfig) -> Self {
         match &config.ordinals {
             Some(ordinals) if config.is_replica_of_set() => Self::of(ordinals.wished.clone(), MEMBERS_MAX),
@@ -80,7 +80,7 @@ impl TargetSizeWatch {
         known.ok().and_then(|known| *known)
     }
 
-    /// Looks it up now.
+    /// Refreshes the size immediately.
     pub async fn refresh(&self) {
         let looked = async {
             match &self.source {

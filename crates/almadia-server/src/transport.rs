@@ -10,26 +10,26 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
-/// A connection of the operating system.
+/// A connected socket.
 #[derive(Debug)]
 pub enum Socket {
-    /// Over the network.
+    /// A TCP socket.
     Tcp(TcpStream),
-    /// On this machine.
+    /// A Unix domain socket.
     Unix(UnixStream),
 }
 
 /// An accepted connection.
 #[derive(Debug)]
 pub(crate) enum Transport {
-    /// Without TLS.
+    /// A plaintext connection.
     Plain(Socket),
-    /// With TLS, after the handshake.
+    /// A TLS connection whose handshake has completed.
     Tls(Box<TlsStream<Socket>>),
 }
 
 impl Socket {
-    /// Waits for the first byte from the other side and returns it; it stays to be read. `None` when the other side has hung up.
+    /// Returns the first received byte without consuming it, or `None` if the connection was closed.
     pub(crate) async fn peek(&self) -> io::Result<Option<u8>> {
         let mut byte = [0];
         let count = match self {

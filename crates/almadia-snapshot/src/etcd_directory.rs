@@ -169,9 +169,9 @@ fn cluster_id(etcd_cluster_id: u64, view: &View) -> ClusterId {
 mod tests {
     use super::*;
 
-    /// Promise: only etcd's exclusive lock counts as use, not a concurrent probe.
+    /// Only etcd's exclusive lock counts as use, not a concurrent probe.
     #[test]
-    fn a_probe_is_not_mistaken_for_etcd() {
+    fn probe_is_not_mistaken_for_etcd() {
         let is_in_use_after = |lock: fn(&File) -> std::io::Result<()>| {
             let directory = tempfile::tempdir().unwrap();
             fs::create_dir_all(directory.path().join("member/snap")).unwrap();

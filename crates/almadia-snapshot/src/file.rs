@@ -21,15 +21,15 @@ const DIGEST_BYTES: u64 = 32;
 /// Without its SHA-256, the length of a snapshot is a multiple of this.
 const SECTOR_BYTES: u64 = 512;
 
-/// Read at once, and the values that unpacking keeps in memory.
+/// The read buffer size, which also limits the values that unpacking keeps in memory.
 const BUFFER_BYTES: usize = 8 << 20;
 
 /// A snapshot file that is open for reading.
 #[non_exhaustive]
 pub struct SnapshotFile {
-    /// Its length without the SHA-256.
+    /// The file length without the SHA-256.
     pub bytes: u64,
-    /// In hexadecimal, if it has one and that was checked.
+    /// The SHA-256 in hexadecimal, if the file has one and it was verified.
     pub digest: Option<String>,
     content: Content,
 }
@@ -46,7 +46,7 @@ pub enum FileError {
     /// The file is missing, or reading it failed.
     #[error("cannot read {}: {cause}", path.display())]
     Unreadable {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The operating system's error.
         cause: io::Error,
@@ -54,9 +54,9 @@ pub enum FileError {
     /// The file is not a complete snapshot, or cannot be decompressed.
     #[error("{}: {reason}", path.display())]
     Unusable {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong, and what to do about it.
+        /// A description of the problem, with advice.
         reason: String,
     },
 }
@@ -65,9 +65,9 @@ pub enum FileError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnpackProgress {
-    /// The part that has been unpacked.
+    /// The amount unpacked so far.
     pub done: u64,
-    /// The whole snapshot.
+    /// The total amount to unpack.
     pub total: u64,
     /// Whether the numbers count bytes, as for Almadia's format, or changes to keys, as for etcd's.
     pub counts_bytes: bool,
@@ -79,7 +79,8 @@ impl SnapshotFile {
         Self::open_near(path, checks_digest, &std::env::temp_dir())
     }
 
-    /// The same. A compressed file is unpacked in `scratch`; if that is not writable, in `TMPDIR` or beside the file.
+    /// Like [`Self::open`], but decompresses into `scratch` or, if that is not writable, into `TMPDIR` or next to the
+    /// file.
     pub fn open_near(path: &Path, checks_digest: bool, scratch: &Path) -> Result<Self, FileError> {
         let unusable = |why: &dyn Display| FileError::Unusable {
             path: path.to_owned(),
@@ -134,7 +135,7 @@ impl SnapshotFile {
         })
     }
 
-    /// What etcdutl reports about a file in etcd's format; `None` for Almadia's.
+    /// Returns the status that etcdutl would report, or `None` for a file in Almadia's format.
     pub fn etcd_status(&mut self) -> Result<Option<FileStatus>, ReadError> {
         match &mut self.content {
             Content::Almadia(_) => Ok(None),
@@ -155,7 +156,7 @@ impl SnapshotFile {
         }
     }
 
-    /// As `--format` names it.
+    /// Returns the format's name, as used by `--format`.
     pub fn format(&self) -> &'static str {
         match self.content {
             Content::Almadia(_) => "almadia",
@@ -163,7 +164,7 @@ impl SnapshotFile {
         }
     }
 
-    /// The revision of its data.
+    /// Returns the revision of the snapshot.
     pub fn revision(&self) -> Revision {
         match &self.content {
             Content::Almadia(archive) => archive.revision(),
@@ -171,7 +172,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Makes it the state of an empty directory. Keeps only the keys in memory.
+    /// Unpacks the snapshot into an empty directory, keeping only the keys in memory.
     pub fn unpack(
         self,
         disk: &Arc<dyn Disk>,

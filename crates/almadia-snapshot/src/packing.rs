@@ -20,10 +20,10 @@ const UNPACKED_BYTES_MAX: u64 = 16 << 30;
 /// A zip archive with more files is not searched for a snapshot.
 const ZIP_FILES_MAX: usize = 1000;
 
-/// Enough of a file to recognize it.
+/// The number of leading bytes needed to detect a file's format.
 const BEGINNING_BYTES: u64 = 512;
 
-/// Formats that are only named: the offset of the signature, the signature, the name, and the command that unpacks it.
+/// Formats that are detected but not unpacked: signature offset, signature, name, and the command that unpacks it.
 const OTHERS: [(usize, &[u8], &str, &str); 11] = [
     (0, b"\xfd7zXZ\0", "compressed with xz", "xz -d"),
     (0, b"\x5d\0\0", "compressed with lzma", "xz -d"),
@@ -96,7 +96,7 @@ fn beginning(content: impl Read) -> io::Result<Vec<u8>> {
     Ok(beginning)
 }
 
-/// Says what a file is instead, if it is not a snapshot.
+/// Checks that a file is a snapshot. Otherwise, the error names its actual format.
 fn check_is_snapshot(beginning: &[u8]) -> Result<(), String> {
     if is_bbolt(beginning) || is_archive(beginning) {
         return Ok(());
@@ -296,7 +296,7 @@ mod tests {
     use proptest::prelude::*;
     use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
-    /// Only its beginning makes it a snapshot here.
+    /// Returns data that only starts like a snapshot.
     fn snapshot() -> Vec<u8> {
         let numbers = (0..1000_u32).flat_map(|number| (number * number).to_le_bytes());
         b"ALMA-bak".iter().copied().chain(numbers).collect()
@@ -367,9 +367,9 @@ mod tests {
         }
     }
 
-    /// Promise: a sound file of another format is named, never called damaged.
+    /// A valid file in another format is reported as that format, never as corrupt.
     #[test]
-    fn other_formats_are_named() {
+    fn errors_name_unsupported_formats() {
         let tar = [&[0; 257][..], b"ustar", &[0; 250]].concat();
         for (bytes, expected) in [
             (b"\xfd7zXZ\0\0\x04".to_vec(), "compressed with xz"),
@@ -388,9 +388,9 @@ mod tests {
     }
 
     proptest! {
-        /// Promise: a cut or changed file is refused, or gives the same snapshot.
+        /// A truncated or modified file is either rejected or yields the same snapshot.
         #[test]
-        fn damage_is_noticed(format in 0..3_usize, at: prop::sample::Index, change in 1..=255_u8, is_cut: bool) {
+        fn corruption_is_detected(format in 0..3_usize, at: prop::sample::Index, change in 1..=255_u8, is_cut: bool) {
             let mut bytes = packed()[format].clone();
             let at = at.index(bytes.len());
             if is_cut {

@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A cluster in one process.
+/// An in-process cluster.
 pub struct TestCluster {
     network: Network,
     members: Arc<Mutex<Members>>,
     disks: BTreeMap<MemberId, MemDisk>,
-    /// For members with `--wal-dir`.
+    /// The WAL disks of members with `--wal-dir`.
     pub wal_disks: BTreeMap<MemberId, MemDisk>,
     random: Random,
     /// Each member's limits at its next start.
@@ -30,7 +30,7 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// A world with this many members, none of them started.
+    /// Creates a cluster of `size` members without starting them.
     pub fn new(size: u64) -> Self {
         let ids: Vec<MemberId> = (1..=size).map(|number| MemberId(number * 11)).collect();
         let mut world = Self::on(BTreeMap::new());
@@ -54,7 +54,7 @@ impl TestCluster {
         }
     }
 
-    /// The same members on these disks, none of them started.
+    /// Creates a cluster of the same members on other disks, without starting them.
     pub fn on_disks(&self, disks: BTreeMap<MemberId, MemDisk>) -> Self {
         Self {
             random: self.random.clone(),
@@ -62,7 +62,7 @@ impl TestCluster {
         }
     }
 
-    /// A disk on which nothing is but the identity of a member of the cluster.
+    /// Creates a disk that contains only a member's identity.
     fn install(&mut self, id: MemberId, founders: &[MemberId]) {
         let founder = |id: &MemberId| InitialMember {
             id: *id,
@@ -83,7 +83,7 @@ impl TestCluster {
         self.disks.insert(id, disk);
     }
 
-    /// Bounds what a member may hold, at its next start only.
+    /// Sets a member's resource limits for its next start only.
     pub fn limit(&self, id: MemberId, limits: Limits) {
         self.limits.lock().unwrap().insert(id, limits);
     }
@@ -101,17 +101,17 @@ impl TestCluster {
         self.wall_clocks.lock().unwrap().insert(id, clock);
     }
 
-    /// What a member says in handshakes.
+    /// Returns a member's handshake identity.
     pub fn peer_identity(&self, id: MemberId) -> PeerIdentity {
         self.identities.lock().unwrap()[&id].clone()
     }
 
-    /// An empty disk for a member that was admitted under this id; it is started like the others.
+    /// Creates an empty disk for a member that was admitted with this ID.
     pub fn admit(&mut self, id: MemberId) {
         self.install(id, &[]);
     }
 
-    /// From now on only peers that know this address reach the member.
+    /// Makes the member reachable only at this address.
     pub fn move_to(&self, id: MemberId, url: &str) {
         self.members.lock().unwrap().addresses.insert(id, url.to_owned());
         self.network.disconnect(|process, _| process == id.0);
@@ -151,7 +151,7 @@ impl TestCluster {
         started.await.unwrap()
     }
 
-    /// The same with a request for a new cluster, and with the error of a failed start.
+    /// Starts a member with `--force-new-cluster` options, and returns any startup error.
     pub async fn try_start(
         &self,
         id: MemberId,
@@ -185,7 +185,7 @@ impl TestCluster {
         Ok(member)
     }
 
-    /// A member that is up.
+    /// Returns a running member.
     pub fn member(&self, id: MemberId) -> Member {
         self.members.lock().unwrap().up[&id].member().clone()
     }
@@ -200,7 +200,7 @@ impl TestCluster {
         }
     }
 
-    /// Stops a member in order, as SIGTERM does.
+    /// Stops a member gracefully, like SIGTERM.
     pub async fn stop(&self, id: MemberId) {
         let node = self.members.lock().unwrap().up.remove(&id);
         node.unwrap().shutdown().await.unwrap();
@@ -228,7 +228,7 @@ impl TestCluster {
         self.network.links().round_trip = round_trip;
     }
 
-    /// From now on each frame of a lane takes so long.
+    /// Delays each frame on a lane by `pause`.
     pub fn slow_down(&self, lane: Lane, pause: Duration) {
         self.network.links().slow = Some((lane, pause));
     }
@@ -272,7 +272,7 @@ impl TestCluster {
         }
     }
 
-    /// From now on frames are written down.
+    /// Starts recording frames.
     pub fn record_frames(&self) {
         self.network.links().recorded = Some(Vec::new());
     }
@@ -282,7 +282,7 @@ impl TestCluster {
         self.network.links().recorded.clone().unwrap_or_default()
     }
 
-    /// Waits for a leader that all members see that are up and not cut off.
+    /// Waits until all running, connected members agree on a leader.
     pub async fn leader(&self) -> MemberId {
         let limit = Duration::from_secs(20);
         let search = async {
@@ -311,10 +311,10 @@ impl TestCluster {
 #[derive(Default)]
 struct Members {
     up: BTreeMap<MemberId, Node>,
-    /// Crashed members: a test that holds one still gets its answers.
+    /// Crashed members, kept so that a test holding a handle still gets responses.
     down: Vec<Node>,
     cut: BTreeSet<(MemberId, MemberId)>,
-    /// Where members are reached that do not take any address.
+    /// The addresses of members that are reachable at only one address.
     addresses: BTreeMap<MemberId, String>,
 }
 

@@ -28,8 +28,7 @@ use std::time::Duration;
 /// The deployment of all members.
 pub const GROUP: GroupId = GroupId([7; 16]);
 
-/// Random numbers, the same in each run. Each is lower than the one before: the harder case for comparing the tickets of two
-/// starts.
+/// Returns a deterministic sequence of decreasing numbers, the harder case for comparing tickets across restarts.
 pub fn random() -> Random {
     let drawn = AtomicU32::new(0);
     Arc::new(move || {
@@ -38,7 +37,7 @@ pub fn random() -> Random {
     })
 }
 
-/// Drops the log behind a checkpoint, for good: as long as a follower that has just gone may still be read for, consensus keeps it.
+/// Purges the log up to a new checkpoint, retrying while consensus retains it for a recently disconnected follower.
 pub async fn drop_log(member: &Member) {
     for round in 0..3 {
         member.propose(put("dropped", &round.to_string())).await.unwrap();
@@ -47,7 +46,7 @@ pub async fn drop_log(member: &Member) {
     }
 }
 
-/// A put.
+/// Builds a put command.
 pub fn put(key: &str, value: &str) -> Command {
     let (key, value) = (
         Bytes::copy_from_slice(key.as_bytes()),

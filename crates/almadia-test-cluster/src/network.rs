@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// A dial to a machine that is gone gives up after this time.
+/// Timeout of a dial to a host that is down.
 const DIAL_MAX: Duration = Duration::from_secs(5);
 
 /// A frame that went from one member to another.
@@ -47,13 +47,13 @@ pub struct Links {
     pumps: Vec<(ProcessId, ProcessId, JoinHandle<()>)>,
     /// The frames that went over the pipes, when a test records them.
     pub recorded: Option<Vec<RecordedFrame>>,
-    /// Each frame of this lane takes so long.
+    /// The extra delay of each frame on one lane.
     pub slow: Option<(Lane, Duration)>,
     /// The bandwidth of each pipe, if it is limited.
     pub bytes_per_ms: Option<usize>,
-    /// Between members, on connections that are opened from now on.
+    /// The round-trip time of new connections.
     pub round_trip: Duration,
-    /// Machines that are gone: a dial to them gets no answer for a long time.
+    /// Members whose hosts are down, so that dials to them hang.
     pub vanished: BTreeSet<MemberId>,
 }
 
@@ -150,7 +150,7 @@ impl PeerNetwork for Dialer {
     }
 }
 
-/// Passes each frame on after `delay`, however many are on their way.
+/// Forwards each frame after `delay`, regardless of the number in flight.
 fn delayed(mut frames: mpsc::Receiver<Bytes>, delay: Duration) -> mpsc::Receiver<Bytes> {
     if delay.is_zero() {
         return frames;

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// The limit of every wait, in simulated time.
+/// The timeout of every wait, in simulated time.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The pod with the number `REPLICA + n` is read replica `n`.
@@ -29,7 +29,7 @@ pub const REPLICA: u32 = 100;
 #[derive(Default)]
 struct ProcessTable {
     runs: BTreeMap<ProcessId, PodProcess>,
-    /// Which process a name leads to.
+    /// Maps each peer URL to the process that it resolves to.
     dns: BTreeMap<String, ProcessId>,
     cut: BTreeSet<ProcessId>,
     next: ProcessId,
@@ -40,7 +40,7 @@ struct PodProcess {
     identity: PeerIdentity,
     acceptor: PeerAcceptor,
     process: JoinHandle<()>,
-    /// While the member runs: and whether it takes no more calls.
+    /// The running member, and whether it has stopped accepting requests.
     serving: Option<(Member, watch::Receiver<bool>)>,
     ending: Option<Ending>,
 }
@@ -69,7 +69,7 @@ fn route(table: &Shared, run: ProcessId, to: &PeerAddress, lane: Lane) -> Option
     })
 }
 
-/// The pods of one set.
+/// The pods of one self-managed cluster.
 pub struct Pods {
     table: Shared,
     network: Network,
@@ -85,7 +85,7 @@ pub struct Pods {
 }
 
 impl Pods {
-    /// A set with this many bootstrap members; none has been started.
+    /// Creates a cluster with the given number of initial members, without starting them.
     pub fn new(founders: u32) -> Self {
         Self {
             table: Shared::default(),
@@ -100,7 +100,7 @@ impl Pods {
         }
     }
 
-    /// A set that runs, with a leader.
+    /// Starts a cluster and waits for a leader.
     pub async fn of(founders: u32) -> Self {
         let mut pods = Self::new(founders);
         for ordinal in 0..founders {
@@ -120,13 +120,13 @@ impl Pods {
         self.replica_count.send_replace(Some(count));
     }
 
-    /// Starts a pod on its volume, under its name.
+    /// Starts a pod with its own volume.
     pub fn start(&mut self, ordinal: u32) -> ProcessId {
         let disk = self.disks.entry(ordinal).or_default().clone();
         self.start_on(ordinal, disk).expect("its volume is its own")
     }
 
-    /// Starts a pod with some volume.
+    /// Starts a pod with the given volume.
     pub fn start_on(&mut self, ordinal: u32, disk: MemDisk) -> Result<ProcessId, String> {
         let (own, target_size) = match ordinal.checked_sub(REPLICA) {
             Some(ordinal) => (replica_peer(ordinal), &self.replica_count),
@@ -176,7 +176,7 @@ impl Pods {
         Ok(run)
     }
 
-    /// Ends all processes of a pod at once.
+    /// Kills all processes of a pod.
     pub async fn kill(&self, ordinal: u32) {
         let runs: Vec<ProcessId> = {
             let table = lock(&self.table);
@@ -192,7 +192,7 @@ impl Pods {
         }
     }
 
-    /// Ends a process at once.
+    /// Kills a process.
     pub async fn end(&self, run: ProcessId) {
         let running = lock(&self.table).runs.remove(&run);
         self.network.disconnect(|process, _| process == run);
@@ -208,7 +208,7 @@ impl Pods {
         self.disks.insert(ordinal, MemDisk::new());
     }
 
-    /// Cuts a process off, or heals it.
+    /// Partitions a process from the others, or heals the partition.
     pub fn isolate(&self, run: ProcessId, cut: bool) {
         if cut {
             lock(&self.table).cut.insert(run);
@@ -218,17 +218,17 @@ impl Pods {
         }
     }
 
-    /// Members have clients from now on, or those have gone.
+    /// Sets whether the members have clients to drain.
     pub fn have_clients(&self, has_clients: bool) {
         self.has_clients.send_replace(has_clients);
     }
 
-    /// The reason why a process has ended by itself.
+    /// Returns the exit reason of a process that has exited by itself.
     pub fn ending(&self, run: ProcessId) -> Option<Ending> {
         lock(&self.table).runs.get(&run)?.ending.clone()
     }
 
-    /// Waits until a process ends by itself.
+    /// Waits for a process to exit by itself.
     pub async fn end_of(&self, run: ProcessId) -> Ending {
         self.until("it has ended", |pods| pods.ending(run).is_some())
             .await;
@@ -240,14 +240,14 @@ impl Pods {
         Some(self.serving(ordinal)?.0)
     }
 
-    /// The same, and whether it takes no more calls.
+    /// Returns a pod's member, and whether it has stopped accepting requests.
     pub fn serving(&self, ordinal: u32) -> Option<(Member, watch::Receiver<bool>)> {
         let table = lock(&self.table);
         let mut runs = table.runs.values().rev();
         runs.find(|one| one.ordinal == ordinal)?.serving.clone()
     }
 
-    /// The leader, as all members see it that run and are not cut off.
+    /// Returns the leader of the latest term among the running, connected members.
     pub fn leader(&self) -> Option<Member> {
         let table = lock(&self.table);
         let up = table.runs.iter().filter(|(run, _)| !table.cut.contains(run));
@@ -264,7 +264,7 @@ impl Pods {
         members.iter().find(leads).cloned()
     }
 
-    /// The clusters that the identities on all volumes name.
+    /// Returns the cluster IDs stored on all volumes.
     pub fn clusters(&self) -> BTreeSet<ClusterId> {
         let identities = self
             .disks
@@ -276,7 +276,7 @@ impl Pods {
             .collect()
     }
 
-    /// Waits until exactly the first ordinals vote, each by a living member, and all agree.
+    /// Waits until the voters are exactly the running members of the first `size` ordinals.
     pub async fn size_is(&self, size: u32) {
         self.until(&format!("{size} voters"), |pods| {
             let Some(leader) = pods.leader() else { return false };
@@ -296,7 +296,7 @@ impl Pods {
         .await;
     }
 
-    /// Waits until it is so.
+    /// Waits until the condition holds.
     pub async fn until(&self, what: &str, is_so: impl Fn(&Self) -> bool) {
         let so = async {
             while !is_so(self) {
@@ -309,7 +309,7 @@ impl Pods {
         }
     }
 
-    /// Puts through the leader of the moment, until it is acknowledged.
+    /// Puts a key through the current leader, retrying until the write is acknowledged.
     pub async fn put(&self, key: &str, value: &str) {
         let acknowledged = async {
             loop {
@@ -332,7 +332,7 @@ fn replica_peer(ordinal: u32) -> InitialPeer {
     }
 }
 
-/// Runs a pod's process. No signal asks it to stop.
+/// Runs a pod's process, which never receives a stop signal.
 async fn live(
     joining: Joining,
     run: ProcessId,

@@ -1,4 +1,4 @@
-//! Does the file work of a member in tasks of the current runtime.
+//! Runs a member's file I/O in tasks on the current runtime.
 
 use almadia_consensus::{ApplyPace, KeeperHandle};
 use almadia_member::node::{LogEnd, StorageDriver};
@@ -31,7 +31,7 @@ impl SyncTime {
     }
 }
 
-/// The log's task ends with this, as with a process.
+/// A storage driver whose WAL task ends when it is dropped, as if the process had exited.
 #[derive(Default)]
 pub struct TestStorage {
     paging: Option<Arc<Paging>>,

@@ -4,12 +4,12 @@ use crate::TestRng;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Inputs to mutate further; beyond it a new one replaces an old one.
+/// Maximum size of the corpus. At the limit, a new input replaces an old one.
 const POOL_MAX: usize = 500;
-/// Length of an input at most.
+/// Maximum input length.
 const BYTES_MAX: usize = 64 * 1024;
 const MUTATIONS_MAX: u64 = 6;
-/// Numbers at which behaviour often changes.
+/// Boundary values that often trigger bugs.
 const EDGES: &[u64] = &[
     0,
     1,

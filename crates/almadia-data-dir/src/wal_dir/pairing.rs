@@ -17,9 +17,9 @@ const PATH_LABEL: &str = "wal-dir: ";
 /// The content of the file in either directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pairing {
-    /// Drawn once for a pair.
+    /// A random ID, generated once per pair of directories.
     pub(super) id: String,
-    /// Never empty. The data directory has two while the token changes.
+    /// The valid tokens, never empty. The data directory has two during a renewal.
     pub(super) tokens: Vec<String>,
     /// The absolute path of the data directory at the last start, escaped to one line.
     data_dir: String,
@@ -65,7 +65,7 @@ impl Pairing {
         (field(FORMAT_LABEL)? == FORMAT && is_id && !pairing.tokens.is_empty()).then_some(pairing)
     }
 
-    /// The same pair at these absolute paths.
+    /// Returns the pairing with updated absolute paths.
     pub(super) fn located(self, data_dir: &Path, path: PathBuf) -> Self {
         Self {
             data_dir: one_line(data_dir),

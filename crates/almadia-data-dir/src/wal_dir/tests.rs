@@ -38,7 +38,7 @@ fn paired(text: &str) -> (TempDir, TempDir) {
     (data, wal)
 }
 
-/// Starts no `cp`: a child process briefly inherits the directory locks of all tests.
+/// Copies a directory without `cp`, because a child process would briefly inherit the directory locks of all tests.
 fn copy(from: &Path) -> TempDir {
     let to = empty();
     let in_wal = names_in(&from.join(WAL)).unwrap_or_default();
@@ -63,7 +63,7 @@ fn assert_refused(data_dir: &Path, flag: &Path, cause: &str) {
 }
 
 #[test]
-fn the_wal_is_found_without_the_flag_and_after_a_move() {
+fn wal_is_found_without_the_flag_and_after_a_move() {
     let (data, wal) = paired("a");
     assert_eq!(run(data.path(), None, "lost").unwrap(), "a");
     let moved = copy(wal.path());
@@ -74,7 +74,7 @@ fn the_wal_is_found_without_the_flag_and_after_a_move() {
 }
 
 #[test]
-fn a_missing_foreign_or_outdated_directory_is_refused() {
+fn missing_foreign_or_outdated_directory_is_rejected() {
     let ((data, wal), (_other_data, other_wal)) = (paired("a"), paired("b"));
     let (old_data, old_wal, unmounted) = (copy(data.path()), copy(wal.path()), empty());
     run(data.path(), Some(wal.path()), "lost").unwrap();
@@ -93,7 +93,7 @@ fn a_missing_foreign_or_outdated_directory_is_refused() {
 }
 
 #[test]
-fn a_copy_of_the_data_directory_does_not_take_the_wal_of_the_original() {
+fn copied_data_directory_cannot_use_original_wal() {
     let (data, wal) = paired("a");
     let (copied_data, copied_wal) = (copy(data.path()), copy(wal.path()));
     assert!(
@@ -109,7 +109,7 @@ fn a_copy_of_the_data_directory_does_not_take_the_wal_of_the_original() {
 }
 
 #[test]
-fn a_lost_pairing_is_repaired_from_the_wal_directory() {
+fn lost_pairing_is_repaired_from_the_wal_directory() {
     let (data, wal) = paired("a");
     put(&data.path().join(WAL), "");
     assert_refused(data.path(), wal.path(), "is corrupt");
@@ -137,7 +137,7 @@ fn replaced_data_keeps_its_wal() {
 }
 
 #[test]
-fn a_new_member_does_not_take_a_used_directory() {
+fn new_member_rejects_used_wal_directory() {
     let ((other_data, other_wal), etcd) = (paired("b"), empty());
     put(&etcd.path().join("0000000000000000-0000000000000000.wal"), "etcd");
     for used in [&other_wal, &other_data, &unmarked("c"), &etcd] {
@@ -147,7 +147,7 @@ fn a_new_member_does_not_take_a_used_directory() {
 }
 
 #[test]
-fn a_volume_below_the_flag_is_named() {
+fn volume_root_at_wal_subdirectory_is_rejected() {
     let (data, parent) = (empty(), empty());
     let volume = parent.path().join(WAL);
     fs::create_dir_all(volume.join("lost+found")).unwrap();
@@ -156,14 +156,14 @@ fn a_volume_below_the_flag_is_named() {
 }
 
 #[test]
-fn an_existing_member_keeps_its_wal_in_the_data_directory() {
+fn existing_member_keeps_its_wal_in_the_data_directory() {
     let (data, wal) = (unmarked("a"), empty());
     assert_eq!(run(data.path(), Some(wal.path()), "lost").unwrap(), "a");
     assert!(data.path().join(SEGMENT).exists() && names_in(wal.path()).unwrap().is_empty());
 }
 
 #[test]
-fn the_usual_paths_in_the_data_directory_mean_the_default() {
+fn default_paths_keep_wal_in_data_directory() {
     for name in ["", ".", "wal", "wal/", "member/wal"] {
         let data = empty();
         for _ in 0..2 {
@@ -174,7 +174,7 @@ fn the_usual_paths_in_the_data_directory_mean_the_default() {
 }
 
 #[test]
-fn the_wal_stays_out_of_the_directories_of_the_store() {
+fn wal_dir_inside_store_directories_is_ignored() {
     for name in ["seg", "snap-in", "snap-out/wal"] {
         let data = empty();
         assert_eq!(run(data.path(), Some(&data.path().join(name)), "a").unwrap(), "a");
@@ -183,7 +183,7 @@ fn the_wal_stays_out_of_the_directories_of_the_store() {
 }
 
 #[test]
-fn the_target_of_a_linked_wal_means_the_default() {
+fn wal_symlink_target_is_treated_as_default() {
     let (data, wal) = (empty(), empty());
     let link = data.path().join(WAL);
     std::os::unix::fs::symlink(wal.path(), &link).unwrap();
@@ -194,7 +194,7 @@ fn the_target_of_a_linked_wal_means_the_default() {
 }
 
 #[test]
-fn a_restored_wal_moves_only_at_the_first_start() {
+fn restored_wal_moves_only_at_the_first_start() {
     let (data, wal) = (empty(), empty());
     restore(data.path(), writing("restored")).unwrap();
     run(data.path(), None, "lost").unwrap();
@@ -203,7 +203,7 @@ fn a_restored_wal_moves_only_at_the_first_start() {
 }
 
 #[test]
-fn an_interrupted_move_keeps_the_restored_wal() {
+fn interrupted_move_keeps_the_restored_wal() {
     for done in 0.. {
         let (data, wal) = (empty(), empty());
         restore(data.path(), writing("restored")).unwrap();
@@ -217,7 +217,7 @@ fn an_interrupted_move_keeps_the_restored_wal() {
 }
 
 #[test]
-fn an_interrupted_renewal_leaves_a_valid_pair() {
+fn interrupted_renewal_leaves_a_valid_pair() {
     for done in 0.. {
         let (data, wal) = paired("a");
         let current = Pairing::read(&wal.path().join(OWNER)).unwrap().unwrap();
@@ -229,7 +229,7 @@ fn an_interrupted_renewal_leaves_a_valid_pair() {
 }
 
 #[test]
-fn the_pairing_has_a_fixed_text_and_no_part_of_it_is_valid() {
+fn pairing_format_is_stable_and_rejects_truncation() {
     let text = "This file pairs a data directory of Almadia with its WAL directory.\n\
                 Copy, move or remove the two directories together.\n\
                 pair-id: 1f\ntokens: 2a 3b\ndata-dir: /data\nwal-dir: /fast disk/wal\nformat: 1\n";

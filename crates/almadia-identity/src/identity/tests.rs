@@ -31,7 +31,7 @@ fn open(disk: &MemDisk, from: u64) -> Result<Identity, IdentityError> {
     Identity::open(disk, GroupId([9; 16]), "a", &mut counter(from))
 }
 
-/// Released bytes keep their meaning: these are the bytes of version 0.1.
+/// The file format must stay compatible. These bytes are from version 0.1.
 #[test]
 fn golden_bytes() {
     let bytes = encode(&founded());
@@ -44,9 +44,9 @@ fn golden_bytes() {
     assert_eq!(decode(&bytes).unwrap(), founded());
 }
 
-/// An id is drawn once for an empty directory, is never 0, and is kept across restarts.
+/// The ID is generated once for an empty directory, is never 0, and survives restarts.
 #[test]
-fn an_id_is_drawn_once() {
+fn member_id_is_generated_once() {
     let disk = MemDisk::new();
     let first = open(&disk, 0).unwrap();
     assert_eq!(first.member, MemberId(1), "0 is nobody and was drawn again");
@@ -60,9 +60,9 @@ fn an_id_is_drawn_once() {
     );
 }
 
-/// A member of a cluster keeps its identity, whatever its settings say now: the others know it by its id and its group.
+/// Peers know a member by its ID and group, so neither may change with its configuration.
 #[test]
-fn a_member_goes_on_under_another_name_and_token() {
+fn identity_survives_name_and_token_change() {
     let disk = MemDisk::new();
     founded().save(&disk).unwrap();
     let other = GroupId([1; 16]);
@@ -81,9 +81,9 @@ fn a_member_goes_on_under_another_name_and_token() {
     );
 }
 
-/// Other members may be bootstrapping a cluster with this directory's earlier answers: its old id must not answer any more.
+/// Peers may be bootstrapping a cluster from this directory's earlier responses, so its old ID must not be used again.
 #[test]
-fn without_a_cluster_another_name_or_token_is_another_member() {
+fn name_or_token_change_before_bootstrap_creates_new_id() {
     for (group, name) in [(GroupId([1; 16]), "a"), (GroupId([9; 16]), "b")] {
         let disk = MemDisk::new();
         assert_eq!(open(&disk, 5).unwrap().member, MemberId(5));
@@ -94,9 +94,8 @@ fn without_a_cluster_another_name_or_token_is_another_member() {
     }
 }
 
-/// A log without an identity does not get a new one.
 #[test]
-fn a_log_without_identity_is_refused() {
+fn log_without_identity_is_rejected() {
     let disk = MemDisk::new();
     disk.create_dir("wal").unwrap();
     assert!(open(&disk, 1).is_ok());
@@ -110,7 +109,7 @@ fn a_log_without_identity_is_refused() {
 }
 
 #[test]
-fn a_newer_format_is_named() {
+fn newer_format_version_is_reported() {
     let mut bytes = encode(&founded());
     bytes[8] = 2;
     assert!(matches!(
@@ -119,9 +118,8 @@ fn a_newer_format_is_named() {
     ));
 }
 
-/// The checksum covers each bit.
 #[test]
-fn every_flipped_bit_is_noticed() {
+fn every_bit_flip_is_detected() {
     let bytes = encode(&founded());
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.clone();
@@ -132,7 +130,7 @@ fn every_flipped_bit_is_noticed() {
 
 /// A power loss at any moment leaves the old identity or the new one, and it can be replaced again.
 #[test]
-fn a_power_loss_leaves_the_old_or_the_new() {
+fn save_is_atomic_across_power_loss() {
     let disk = MemDisk::new();
     let before = open(&disk, 5).unwrap();
     let after = Identity {
@@ -165,7 +163,7 @@ fn a_power_loss_leaves_the_old_or_the_new() {
 /// A power loss at any moment while a directory is emptied leaves the member with all its data, or an empty directory; never an identity
 /// without its log.
 #[test]
-fn a_retired_directory_is_emptied_or_whole() {
+fn retire_is_atomic_across_power_loss() {
     let disk = MemDisk::new();
     let before = open(&disk, 5).unwrap();
     let files = ["wal/1.wal", "wal/2.wal", "seg/1.seg", "MANIFEST-1"];
@@ -205,24 +203,21 @@ fn a_retired_directory_is_emptied_or_whole() {
 }
 
 proptest! {
-    /// No bytes make the reader panic.
     #[test]
-    fn garbage_is_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         prop_assert!(decode(&bytes).is_err());
     }
 
-    /// Any single damaged byte is noticed.
     #[test]
-    fn damage_is_noticed(at in any::<usize>(), change in 1u8..) {
+    fn single_byte_corruption_is_detected(at in any::<usize>(), change in 1u8..) {
         let mut bytes = encode(&founded());
         let at = at % bytes.len();
         bytes[at] ^= change;
         prop_assert!(decode(&bytes).is_err());
     }
 
-    /// A correct checksum over wrong content is an error too, not a panic.
     #[test]
-    fn wrong_content_is_an_error_or_an_identity(body in proptest::collection::vec(any::<u8>(), 0..80)) {
+    fn arbitrary_body_with_valid_checksum_does_not_panic(body in proptest::collection::vec(any::<u8>(), 0..80)) {
         let mut bytes = b"ALMIDENT\x01\0\0\0".to_vec();
         bytes.extend(u32::try_from(body.len()).unwrap().to_le_bytes());
         bytes.extend(body);

@@ -17,10 +17,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A member that has found no leader for this long decides by its last state.
+/// Time without a leader after which a member falls back to its last known auth state.
 const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 
-/// A request waits this long for the state, and then fails. Clients commonly give up after 5 s.
+/// Maximum time that a request waits for the auth state. Clients commonly time out after 5 s.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The longest wait for the leader's [`AuthVersion`]. A leader of an earlier release never sends it.
@@ -49,7 +49,7 @@ impl Member {
             || Mutant::JoiningMemberOpen.is_planted()
     }
 
-    /// Waits a few seconds at most for [`Member::knows_auth_state`].
+    /// Waits up to a few seconds for [`Member::knows_auth_state`].
     ///
     /// # Errors
     /// [`ReadError::TimedOut`] if the member is still catching up; [`ReadError::NoLeader`] if it cannot.
@@ -102,7 +102,8 @@ impl Member {
         }
     }
 
-    /// Whether a newer state is within reach: that of another member that leads, or entries that are committed here.
+    /// Whether a newer state is available, either from another member that is the leader or from locally committed
+    /// entries.
     fn can_catch_up(&self) -> bool {
         let leads = self.standing().borrow().leading;
         self.has_leader() && (!leads || self.view().applied().0 < self.committed())

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// A leader that has not applied its committed entries by then does not respond; the follower asks again.
+/// Maximum time for the leader to apply its committed entries. On timeout it does not respond, and the follower
+/// retries.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

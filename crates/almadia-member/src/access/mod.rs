@@ -25,7 +25,7 @@ pub enum Freshness {
     /// The member has the leader's users and roles, if the leader responds. For requests that act on the member or
     /// read something other than the view, and that must work without a quorum.
     CurrentAuth,
-    /// The member shows no less than before its restart.
+    /// The view is at least as new as any that the member served before its restart.
     Serializable,
     /// The view has everything that was acknowledged before the request.
     Linearizable,

@@ -7,9 +7,9 @@ use almadia_store::{Need, Refusal, View};
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Requirement<'a> {
-    /// One permission.
+    /// A single permission.
     Need(Need<'a>),
-    /// Those of all compares and operations of a transaction.
+    /// The permissions for all compares and operations of a transaction.
     Txn(&'a Txn),
     /// Reading every key that is attached to any lease.
     ReadAllLeases,

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A full bucket holds the writes of this time.
+/// The bucket capacity, expressed as time at the configured rate.
 const BURST: Duration = Duration::from_secs(1);
 
-/// At this number of buckets the full ones are dropped. It is above the number of quotas, so only deleted ones add up to it.
+/// Bucket count at which full buckets are dropped. It exceeds the number of quotas, so only deleted quotas can reach
+/// it.
 const BUCKETS_MAX: usize = 16 * 1024;
 
 /// The writes of one command to one prefix that has a rate.
@@ -21,7 +22,7 @@ pub(super) struct RateCharge<'a> {
     pub(super) writes: u64,
 }
 
-/// The buckets of all prefixes. A prefix without one has a full one.
+/// The token buckets of all prefixes. A missing bucket is treated as full.
 #[derive(Debug, Default)]
 pub(super) struct RateLimiter {
     buckets: BTreeMap<Bytes, Bucket>,
@@ -31,7 +32,7 @@ pub(super) struct RateLimiter {
 struct Bucket {
     writes_per_second: u64,
     all: TokenBucket,
-    /// The same if only high-priority writes counted. It never has fewer tokens than `all`.
+    /// The bucket that counts only high-priority writes. It never has fewer tokens than `all`.
     high_priority: TokenBucket,
 }
 
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_of_one_second_is_followed_by_the_rate() {
+    fn allows_one_second_burst_then_enforces_rate() {
         let (mut limiter, start) = (RateLimiter::default(), Instant::now());
         let mut at = |ms, rate| {
             let now = start + Duration::from_millis(ms);
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn high_priority_takes_its_part_of_the_rate_first() {
+    fn high_priority_writes_get_tokens_first() {
         // The writes in a flood's transaction, the heartbeats a second, and how many of those pass.
         for (flood_writes, heartbeats, expected) in [(1, 2, 2), (50, 2, 2), (1, 30, 10)] {
             let (mut limiter, start, mut total) = (RateLimiter::default(), Instant::now(), 0);
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejected_write_costs_no_prefix_anything() {
+    fn rejected_write_consumes_no_tokens() {
         let (mut limiter, now) = (RateLimiter::default(), Instant::now());
         let both = [charge(&OUTER, 10, 1), charge(&INNER, 2, 1)];
         assert_eq!(admitted(&mut limiter, &both, now), 2);
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_above_the_burst_passes_and_is_paid_for() {
+    fn txn_larger_than_burst_is_admitted_with_debt() {
         let (mut limiter, now) = (RateLimiter::default(), Instant::now());
         let large = [charge(&OUTER, 10, 50)];
         let counts =

@@ -60,7 +60,7 @@ pub(super) fn low_priority_prefix(kind: &Kind, quotas: &QuotaTable) -> Option<By
     prefix
 }
 
-/// What a command costs each prefix that has a rate: one write for each put and each deletion.
+/// Returns a command's charge for each rate-limited prefix: one write per put or deletion.
 pub(super) fn rate_charges<'a>(kind: &Kind, quotas: &'a QuotaTable) -> Vec<RateCharge<'a>> {
     let mut charges = Vec::<RateCharge<'a>>::new();
     visit(kind, &mut |step| {

@@ -1,34 +1,35 @@
-//! Chooses the one cluster to bootstrap: Paxos for a single value.
+//! Chooses the cluster to bootstrap, using single-decree Paxos.
 //!
-//! All of it is pure. A member persists its [`Acceptor`] before it answers, and deletes it once it belongs to a cluster and no listed
-//! member is missing. `docs/internals/founding.md` proves that there are never two clusters.
+//! This module does no I/O. A member persists its [`Acceptor`] before it responds, and deletes it once it belongs to a
+//! cluster and no initial member is missing. `docs/internals/founding.md` proves that at most one cluster is created.
 
 use super::message::{Accepted, Found, Promise};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterId, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Numbers the attempts to bootstrap; a higher number is a later attempt. Never used twice, since an instance id is not.
+/// A Paxos ballot number, which orders bootstrap attempts. Ballots are unique because instance IDs are unique.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ballot {
-    /// Above all rounds that its proposer knew.
+    /// The round number, greater than any round that the proposer had seen.
     pub round: u64,
-    /// The instance id of the member that began it.
+    /// The proposer's instance ID.
     pub proposer: MemberId,
 }
 
-/// The promises of a member to the others.
+/// The persistent state of a Paxos acceptor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acceptor {
-    /// The member takes part in no lower ballot any more.
+    /// The highest promised ballot. Lower ballots are rejected.
     pub promised: Ballot,
-    /// The cluster that it accepted in its highest ballot.
+    /// The accepted proposal with the highest ballot.
     pub accepted: Option<Accepted>,
-    /// The last known cluster of its list to which it does not belong; 0 for none.
+    /// The last cluster seen among the initial members that this member does not belong to, or 0.
     pub known: ClusterId,
-    /// The first member runs a release that bootstraps without ballots, and may have done so: only that member may bootstrap.
+    /// Whether only the first member may bootstrap, because it runs a release without ballots and may already have
+    /// created a cluster.
     pub is_bound: bool,
-    /// Ids that were allotted to silent members, each with the one data directory to which this member grants it.
+    /// Maps each ID reserved for an unreachable member to the only instance that this member has granted it to.
     pub vouched: BTreeMap<MemberId, MemberId>,
 }
 
@@ -40,7 +41,7 @@ impl Acceptor {
         (given == instance).then_some(vouching)
     }
 
-    /// Returns the new state after promising to take part in no lower ballot; `None` when it must not promise.
+    /// Returns the state after promising to reject lower ballots, or `None` if `ballot` is not the highest so far.
     pub fn promise(&self, ballot: Ballot) -> Option<Self> {
         (ballot > self.promised).then(|| Self {
             promised: ballot,
@@ -48,7 +49,7 @@ impl Acceptor {
         })
     }
 
-    /// Returns the new state after accepting; `None` when it has not promised this ballot, or has promised a higher one since.
+    /// Returns the state after accepting a proposal, or `None` unless its ballot is the highest promised one.
     pub fn accept(&self, accepted: &Accepted) -> Option<Self> {
         (accepted.ballot == self.promised).then(|| Self {
             accepted: Some(accepted.clone()),
@@ -70,19 +71,19 @@ pub struct Proposer {
     accepted_by: BTreeSet<String>,
 }
 
-/// The value that a proposer may ask the others to accept.
+/// The result of choosing the value to propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// A majority has not promised.
+    /// Fewer than a majority of the members have promised.
     TooFew,
-    /// Another cluster of this list existed, and not all members have answered that they do not belong to it.
+    /// The initial members created another cluster earlier, and not all of them have confirmed that they are not in it.
     Known(ClusterId),
-    /// This cluster.
+    /// The cluster to propose.
     Value(Found),
 }
 
 impl Proposer {
-    /// Begins an attempt among this many listed members.
+    /// Creates a proposer for a cluster with `listed_count` initial members.
     pub fn new(ballot: Ballot, listed_count: usize, fresh: Found) -> Self {
         Self {
             ballot,
@@ -94,19 +95,19 @@ impl Proposer {
         }
     }
 
-    /// Its number.
+    /// Returns the ballot number.
     pub fn ballot(&self) -> Ballot {
         self.ballot
     }
 
-    /// Takes the answer of a listed member; it counts only if it promises this very ballot.
+    /// Records a member's response to the prepare request. Only promises for this ballot count.
     pub fn hear(&mut self, name: &str, promise: Promise) {
         if promise.is_given && promise.ballot == self.ballot && self.value.is_none() {
             self.promises.insert(name.to_owned(), promise);
         }
     }
 
-    /// Chooses the value: a cluster that may have been accepted before, else our own.
+    /// Chooses the value to propose: a previously accepted cluster if there is one, otherwise a new cluster.
     pub fn choose(&mut self) -> Choice {
         if let Some(value) = &self.value {
             return Choice::Value(value.clone());
@@ -132,14 +133,15 @@ impl Proposer {
         Choice::Value(value)
     }
 
-    /// Counts a listed member that has accepted the value; true once a majority has, and from then on the cluster is a fact.
+    /// Records that a member accepted the value. Returns true once a majority has, which means the value is chosen.
     pub fn count(&mut self, name: &str) -> bool {
         self.accepted_by.insert(name.to_owned());
         self.accepted_by.len() >= majority(self.listed_count)
     }
 
-    /// True when lost disks have left too few of its members: it can never serve. This is known only when every listed member has answered
-    /// and none belongs to a cluster; so the cluster has never served with the members that are left either.
+    /// Returns true if the cluster can never reach a quorum because too many of its members lost their disks. Only
+    /// valid if every initial member has responded and none belongs to a cluster, so the remaining members never served
+    /// in it.
     fn is_dead(&self, found: &Found) -> bool {
         let lives = |id: MemberId| self.promises.values().any(|promise| promise.member == id);
         let living = found.initial.iter().filter(|member| lives(member.id)).count();
@@ -147,7 +149,7 @@ impl Proposer {
     }
 }
 
-/// The smallest number of members of which any two groups share one.
+/// Returns the quorum size for `count` members.
 pub fn majority(count: usize) -> usize {
     if planted(Bug::FoundsAlone) {
         1

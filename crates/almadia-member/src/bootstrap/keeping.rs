@@ -13,16 +13,16 @@ const BOOTSTRAP_TEMPORARY: &str = "FOUNDING.new";
 const MAGIC: [u8; 8] = *b"ALMFOUND";
 const CHECKSUM_BYTES: usize = 4;
 
-/// The file's size at most: far above 9 members with all their addresses.
+/// Maximum file size, far more than 9 members with all their URLs need.
 const BOOTSTRAP_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Why a member cannot know its promises.
+/// An error from loading or saving the acceptor state.
 #[derive(Debug, thiserror::Error)]
 pub enum KeepingError {
     /// The disk failed.
     #[error("failed to persist the bootstrap state: {0}")]
     Disk(#[from] DiskError),
-    /// The bytes are not what was written.
+    /// The file is corrupt.
     #[error(
         "the bootstrap state file {FOUNDING_FILE} is corrupt. This member has not joined a cluster yet: \
          empty its data directory and restart it"
@@ -31,10 +31,10 @@ pub enum KeepingError {
 }
 
 impl Acceptor {
-    /// Reads the file; without a file, the member has promised nothing.
+    /// Loads the acceptor state, or returns the default state if the file does not exist.
     ///
     /// # Errors
-    /// [`KeepingError`].
+    /// [`KeepingError`] if the file is unreadable or corrupt.
     pub fn load(disk: &dyn Disk) -> Result<Self, KeepingError> {
         if !has(disk, FOUNDING_FILE)? {
             return Ok(Self::default());
@@ -49,10 +49,10 @@ impl Acceptor {
         decode(&bytes).ok_or(KeepingError::Damaged)
     }
 
-    /// Replaces the file. When this returns, the promises survive a power loss.
+    /// Replaces the file atomically and durably.
     ///
     /// # Errors
-    /// The disk's; the old file is then still there, whole.
+    /// Returns a disk error, in which case the old file is intact.
     pub fn save(&self, disk: &dyn Disk) -> Result<(), KeepingError> {
         if has(disk, BOOTSTRAP_TEMPORARY)? {
             disk.remove(BOOTSTRAP_TEMPORARY)?; // left by a crash before the rename
@@ -65,10 +65,10 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Removes the file of a member that belongs to a cluster. It may come back after a power loss, and is removed again then.
+    /// Removes the file once the member belongs to a cluster. If it reappears after a power loss, it is removed again.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns any disk error.
     pub fn forget(disk: &dyn Disk) -> Result<(), KeepingError> {
         for name in [BOOTSTRAP_TEMPORARY, FOUNDING_FILE] {
             if has(disk, name)? {

@@ -1,8 +1,8 @@
-//! Defines the bootstrap messages between members, as types and as bytes.
+//! Defines the bootstrap messages and their wire encoding.
 //!
-//! One pipe carries one conversation. It is [`Ask`], [`Answer`], and [`Found`] and [`FoundAck`] when the answer announces them; or an
-//! attempt to bootstrap: [`Prepare`], [`Promise`], [`Accepted`] in both directions, [`Found`], [`FoundAck`]. Bytes are protobuf, so that a
-//! newer release can add fields; decoding never panics.
+//! Each pipe carries one exchange. A query consists of [`Ask`] and [`Answer`], followed by [`Found`] and [`FoundAck`]
+//! if the response announces them. A ballot consists of [`Prepare`], [`Promise`], [`Accepted`] in both directions,
+//! [`Found`] and [`FoundAck`]. The encoding is protobuf, so that newer releases can add fields. Decoding never panics.
 
 use super::ballot::{Acceptor, Ballot};
 use almadia_command::{ClusterId, MemberId};
@@ -11,115 +11,115 @@ use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeMap;
 
-/// Size of a bootstrap message at most.
+/// Maximum size of a bootstrap message.
 const FRAME_BYTES_MAX: usize = 1024 * 1024;
 
-/// "Do you belong to a cluster?" Sent by a member that belongs to none.
+/// A query for a peer's cluster membership, sent by a member that has no cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// The asking member's instance id.
+    /// The sender's instance ID.
     pub member: MemberId,
-    /// Its name.
+    /// The sender's name.
     pub name: String,
-    /// Its peer URLs: the cluster admits it by them.
+    /// The sender's peer URLs, which identify it for admission.
     pub peer_urls: Vec<String>,
 }
 
-/// The answer to an [`Ask`].
+/// The response to an [`Ask`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The answering member's instance id.
+    /// The responder's instance ID.
     pub member: MemberId,
-    /// Its name.
+    /// The responder's name.
     pub name: String,
-    /// Its cluster; 0 when it belongs to none. The fields below are empty when it belongs to one.
+    /// The responder's cluster ID, or 0 if it has none. If set, `founding`, `initial_names` and `seen` are empty.
     pub cluster: ClusterId,
-    /// [`Found`] follows: the asking member is one of the first members of the cluster.
+    /// Whether a [`Found`] follows, because the requester is an initial member of the cluster.
     pub offers: bool,
-    /// [`Admitted`] follows: the asking member's address has an id in the cluster.
+    /// Whether an [`Admitted`] follows, because the cluster has an ID for the requester's address.
     pub admits: bool,
-    /// It may take part in a bootstrap (`--initial-cluster-state new`).
+    /// Whether the responder may take part in a bootstrap (`--initial-cluster-state new`).
     pub founding: bool,
-    /// The names of its `--initial-cluster`, in order.
+    /// The sorted names in the responder's `--initial-cluster`.
     pub initial_names: Vec<String>,
-    /// The members that have reported an empty directory since this one started, with their instance ids.
+    /// The instance IDs of the members that have reported an empty data directory since the responder started.
     pub seen: BTreeMap<String, MemberId>,
-    /// Its client URLs.
+    /// The responder's client URLs.
     pub client_urls: Vec<String>,
-    /// Why the cluster does not admit the asking member yet, for people.
+    /// A human-readable reason why the requester has not been admitted yet.
     pub says: String,
-    /// It takes part in ballots; members of earlier releases do not.
+    /// Whether the responder supports ballots. Earlier releases do not.
     pub ballots: bool,
-    /// Set when its cluster has no leader and was bootstrapped while the asking member was silent: the id that was allotted to the asking
-    /// member. The answering member has persisted that it grants this id to no other data directory. 0 for none.
+    /// The ID reserved for the requester, if the cluster was bootstrapped without it and has no leader; otherwise 0.
+    /// The responder has persisted the grant and never grants this ID to another data directory.
     pub vouches: MemberId,
 }
 
-/// "You are one of the members of this cluster."
+/// The initial cluster configuration, sent to each initial member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The cluster; never 0.
+    /// The cluster ID, which is never 0.
     pub cluster: ClusterId,
-    /// All its first members.
+    /// The initial members.
     pub initial: Vec<InitialMember>,
 }
 
-/// "You are a member of this cluster under this id, and no other member ever has it."
+/// Notifies the recipient that it has joined the cluster under a member ID that is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Admitted {
-    /// The cluster; never 0.
+    /// The cluster ID, which is never 0.
     pub cluster: ClusterId,
-    /// The id; never 0.
+    /// The assigned member ID, which is never 0.
     pub member: MemberId,
 }
 
-/// "I have persisted that."
+/// Acknowledges that the sender has persisted its cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundAck {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// The member that has persisted it.
+    /// The sender's member ID.
     pub member: MemberId,
 }
 
-/// "Take part in no lower ballot any more." Sent by a member that tries to bootstrap a cluster.
+/// A Paxos prepare request, which asks the recipient to reject all lower ballots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepare {
-    /// The attempt.
+    /// The ballot number.
     pub ballot: Ballot,
     /// The name of the proposing member.
     pub name: String,
-    /// The names of its `--initial-cluster`, in order.
+    /// The sorted names in the proposer's `--initial-cluster`.
     pub initial_names: Vec<String>,
 }
 
-/// The answer to a [`Prepare`].
+/// The response to a [`Prepare`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Promise {
-    /// The answering member's instance id.
+    /// The responder's instance ID.
     pub member: MemberId,
-    /// The promise was given: `ballot` is the one that was asked for.
+    /// Whether the promise was granted, in which case `ballot` is the requested ballot.
     pub is_given: bool,
-    /// The highest ballot that it has promised.
+    /// The highest ballot that the responder has promised.
     pub ballot: Ballot,
-    /// The answering member's cluster; 0 when it belongs to none.
+    /// The responder's cluster ID, or 0 if it has none.
     pub cluster: ClusterId,
-    /// A known cluster of this list to which it does not belong; 0 for none.
+    /// A cluster seen among the initial members that the responder does not belong to, or 0.
     pub known: ClusterId,
-    /// The cluster that it accepted in an earlier ballot.
+    /// The proposal that the responder accepted in an earlier ballot.
     pub accepted: Option<Accepted>,
 }
 
-/// "Accept this", and in the other direction "I have persisted that I did".
+/// A Paxos accept request. The acceptor echoes it after persisting it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// The attempt.
+    /// The ballot number.
     pub ballot: Ballot,
-    /// The cluster that exists if a majority accepts.
+    /// The proposed cluster configuration.
     pub found: Found,
 }
 
-/// Any of the messages.
+/// A bootstrap protocol message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant carries the message of its name")]
 pub enum Frame {
@@ -133,13 +133,13 @@ pub enum Frame {
     Accepted(Accepted),
 }
 
-/// The bytes are no bootstrap message of this release.
+/// An error from decoding a bootstrap message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Malformed.
+    /// The message is malformed.
     #[error("received a malformed bootstrap message")]
     Damaged,
-    /// Of a kind that only a newer release knows.
+    /// The message type is from a newer release.
     #[error("received an unknown type of bootstrap message; the peer may be running a newer release")]
     Unknown,
 }
@@ -181,10 +181,10 @@ impl Frame {
         FrameBytes { kind: Some(kind) }.encode_to_vec().into()
     }
 
-    /// Decodes a message.
+    /// Decodes a message. Never panics.
     ///
     /// # Errors
-    /// [`FrameError`], whatever the bytes; never panics.
+    /// [`FrameError`] if the message is malformed or of an unknown type.
     pub fn decode(bytes: Bytes) -> Result<Self, FrameError> {
         if bytes.len() > FRAME_BYTES_MAX {
             return Err(FrameError::Damaged);
@@ -399,7 +399,7 @@ struct AcceptedBytes {
     found: Option<FoundBytes>,
 }
 
-/// [`Acceptor`] as bytes, in its file.
+/// The on-disk encoding of [`Acceptor`].
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AcceptorBytes {
     #[prost(message, optional, tag = "1")]

@@ -1,6 +1,6 @@
-//! Has a majority of the listed members accept a cluster, and answers other proposers.
+//! Proposes a cluster to the initial members, and responds to other proposers.
 //!
-//! One conversation with each peer carries the whole attempt. The state decides which answers are allowed.
+//! A ballot uses a single exchange with each peer. The bootstrap state decides which responses are allowed.
 
 use super::InitialPeer;
 use super::ballot::{Choice, Proposer};
@@ -16,14 +16,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info};
 
-/// Each half of an attempt takes this long at most: a slower peer counts as silent.
+/// Timeout of each Paxos phase. Slower peers are treated as unreachable.
 const HALF_MAX: Duration = Duration::from_secs(2);
 
-/// A peer that takes part, with the pipe to it.
+/// The name of a participating peer and the pipe to it.
 type Partner = (String, Pipe);
 
 impl BootstrapService {
-    /// Tries once to bootstrap a cluster of these members; returns the reason to wait if it was not accepted.
+    /// Runs one ballot for a cluster of `members`. Returns the reason to wait if the proposal was not accepted.
     pub(super) async fn propose(
         &self,
         members: &[(String, Option<MemberId>)],
@@ -65,11 +65,11 @@ impl BootstrapService {
                 tokio::spawn(timeout(HALF_MAX, tell(name, pipe, accepted.clone())));
             }
         }
-        // Else other members bootstrap the cluster and send it to us.
+        // Otherwise, another member bootstraps the cluster and sends us the configuration.
         Ok(self.founded().is_none().then(|| self.lost()))
     }
 
-    /// Takes part in an attempt of a peer.
+    /// Handles a peer's ballot as an acceptor.
     pub(super) async fn vote(&self, mut pipe: Pipe, prepare: Prepare) -> Result<(), Broken> {
         let (asking, promise) = {
             let mut bootstrap_state = self.bootstrap_state();
@@ -96,12 +96,13 @@ impl BootstrapService {
             return Err(Broken::nonsense());
         };
         if !self.bootstrap_state().stands_by(ballot) {
-            // If the cluster works, a member of it answers our next question.
+            // If the cluster is viable, one of its members responds to our next query.
             self.inner.stirred.notify_one();
             return Ok(());
         }
         let ack = self.take(&asking, &prepare.name, &found);
-        // The peer may have taken the cluster over, or is none of its first members: do not wait for its next question.
+        // The peer may have adopted an earlier proposal, or may not be an initial member, so don't wait for its next
+        // query.
         self.inner.stirred.notify_one();
         say(&pipe, Frame::FoundAck(ack?)).await
     }
@@ -163,7 +164,7 @@ impl BootstrapService {
         partners
     }
 
-    /// Persists that this member accepts; false when it must not accept.
+    /// Accepts a proposal and persists it. Returns false if the proposal must be rejected.
     fn accept(&self, accepted: &Accepted) -> Result<bool, KeepingError> {
         let mut bootstrap_state = self.bootstrap_state();
         let Some(acceptor) = bootstrap_state.accept_ballot(accepted) else {
@@ -173,7 +174,8 @@ impl BootstrapService {
         Ok(true)
     }
 
-    /// Records that a majority has accepted; false when this member has given the cluster up since, or belongs to one.
+    /// Records that a majority accepted the proposal. Returns false if this member has since promised a higher ballot
+    /// or joined a cluster.
     fn learn(&self, accepted: &Accepted) -> Result<bool, BootstrapError> {
         let mut bootstrap_state = self.bootstrap_state();
         if !bootstrap_state.stands_by(accepted.ballot) {
@@ -193,7 +195,7 @@ impl BootstrapService {
         Ok(true)
     }
 
-    /// Why no cluster was bootstrapped: an answer that arrived meanwhile explains it better.
+    /// Returns the reason to wait after a failed ballot, preferring a more specific one from recent responses.
     fn lost(&self) -> WaitReason {
         let bootstrap_state = self.bootstrap_state();
         if bootstrap_state.identity().is_founded() {
@@ -206,7 +208,7 @@ impl BootstrapService {
     }
 }
 
-/// Asks a peer to accept; returns the peer when it has accepted.
+/// Sends an accept request, and returns the peer if it accepts.
 async fn have_accepted((name, mut pipe): Partner, accepted: Accepted) -> Option<Partner> {
     say(&pipe, Frame::Accepted(accepted.clone())).await.ok()?;
     match listen(&mut pipe).await {
@@ -215,7 +217,7 @@ async fn have_accepted((name, mut pipe): Partner, accepted: Accepted) -> Option<
     }
 }
 
-/// Tells a peer that the cluster exists. A peer that misses this message asks later.
+/// Notifies a peer of the chosen cluster. A peer that misses this message queries again later.
 async fn tell(name: String, mut pipe: Pipe, accepted: Accepted) {
     let told = say(&pipe, Frame::Found(accepted.found)).await;
     if let (Ok(()), Ok(Frame::FoundAck(FoundAck { member, cluster }))) = (told, listen(&mut pipe).await) {

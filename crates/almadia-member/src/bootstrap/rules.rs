@@ -1,6 +1,6 @@
-//! Decides whether a member bootstraps a cluster: a pure function of the peers' answers.
+//! Decides whether to bootstrap a cluster, as a pure function of the peers' responses.
 //!
-//! It never asks a peer itself and forgets nothing: the caller keeps the situation up to date.
+//! The caller queries the peers and keeps the input up to date.
 
 use super::InitialState;
 use super::ballot::majority;
@@ -10,144 +10,144 @@ use almadia_command::{ClusterId, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The last answer of a peer, or that there was none.
+/// The result of the last query to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// Unreachable, or no answer; with the reason.
+    /// The peer was unreachable or did not respond, for the given reason.
     Silent(String),
-    /// It belongs to a cluster that does not name us in its configuration.
+    /// The peer belongs to a cluster whose configuration does not include this member.
     Founded {
-        /// The cluster.
+        /// The cluster ID.
         cluster: ClusterId,
-        /// Why the cluster does not admit us yet.
+        /// The reason why this member has not been admitted yet.
         says: String,
-        /// The id that it grants us although there is no leader; 0 for none.
+        /// The member ID that the peer grants this member while there is no leader, or 0.
         vouches: MemberId,
     },
-    /// It belongs to no cluster and must not bootstrap one either (`--initial-cluster-state existing`).
+    /// The peer has no cluster and must not bootstrap one (`--initial-cluster-state existing`).
     NotFounding,
-    /// It belongs to no cluster and may bootstrap one.
+    /// The peer has no cluster and may bootstrap one.
     Empty {
-        /// Its instance id.
+        /// The peer's instance ID.
         member: MemberId,
-        /// The names of its list, in order.
+        /// The sorted names in the peer's `--initial-cluster`.
         initial_names: Vec<String>,
-        /// The members that have reported an empty directory to it, with their instance ids.
+        /// The instance IDs of the members that have reported an empty data directory to the peer.
         seen: BTreeMap<String, MemberId>,
-        /// Its client URLs.
+        /// The peer's client URLs.
         client_urls: Vec<String>,
-        /// It takes part in ballots; members of earlier releases do not.
+        /// Whether the peer supports ballots. Earlier releases do not.
         ballots: bool,
     },
 }
 
-/// The input of [`decide`]. The member itself belongs to no cluster, else there is nothing to decide.
+/// The input of [`decide`], for a member that does not belong to a cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Situation {
-    /// Our name; part of `names`.
+    /// This member's name, which must be in `names`.
     pub name: String,
-    /// Our instance id.
+    /// This member's instance ID.
     pub member: MemberId,
-    /// Our `--initial-cluster-state`.
+    /// The value of `--initial-cluster-state`.
     pub state: InitialState,
-    /// The names of our list, in order, without repetition.
+    /// The names of the initial members, sorted and deduplicated.
     pub names: Vec<String>,
-    /// Members beside the list that must have answered before a cluster is made.
+    /// Additional members that must respond before a cluster is created.
     pub witnesses: Vec<String>,
-    /// The peers' answers since we started; none from before.
+    /// The latest response from each peer since this process started.
     pub heard: BTreeMap<String, Heard>,
-    /// For how many turns we have waited for the silent members of the list; `None` where all must answer.
+    /// The number of turns spent waiting for unreachable initial members, or `None` if all must respond.
     pub patience: Option<u32>,
-    /// The first member may bootstrap without ballots: we take part in none.
+    /// Whether ballots are disabled because the first member may bootstrap without one.
     pub is_bound: bool,
 }
 
-/// The next step.
+/// The next bootstrap action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Make a cluster of these members (name, instance id), in name order: it exists at once.
+    /// Create a cluster immediately from these (name, instance ID) pairs, sorted by name.
     Found(Vec<(String, MemberId)>),
-    /// Have a majority accept a cluster of these members, in name order; those without an instance id are silent.
+    /// Propose a cluster of these members, sorted by name. Unreachable members have no instance ID.
     Propose(Vec<(String, Option<MemberId>)>),
-    /// Take the id that was allotted to us when the cluster was bootstrapped.
+    /// Join with the ID that was reserved for this member when the cluster was bootstrapped.
     Join(Admitted),
-    /// Ask again later.
+    /// Query the peers again later.
     Wait(WaitReason),
 }
 
-/// Why the member must wait, for the log.
+/// The reason why the bootstrap is waiting, used in log messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// There is a cluster, and this member is not one of its first members.
+    /// A cluster already exists, and this member is not one of its initial members.
     Admission {
-        /// The cluster.
+        /// The cluster ID.
         cluster: ClusterId,
-        /// A member of it.
+        /// The name of a peer in that cluster.
         peer: String,
-        /// Why the cluster does not admit us yet.
+        /// The reason why this member has not been admitted yet.
         says: String,
     },
     /// No peer belongs to a cluster, and this member must not bootstrap one.
     Existing,
-    /// Some peers have not answered, and all must.
+    /// All peers must respond, but some have not.
     Silent {
-        /// The silent peers, each with the reason.
+        /// The name and error of each unreachable peer.
         peers: Vec<(String, String)>,
     },
-    /// Fewer peers have answered than a majority of the list needs.
+    /// Fewer than a majority of the initial members have responded.
     TooFew {
         /// The number of listed members required, including this one.
         needed: usize,
-        /// The length of the list.
+        /// The number of initial members.
         listed: usize,
-        /// The silent peers, each with the reason.
+        /// The name and error of each unreachable peer.
         peers: Vec<(String, String)>,
     },
-    /// A majority is there; it bootstraps without the others if they stay silent.
+    /// A majority is reachable, and will bootstrap without the other members unless they respond soon.
     Absent {
-        /// The silent peers, each with the reason.
+        /// The name and error of each unreachable peer.
         peers: Vec<(String, String)>,
     },
-    /// A cluster of this list existed, and its members may be among the silent ones.
+    /// The initial members created a cluster earlier, and the unreachable peers may belong to it.
     Known {
-        /// The cluster.
+        /// The cluster ID.
         cluster: ClusterId,
-        /// The silent peers, each with the reason.
+        /// The name and error of each unreachable peer.
         peers: Vec<(String, String)>,
     },
-    /// A majority did not accept an attempt to bootstrap.
+    /// The bootstrap proposal was not accepted by a majority.
     Ballot,
-    /// A peer is empty but must not bootstrap a cluster.
+    /// A peer has no data but must not bootstrap a cluster.
     PeerNotFounding {
-        /// Its name.
+        /// The peer's name.
         peer: String,
     },
-    /// A peer has another list of members.
+    /// A peer has a different `--initial-cluster`.
     AnotherList {
-        /// Its name.
+        /// The peer's name.
         peer: String,
-        /// Its list.
+        /// The names in the peer's `--initial-cluster`.
         theirs: Vec<String>,
     },
-    /// Two data directories carry one id: one is a copy of the other.
+    /// Two data directories have the same ID, so one is a copy of the other.
     SameId {
-        /// The peer with the id of another member.
+        /// The name of the peer with the duplicate ID.
         peer: String,
     },
-    /// All members are empty; the first in name order bootstraps the cluster.
+    /// No member has data, and the first member by name is expected to bootstrap the cluster.
     Founder {
-        /// The first.
+        /// The name of the first member.
         peer: String,
     },
-    /// A peer has not heard from all members yet, or knows an instance that has restarted since.
+    /// A peer has not reached all members yet, or has an outdated instance ID for one of them.
     View {
-        /// Its name.
+        /// The peer's name.
         peer: String,
     },
 }
 
 impl WaitReason {
-    /// True when the member waits for admission to a cluster, not for a bootstrap.
+    /// Returns true if the member waits for admission to a cluster, not for a bootstrap.
     pub fn is_for_admission(&self) -> bool {
         matches!(self, Self::Admission { .. } | Self::Existing | Self::Known { .. })
     }
@@ -175,22 +175,22 @@ pub fn decide(situation: &Situation) -> Step {
     }
 }
 
-/// Decides when all members have answered and agree.
+/// Chooses the next step when all members have responded and agree.
 fn whole(situation: &Situation) -> Step {
     let ids = ids(situation);
     let voting = 1 + peers(situation)
         .filter(|peer| uses_ballots(situation, peer))
         .count();
-    // Where most members do not know ballots, none can succeed: only the first member bootstraps.
+    // A ballot cannot succeed unless a majority supports ballots, so the first member bootstraps without one.
     if ids.len() == 1 || voting < majority(ids.len()) {
         return Step::Found(ids.into_iter().collect());
     }
     Step::Propose(ids.into_iter().map(|(name, id)| (name, Some(id))).collect())
 }
 
-/// Returns the id that was allotted to us, when the cluster was bootstrapped without us and has lost its leader since, so that it cannot
-/// admit us. We and the members that grant us the id must be a majority, and no member that has answered may know of another data directory
-/// with that id.
+/// Returns the ID reserved for this member, if the cluster was bootstrapped without it and has no leader to admit it.
+/// This member and the peers that grant the ID must form a majority, and no responding peer may know of another data
+/// directory with that ID.
 fn vouched(situation: &Situation) -> Option<Admitted> {
     let vouching = situation.heard.values().filter_map(|heard| match heard {
         Heard::Founded { cluster, vouches, .. } => Some(Admitted {
@@ -207,7 +207,8 @@ fn vouched(situation: &Situation) -> Option<Admitted> {
     (is_unanimous && was_waited && is_enough).then_some(first)
 }
 
-/// Decides when some members of the list are silent or disagree: after a while, a majority goes on without them.
+/// Chooses the next step when some members are unreachable or disagree. After a delay, a majority proceeds without
+/// them.
 fn without_the_silent(situation: &Situation) -> Option<Step> {
     let turns = match planted(Bug::FoundsAlone) {
         true => u32::MAX,
@@ -247,7 +248,7 @@ fn without_the_silent(situation: &Situation) -> Option<Step> {
     Some(Step::Propose(members.collect()))
 }
 
-/// True when this peer takes part in our ballots.
+/// Returns true if the peer can take part in this member's ballots.
 fn is_willing(situation: &Situation, peer: &String) -> bool {
     let same_list = matches!(
         situation.heard.get(peer),
@@ -263,7 +264,7 @@ fn uses_ballots(situation: &Situation, peer: &String) -> bool {
     )
 }
 
-/// The first reason not to bootstrap, the most telling ones first.
+/// Returns the most informative reason not to bootstrap, if any.
 fn obstacle(situation: &Situation) -> Option<WaitReason> {
     let founded = situation.heard.iter().find_map(|(peer, heard)| match heard {
         Heard::Founded { cluster, says, .. } => Some(WaitReason::Admission {
@@ -301,12 +302,12 @@ fn obstacle(situation: &Situation) -> Option<WaitReason> {
     peers(situation).find_map(|peer| incomplete_view(situation, &ids, peer))
 }
 
-/// The names of the list without our own.
+/// Returns the names of the other initial members.
 fn peers(situation: &Situation) -> impl Iterator<Item = &String> {
     situation.names.iter().filter(|name| **name != situation.name)
 }
 
-/// The silent peers, each with the reason.
+/// Returns the name and error of each unreachable peer.
 pub(super) fn silent(situation: &Situation) -> Vec<(String, String)> {
     peers(situation)
         .chain(&situation.witnesses)
@@ -333,7 +334,7 @@ fn disagreement(situation: &Situation, peer: &str) -> Option<WaitReason> {
     }
 }
 
-/// The members of the list that have answered, with their instance ids.
+/// Returns the instance IDs of the initial members that have responded, including this one.
 fn ids(situation: &Situation) -> BTreeMap<String, MemberId> {
     let own = (situation.name.clone(), situation.member);
     let empty = peers(situation).filter_map(|peer| match situation.heard.get(peer) {
@@ -343,8 +344,8 @@ fn ids(situation: &Situation) -> BTreeMap<String, MemberId> {
     empty.chain([own]).collect()
 }
 
-/// A peer must know exactly the instances of which we would make the cluster: once a member has asked a peer, that peer takes no offer from
-/// the member's earlier instances any more (see `docs/internals/founding.md`).
+/// Checks that a peer has seen exactly the instances that would form the cluster. Once a member has queried a peer,
+/// that peer rejects offers from the member's earlier instances (see `docs/internals/founding.md`).
 fn incomplete_view(
     situation: &Situation,
     ids: &BTreeMap<String, MemberId>,

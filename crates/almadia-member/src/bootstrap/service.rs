@@ -1,7 +1,7 @@
-//! Runs the bootstrap: asks the peers, answers their questions, persists before it replies.
+//! Runs the bootstrap protocol: queries peers, serves their requests and persists state before responding.
 //!
-//! It never decides: [`super::BootstrapState`] does. The only disk access is the replacement of one small file, made directly from the
-//! task, because nothing else runs before a member has its identity.
+//! [`super::BootstrapState`] makes all decisions. The only disk access is replacing one small file. That is done
+//! directly in the task, because nothing else runs before the member has an identity.
 
 use super::ballot::Acceptor;
 use super::keeping::KeepingError;
@@ -25,35 +25,35 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
-/// One conversation with a peer takes this long at most, including the dial.
+/// Timeout of one exchange with a peer, including the dial.
 const CONVERSATION_MAX: Duration = Duration::from_secs(5);
 
-/// The pause between two rounds of questions, at the start and after each change.
+/// Initial delay between query rounds. The backoff is reset to this value after each change.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// The pause grows to this while nothing changes.
+/// Maximum delay between query rounds.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The pause grows to this while a cluster is expected at any moment.
+/// Maximum delay between query rounds while the bootstrap is about to complete.
 const PAUSE_FOUNDER_MAX: Duration = Duration::from_millis(250);
 
-/// After a failed attempt, the next one follows at a random time within this.
+/// Upper bound of the random delay before a failed ballot is retried.
 const PAUSE_BALLOT_MS_MAX: u64 = 1000;
 
-/// A round ends without the peers that have not answered by then; their conversations go on beside the next round.
+/// Timeout of a query round. Unfinished exchanges continue during the next round.
 const ROUND_MAX: Duration = Duration::from_millis(500);
 
-/// A turn of waiting for silent members; it begins again with each member that appears.
+/// Length of one turn of waiting for unreachable members. The wait restarts whenever a new member appears.
 const TURN: Duration = Duration::from_secs(2);
 
-/// A normal bootstrap is over before this: the first reason for waiting is logged only then.
+/// Delay before the first wait reason is logged. A normal bootstrap finishes within this time.
 const QUIET: Duration = Duration::from_secs(3);
 
 /// The options of a bootstrap.
 pub struct BootstrapOptions {
-    /// The disk with the identity.
+    /// The disk that stores the member's identity.
     pub disk: Arc<dyn Disk>,
-    /// Reaches the peers.
+    /// The network used to dial peers.
     pub network: Arc<dyn PeerNetwork>,
     /// The member's identity, as [`Identity::open`] returned it.
     pub identity: Identity,
@@ -63,7 +63,7 @@ pub struct BootstrapOptions {
     pub initial: Vec<InitialPeer>,
     /// `--advertise-client-urls`.
     pub client_urls: Vec<String>,
-    /// Evenly distributed numbers, for the cluster's id.
+    /// A source of uniformly distributed random numbers, used for the cluster ID.
     pub random: Box<dyn FnMut() -> u64 + Send>,
 }
 
@@ -75,37 +75,37 @@ impl fmt::Debug for BootstrapOptions {
     }
 }
 
-/// Admits empty data directories to an existing cluster.
+/// Admits new members to an existing cluster.
 pub trait Admission: Send + Sync + 'static {
-    /// Returns the id that was allotted to the asking instance, if there is one; else why it must wait.
+    /// Returns the ID assigned to the requesting instance, or the reason why it must wait.
     fn admit(&self, ask: Ask) -> Admitting<'_>;
 }
 
-/// An admission under way.
+/// The future of a pending admission.
 pub type Admitting<'a> = Pin<Box<dyn Future<Output = Admittance> + Send + 'a>>;
 
-/// The result for an empty data directory that asks for admission.
+/// The result of a new member's admission request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admittance {
-    /// The instance has this id from now on.
+    /// The instance was assigned this member ID.
     Given(MemberId),
-    /// Not admitted yet; the reason, for people.
+    /// The instance has not been admitted yet, for the given human-readable reason.
     Waits(String),
-    /// There is no leader to ask. This id was allotted to the member when the cluster was bootstrapped without it, and is free as far as is
-    /// known.
+    /// There is no leader. This ID was reserved for the member when the cluster was bootstrapped without it, and
+    /// appears to be unclaimed.
     Leaderless(MemberId),
 }
 
-/// Why a member cannot take part in a bootstrap.
+/// An error that prevents a member from taking part in a bootstrap.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     /// The identity could not be persisted.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The promises to the other members cannot be persisted or read.
+    /// The acceptor state could not be saved or loaded.
     #[error(transparent)]
     Keeping(#[from] KeepingError),
-    /// The list does not name the member itself.
+    /// `--initial-cluster` does not include this member.
     #[error("this member ({name}) is not listed in --initial-cluster; add it, or correct --name")]
     NotListed {
         /// The member's name.
@@ -113,7 +113,7 @@ pub enum BootstrapError {
     },
 }
 
-/// Answers bootstrap questions, before and after the member belongs to a cluster. Clones share one service.
+/// Serves bootstrap requests, both before and after the member joins a cluster. Clones share the same state.
 #[derive(Clone)]
 pub struct BootstrapService {
     pub(super) inner: Arc<Inner>,
@@ -128,32 +128,32 @@ impl fmt::Debug for BootstrapService {
 }
 
 pub(super) struct Inner {
-    /// Locked during the replacement of the identity file, never over an await.
+    /// The lock is held while the identity file is replaced, but never across an await.
     bootstrap_state: Mutex<BootstrapState>,
     pub(super) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) network: Arc<dyn PeerNetwork>,
     /// Set once the member runs.
     admission: OnceLock<Arc<dyn Admission>>,
-    /// A majority of the list may bootstrap a cluster.
+    /// Whether a majority of the initial members is enough to bootstrap a cluster.
     needs_majority: AtomicBool,
-    /// Wakes the rounds: a peer has just started, or has news.
+    /// Wakes the query loop when a peer has started or changed state.
     pub(super) stirred: Notify,
-    /// Why the member waits, as of the last round of questions.
+    /// The wait reason from the last query round.
     waits: Mutex<Option<WaitReason>>,
 }
 
-/// Bootstraps a cluster or joins the one that other members bootstrap. Returns when the member belongs to a cluster, durably; at once if it
-/// did before. Waits without limit and logs the reason.
+/// Bootstraps a cluster or joins the one that other members bootstrap. Returns once the membership is persisted, or
+/// immediately if it already was. Waits indefinitely, and logs the reason for waiting.
 ///
 /// # Errors
-/// [`BootstrapError`]: the disk fails, or the configuration leaves the member out.
+/// [`BootstrapError`] if the disk fails or the configuration does not include this member.
 pub async fn establish(context: BootstrapOptions) -> Result<Identity, BootstrapError> {
     BootstrapService::new(context)?.establish().await
 }
 
 impl BootstrapService {
-    /// Creates a service that answers, but asks only after [`BootstrapService::establish`].
+    /// Creates a service that serves requests, but sends none until [`BootstrapService::establish`] is called.
     ///
     /// # Errors
     /// [`BootstrapError::NotListed`].
@@ -188,12 +188,13 @@ impl BootstrapService {
         })
     }
 
-    /// Makes these members witnesses: they must answer, too, before a cluster is made.
+    /// Adds witnesses, which must also respond before a cluster is created.
     pub fn ask_also(&self, witnesses: Vec<InitialPeer>) {
         self.bootstrap_state().ask_also(witnesses);
     }
 
-    /// Lets a majority of the list bootstrap a cluster when the others stay silent; without this, all must answer.
+    /// Allows a majority of the initial members to bootstrap if the others are unreachable. By default, all must
+    /// respond.
     pub fn found_by_majority(&self) {
         self.inner.needs_majority.store(true, Ordering::Relaxed);
     }
@@ -207,7 +208,7 @@ impl BootstrapService {
         assert!(is_new, "a process has one member");
     }
 
-    /// The member's identity now.
+    /// Returns the member's current identity.
     pub fn identity(&self) -> Identity {
         self.bootstrap_state().identity().clone()
     }
@@ -235,7 +236,7 @@ impl BootstrapService {
             }
             let pause = backoff.advance();
             let pause = match reason {
-                // Two that try at the same time must not do so for ever.
+                // Randomize the delay so that competing proposers do not livelock.
                 WaitReason::Ballot => Duration::from_millis(self.draw() % PAUSE_BALLOT_MS_MAX),
                 WaitReason::Founder { .. } | WaitReason::View { .. } | WaitReason::Absent { .. } => {
                     pause.min(PAUSE_FOUNDER_MAX)
@@ -246,12 +247,12 @@ impl BootstrapService {
         }
     }
 
-    /// Why the member has no cluster yet, as of the last round of questions; `None` before the first one.
+    /// Returns the wait reason from the last query round, or `None` before the first round.
     pub fn waits_for(&self) -> Option<WaitReason> {
         self.waits().clone()
     }
 
-    /// Greets every peer once and hangs up. A peer that knows this member as removed answers so in the handshake.
+    /// Connects to every peer once and disconnects. If this member was removed, the peer reports that in the handshake.
     pub async fn show_itself(&self) {
         let peers: Vec<InitialPeer> = self.bootstrap_state().peers().cloned().collect();
         let mut shown = JoinSet::new();
@@ -262,7 +263,7 @@ impl BootstrapService {
         while shown.join_next().await.is_some() {}
     }
 
-    /// Answers the questions on one accepted pipe of [`Lane::Founding`]; returns when the conversation is over.
+    /// Serves one exchange on an accepted [`Lane::Founding`] pipe.
     pub async fn serve(&self, pipe: Pipe) {
         match timeout(CONVERSATION_MAX, self.converse(pipe)).await {
             Ok(Ok(())) => {}
@@ -271,7 +272,7 @@ impl BootstrapService {
         }
     }
 
-    /// Asks all peers at the same time, except those that still owe an answer. Ends early when a configuration has been taken over.
+    /// Queries all peers concurrently, except those with a query in flight. Returns early once this member has joined.
     async fn ask_all(&self, round: &mut Round) -> Result<(), BootstrapError> {
         let peers: Vec<InitialPeer> = self.bootstrap_state().peers().cloned().collect();
         for peer in peers {
@@ -295,7 +296,7 @@ impl BootstrapService {
         Ok(())
     }
 
-    /// Updates for how many turns the silent members were waited for.
+    /// Updates the number of turns spent waiting for unreachable members.
     fn count_turns(&self, round: &mut Round) {
         if !self.inner.needs_majority.load(Ordering::Relaxed) {
             return;
@@ -311,7 +312,7 @@ impl BootstrapService {
         bootstrap_state.wait_for_silent(u32::try_from(turns).unwrap_or(u32::MAX));
     }
 
-    /// Bootstraps a cluster if the rules allow it; else returns the reason to wait.
+    /// Bootstraps a cluster if the rules allow it. Otherwise, returns the reason to wait.
     async fn act(&self) -> Result<Option<WaitReason>, BootstrapError> {
         let members = {
             let mut bootstrap_state = self.bootstrap_state();
@@ -391,12 +392,12 @@ impl BootstrapService {
             _ => return Err(Broken::nonsense()),
         };
         say(&pipe, Frame::FoundAck(ack)).await?;
-        // The peer hangs up once it has read the message; if we hung up first, the message could be lost.
+        // Wait for the peer to close the connection. If we closed it first, the message could be lost.
         let _ = pipe.receive.recv().await;
         Ok(())
     }
 
-    /// Takes an offered configuration over: persists it first, then shows it to the rest of the member.
+    /// Adopts an offered configuration, persisting it before it becomes visible.
     pub(super) fn take(&self, asking: &Asking, from: &str, found: &Found) -> Result<FoundAck, Broken> {
         let mut bootstrap_state = self.bootstrap_state();
         let identity = bootstrap_state
@@ -412,7 +413,7 @@ impl BootstrapService {
         Ok(ack)
     }
 
-    /// Takes the allotted id over: persists it first, then shows it to the rest of the member.
+    /// Adopts the assigned member ID, persisting it before it becomes visible.
     fn join(&self, asking: &Asking, answer: &Answer, admitted: Admitted) -> Result<FoundAck, Broken> {
         let mut bootstrap_state = self.bootstrap_state();
         let identity = bootstrap_state
@@ -458,7 +459,7 @@ impl BootstrapService {
         Ok(())
     }
 
-    /// Grants an id to the asking member; it takes the id when enough members grant it.
+    /// Grants an ID to the requester, which adopts it once enough members have granted it.
     fn vouch(&self, answer: &mut Answer, member: MemberId, ask: &Ask) -> Result<(), KeepingError> {
         let mut bootstrap_state = self.bootstrap_state();
         let Some(acceptor) = bootstrap_state.vouch(member, ask) else {
@@ -478,7 +479,7 @@ impl BootstrapService {
         Some(admission.admit(ask.clone()).await)
     }
 
-    /// Persists promises before any other member learns of them.
+    /// Persists the acceptor state before any peer can observe it.
     pub(super) fn keep(
         &self,
         bootstrap_state: &mut BootstrapState,
@@ -523,12 +524,12 @@ impl BootstrapService {
     }
 }
 
-/// True while a member's promises still count: until it belongs to a cluster, and after that as long as others may claim their places.
+/// Returns true if the acceptor state is still needed: the member has no cluster, or others may claim reserved IDs.
 fn keeps_promises(identity: &Identity) -> bool {
     !identity.is_founded() || identity.initial.iter().any(|member| member.is_awaited)
 }
 
-/// Addresses the peer by its name; its id is unknown.
+/// Returns the address of a peer whose member ID is not known yet.
 pub(super) fn address_of(peer: &InitialPeer) -> PeerAddress {
     PeerAddress {
         member: MemberId(0),
@@ -537,13 +538,13 @@ pub(super) fn address_of(peer: &InitialPeer) -> PeerAddress {
     }
 }
 
-/// Why a conversation ended early.
+/// An error that aborts an exchange with a peer.
 pub(super) enum Broken {
-    /// The peer is unreachable, hung up or sent an unexpected message: ask again later.
+    /// The peer is unreachable, disconnected or sent an unexpected message. The query is retried later.
     World(String),
-    /// Our own disk failed: give up.
+    /// The identity could not be persisted. This is fatal.
     Disk(IdentityError),
-    /// The same, for the promises.
+    /// The acceptor state could not be persisted. This is fatal.
     Keeping(KeepingError),
 }
 
@@ -585,7 +586,7 @@ pub(super) async fn listen(pipe: &mut Pipe) -> Result<Frame, Broken> {
     Frame::decode(bytes).map_err(|error| Broken::World(error.to_string()))
 }
 
-/// The peers with a question under way, and since when no new member has appeared.
+/// Tracks the in-flight queries and the time at which the last new member appeared.
 #[derive(Default)]
 struct Round {
     conversations: JoinSet<(String, Result<(), BootstrapError>)>,
@@ -609,7 +610,7 @@ impl WaitLog {
         }
     }
 
-    /// True when the reason is a new one.
+    /// Records the wait reason, and returns true if it changed.
     fn note(&mut self, reason: &WaitReason) -> bool {
         if self.is_due(reason, Instant::now()) {
             warn!(%reason, "waiting to bootstrap or join a cluster");
@@ -633,7 +634,7 @@ mod tests {
 
     /// A normal bootstrap logs nothing; a slow one logs its reason after 3 s, at each change, and every 30 s.
     #[tokio::test(start_paused = true)]
-    async fn waiting_is_logged_when_it_lasts() {
+    async fn wait_reason_is_logged_after_a_delay_and_throttled() {
         let reason = |name: &str| WaitReason::Founder {
             peer: name.to_owned(),
         };

@@ -1,7 +1,7 @@
-//! Holds one member's knowledge during the bootstrap and chooses its answers.
+//! Holds a member's bootstrap state and computes its responses.
 //!
-//! Pure, driven by [`super::BootstrapService`] and by tests. It never does IO: a caller that takes an identity from it must persist it and
-//! hand it back with [`BootstrapState::take_identity`] before it sends anything else.
+//! The state does no I/O, and is driven by [`super::BootstrapService`] and by tests. When a method returns an identity,
+//! the caller must persist it and pass it to [`BootstrapState::take_identity`] before sending any message.
 
 use super::ballot::Acceptor;
 use super::message::{Admitted, Answer, Ask, Found};
@@ -12,60 +12,61 @@ use almadia_command::{ClusterId, MemberId};
 use almadia_identity::{Identity, InitialMember};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One member's knowledge. Only the identity and the promises outlive the process.
+/// The bootstrap state of one member. Only the identity and the acceptor state are persisted.
 #[derive(Clone, Debug)]
 pub struct BootstrapState {
     pub(super) identity: Identity,
     pub(super) acceptor: Acceptor,
     pub(super) state: InitialState,
-    /// In name order, without repetition, including ourselves.
+    /// The initial members including this one, sorted by name and deduplicated.
     pub(super) initial: Vec<InitialPeer>,
-    /// In name order; none of `initial`. They make no cluster, and no cluster is made before they have answered that they belong to none.
+    /// Members outside `initial`, sorted by name. They never bootstrap, but must all report that they have no cluster
+    /// before one is created.
     witnesses: Vec<InitialPeer>,
     client_urls: Vec<String>,
     pub(super) heard: BTreeMap<String, Heard>,
     /// The highest ballot round in any message so far.
     pub(super) round_heard: u64,
-    /// The newest instance of each peer that has asked us or answered, and how often a new one appeared.
+    /// The latest instance ID seen from each peer. `newcomers_count` counts the changes.
     instances: BTreeMap<String, MemberId>,
     newcomers_count: u64,
-    /// For how many turns we have waited for silent members; `None` where all must answer.
+    /// The number of turns spent waiting for unreachable members, or `None` if all must respond.
     patience: Option<u32>,
-    /// The number of requests from each member of the list, under any instance id.
+    /// The number of requests received from each listed member, under any instance ID.
     asked_by_count: BTreeMap<String, u64>,
-    /// The instances that have answered the last question to each peer, and have no cluster.
+    /// The instance ID of each peer that responded to the last query and has no cluster.
     answered: BTreeMap<String, MemberId>,
 }
 
-/// A question under way.
+/// An in-flight query to a peer.
 #[derive(Clone, Debug)]
 pub struct Asking {
     peer: String,
-    /// The number of the peer's requests when this question began.
+    /// The number of requests received from the peer when this query started.
     asked_by_count: u64,
 }
 
 /// Why an offered configuration was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OfferRefusal {
-    /// The peer has asked us meanwhile: it may have been wiped since it made the offer.
+    /// The peer has queried us since, so it may have been wiped after making the offer.
     #[error("ignored an outdated bootstrap proposal from a peer; the bootstrap is retried automatically")]
     Superseded,
-    /// It does not name this instance.
+    /// The configuration does not include this instance.
     #[error("ignored a peer's bootstrap proposal that was not made for this member's current data directory")]
     NotNamed,
-    /// It is invalid.
+    /// The configuration is invalid.
     #[error(
         "the peer's cluster configuration has a missing or duplicate member ID; check that all members have the same --initial-cluster"
     )]
     Malformed,
-    /// We belong to a cluster.
+    /// This member already belongs to a cluster.
     #[error("this member already belongs to cluster {0}")]
     Founded(ClusterId),
 }
 
 impl BootstrapState {
-    /// The state of a member that has just started; `initial` in any order.
+    /// Creates the state of a member that has just started. `initial` need not be sorted.
     pub fn new(
         identity: Identity,
         state: InitialState,
@@ -91,8 +92,8 @@ impl BootstrapState {
         }
     }
 
-    /// Adds witnesses, which must answer before a cluster is made: when a set has grown beyond its first members and all of those have lost
-    /// their disks, the later members still know of the cluster.
+    /// Adds witnesses, which must respond before a cluster is created. If a cluster has grown and all its initial
+    /// members have lost their disks, only the members that joined later know that it exists.
     pub fn ask_also(&mut self, witnesses: Vec<InitialPeer>) {
         if planted(Bug::WitnessesUnasked) {
             return;
@@ -103,13 +104,13 @@ impl BootstrapState {
         self.witnesses.dedup_by(|left, right| left.name == right.name);
     }
 
-    /// Allows a majority of the list to bootstrap a cluster after this many turns of waiting for the others. In each turn one more member
-    /// may try, in name order.
+    /// Sets the number of turns spent waiting for unreachable members, which allows a majority to bootstrap. Each turn
+    /// allows one more member to propose, in name order.
     pub fn wait_for_silent(&mut self, turns: u32) {
         self.patience = Some(turns);
     }
 
-    /// Grows with each peer that has started again, or with an empty directory.
+    /// Returns a counter that increases whenever a peer appears with a new instance ID.
     pub fn newcomers_count(&self) -> u64 {
         self.newcomers_count
     }
@@ -119,13 +120,13 @@ impl BootstrapState {
         &self.identity
     }
 
-    /// The members to ask.
+    /// Returns the peers to query.
     pub fn peers(&self) -> impl Iterator<Item = &InitialPeer> {
         let all = self.initial.iter().chain(&self.witnesses);
         all.filter(|peer| peer.name != self.identity.name)
     }
 
-    /// Begins to ask a peer.
+    /// Starts a query to a peer.
     pub fn ask(&self, peer: &str) -> (Asking, Ask) {
         let asking = Asking {
             peer: peer.to_owned(),
@@ -141,7 +142,7 @@ impl BootstrapState {
         )
     }
 
-    /// Answers a peer's question, and offers the configuration if it is one of the first members.
+    /// Responds to a peer's query, and offers the configuration if the peer is an initial member.
     pub fn answer(&mut self, ask: &Ask) -> (Answer, Option<Found>) {
         if self
             .initial
@@ -183,7 +184,7 @@ impl BootstrapState {
         (answer, offer)
     }
 
-    /// Notes an answer without an offer.
+    /// Records a response that has no offer.
     pub fn hear(&mut self, asking: &Asking, answer: Answer) {
         if answer.cluster.get() == 0 {
             self.answered.insert(asking.peer.clone(), answer.member);
@@ -214,21 +215,21 @@ impl BootstrapState {
         self.heard.insert(asking.peer.clone(), heard);
     }
 
-    /// Notes that a peer did not answer.
+    /// Records that a peer did not respond.
     pub fn hear_nothing(&mut self, peer: &str, reason: String) {
         self.answered.remove(peer);
         self.heard.insert(peer.to_owned(), Heard::Silent(reason));
     }
 
-    /// True when this instance of a peer has reported that it has no cluster.
+    /// Returns true if this instance of a peer has reported that it has no cluster.
     pub fn has_heard(&self, name: &str, id: MemberId) -> bool {
         self.answered.get(name) == Some(&id)
     }
 
-    /// Returns the identity to persist for a configuration that answers one of our questions.
+    /// Validates a configuration offered in response to a query, and returns the identity to persist.
     ///
     /// # Errors
-    /// [`OfferRefusal`]; ask the peer again.
+    /// [`OfferRefusal`], after which the caller should query the peer again.
     pub fn accept(&self, asking: &Asking, found: &Found) -> Result<Identity, OfferRefusal> {
         if self.identity.is_founded() {
             return Err(OfferRefusal::Founded(self.identity.cluster));
@@ -254,11 +255,11 @@ impl BootstrapState {
         })
     }
 
-    /// Returns the identity to persist for an id that answers one of our questions. The id belongs to this instance alone; the number that
-    /// was drawn for the empty directory is not used any more.
+    /// Validates a member ID assigned in response to a query, and returns the identity to persist. The ID is unique to
+    /// this instance and replaces its random instance ID.
     ///
     /// # Errors
-    /// [`OfferRefusal`]; ask the peer again.
+    /// [`OfferRefusal`], after which the caller should query the peer again.
     pub fn accept_admission(&self, asking: &Asking, admitted: Admitted) -> Result<Identity, OfferRefusal> {
         if self.identity.is_founded() {
             return Err(OfferRefusal::Founded(self.identity.cluster));
@@ -272,7 +273,7 @@ impl BootstrapState {
         Ok(self.join(admitted))
     }
 
-    /// Returns the identity to persist for an id that [`BootstrapState::decide`] found to be ours.
+    /// Returns the identity to persist for a member ID returned by [`BootstrapState::decide`].
     pub fn join(&self, admitted: Admitted) -> Identity {
         Identity {
             cluster: admitted.cluster,
@@ -290,7 +291,7 @@ impl BootstrapState {
         decide(&self.situation())
     }
 
-    /// Why we wait when a member in our ballot knows of a cluster.
+    /// Returns the wait reason for a ballot in which an acceptor reported an existing cluster.
     pub fn waits_for_known(&self, cluster: ClusterId) -> WaitReason {
         let peers = silent(&self.situation());
         WaitReason::Known { cluster, peers }
@@ -333,7 +334,7 @@ impl BootstrapState {
         }
     }
 
-    /// Takes over an identity that has been persisted.
+    /// Installs an identity that the caller has persisted.
     pub fn take_identity(&mut self, identity: Identity) {
         let is_founder = !identity.initial.is_empty();
         assert!(

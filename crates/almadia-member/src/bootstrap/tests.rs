@@ -9,7 +9,7 @@ use crate::bootstrap::{Answer, Ask, BootstrapState, Found, InitialPeer, InitialS
 use almadia_command::{ClusterId, GroupId, MemberId};
 use almadia_identity::Identity;
 
-/// Names sort as their numbers.
+/// Returns a member name that sorts by member number.
 fn name(member: usize) -> String {
     format!("m{member}")
 }
@@ -43,7 +43,7 @@ fn bootstrap_state(identity: Identity, count: usize) -> BootstrapState {
     )
 }
 
-/// `asker` asks `answerer` and gets the answer at once.
+/// Sends a query from `asker` to `answerer` and delivers the response immediately.
 fn exchange(asker: &mut BootstrapState, answerer: &mut BootstrapState) -> Option<Found> {
     let (asking, ask) = asker.ask(&answerer.identity().name);
     let (answer, offer) = answerer.answer(&ask);
@@ -66,7 +66,7 @@ fn reason(bootstrap_state: &BootstrapState) -> WaitReason {
 }
 
 #[test]
-fn a_single_member_founds_at_once() {
+fn single_member_bootstraps_immediately() {
     let alone = bootstrap_state(empty_identity(0, 5), 1);
     assert_eq!(alone.decide(), Step::Found(vec![("m0".into(), MemberId(5))]));
     let identity = alone.found(&[("m0".into(), MemberId(5))], ClusterId(9));
@@ -74,9 +74,9 @@ fn a_single_member_founds_at_once() {
     assert_eq!(identity.initial[0].client_urls, ["http://client"]);
 }
 
-/// Only the first in name order bootstraps, only when all have answered, only when all know the same instances.
+/// Only the first member by name bootstraps, and only after all members have responded with the same instance IDs.
 #[test]
-fn all_must_have_heard_the_same() {
+fn bootstrap_requires_agreement_on_instance_ids() {
     let mut first = bootstrap_state(empty_identity(0, 10), 3);
     let mut second = bootstrap_state(empty_identity(1, 11), 3);
     let mut third = bootstrap_state(empty_identity(2, 12), 3);
@@ -94,9 +94,9 @@ fn all_must_have_heard_the_same() {
     assert!(matches!(first.decide(), Step::Propose(members) if members.len() == 3));
 }
 
-/// A majority goes on without the silent member after a while, in name order; a minority never does.
+/// After a delay, the members of a majority propose in name order without the unreachable ones. A minority never does.
 #[test]
-fn a_majority_need_not_wait_for_ever() {
+fn majority_bootstraps_without_unreachable_members() {
     let mut members: Vec<BootstrapState> = (0..5)
         .map(|member| bootstrap_state(empty_identity(member, 10), 5))
         .collect();
@@ -129,7 +129,7 @@ fn a_majority_need_not_wait_for_ever() {
 }
 
 #[test]
-fn existing_never_founds_and_stops_others() {
+fn initial_state_existing_prevents_bootstrap() {
     let mut first = bootstrap_state(empty_identity(0, 10), 2);
     let mut waiting = BootstrapState::new(empty_identity(1, 11), InitialState::Existing, list(2), Vec::new());
     exchange(&mut first, &mut waiting);
@@ -140,10 +140,10 @@ fn existing_never_founds_and_stops_others() {
     assert_eq!(reason(&alone), WaitReason::Existing);
 }
 
-/// C30: a set has grown beyond its first members, and all of those have lost their disks. The later members are asked too, and one that
-/// belongs to the cluster prevents a second one; so does one that does not answer.
+/// The cluster has grown, and all its initial members have lost their disks. They also query the later members, any of
+/// which prevents a second cluster if it belongs to the first or does not respond.
 #[test]
-fn founders_that_lost_their_disks_ask_those_that_came_later() {
+fn witnesses_prevent_second_cluster_after_disk_loss() {
     let late = |identity| BootstrapState::new(identity, InitialState::Existing, list(3), Vec::new());
     let founders = || {
         let (mut first, mut second) = (
@@ -173,14 +173,14 @@ fn founders_that_lost_their_disks_ask_those_that_came_later() {
             ..
         }
     ));
-    // An empty witness knows of no cluster, and is no first member.
+    // A witness without data reports no cluster, and does not become an initial member.
     let mut first = founders();
     exchange(&mut first, &mut late(empty_identity(2, 12)));
     assert!(matches!(first.decide(), Step::Propose(members) if members.len() == 2));
 }
 
 #[test]
-fn another_list_and_a_copied_directory_are_named() {
+fn mismatched_member_list_and_duplicate_id_are_reported() {
     let mut first = bootstrap_state(empty_identity(0, 10), 2);
     let mut other = bootstrap_state(empty_identity(1, 11), 3);
     exchange(&mut first, &mut other);
@@ -190,9 +190,9 @@ fn another_list_and_a_copied_directory_are_named() {
     assert!(matches!(reason(&first), WaitReason::SameId { .. }));
 }
 
-/// A member that was wiped between its answer and the offer does not get its old place.
+/// A member that was wiped between its response and the offer does not get its old ID back.
 #[test]
-fn a_wiped_member_waits_for_admission() {
+fn wiped_member_waits_for_admission() {
     let mut founder = bootstrap_state(empty_identity(0, 10), 2);
     let members = [("m0".to_owned(), MemberId(10)), ("m1".to_owned(), MemberId(11))];
     founder.take_identity(founder.found(&members, ClusterId(7)));
@@ -211,10 +211,10 @@ fn a_wiped_member_waits_for_admission() {
     );
 }
 
-/// The offer of a first member that is wiped right after it must be rejected once the wiped member has asked again: it may be making
-/// another cluster with our answer.
+/// If a member is wiped right after sending an offer, the offer must be rejected once that member has queried us again,
+/// because it may be using our response to create another cluster.
 #[test]
-fn a_late_offer_is_refused_after_the_peer_asked_again() {
+fn stale_offer_is_rejected_after_new_query_from_peer() {
     let mut old = bootstrap_state(empty_identity(0, 10), 2);
     let members = [("m0".to_owned(), MemberId(10)), ("m1".to_owned(), MemberId(11))];
     old.take_identity(old.found(&members, ClusterId(7)));
@@ -228,7 +228,7 @@ fn a_late_offer_is_refused_after_the_peer_asked_again() {
 }
 
 #[test]
-fn senseless_offers_are_refused() {
+fn invalid_offers_are_rejected() {
     let member = bootstrap_state(empty_identity(1, 11), 2);
     let (asking, _) = member.ask("m0");
     let founder = bootstrap_state(empty_identity(0, 10), 2);
@@ -256,9 +256,8 @@ fn senseless_offers_are_refused() {
     }
 }
 
-/// An answer under another name than the one asked for does not count.
 #[test]
-fn an_answer_of_another_member_does_not_count() {
+fn response_with_unexpected_name_is_ignored() {
     let mut first = bootstrap_state(empty_identity(0, 10), 2);
     let (asking, _) = first.ask("m1");
     let mut stranger = bootstrap_state(empty_identity(2, 12), 3);

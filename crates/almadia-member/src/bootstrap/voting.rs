@@ -1,7 +1,7 @@
-//! Answers and counts bootstrap ballots.
+//! Implements the proposer and acceptor steps of bootstrap ballots.
 //!
-//! Pure like the rest of the state: a caller that takes an [`Acceptor`] from it must persist it and hand it back with
-//! [`BootstrapState::take_acceptor`] before it sends anything else.
+//! This module does no I/O. When a method returns an [`Acceptor`], the caller must persist it and pass it to
+//! [`BootstrapState::take_acceptor`] before sending any message.
 
 use super::InitialState;
 use super::ballot::{Acceptor, Ballot, Proposer};
@@ -11,23 +11,23 @@ use super::state::BootstrapState;
 use almadia_command::{ClusterId, MemberId};
 use almadia_identity::{Identity, InitialMember};
 
-/// The result for this member of a cluster that a majority has accepted.
+/// The state to persist after a majority has accepted a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Learned {
-    /// It is one of its first members.
+    /// This member is an initial member of the cluster.
     Belongs(Identity),
-    /// It is none of them, and must ask for admission.
+    /// This member is not an initial member, and must request admission.
     Knows(Acceptor),
 }
 
 impl BootstrapState {
-    /// Takes over promises that have been persisted.
+    /// Installs an acceptor state that the caller has persisted.
     pub fn take_acceptor(&mut self, acceptor: Acceptor) {
         self.acceptor = acceptor;
     }
 
-    /// Begins an attempt to bootstrap a cluster of the members that [`BootstrapState::decide`] named; a member without an instance gets an
-    /// id from `draw`. The returned acceptor is our own promise.
+    /// Starts a ballot for the members returned by [`BootstrapState::decide`]. Members without an instance ID get one
+    /// from `draw`. The returned acceptor state contains this member's own promise.
     pub fn propose(
         &self,
         members: &[(String, Option<MemberId>)],
@@ -64,7 +64,7 @@ impl BootstrapState {
         (acceptor, proposer, prepare)
     }
 
-    /// Returns the acceptor to persist for a peer's ballot, if we promise it, and the answer.
+    /// Handles a prepare request. Returns the state to persist, if the promise is granted, and the response.
     pub fn promise(&mut self, prepare: &Prepare) -> (Option<Acceptor>, Promise) {
         self.round_heard = self.round_heard.max(prepare.ballot.round);
         let may_promise = self.state == InitialState::New
@@ -77,7 +77,7 @@ impl BootstrapState {
         (promised, Promise { is_given, ..answer })
     }
 
-    /// Returns the acceptor to persist when asked to accept; `None` when we must not.
+    /// Handles an accept request. Returns the state to persist, or `None` if the request is rejected.
     pub fn accept_ballot(&self, accepted: &Accepted) -> Option<Acceptor> {
         if self.identity.is_founded() || self.is_bound() {
             return None;
@@ -85,7 +85,7 @@ impl BootstrapState {
         self.acceptor.accept(accepted)
     }
 
-    /// Notes a peer's answer in our ballot.
+    /// Records a peer's response to our prepare request.
     pub fn hear_promise(&mut self, peer: &str, promise: &Promise) {
         self.round_heard = self.round_heard.max(promise.ballot.round);
         if promise.cluster.get() != 0 {
@@ -98,12 +98,12 @@ impl BootstrapState {
         }
     }
 
-    /// False once we have promised a higher ballot: its proposer may have found that the cluster of this one cannot work.
+    /// Returns false once a higher ballot was promised, whose proposer may have abandoned this ballot's cluster.
     pub fn stands_by(&self, ballot: Ballot) -> bool {
         self.acceptor.promised <= ballot
     }
 
-    /// Returns what to persist for a cluster that a majority has accepted in our ballot; `None` when we belong to one.
+    /// Returns the state to persist after a majority accepted our proposal, or `None` if we already have a cluster.
     pub fn learn(&self, found: &Found) -> Option<Learned> {
         if self.identity.is_founded() {
             return None;
@@ -122,7 +122,7 @@ impl BootstrapState {
         }))
     }
 
-    /// Returns what to persist for a cluster to which we do not belong; `None` when it is known already or has no id.
+    /// Returns the state to persist for a cluster that excludes this member, or `None` if the ID is 0 or already known.
     pub fn know(&self, cluster: ClusterId) -> Option<Acceptor> {
         let is_news = !self.identity.is_founded() && cluster.get() != 0 && self.acceptor.known != cluster;
         is_news.then(|| Acceptor {
@@ -131,8 +131,8 @@ impl BootstrapState {
         })
     }
 
-    /// Returns what to persist before a question is answered. A first member of a release without ballots bootstraps as soon as all others
-    /// have reported to it that they know each other. From then on we take part in no ballot.
+    /// Returns the state to persist before responding to a query. A first member without ballot support bootstraps as
+    /// soon as all others report that they have seen each other, so this member must stop taking part in ballots.
     pub fn bind(&self, ask: &Ask) -> Option<Acceptor> {
         let is_due = self.is_first(&ask.name)
             && self.first_uses_ballots() == Some(false)
@@ -145,17 +145,18 @@ impl BootstrapState {
         })
     }
 
-    /// True when this peer may learn which members we know: a peer that does not know ballots may bootstrap a cluster by that.
+    /// Returns true if the peer may learn which members we have seen. That lets a peer without ballot support
+    /// bootstrap.
     pub(super) fn may_encourage(&self, peer: &str) -> bool {
         !self.is_first(peer) || self.acceptor.is_bound || self.first_uses_ballots() == Some(true)
     }
 
-    /// Returns what to persist before an id is granted to a data directory; `None` when another directory has it.
+    /// Returns the state to persist before granting an ID, or `None` if another data directory has the ID.
     pub fn vouch(&self, member: MemberId, ask: &Ask) -> Option<Acceptor> {
         self.acceptor.vouch(member, ask.member)
     }
 
-    /// True when the first member may bootstrap without ballots: it is of such a release as far as we know now.
+    /// Returns true if the first member is believed to run a release that bootstraps without ballots.
     pub(super) fn is_bound(&self) -> bool {
         self.acceptor.is_bound && self.first_uses_ballots() != Some(true)
     }

@@ -36,7 +36,7 @@ fn share(queue: &mut FairQueue<Request>, count: usize, is_counted: impl Fn(&Requ
 }
 
 #[test]
-fn a_small_item_is_next_however_a_flood_is_spread() {
+fn small_item_is_served_ahead_of_any_flood() {
     let floods: [fn(u64) -> ClientId; 4] = [
         |number| client(0, number % 4),
         |number| client(0, number),
@@ -56,7 +56,7 @@ fn a_small_item_is_next_however_a_flood_is_spread() {
 }
 
 #[test]
-fn users_share_bytes_whatever_their_connections_and_sizes() {
+fn users_get_equal_shares_regardless_of_connections_and_sizes() {
     let many = (0..200).map(|connection| (Normal, client(1, connection), 16 * KIB));
     let mut queue = queue_of(many.chain([(Normal, client(2, 0), 5 * KIB); 100]));
     let percent = share(&mut queue, 4000, |request| request.1.user == 2);
@@ -64,7 +64,7 @@ fn users_share_bytes_whatever_their_connections_and_sizes() {
 }
 
 #[test]
-fn connections_of_a_user_share_bytes_whatever_their_backlogs() {
+fn connections_get_equal_shares_regardless_of_backlog() {
     let deep = [(Normal, client(1, 1), 16 * KIB); 500];
     let mut queue = queue_of(deep.into_iter().chain([(Normal, client(1, 2), 8 * KIB); 40]));
     let percent = share(&mut queue, 3000, |request| request.1.connection == 2);
@@ -72,7 +72,7 @@ fn connections_of_a_user_share_bytes_whatever_their_backlogs() {
 }
 
 #[test]
-fn a_priority_gets_eight_times_the_share_of_the_next() {
+fn priority_gets_eight_times_the_share_of_the_next() {
     for (higher, lower) in [(High, Normal), (Normal, Low)] {
         let flood = |priority| [(priority, client(1, 1), 16 * KIB); 100];
         let mut queue = queue_of(flood(lower).into_iter().chain(flood(higher)));
@@ -92,7 +92,7 @@ fn sparse_flows_leave_half_to_bulk_flows() {
 }
 
 #[test]
-fn the_heaviest_connection_of_the_heaviest_user_is_shed() {
+fn heaviest_connection_of_the_heaviest_user_is_shed() {
     let spread = (0..10).map(|connection| (Normal, client(1, connection), KIB));
     let others = [(Normal, client(2, 0), 8 * KIB), (Normal, client(1, 3), 2 * KIB)];
     let mut queue = queue_of(spread.chain(others));
@@ -113,7 +113,7 @@ proptest! {
 
     /// The model is a list in the order of arrival.
     #[test]
-    fn every_item_leaves_once_and_a_flow_keeps_its_order(
+    fn items_are_dequeued_once_and_in_flow_order(
         steps in prop::collection::vec((0..6_u8, requests()), 0..200),
     ) {
         let (mut queue, mut model) = (FairQueue::new(KIB), Vec::<(Request, usize)>::new());

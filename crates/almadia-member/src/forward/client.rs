@@ -1,7 +1,8 @@
 //! Forwards proposals and reads from a follower to the leader over one pipe.
 //!
-//! The pipe is dialed when there is something to send. When it breaks and the leader is still the same, unsettled proposals of its term
-//! are sent again (the leader takes none twice); reads fail at once, since asking again costs nothing. It never decides which member leads.
+//! The pipe is dialed on demand. If it breaks while the leader is unchanged, the pending proposals of that term are
+//! resent, and the leader deduplicates them. Reads fail immediately, because they are cheap to retry. This module does
+//! not determine the leader.
 
 use super::wire::{self, NumberedMessage, Propose, Reply, Request, ToFollower, ToLeader, WireProposal};
 use crate::waiters::{ProposalWaiters, Rejection};
@@ -16,16 +17,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// Maximum number of messages that are queued for the pipe; further senders wait.
 const OUTGOING_MAX: usize = 64;
 
-/// Bytes of proposals in one frame; one larger proposal still goes alone.
+/// Maximum bytes of proposals per frame. A larger proposal is sent in a frame of its own.
 const FRAME_BYTES: usize = 1024 * 1024;
 
-/// Between two dials to a leader that cannot be reached.
+/// Delay before redialing an unreachable leader.
 const REDIAL_DELAY: Duration = Duration::from_millis(50);
 
 /// A message for the leader.
 #[derive(Debug)]
 pub enum ForwardMessage {
-    /// Append these in this term.
+    /// Append the proposals in the given term.
     Propose(Term, Vec<Proposal>),
     /// Confirm a read. Dropping the sender means "retry".
     ReadIndex(oneshot::Sender<LogIndex>),
@@ -36,7 +37,7 @@ pub enum ForwardMessage {
 /// The result of waiting for the first message to a leader.
 enum FirstMessage {
     Received(ForwardMessage),
-    /// There is none: unsettled proposals must be sent again, the leader has changed, or the message was for another term.
+    /// No message: pending proposals must be resent, the leader has changed, or the message was for another term.
     Absent,
     /// The member is stopping.
     Stopped,
@@ -75,7 +76,7 @@ struct ForwardClient {
     next_number: u64,
     reads: BTreeMap<u64, oneshot::Sender<LogIndex>>,
     requests: BTreeMap<u64, oneshot::Sender<Bytes>>,
-    /// Every proposal up to here has been on a wire; only the log can tell its outcome.
+    /// The highest ticket sent so far. Only the log determines the outcome of proposals up to this ticket.
     sent: Option<Ticket>,
 }
 
@@ -105,8 +106,8 @@ impl ForwardClient {
         }
     }
 
-    /// Rejects what was certainly never sent. Registered proposals are sent when a connection opens, so a message may still be in the
-    /// queue when its proposals are out already.
+    /// Rejects requests that were definitely not sent. Registered proposals are sent when a connection opens, so a
+    /// queued message may contain proposals that were already sent.
     fn reject(&self, message: ForwardMessage) {
         if let ForwardMessage::Propose(_, proposals) = message {
             for ticket in proposals.iter().map(Proposal::ticket) {

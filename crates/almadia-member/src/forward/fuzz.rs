@@ -1,7 +1,7 @@
-//! Feeds malformed frames of the forward lane to their decoders.
+//! Fuzzes the decoders of the forward lane with malformed frames.
 //!
-//! None may panic, down to the questions and proposals inside, and a frame that is accepted must mean the same once it is encoded again.
-//! The mutations are those of the other decoders.
+//! No decoder may panic, including those of nested requests and proposals, and every accepted frame must round-trip.
+//! The mutations are shared with the other decoder tests.
 
 use super::wire::{
     NumberedMessage, Propose, ReadIndex, Reply, Request, Tickets, ToFollower, ToLeader, WireProposal, decode,
@@ -72,7 +72,7 @@ fn replies() -> Vec<Bytes> {
     .into()
 }
 
-/// A message that survives encoding, or none.
+/// Decodes a message and checks that it round-trips. Returns `None` if the bytes are invalid.
 fn read<M: Message + Default + PartialEq + Debug>(bytes: &Bytes) -> Option<M> {
     let message: M = decode(bytes.clone()).ok()?;
     assert_eq!(decode::<M>(encode(&message)).as_ref(), Ok(&message));
@@ -100,7 +100,7 @@ fn is_reply(frame: &Bytes) -> bool {
 
 /// An input's first byte selects the direction.
 #[test]
-fn forward_lane() {
+fn forward_lane_decoders_do_not_panic() {
     let towards = |tag: u8, frames: Vec<Bytes>| {
         frames
             .into_iter()

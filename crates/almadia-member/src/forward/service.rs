@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::{Notify, mpsc};
 
-/// Rejected tickets remembered per follower and term; beyond it the oldest are forgotten, and a proposal that is sent again after that runs
-/// into its caller's timeout.
+/// Maximum number of rejected tickets retained per follower and term. The oldest are dropped first, and a proposal that
+/// is resent after that times out.
 const REJECTED_MAX: usize = 64 * 1024;
 
 /// The proposals that the leader accepted from each follower in its term.
@@ -126,7 +126,7 @@ impl RejectionSink for PipeRejections {
     }
 }
 
-/// The parts that serving a follower needs. Cheap to clone.
+/// The dependencies needed to serve a follower. Cheap to clone.
 #[derive(Clone)]
 pub struct ForwardContext {
     /// Appends proposals and confirms reads.
@@ -135,9 +135,9 @@ pub struct ForwardContext {
     pub accepted: Arc<AcceptedTickets>,
     /// Rejects proposals while disk, memory or quota is exhausted, or a prefix exceeds its rate.
     pub(crate) admission: Arc<Admission>,
-    /// Answers the other requests to a leader.
+    /// Handles the other leader requests.
     pub leader_service: LeaderService,
-    /// The member that answers requests about its own status.
+    /// The local member, for status requests.
     pub(crate) member: Weak<Inner>,
 }
 
@@ -189,7 +189,7 @@ struct ForwardSession {
 }
 
 impl ForwardSession {
-    /// `None` ends the connection.
+    /// Handles one frame. Returns `None` to close the connection.
     async fn handle_frame(&mut self, frame: Bytes) -> Option<()> {
         match wire::decode::<ToLeader>(frame) {
             Ok(ToLeader {
@@ -333,9 +333,8 @@ mod tests {
             .collect()
     }
 
-    /// A command that is sent twice must not be applied twice.
     #[test]
-    fn what_is_sent_again_is_appended_once() {
+    fn resent_proposal_is_appended_once() {
         let accepted = AcceptedTickets::default();
         let first = accepted.classify(MemberId(2), Term(1), proposals(&[5, 6]));
         assert_eq!(first.append.len(), 2);
@@ -344,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_was_not_heard_is_said_again() {
+    fn rejection_is_repeated_for_resent_proposal() {
         let accepted = AcceptedTickets::default();
         accepted.classify(MemberId(2), Term(1), proposals(&[5, 6]));
         accepted.record_rejection(MemberId(2), Term(1), Ticket(5), Rejection::RateLimit);
@@ -354,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_and_terms_are_kept_apart() {
+    fn tickets_are_tracked_per_follower_and_term() {
         let accepted = AcceptedTickets::default();
         accepted.classify(MemberId(2), Term(1), proposals(&[9]));
         assert_eq!(
@@ -375,7 +374,7 @@ mod tests {
 
     /// A follower that restarts within a term may draw lower tickets than before: they still count as new.
     #[test]
-    fn a_new_life_of_a_follower_is_taken_whatever_it_draws() {
+    fn restarted_follower_may_use_lower_tickets() {
         let (old, new) = (0xc0_u64 << 40, 0x30_u64 << 40);
         let accepted = AcceptedTickets::default();
         assert_eq!(
@@ -392,7 +391,7 @@ mod tests {
                 .len(),
             1
         );
-        // A late frame of the old run is still recognized.
+        // A late frame from the previous incarnation is still recognized.
         assert!(
             accepted
                 .classify(MemberId(2), Term(1), proposals(&[old + 1]))
@@ -407,9 +406,9 @@ mod tests {
         );
     }
 
-    /// A late frame of an earlier term neither enters the log nor makes the leader forget.
+    /// A late frame from an earlier term is not appended, and does not reset the accepted tickets.
     #[test]
-    fn a_term_that_is_over_is_refused_and_changes_nothing() {
+    fn stale_term_is_rejected_without_side_effects() {
         let accepted = AcceptedTickets::default();
         accepted.classify(MemberId(2), Term(4), proposals(&[7]));
         let late = accepted.classify(MemberId(2), Term(3), proposals(&[6]));

@@ -9,7 +9,7 @@ use almadia_consensus::Pipe;
 use bytes::Bytes;
 use prost::Message;
 
-/// From a follower to the leader.
+/// A message from a follower to the leader.
 #[derive(Clone, PartialEq, Message)]
 pub struct ToLeader {
     #[prost(oneof = "Request", tags = "1, 2, 3")]
@@ -27,7 +27,7 @@ pub enum Request {
     /// Confirm leadership and return the index that a linearizable read must wait for; the number is echoed.
     #[prost(uint64, tag = "2")]
     ReadIndex(u64),
-    /// Any other request that only the leader ca response.
+    /// Any other request that only the leader can handle.
     #[prost(message, tag = "3")]
     Ask(NumberedMessage),
 }
@@ -35,7 +35,7 @@ pub enum Request {
 /// A request, or the response to the one with this number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NumberedMessage {
-    /// Counted by the follower, echoed by the leader.
+    /// The request number, assigned by the follower and echoed by the leader.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// A [`LeaderRequest`](crate::leader::LeaderRequest) or a [`LeaderResponse`](crate::leader::LeaderResponse).
@@ -46,7 +46,7 @@ pub struct NumberedMessage {
 /// Proposals in the order of their tickets.
 #[derive(Clone, PartialEq, Message)]
 pub struct Propose {
-    /// The term in which they may be appended, and in no other.
+    /// The only term in which the proposals may be appended.
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(message, repeated, tag = "2")]
@@ -62,7 +62,7 @@ pub struct WireProposal {
     pub bytes: Bytes,
 }
 
-/// From the leader to a follower.
+/// A message from the leader to a follower.
 #[derive(Clone, PartialEq, Message)]
 pub struct ToFollower {
     #[prost(oneof = "Reply", tags = "1, 2, 3, 4")]
@@ -85,7 +85,7 @@ pub enum Reply {
     LeaderResponse(NumberedMessage),
 }
 
-/// Several tickets.
+/// The tickets of rejected proposals.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Tickets {
     #[prost(uint64, repeated, tag = "1")]
@@ -132,10 +132,10 @@ pub fn encode(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// Decodes a message; byte fields are slices of the frame.
+/// Decodes a message without panicking. Byte fields are slices of the frame.
 ///
 /// # Errors
-/// When the bytes are no such message; never panics, whatever the bytes.
+/// Fails if the frame is malformed.
 pub fn decode<M: Message + Default>(frame: Bytes) -> Result<M, prost::DecodeError> {
     M::decode(frame)
 }
@@ -188,7 +188,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_an_error_or_a_message(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = decode::<ToLeader>(bytes.clone().into());
             let _ = decode::<ToFollower>(bytes.into());
         }

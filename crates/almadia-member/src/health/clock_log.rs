@@ -4,16 +4,16 @@ use almadia_consensus::ClusterClock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Clocks that agree can be a second apart, and a heartbeat takes time.
+/// Maximum tolerated offset. Synchronized clocks can differ by a second, and heartbeats add latency.
 const OFFSET_MS_MAX: u64 = 2000;
 
 /// A difference is reported once it has lasted this long, because one delayed heartbeat causes one too.
 const OFFSET_DURATION_MIN: Duration = Duration::from_secs(3);
 
-/// Between two warnings.
+/// Interval between repeated warnings.
 const REPEAT: Duration = Duration::from_secs(600);
 
-/// What has been logged about the present difference.
+/// The logging state of the current clock offset.
 #[derive(Default)]
 pub(super) struct ClockLog {
     differs_since: Option<Instant>,

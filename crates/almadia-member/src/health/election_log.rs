@@ -1,17 +1,17 @@
-//! Logs elections and the loss of a leader or the quorum, in etcd's words.
+//! Logs elections and the loss of the leader or quorum, using etcd's wording.
 
 use almadia_command::{MemberId, Term};
 use almadia_consensus::{ClusterMember, Consensus, LeaderLossCause, RaftStatus, Role};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An election on healthy disks ends long before this.
+/// Time without a leader before that is logged. Elections on healthy disks are much faster.
 const LEADERLESS_MIN: Duration = Duration::from_secs(5);
 
-/// Between two reports of a quorum that is still lost.
+/// Interval between repeated reports of a lost quorum.
 const REPEAT: Duration = Duration::from_secs(30);
 
-/// What has been logged about the leader.
+/// The leadership state that was last logged.
 pub(super) struct ElectionLog {
     own: MemberId,
     status: RaftStatus,

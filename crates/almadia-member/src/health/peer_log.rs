@@ -10,13 +10,13 @@ use tokio::time::Instant;
 /// etcd's threshold for the same warning.
 const CLOCK_SKEW_MAX_MS: u64 = 1000;
 
-/// Between two warnings about one peer's clock.
+/// Interval between repeated clock skew warnings for one peer.
 const SKEW_REPEAT: Duration = Duration::from_secs(60);
 
-/// A peer has this long to respond to a new leader, or to its first heartbeat.
+/// Time allowed for a peer's first response to a new leader or to its first heartbeat.
 const FIRST_RESPONSE_MAX: Duration = Duration::from_secs(3);
 
-/// What has been logged about each peer since this member became leader.
+/// The logging state of each peer since this member became leader.
 #[derive(Default)]
 pub(super) struct PeerLog(BTreeMap<MemberId, PeerState>);
 

@@ -1,4 +1,4 @@
-//! Logs each health problem once, however often it comes and goes.
+//! Logs each health problem once, even if it flaps.
 
 use almadia_consensus::{Health, HealthProblem};
 use std::time::Duration;
@@ -53,7 +53,7 @@ mod tests {
     use HealthProblem::{DiskStalled, LowOnMemory};
 
     #[tokio::test(start_paused = true)]
-    async fn a_flapping_problem_is_logged_once() {
+    async fn flapping_problem_is_logged_once() {
         let (mut log, started_at) = (ProblemLog::default(), Instant::now());
         let steps = [
             (0, None, None),

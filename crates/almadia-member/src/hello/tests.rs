@@ -1,4 +1,4 @@
-//! Tests the handshake's bytes and rules, case by case.
+//! Tests the encoding and validation of the handshake.
 
 use super::*;
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ fn dialer() -> Hello {
     }
 }
 
-/// The answer of the member at the other end.
+/// Returns the listener's hello.
 fn listener() -> Hello {
     Hello {
         from: MemberId(0xb),
@@ -33,7 +33,7 @@ fn verdicts(dialer: &Hello, listener: &Hello) -> (Result<(), HelloRefusal>, Resu
     (check(listener, dialer), check(dialer, listener))
 }
 
-/// Released bytes keep their meaning: these are the bytes of version 0.1.
+/// The wire format must stay compatible. These encodings are from version 0.1.
 #[test]
 fn golden_bytes() {
     let bytes = dialer().encode();
@@ -48,7 +48,7 @@ fn golden_bytes() {
 }
 
 #[test]
-fn a_long_reason_is_cut_between_characters() {
+fn long_reason_is_truncated_at_char_boundary() {
     let bytes = encode_refusal(&"ñ".repeat(3000));
     let Ok(FirstFrame::Refusal(reason)) = decode(&bytes) else {
         panic!("not a refusal")
@@ -57,7 +57,7 @@ fn a_long_reason_is_cut_between_characters() {
 }
 
 #[test]
-fn strangers_and_unknown_kinds_are_told_apart() {
+fn bad_magic_and_unknown_kind_are_distinct_errors() {
     assert_eq!(decode(b"GET / HTTP/1.1"), Err(HelloError::Magic));
     assert_eq!(decode(b""), Err(HelloError::Magic));
     assert_eq!(decode(b"ALMD\x09"), Err(HelloError::Kind(9)));
@@ -65,13 +65,12 @@ fn strangers_and_unknown_kinds_are_told_apart() {
 }
 
 #[test]
-fn members_that_belong_together_talk() {
+fn matching_handshake_is_accepted() {
     assert_eq!(verdicts(&dialer(), &listener()), (Ok(()), Ok(())));
 }
 
-/// Both sides reject, and each names the reason.
 #[test]
-fn both_sides_refuse_with_reasons() {
+fn mismatch_is_rejected_by_both_sides_with_reason() {
     type Change = fn(&mut Hello);
     let cases: [(Change, &str); 7] = [
         (
@@ -101,11 +100,9 @@ fn both_sides_refuse_with_reasons() {
     }
 }
 
-/// Before there is a cluster, only the bootstrap lane is allowed, by name; and names are checked there, because an address may lead to a
-/// pod that has taken over the address of another. A removed member learns that it was removed, even when it looks for a member that does
-/// not exist any more; no other member gets this answer.
+/// A removed member is notified even if it dials a member that no longer exists. No other member gets this response.
 #[test]
-fn a_removed_member_is_told_whomever_it_looks_for() {
+fn removed_member_is_notified_regardless_of_recipient() {
     let removed = |id| id == MemberId(0xa);
     let is_told = |dialer: &Hello| {
         let verdict = admit(&listener(), dialer, removed);
@@ -140,7 +137,7 @@ fn a_removed_member_is_told_whomever_it_looks_for() {
 }
 
 #[test]
-fn founding_needs_a_name_but_no_cluster_and_no_id() {
+fn bootstrap_lane_requires_only_a_name() {
     let asking = Hello {
         cluster: ClusterId(0),
         to: MemberId(0),
@@ -169,10 +166,10 @@ fn founding_needs_a_name_but_no_cluster_and_no_id() {
     ));
 }
 
-/// A member that must join knows the cluster by its addresses: its token and its list of names may be old. Two members without a cluster do
-/// not bootstrap one by that.
+/// A joining member finds the cluster by address, so its token and member names may be outdated. This exemption does
+/// not let two members without a cluster bootstrap one.
 #[test]
-fn a_joining_member_needs_neither_token_nor_names() {
+fn joining_member_needs_neither_token_nor_names() {
     let joiner = Hello {
         cluster: ClusterId(0),
         group: GroupId([8; 16]),
@@ -236,7 +233,7 @@ fn other_lanes_need_an_id() {
 
 /// A newer release that still speaks our version is accepted.
 #[test]
-fn overlapping_versions_talk() {
+fn overlapping_version_ranges_are_accepted() {
     let newer = Hello {
         version: 3,
         version_min: 1,
@@ -263,21 +260,19 @@ fn any_hello() -> impl Strategy<Value = Hello> {
 
 proptest! {
     #[test]
-    fn what_is_encoded_is_decoded(hello in any_hello(), tail in proptest::collection::vec(any::<u8>(), 0..20)) {
+    fn handshake_round_trips(hello in any_hello(), tail in proptest::collection::vec(any::<u8>(), 0..20)) {
         let mut bytes = hello.encode().to_vec();
         bytes.extend(tail);
         prop_assert_eq!(decode(&bytes), Ok(FirstFrame::Hello(hello)));
     }
 
-    /// No bytes make the decoder panic.
     #[test]
-    fn garbage_is_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(decode(&bytes).is_err());
     }
 
-    /// Nor do damaged or shortened bytes of a real hello.
     #[test]
-    fn damage_does_not_panic(hello in any_hello(), at in any::<usize>(), with in any::<u8>(), end in any::<usize>()) {
+    fn decoding_corrupt_handshake_does_not_panic(hello in any_hello(), at in any::<usize>(), with in any::<u8>(), end in any::<usize>()) {
         let mut bytes = hello.encode().to_vec();
         let at = at % bytes.len();
         bytes[at] = with;
@@ -287,7 +282,7 @@ proptest! {
 
     /// Both sides agree on group, cluster and version.
     #[test]
-    fn a_refusal_is_mutual(ours in any_hello(), theirs in any_hello()) {
+    fn rejection_is_symmetric(ours in any_hello(), theirs in any_hello()) {
         prop_assert_eq!(check(&ours, &theirs).is_err(), check(&theirs, &ours).is_err());
     }
 }

@@ -8,7 +8,7 @@ use almadia_command::planted::Mutant;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause between two confirmations.
+/// Interval between confirmations.
 pub(super) const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The clock stops this long after a confirmation. It allows for that pause and a long round trip.

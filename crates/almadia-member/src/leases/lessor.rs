@@ -27,12 +27,12 @@ const REVOKING_MAX: usize = 512;
 /// Maximum number of leases in one checkpoint.
 const CHECKPOINT_LEASES_MAX: usize = 1000;
 
-/// The pause after a revocation or a checkpoint failed.
+/// Delay before retrying a failed revocation or checkpoint.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The parts of the task.
+/// The dependencies of the lessor task.
 pub(crate) struct LessorParts {
-    /// Knows the leader, and the store's views.
+    /// Provides the leadership state and the store's views.
     pub consensus: Consensus,
     /// Proposes commands.
     pub proposals: ProposalQueue,
@@ -52,7 +52,7 @@ pub(crate) enum TtlLookup {
     NotLeader,
 }
 
-/// The leader's knowledge of leases. Cheap to clone; empty while this member does not lead.
+/// The leader's lease state. Cheap to clone, and empty on followers.
 #[derive(Clone)]
 pub(crate) struct Lessor {
     inner: Arc<LessorState>,
@@ -63,7 +63,7 @@ struct LessorState {
     consensus: Consensus,
     applied: watch::Receiver<LogIndex>,
     timers: Mutex<Option<(LeaseTimers, LeaseClock)>>,
-    /// There may be a checkpoint or a revocation to propose.
+    /// Signals that a checkpoint or revocation may be due.
     work_due: Notify,
 }
 
@@ -95,7 +95,8 @@ impl Lessor {
         lessor
     }
 
-    /// Renews leases: seconds granted, 0 for no such lease, -1 to retry. `None` when this member cannot confirm that it leads.
+    /// Renews leases and returns their TTLs in seconds (0 if not found, -1 to retry), or `None` if leadership is
+    /// unconfirmed.
     pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Option<Vec<i64>> {
         if !self.is_confirmed() && !planted(Bug::KeepAliveUnconfirmed) {
             // The holder has done its part, even if it gives up before the response. Extending a lease is always safe.
@@ -124,8 +125,8 @@ impl Lessor {
         Some(ttls)
     }
 
-    /// Renews one lease without asking other members: seconds granted, 0 for no such lease. `None` when that is not enough: it is not
-    /// certain that this member leads, or the log needs an entry first.
+    /// Renews one lease locally and returns its TTL in seconds, or 0 if it does not exist. Returns `None` if leadership
+    /// is unconfirmed or a log entry is needed first.
     pub(crate) fn renew_at_once(&self, lease: LeaseId) -> Option<i64> {
         let leads = self.inner.consensus.leader_lease()?;
         let mut guard = self.timers();
@@ -155,7 +156,7 @@ impl Lessor {
         lookup.unwrap_or(TtlLookup::NotLeader)
     }
 
-    /// All leases, soonest to end first.
+    /// Returns all leases in order of expiry.
     pub(crate) async fn by_expiry(&self) -> Option<Vec<LeaseId>> {
         self.confirm().await?;
         let lessor = self.clone();
@@ -195,7 +196,7 @@ impl Lessor {
         leads.is_some_and(|leads| *self.inner.applied.borrow() >= leads.committed)
     }
 
-    /// Lets lease time pass while renewals can be served. Leases expire only here. It never returns.
+    /// Advances the lease clock while renewals can be served. Leases expire only here. Never returns.
     async fn count_time(&self) {
         loop {
             tokio::time::sleep(CONFIRM_INTERVAL).await;
@@ -304,7 +305,7 @@ impl LessorTask {
         standing.leading && standing.term == term
     }
 
-    /// Works for one term, until it ends. Proposals that are still in flight then are forgotten: the log rejects them.
+    /// Runs until the term ends. Proposals that are still in flight are then dropped, because the log rejects them.
     async fn lead(&mut self, term: Term) {
         let mut revoking: JoinSet<Vec<LeaseId>> = JoinSet::new();
         let mut checkpointing: JoinSet<Vec<LeaseRemaining>> = JoinSet::new();
@@ -436,7 +437,7 @@ fn internal(kind: Kind) -> Command {
     }
 }
 
-/// False to try again. A rejection because the lease or the term is over is final.
+/// Proposes a command, and returns false if it should be retried. A rejection for an ended lease or term is final.
 async fn propose(proposals: &ProposalQueue, command: &Command) -> bool {
     match proposals.propose(command).await {
         Ok(applied) => match applied.outcome.result {
@@ -446,7 +447,7 @@ async fn propose(proposals: &ProposalQueue, command: &Command) -> bool {
                 false
             }
         },
-        // The member is gone: there is no second try.
+        // The member has stopped, so don't retry.
         Err(ProposeError::Stopped) => true,
         Err(_) => false,
     }

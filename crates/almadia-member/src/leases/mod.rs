@@ -1,11 +1,11 @@
-//! Manages the time that leases have left.
+//! Tracks the remaining TTL of leases.
 //!
-//! Only the leader of the term counts it. The counted time reaches the log as checkpoints (`LeaseCheckpoint`), and expired leases leave through
-//! the log (`LeaseRevoke`).
+//! Only the current leader counts lease time. It records remaining TTLs in the log (`LeaseCheckpoint`), and revokes
+//! expired leases through the log (`LeaseRevoke`).
 //!
-//! [`timers`] decides, by the time of [`clock`]; [`lessor`] is the leader's task that acts on it; [`renewals`] carries the renewals of
-//! every member's clients to the leader. The store's views are the only source for which leases exist. `docs/internals/leases.md` has the
-//! bounds.
+//! [`timers`] computes deadlines using [`clock`], [`lessor`] is the leader's task that acts on them, and [`renewals`]
+//! forwards client renewals to the leader. The store's views determine which leases exist. `docs/internals/leases.md`
+//! has the bounds.
 
 mod clock;
 mod lessor;
@@ -27,19 +27,19 @@ use tokio::sync::{mpsc, oneshot};
 pub(crate) use lessor::{Lessor, LessorParts, TtlLookup};
 use renewals::RenewalResult;
 
-/// The pause before a pending renewal is repeated: an entry has to be applied meanwhile.
+/// Delay before retrying a renewal that waits for an entry to be applied.
 const RENEWAL_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// The time that a lease has left, as the leader counts it.
+/// The granted and remaining TTL of a lease, according to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeLeft {
-    /// The granted time in seconds.
+    /// The granted TTL in seconds.
     pub granted: i64,
-    /// The part that is left.
+    /// The remaining TTL.
     pub left: Duration,
 }
 
-/// Sends a member's requests about leases. The ids it draws differ from those of other members and earlier runs.
+/// Sends lease requests to the leader, and generates lease IDs that differ between members and incarnations.
 pub(crate) struct LeaseClient {
     leader_client: LeaderClient,
     renewals: mpsc::Sender<renewals::QueuedRenewal>,
@@ -48,7 +48,7 @@ pub(crate) struct LeaseClient {
 }
 
 impl LeaseClient {
-    /// `drawn` is the number drawn for this start of the process.
+    /// Creates a client. `drawn` is the random incarnation number of this process.
     pub(crate) fn new(
         own: MemberId,
         drawn: u32,
@@ -88,11 +88,11 @@ impl LeaseClient {
 }
 
 impl Member {
-    /// Gives a lease its full TTL again, wherever the leader is. Returns that time in seconds, 0 when there is no such lease. When it
-    /// returns, no change of leader can make the lease end before that time is over.
+    /// Renews a lease through the leader. Returns its TTL in seconds, or 0 if it does not exist. After this returns, a
+    /// leader change cannot make the lease expire before that TTL has passed.
     ///
     /// # Errors
-    /// [`LeaderRequestError`]; the lease may or may not be renewed then.
+    /// [`LeaderRequestError`], in which case the lease may or may not have been renewed.
     pub async fn keep_lease_alive(&self, lease: LeaseId) -> Result<i64, LeaderRequestError> {
         if let Some(ttl) = self.renew_lease_at_once(lease) {
             return Ok(ttl);
@@ -104,7 +104,7 @@ impl Member {
         Ok(kept)
     }
 
-    /// The same without waiting, on the member that leads; `None` when it must ask.
+    /// Renews a lease locally on the leader without waiting. Returns `None` if a full request is needed.
     pub fn renew_lease_at_once(&self, lease: LeaseId) -> Option<i64> {
         if !self.has_recovered() {
             return None;
@@ -112,7 +112,7 @@ impl Member {
         self.inner.leases.renew_at_once(lease)
     }
 
-    /// The time that a lease has left; `None` when there is no such lease, or it has reached its end.
+    /// Returns the remaining TTL of a lease, or `None` if it has expired or does not exist.
     ///
     /// # Errors
     /// [`LeaderRequestError`].
@@ -129,7 +129,7 @@ impl Member {
         }))
     }
 
-    /// All leases, soonest to end first. Very many take several requests, between which leases may come and go.
+    /// Returns all leases in order of expiry. A long list takes several requests, between which leases may change.
     ///
     /// # Errors
     /// [`LeaderRequestError`].
@@ -150,9 +150,9 @@ impl Member {
         }
     }
 
-    /// The leader answers about leases, but the revision in a response header is this member's own: right after a start it would be older
-    /// than one that clients have seen. This waits only after the leader's response, so that a client without a leader gets its error as soon
-    /// as before.
+    /// Waits for recovery after a start. The leader handles lease requests, but the response header has this member's
+    /// revision, which must not be older than one that clients have seen. Called after the leader has responded, so
+    /// that a missing leader is still reported promptly.
     async fn wait_for_recovery(&self) -> Result<(), LeaderRequestError> {
         // A member in quarantine reports that where its state is read.
         let _ = self.recovered().await;
@@ -163,7 +163,7 @@ impl Member {
         }
     }
 
-    /// A positive id that no lease has had, very probably: the caller must be ready to draw again.
+    /// Generates a positive lease ID that is very likely unused. The caller must retry on a collision.
     pub fn draw_lease_id(&self) -> LeaseId {
         // An odd step visits every number before one repeats.
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;

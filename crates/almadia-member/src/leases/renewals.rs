@@ -45,7 +45,7 @@ async fn run(mut queue: mpsc::Receiver<QueuedRenewal>, leader_client: LeaderClie
         let ttls = match leader_client.ask(request).await {
             Ok(answer) => match answer.kind {
                 Some(LeaderResponseKind::KeptAlive(kept)) if kept.ttls.len() == batch.len() => Ok(kept.ttls),
-                // An answer of another release, with unknown meaning.
+                // An unrecognized response from another release.
                 _ => Err(LeaderRequestError::TimedOut),
             },
             Err(error) => Err(error),

@@ -1,7 +1,7 @@
-//! Tracks when each lease ends and when its remaining TTL must be checkpointed.
+//! Tracks when each lease expires and when its remaining TTL must be checkpointed.
 //!
-//! A plain structure that takes the time as an argument: it reads no clock, proposes nothing and asks no member. A renewal costs one walk
-//! down a map; timers move only when they fire.
+//! This data structure takes the time as an argument, and reads no clock and does no I/O. A renewal costs one map
+//! lookup, because timers are rescheduled only when they fire.
 
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LeaseId, LeaseRemaining, LogIndex, Term};
@@ -20,7 +20,7 @@ const GRACE_MAX: Duration = Duration::from_secs(3);
 /// Replaces a deadline that would overflow.
 const FAR_FUTURE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// All leases, with their time as the leader of one term counts it.
+/// The timers of all leases, maintained by the leader for one term.
 #[derive(Debug)]
 pub struct LeaseTimers {
     term: Term,
@@ -39,36 +39,36 @@ pub struct LeaseTimers {
 
 #[derive(Debug)]
 struct LeaseTimer {
-    /// The entry that granted it.
+    /// The index of the entry that granted the lease.
     granted: LogIndex,
     ttl: Duration,
     ttl_s: i64,
-    /// It may be revoked from then on, and never before.
+    /// The earliest time at which the lease may be revoked.
     deadline: Instant,
-    /// The extensions after outages since its last renewal.
+    /// The total extension for outages since the last renewal.
     grace_used: Duration,
-    /// When its remaining time must be checkpointed.
+    /// The time of the next TTL checkpoint.
     checkpoint_at: Instant,
-    /// Its time in `timers`.
+    /// The time of this lease's entry in `timers`.
     timer: Instant,
-    /// Its checkpoint has less than its full TTL.
+    /// Whether the checkpointed TTL is less than the full TTL.
     reduced: bool,
-    /// It is in the queue for checkpoints, and was not renewed since.
+    /// Whether the lease is queued for a checkpoint and has not been renewed since.
     queued: bool,
-    /// A checkpoint of it is in flight, so its TTL in the log is uncertain.
+    /// Whether a checkpoint is in flight, which makes the TTL in the log uncertain.
     is_checkpointing: bool,
-    /// It has expired and will be revoked.
+    /// Whether the lease has expired and awaits revocation.
     expired: bool,
 }
 
 /// The result of renewing a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// It has its full TTL again, in seconds; no change of leader can shorten that.
+    /// The lease was renewed for this TTL in seconds, which a leader change cannot shorten.
     Renewed(i64),
     /// There is no such lease.
     Unknown,
-    /// Not decided yet: first its checkpoint must be cleared, or it must be revoked.
+    /// The result is pending until the lease's checkpoint is cleared or the lease is revoked.
     Pending,
 }
 
@@ -95,12 +95,12 @@ impl LeaseTimers {
         timers
     }
 
-    /// The term.
+    /// Returns the term that these timers belong to.
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// Takes over the applied changes: leases that were granted, checkpointed or revoked.
+    /// Updates the timers for the leases that were granted, checkpointed or revoked.
     pub fn catch_up(&mut self, table: &LeaseTable, now: Instant) {
         if table.is_same(&self.table) {
             return;
@@ -124,7 +124,7 @@ impl LeaseTimers {
         }
     }
 
-    /// Gives a lease its full TTL again. One that has expired is never renewed.
+    /// Resets a lease to its full TTL, unless it has expired.
     pub fn renew(&mut self, id: LeaseId, now: Instant) -> Renewal {
         let Some(running) = self.running.get_mut(&id) else {
             return Renewal::Unknown;
@@ -207,7 +207,7 @@ impl LeaseTimers {
         taken
     }
 
-    /// Takes back leases that could not be revoked.
+    /// Requeues leases whose revocation failed.
     pub fn requeue_expired(&mut self, ids: impl IntoIterator<Item = LeaseId>) {
         self.expired.extend(ids);
     }
@@ -251,7 +251,7 @@ impl LeaseTimers {
         checkpoints
     }
 
-    /// The entry with these checkpoints has been applied.
+    /// Marks the checkpoints as applied.
     pub fn finish_checkpoints(&mut self, checkpoints: &[LeaseRemaining]) {
         for checkpoint in checkpoints {
             if let Some(running) = self.running.get_mut(&LeaseId(checkpoint.id)) {
@@ -287,7 +287,7 @@ impl LeaseTimers {
         }
     }
 
-    /// Checks all invariants; costs a walk over the whole structure.
+    /// Checks all invariants by traversing the whole structure.
     #[cfg(test)]
     pub fn check(&self) {
         assert_eq!(self.running.len(), self.table.len());
@@ -313,7 +313,8 @@ fn full_ttl(lease: &Lease) -> Duration {
     ttl
 }
 
-/// A lease that is not renewed is checkpointed each tenth of its TTL: a change of leader can prolong its life by that much at most.
+/// Returns the checkpoint interval of an unrenewed lease: a tenth of its TTL, which bounds the extension by a leader
+/// change.
 fn checkpoint_interval(ttl: Duration) -> Duration {
     (ttl / 10).max(CHECKPOINT_INTERVAL_MIN)
 }

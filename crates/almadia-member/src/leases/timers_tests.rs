@@ -1,4 +1,4 @@
-//! Tests the lease timers with a clock that the tests set; no test waits.
+//! Tests the lease timers with a manual clock.
 
 use super::timers::{LeaseTimers, Renewal};
 use almadia_command::{
@@ -79,7 +79,7 @@ impl Scene {
         left.map(|(_, left)| left.as_millis())
     }
 
-    /// A new leader: the same store, new timers.
+    /// Simulates a leader change by creating new timers for the same store.
     fn change_leader(&mut self) {
         let view = self.store.publish();
         self.timers = LeaseTimers::begin(TERM, view.leases(), self.now);
@@ -87,9 +87,9 @@ impl Scene {
     }
 }
 
-/// B3.6: at the deadline, not a moment before; in the order of the deadlines.
+/// Leases expire exactly at their deadlines, in deadline order.
 #[test]
-fn a_lease_ends_at_its_deadline() {
+fn lease_expires_at_its_deadline() {
     let mut scene = Scene::new();
     scene.grant(1, 10);
     scene.grant(2, 5);
@@ -112,9 +112,9 @@ fn a_lease_ends_at_its_deadline() {
     );
 }
 
-/// B3.3: a lease that is renewed each third of its time needs no log entry, ever.
+/// A lease that is renewed every third of its TTL never needs a log entry.
 #[test]
-fn a_lease_that_is_kept_alive_costs_no_entries() {
+fn regular_renewals_need_no_log_entries() {
     let mut scene = Scene::new();
     scene.grant(1, 9);
     for _ in 0..100 {
@@ -125,9 +125,9 @@ fn a_lease_that_is_kept_alive_costs_no_entries() {
     assert_eq!(scene.left_ms(1), Some(9000));
 }
 
-/// B3.7: the remaining time is noted after half of it has passed since a renewal, then after each tenth.
+/// The remaining TTL is checkpointed half a TTL after a renewal, and then every tenth of the TTL.
 #[test]
-fn remaining_time_is_noted() {
+fn remaining_ttl_is_checkpointed() {
     let mut scene = Scene::new();
     scene.grant(1, 100);
     scene.pass(49_999);
@@ -145,9 +145,9 @@ fn remaining_time_is_noted() {
     assert_eq!(noted, [50_000, 40_000, 30_000, 20_000, 10_000]);
 }
 
-/// B3.7, known failure 20: each change of leader adds a tenth at most, however many there are.
+/// Each leader change extends a lease by at most a tenth of its TTL.
 #[test]
-fn time_left_survives_any_number_of_leaders() {
+fn remaining_ttl_survives_leader_changes() {
     let mut scene = Scene::new();
     scene.grant(1, 100);
     scene.pass(50_000);
@@ -159,7 +159,7 @@ fn time_left_survives_any_number_of_leaders() {
         scene.pass(10_000);
         let notes = scene.timers.take_checkpoints(9, scene.now);
         scene.note(notes);
-        // And again nearly a tenth that is not noted.
+        // Almost another tenth passes without a checkpoint.
         scene.pass(9_999);
         assert_eq!(scene.timers.take_checkpoints(9, scene.now), []);
     }
@@ -168,14 +168,14 @@ fn time_left_survives_any_number_of_leaders() {
     assert_eq!(scene.ending(), [LeaseId(1)]);
 }
 
-/// B3.3: a renewal is answered only when the log no longer says that the lease has less than its whole time.
+/// A renewal is acknowledged only after the reduced TTL has been cleared from the log.
 #[test]
-fn a_reduced_lease_is_cleared_before_the_answer() {
+fn renewal_waits_for_checkpoint_to_be_cleared() {
     let mut scene = Scene::new();
     scene.grant(1, 10);
     scene.pass(5000);
     let notes = scene.timers.take_checkpoints(9, scene.now);
-    // The entry is under way: the log's word is open.
+    // The entry is in flight, so the TTL in the log is uncertain.
     assert_eq!(scene.renew(1), Renewal::Pending);
     scene.note(notes);
     assert_eq!(scene.renew(1), Renewal::Pending);
@@ -199,7 +199,7 @@ fn a_reduced_lease_is_cleared_before_the_answer() {
 
 /// A lease does not end while its renewal waits for the log.
 #[test]
-fn an_open_renewal_counts_for_the_deadline() {
+fn pending_renewal_extends_the_deadline() {
     let mut scene = Scene::new();
     scene.grant(1, 10);
     scene.pass(9000);
@@ -211,9 +211,9 @@ fn an_open_renewal_counts_for_the_deadline() {
     assert_eq!(scene.ending(), []);
 }
 
-/// Known failure 21: the longest and strangest times neither overflow nor end at once.
+/// Extreme TTLs neither overflow nor expire immediately.
 #[test]
-fn extreme_times() {
+fn extreme_ttls_do_not_overflow() {
     let mut scene = Scene::new();
     scene.grant(1, 9_000_000_000);
     scene.grant(2, i64::MAX);
@@ -228,7 +228,7 @@ fn extreme_times() {
 }
 
 #[test]
-fn outages_extend_a_lease_by_a_bounded_time_between_two_renewals() {
+fn outage_extension_is_bounded_between_renewals() {
     let (mut scene, outage) = (Scene::new(), Duration::from_secs(60));
     scene.grant(1, 10);
     scene.grant(2, 100);
@@ -244,9 +244,8 @@ fn outages_extend_a_lease_by_a_bounded_time_between_two_renewals() {
     }
 }
 
-/// A reused id is another lease, with its whole time.
 #[test]
-fn a_lease_granted_again_is_new() {
+fn reused_lease_id_gets_full_ttl() {
     let mut scene = Scene::new();
     scene.grant(1, 10);
     scene.pass(9000);
@@ -291,11 +290,11 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// In every sequence: no lease ends before its whole time after an answered renewal, and every lease ends.
+    /// No lease expires within its TTL after an acknowledged renewal, and every lease expires eventually.
     #[test]
-    fn an_answered_renewal_is_kept(steps in proptest::collection::vec(step(), 1..120)) {
+    fn acknowledged_renewal_guarantees_full_ttl(steps in proptest::collection::vec(step(), 1..120)) {
         let mut scene = Scene::new();
-        // By lease: it must not end before this.
+        // The earliest allowed expiry of each lease.
         let mut promised: BTreeMap<i64, Instant> = BTreeMap::new();
         let mut ttls: BTreeMap<i64, i64> = BTreeMap::new();
         for step in steps {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 /// The size of a slice: less than a millisecond of the worker's time, for which the next batch waits.
 const SLICE_REVISIONS: usize = 64;
 
-/// Between two checks of the memory. At 50 MB of writes a second, a check is up to 5 MB late.
+/// Polling interval for memory usage. At a write rate of 50 MB/s, a check is up to 5 MB late.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Maintenance {
@@ -78,7 +78,8 @@ impl Maintenance {
         }
     }
 
-    /// Runs a job with the view that is the newest when its turn comes: the keeper ignores one that is older than its last checkpoint.
+    /// Runs a job on the storage thread with the latest view, because the disk store ignores views older than its
+    /// checkpoint.
     pub(super) async fn on_keeper<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Keeper, &View) -> T + Send + 'static,

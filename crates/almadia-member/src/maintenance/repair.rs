@@ -1,6 +1,7 @@
-//! Repairs damaged segments with records from peers, and sends records to peers that do.
+//! Repairs corrupt segments with records from peers, and serves the peers' repair requests.
 //!
-//! A position means the same record on every member, so any peer may answer. The member goes on serving everything else meanwhile.
+//! A position identifies the same record on every member, so any peer can supply it. The member continues to serve all
+//! other data during a repair.
 
 use super::{Maintenance, TICK};
 use crate::forward::wire::ask;
@@ -18,23 +19,23 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Positions in one request at most.
+/// Maximum number of positions per request.
 const POSITIONS_MAX: usize = 1024;
 
-/// Bytes of the records in one response at most; a single record may be larger.
+/// Maximum bytes of records per response. A single record may be larger.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// After this long without a connection or a response, the next peer is asked.
+/// Timeout for a connection or response, after which the next peer is tried.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause after a failed repair doubles up to this: each attempt visits all keys.
+/// Maximum backoff after a failed repair. Each attempt scans all keys.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
 /// When every peer has responded without a deletion for this long, the repair gives up its time and author. One response is not
 /// enough, because the peer may be catching up or may have failed to read its own disk.
 const PROVENANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The result of one attempt to repair all damage.
+/// The result of one attempt to repair all corrupt segments.
 enum RepairAttempt {
     Repaired,
     /// The disk failed, or a peer that may have the missing records did not respond.
@@ -43,7 +44,7 @@ enum RepairAttempt {
     NotOnPeers(Vec<Position>),
 }
 
-/// Records by position; in a request, without their bytes.
+/// A list of records with their positions. Requests contain only the positions.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Records {
     #[prost(message, repeated, tag = "1")]
@@ -200,7 +201,7 @@ impl Maintenance {
     }
 }
 
-/// Answers a peer's request for records. A member that has diverged sends none.
+/// Handles a peer's request for records. A diverged member sends none.
 pub(crate) fn send_records(member: &Weak<Inner>, asked: &Records) -> Option<LeaderResponse> {
     let member = Member {
         inner: member.upgrade()?,

@@ -6,7 +6,7 @@ use almadia_store::View;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between two reports of the largest prefixes.
+/// Interval between reports of the largest prefixes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state of the volume at one check.
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_outlasts_a_dip_but_not_a_flood() {
+    fn reserve_survives_brief_shortage_but_not_sustained_writes() {
         let mut reserve = DiskReserve::default();
         let mut margin = |free_bytes, written_bytes| {
             reserve.margin(DiskReading {

@@ -20,7 +20,7 @@ const TRANSFER_FREE_SPACE_SHARE: u64 = 2;
 /// Samples of the log's growth are at least this fraction of a checkpoint interval apart, which bounds their number.
 const SAMPLES_PER_CHECKPOINT: u64 = 256;
 
-/// The inputs of one decision.
+/// The inputs of a retention decision.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogUsage {
     pub(super) applied: LogIndex,
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn large_entries_after_many_small_ones_count_by_their_own_size() {
+    fn retention_uses_actual_entry_sizes() {
         assert_eq!(kept(LARGE, &[0]), KEPT_ENTRIES);
         let (mut retention, applied) = (retention(), LogIndex(APPLIED + 100));
         for count in 1..=100 {
@@ -144,14 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_kept_for_a_member_until_a_snapshot_is_cheaper() {
+    fn log_is_kept_for_a_member_until_a_snapshot_is_cheaper() {
         assert_eq!(kept(LARGE, &[0, 500_000]), 500_000);
         assert_eq!(kept(LARGE, &[2_000_001, 500_000]), 500_000);
         assert_eq!(kept(LARGE, &[0, APPLIED]), 2_000_000, "its position is unknown");
     }
 
     #[test]
-    fn a_small_store_or_volume_keeps_only_the_usual_log() {
+    fn small_store_or_volume_uses_default_retention() {
         let (snapshot_bytes, free_bytes) = (60 * MB, 200 * MB);
         for small in [
             LogUsage {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_transfer_keeps_a_bounded_log() {
+    fn snapshot_transfer_keeps_a_bounded_log() {
         let since = |lag| LogUsage {
             transferred: Some(LogIndex(APPLIED - lag)),
             ..LARGE

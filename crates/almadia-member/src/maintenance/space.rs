@@ -3,7 +3,7 @@
 use crate::gate::DiskSpace;
 use almadia_disk::{Disk, DiskError, Space};
 
-/// The headroom holds this many spare files more than those that are ready.
+/// Number of WAL files that the headroom covers in addition to the prepared spares.
 const EXTRA_SPARE_FILES: u64 = 2;
 
 /// The gate closes below this much free space, or a twentieth of the volume if that is less.
@@ -28,7 +28,7 @@ impl Volumes {
     }
 }
 
-/// The needs for free space.
+/// The parameters that determine the required free space.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpaceRequirement {
     pub(super) spare_bytes: u64,
@@ -48,7 +48,7 @@ impl SpaceRequirement {
         volume_share(space).max(files + self.checkpoint_bytes)
     }
 
-    /// Below this the gate closes.
+    /// Returns the free space below which the gate closes.
     pub(super) fn headroom(&self, space: Space) -> u64 {
         let reserve = if self.has_reserve {
             volume_share(space) / 2
@@ -63,7 +63,8 @@ impl SpaceRequirement {
         space.free_bytes.saturating_sub(self.headroom(space))
     }
 
-    /// The volume that is closest to its headroom, or furthest below it: its name for the log, its space, and the needs on it.
+    /// Returns the display name, space and requirement of the volume with the least free space relative to its
+    /// headroom.
     pub(super) fn tightest(self, volumes: Volumes) -> (&'static str, Space, Self) {
         let slack =
             |need: Self, space: Space| i128::from(space.free_bytes) - i128::from(need.headroom(space));
@@ -118,7 +119,7 @@ mod tests {
     };
 
     #[test]
-    fn the_gate_closes_while_there_is_room_for_spares_and_a_checkpoint() {
+    fn gate_closes_while_spares_and_checkpoint_still_fit() {
         let level = |free, total| NEED.level(space(free, total), false);
         assert_eq!(level(1024, 100_000), DiskSpace::Sufficient);
         assert_eq!(level(1023, 100_000), DiskSpace::Low);
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn it_opens_when_there_is_a_little_more_and_spares_can_be_made() {
+    fn gate_reopens_with_hysteresis_once_spares_can_be_created() {
         assert_eq!(NEED.level(space(140, 1024), true), DiskSpace::Low);
         assert_eq!(NEED.level(space(160, 1024), true), DiskSpace::Sufficient);
         let failing = SpaceRequirement {
@@ -147,9 +148,9 @@ mod tests {
         assert_eq!(failing.level(space(900, 1024), false), DiskSpace::Low);
     }
 
-    /// Promise: no entry is accepted when the log's writer could not continue to another file.
+    /// No entry may be accepted if the WAL writer could not switch to another file.
     #[test]
-    fn without_spares_and_room_all_is_refused() {
+    fn all_writes_are_rejected_without_spares_or_free_space() {
         let bare = SpaceRequirement {
             spares_ready: 0,
             ..NEED

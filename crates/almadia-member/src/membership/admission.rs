@@ -1,7 +1,7 @@
-//! Admits empty data directories to the cluster.
+//! Admits new members with empty data directories to the cluster.
 //!
-//! The id that was allotted to the directory's address becomes its own, once and for all. Where no id was allotted, the leader receives the
-//! request.
+//! The new member permanently claims the ID that was reserved for its address. If there is no such ID, the request is
+//! forwarded to the leader.
 
 use super::request::{Change, ChangeRequest, IdClaim, JoinRequest, Outcome};
 use super::rules::may_claim;
@@ -12,17 +12,17 @@ use almadia_command::MemberId;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time for the leader's answer: a conversation with an empty member is short.
+/// Timeout of the leader's response, which must fit into a bootstrap exchange.
 const LEADER_MAX: Duration = Duration::from_secs(2);
 
-/// The answer where only people admit members.
+/// The response in a cluster whose members are added manually.
 const BY_HAND: &str = "run 'member add' with this member's peer URL; if another member had that URL, run 'member remove' for it first";
 
 impl Admission for Member {
     fn admit(&self, ask: Ask) -> Admitting<'_> {
         Box::pin(async move {
             let claim = self.claim_of(&ask);
-            // Most requests match no allotted id and are repeated again and again: the leader need not receive them.
+            // Most requests match no reserved ID and are retried constantly, so don't forward them to the leader.
             let meant = self
                 .members()
                 .into_iter()
@@ -45,8 +45,8 @@ impl Admission for Member {
 }
 
 impl Member {
-    /// True when the cluster was bootstrapped without this member, and no data directory has its id by any entry of this log, committed or
-    /// not. Such a member votes from its first moment.
+    /// Returns true if the cluster was bootstrapped without this member and no log entry, committed or not, has claimed
+    /// its ID. Such a member is a voter from the start.
     fn awaits(&self, id: MemberId) -> bool {
         let newest = self.consensus().members();
         let one = newest.iter().find(|one| one.id == id);
@@ -56,8 +56,8 @@ impl Member {
         })
     }
 
-    /// A member that was silent when the cluster was bootstrapped is identified by its name, as in the list of that time; any other by its
-    /// peer URLs.
+    /// Builds the ID claim for a request. A member that missed the bootstrap is identified by its name in the initial
+    /// member list, and any other member by its peer URLs.
     fn claim_of(&self, ask: &Ask) -> IdClaim {
         let mut members = self.members().into_iter();
         let listed = members.find(|one| {

@@ -1,4 +1,4 @@
-//! Decides membership changes on the leader, one at a time.
+//! Processes membership changes on the leader, one at a time.
 
 use super::MembershipRefusal;
 use super::reconcile::Reconciler;
@@ -11,13 +11,13 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A question that is not settled by then gets no answer; the member asks again.
+/// Timeout of a change request. No response is sent after it, and the requester retries.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Between two checks while another change is under way.
+/// Polling interval while another change is in progress.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The leader hears from its members within a few heartbeats: only a member that is silent for longer is reported as such.
+/// Time to wait for members to respond before reporting them as unreachable. Healthy members need a few heartbeats.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Manages the membership while this member leads. Cheap to clone.
@@ -30,7 +30,7 @@ pub struct ChangeService {
 }
 
 impl ChangeService {
-    /// For this member; a member that is silent for longer than `silent_max` counts as down.
+    /// Creates the service. A member that has not responded for longer than `silent_max` is considered down.
     pub fn new(own: MemberId, consensus: Consensus, silent_max: Duration) -> Self {
         Self {
             own,
@@ -40,12 +40,12 @@ impl ChangeService {
         }
     }
 
-    /// The task that brings the membership to its target.
+    /// Returns the membership reconciler.
     pub fn reconciler(&self) -> &Reconciler {
         &self.reconciler
     }
 
-    /// Answers, if this member leads until the answer is ready.
+    /// Handles a change request. Responds only if this member remains the leader throughout.
     pub async fn answer(&self, question: &ChangeRequest) -> Option<ChangeResponse> {
         let change = question.change.as_ref()?;
         let settled = self.settle(change, question.rules(), &question.author);
@@ -61,7 +61,7 @@ impl ChangeService {
         }
         let began = Instant::now();
         loop {
-            // A leader that has been replaced must not answer from its old state.
+            // A deposed leader must not respond from stale state.
             if author.is_empty() {
                 self.consensus.read_index().await.ok()?;
             } else if !is_administrator(&*confirmed_view(&self.consensus).await?, author) {
@@ -91,7 +91,7 @@ impl ChangeService {
                 }
                 Decision::Refuse(refusal) => return Some(ChangeResponse::refused(refusal)),
                 Decision::HandOver => {
-                    // The next leader will be asked again.
+                    // The requester retries with the next leader.
                     self.consensus.hand_over(self.own).await.ok()?;
                     return None;
                 }
@@ -99,7 +99,7 @@ impl ChangeService {
         }
     }
 
-    /// Gives a vote to a member that was added as a voter and has caught up, if there is one.
+    /// Promotes a member that was added as a voter and has caught up, if there is one.
     pub async fn give_votes(&self) {
         if !self.consensus.standing().borrow().leading {
             return;
@@ -128,7 +128,7 @@ impl ChangeService {
         membership: &MembershipView,
         what: MemberChange,
     ) -> Result<almadia_command::LogIndex, ChangeError> {
-        // The history describes the change, but cannot know that a person asked for it.
+        // The log entry does not show the history that an operator requested the change.
         if let MemberChange::Remove(id) = &what {
             self.reconciler.reconciler_state().history().removes_by_hand(*id);
         }

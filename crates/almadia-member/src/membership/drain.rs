@@ -1,9 +1,9 @@
 //! Drains client requests before a scale-down removes the member.
 //!
-//! The member serves clients for as long as the leader keeps it. Once only its clients prevent the removal, the calls under way finish, new
-//! ones are rejected, and the leader receives a report; only then it removes the member. So no call is cut off.
+//! The member serves clients until only they block its removal. It then rejects new requests, finishes those in flight,
+//! and notifies the leader, which removes it. No request is interrupted.
 //!
-//! This module has the order and the time limit; the client services do the rest.
+//! This module implements the sequence and the timeout. The client services perform the drain.
 
 use super::request::{Change, Leave};
 use crate::member::Member;
@@ -11,28 +11,28 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// Between two checks whether this member is beyond the target size.
+/// Interval for checking whether this member is beyond the target size.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Between two reports to the leader that this member must leave.
+/// Interval between leave requests to the leader.
 const REPEAT: Duration = Duration::from_millis(500);
 
-/// The client services get this long to finish; after that, the leader receives the report in any case.
+/// Timeout of the drain, after which the leader is notified regardless.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 
-/// The progress of draining this member's clients. Only a restart of the process goes back.
+/// The progress of the client drain. Only a restart resets it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum DrainState {
     /// Clients are served.
     #[default]
     Serving,
-    /// Their calls must finish, since this moment; the leader waits.
+    /// The drain started at the given time, and the leader is waiting for it.
     Draining(Instant),
-    /// No calls are under way, and new ones are rejected.
+    /// No requests are in flight, and new ones are rejected.
     Drained,
 }
 
-/// The drain's state, for the tasks that wait for it.
+/// The shared drain state, which tasks can wait on.
 #[derive(Debug, Default)]
 pub(super) struct Clients(watch::Sender<DrainState>);
 
@@ -62,14 +62,14 @@ impl Clients {
 }
 
 impl Member {
-    /// Returns once this member is the next to leave for good and only its clients prevent it: the client services must finish their calls,
-    /// reject new ones, and then call [`Member::serves_nobody`].
+    /// Waits until this member is the next to be removed and only its clients block that. The client services must then
+    /// reject new requests, finish those in flight, and call [`Member::serves_nobody`].
     pub async fn is_next_to_leave(&self) {
         let begun = |drain_state: &DrainState| *drain_state != DrainState::Serving;
         self.inner.membership.clients().reach(begun).await;
     }
 
-    /// Reports that no client call is under way on this member and none can begin: a scale-down may remove it now.
+    /// Marks the client drain as complete, so that a scale-down can remove this member.
     pub fn serves_nobody(&self) {
         self.inner
             .membership
@@ -78,7 +78,7 @@ impl Member {
             .send_replace(DrainState::Drained);
     }
 
-    /// Returns once the target size includes this member.
+    /// Waits until the target size includes this member.
     pub async fn is_wanted(&self) {
         let reconciling = self.inner.membership.reconciler_state().reconciling();
         let of_voters = reconciling.map(|reconciling| &reconciling.wished);
@@ -114,7 +114,7 @@ pub(super) async fn leave(member: &Member) {
             member: member.id().0,
             serves_clients,
         };
-        // Without an answer, or when it is not this member's turn, the report is repeated.
+        // The request is repeated if there is no response, or if another member leaves first.
         if member
             .ask_for(bytes::Bytes::new(), Change::Leave(leave))
             .await
@@ -129,7 +129,7 @@ pub(super) async fn leave(member: &Member) {
     }
 }
 
-/// No quorum needs a read replica, so it waits for no turn: it drains its clients and requests its own removal.
+/// Drains a read replica and requests its removal. It need not wait for other members, because no quorum depends on it.
 async fn leave_as_replica(member: &Member, clients: &Clients) {
     clients.begin_to_part();
     let removal = Change::Remove(member.id().0);

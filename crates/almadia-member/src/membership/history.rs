@@ -1,8 +1,8 @@
-//! Describes membership changes for people: bootstrap, joins, votes, replacements, removals, refusals.
+//! Records a readable membership history: bootstrap, joins, promotions, replacements, removals and rejections.
 //!
-//! `almadia status` shows it. Each member reads it from the membership entries that it applies, so that a new leader knows what an old one
-//! did; older events it takes over from the leader. Nothing decides by it. The console's timeline is separate: it has what one member
-//! observed, including elections (`event_log.rs`).
+//! `almadia status` displays the history, which is only informational. Each member derives it from the membership
+//! entries that it applies, so that it survives leader changes, and copies older events from the leader. The console's
+//! timeline is separate, and shows one member's observations, including elections (`event_log.rs`).
 
 use super::reconcile::{EligibleMembers, Reconciling};
 use crate::member::Member;
@@ -12,39 +12,39 @@ use prost::Message;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-/// Lines kept; the oldest are forgotten first.
+/// Maximum number of retained events. The oldest are dropped first.
 const LINES_MAX: usize = 20;
 
-/// Refusals among them at most: a directory that asks again and again must not displace the other lines.
+/// Maximum number of retained rejections, so that repeated join requests do not displace other events.
 const REFUSALS_MAX: usize = 4;
 
-/// Length of a line about a refused directory at most: the sender chooses its name freely.
+/// Maximum length of a rejection message, which contains a name chosen by the sender.
 const REFUSAL_CHARS_MAX: usize = 200;
 
-/// One event.
+/// An event in the membership history.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MembershipEvent {
-    /// The index of the membership entry that brought it; for a refusal, the newest one at that time.
+    /// The index of the membership entry that caused the event. For a rejection, the latest entry at that time.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its text, in one line.
+    /// A one-line description of the event.
     #[prost(string, tag = "2")]
     pub words: String,
-    /// An empty data directory was refused.
+    /// Whether the event is a rejected join request.
     #[prost(bool, tag = "3")]
     pub is_refusal: bool,
 }
 
-/// The remembered lines.
+/// The recent membership events.
 #[derive(Debug, Default)]
 pub(crate) struct History(Mutex<Pages>);
 
 #[derive(Debug, Default)]
 struct Pages {
     seen: Option<AppliedMembership>,
-    /// The member that this one removes on request: no entry tells that.
+    /// The member that is being removed at an operator's request, which the log entry does not record.
     removed_by_hand: Option<MemberId>,
-    /// In the order of their indexes.
+    /// The events, sorted by log index.
     lines: VecDeque<MembershipEvent>,
 }
 
@@ -74,24 +74,24 @@ impl Member {
         }
     }
 
-    /// Takes over the leader's lines.
+    /// Merges the leader's history into the local one.
     pub(super) fn learn_history(&self, leaders: Vec<MembershipEvent>) {
         self.inner.membership.reconciler_state().history().learn(leaders);
     }
 }
 
 impl History {
-    /// The lines, oldest first.
+    /// Returns the events, oldest first.
     pub(crate) fn lines(&self) -> Vec<MembershipEvent> {
         self.pages().lines.iter().cloned().collect()
     }
 
-    /// Notes that a person asked for the removal of this member, which is about to happen.
+    /// Records that the upcoming removal of this member was requested by an operator.
     pub(crate) fn removes_by_hand(&self, id: MemberId) {
         self.pages().removed_by_hand = Some(id);
     }
 
-    /// Returns the new lines.
+    /// Records the changes in an applied membership, and returns the new lines.
     fn see(&self, now: AppliedMembership, reconciling: Option<&Reconciling>) -> Vec<String> {
         let mut pages = self.pages();
         let around = Around {
@@ -115,7 +115,7 @@ impl History {
         told
     }
 
-    /// Records that an empty data directory is refused for good; true when that is new.
+    /// Records a permanently rejected join request. Returns true if it was not recorded before.
     pub(crate) fn refuse(&self, reason: &str) -> bool {
         let reason: String = reason.chars().take(REFUSAL_CHARS_MAX).collect();
         let words = format!("rejected join request: {}", reason.replace(char::is_control, "?"));
@@ -128,7 +128,7 @@ impl History {
         true
     }
 
-    /// Takes over the leader's lines: it may remember events from before this member's start.
+    /// Merges the leader's history, which may include events from before this member started.
     pub(crate) fn learn(&self, leaders: Vec<MembershipEvent>) {
         let (Some(first), Some(last)) = (leaders.first(), leaders.last()) else {
             return;
@@ -285,7 +285,7 @@ impl Around<'_> {
         self.roll()?.rank(&one.info.name, &one.info.peer_urls)
     }
 
-    /// Its name, also before it has reported it; else its peer URLs.
+    /// Returns a member's name, even if it is not published yet, or otherwise its peer URLs.
     fn who(&self, one: &ClusterMember) -> String {
         let name = match (self.roll(), self.rank(one)) {
             (Some(roll), Some(rank)) if one.info.name.is_empty() => roll.name(rank),

@@ -1,4 +1,4 @@
-//! Publishes this member's name, detects its removal, and gives votes as leader.
+//! Publishes this member's name, detects its removal, and promotes new voters on the leader.
 
 use super::change_service::ChangeService;
 use super::drain::leave;
@@ -7,10 +7,10 @@ use crate::member::Member;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Between two checks.
+/// Polling interval.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Between two calls to the leader.
+/// Interval between status requests to the leader.
 const CALL: Duration = Duration::from_secs(5);
 
 /// The information about itself that a member publishes.
@@ -52,7 +52,7 @@ async fn look(member: &Member) {
     }
 }
 
-/// Publishes like etcd's members at each start, but writes an entry only when something is new.
+/// Publishes the member's attributes at each start, like etcd, but writes an entry only if they changed.
 async fn publish(member: &Member) {
     let published_info = &member.inner.membership.info;
     let mut ticks = member.consensus().ticks(TICK);
@@ -85,13 +85,14 @@ async fn publish(member: &Member) {
     }
 }
 
-/// Calls the leader now and then. A member that was removed while it was cut off, or that never asks for votes, learns of it by this: its
-/// connection is closed, and the next one is refused with the reason. And the next leader gets the history of this one.
+/// Polls the leader periodically. This is how a member learns of its removal if it was partitioned or never campaigns:
+/// its connection is closed, and the next one is rejected with the reason. It also passes the membership history to
+/// future leaders.
 async fn call(member: &Member) {
     let mut ticks = member.consensus().ticks(CALL);
     loop {
         ticks.tick().await;
-        // Without an answer there is nothing to learn: a removed member gets the reason when it connects.
+        // Errors can be ignored, because a removed member gets the reason when it reconnects.
         if let Ok(cluster_status) = member.leaders_cluster_status().await {
             member.learn_history(cluster_status.history);
         }

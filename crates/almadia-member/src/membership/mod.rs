@@ -1,9 +1,9 @@
-//! Adds, removes, promotes, moves and admits members.
+//! Adds, removes, promotes, updates and admits members.
 //!
-//! The membership entry in the log is the only truth; everything that is shown or checked is read from it. The leader decides which changes
-//! are allowed ([`rules`], pure), one at a time ([`change_service`]); any member accepts a request and forwards it. A member keeps its own
-//! entry up to date, and the leader gives votes to members that wait for theirs ([`maintenance`]). `docs/internals/membership.md` describes
-//! all of it.
+//! The membership entry in the log is the single source of truth. Any member accepts a change request and forwards it
+//! to the leader, which validates changes ([`rules`], pure) and applies them one at a time ([`change_service`]). Each
+//! member keeps its own attributes up to date, and the leader promotes pending voters ([`maintenance`]). See
+//! `docs/internals/membership.md`.
 
 mod admission;
 pub(crate) mod change_service;
@@ -33,35 +33,35 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Draws of an id for a new member at most, in case the drawn ids are known already.
+/// Maximum number of attempts to generate an unused member ID.
 const DRAWS_MAX: usize = 16;
 
-/// After this long without a new leader, the transfer of leadership is requested again.
+/// Delay before a leadership transfer is requested again if there is no new leader.
 const TRANSFER_AGAIN: Duration = Duration::from_millis(500);
 
-/// The longest wait until a promoted member knows of its vote.
+/// Maximum time to wait for a promoted member to apply its promotion.
 const PROMOTED_MAX: Duration = Duration::from_secs(1);
 
-/// Why a membership change is refused. The numbers are on the wire between members.
+/// The reason why a membership change was rejected. The discriminants are part of the peer protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[repr(u32)]
 pub enum MembershipRefusal {
-    /// There is no such member, or not any more.
+    /// The member does not exist or was removed.
     #[error("member not found")]
     MemberNotFound = 1,
-    /// The id drawn for a new member belongs or belonged to another one.
+    /// The generated member ID is or was used by another member.
     #[error("member ID is already in use")]
     IdTaken = 2,
-    /// Another member is reached at one of the addresses.
+    /// Another member already uses one of the peer URLs.
     #[error("peer URL is already in use by another member")]
     PeerUrlTaken = 3,
-    /// There would be no majority of members that have ever started.
+    /// The started members would not form a majority.
     #[error("the change would leave too few started members for a quorum")]
     NotEnoughStarted = 4,
-    /// Some voters are silent, and the majority would be in danger.
+    /// Some voters are unreachable, so the change would endanger the quorum.
     #[error("the cluster is unhealthy: some voting members are unreachable")]
     Unhealthy = 5,
-    /// There is a learner already.
+    /// The cluster already has the maximum number of learners.
     #[error("the maximum number of learners has been reached")]
     TooManyLearners = 6,
     /// Only a learner can be promoted.
@@ -89,42 +89,42 @@ impl MembershipRefusal {
     }
 }
 
-/// Why a change is not known to have succeeded.
+/// An error from a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberChangeError {
-    /// Nothing was changed.
+    /// The leader rejected the change.
     #[error(transparent)]
     Refused(#[from] MembershipRefusal),
-    /// There was no leader in time; nothing was changed.
+    /// No leader was found before the timeout. Nothing was changed.
     #[error("there is no leader")]
     NoLeader,
-    /// No outcome in time; the change may or may not have happened.
+    /// The request timed out. The change may or may not have been applied.
     #[error("membership change timed out; it may still be applied")]
     TimedOut,
-    /// The member stops; nothing was changed.
+    /// The member is stopping. Nothing was changed.
     #[error("the member is stopping")]
     Stopped,
-    /// Too many requests wait on this member; nothing was changed.
+    /// Too many requests are queued on this member. Nothing was changed.
     #[error("too many pending requests; retry later")]
     Busy,
-    /// This member's state differs from the others'; nothing was changed.
+    /// This member's state has diverged from its peers. Nothing was changed.
     #[error("this member is corrupt and is being repaired")]
     Corrupt,
 }
 
-/// Why leadership was not moved.
+/// An error from a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveLeaderError {
-    /// Only the leader can give leadership away.
+    /// This member is not the leader.
     #[error("this member is not the leader; send the request to the leader")]
     NotLeader,
-    /// It is no member, or has no vote.
+    /// The transferee is not a voting member.
     #[error("the transferee is not a voting member")]
     BadTransferee,
-    /// It did not take over in time.
+    /// The transferee did not become leader before the timeout.
     #[error("leadership transfer timed out")]
     TimedOut,
-    /// The member stops; the transfer was not requested.
+    /// The member is stopping, so the transfer was not requested.
     #[error("the member is stopping")]
     Stopped,
 }
@@ -134,12 +134,13 @@ pub enum MoveLeaderError {
 pub struct Changed {
     /// The member that was changed.
     pub member: MemberId,
-    /// All members afterwards.
+    /// The member list after the change.
     pub members: Vec<ClusterMember>,
 }
 
 impl Member {
-    /// Adds a member at `peer_urls`, with a new id. It is listed at once; a future voter gets its vote when it has started and caught up.
+    /// Adds a member at `peer_urls` with a new ID. The member is listed immediately, but becomes a voter only after it
+    /// has started and caught up.
     ///
     /// # Errors
     /// [`MemberChangeError`].
@@ -226,7 +227,7 @@ impl Member {
             .await
     }
 
-    /// Gives a learner that has caught up a vote.
+    /// Promotes a learner that has caught up to voter.
     ///
     /// # Errors
     /// [`MemberChangeError`].
@@ -244,14 +245,14 @@ impl Member {
         }
         let done = self.ask_for(author, Change::Promote(id.0)).await?;
         let changed = self.see(&done).await?;
-        // Clients go to it at once, and until it has applied this entry it refuses them as a learner.
+        // Clients may use the member immediately, but it rejects them as a learner until it has applied this entry.
         let knows = self.has_applied(id, LogIndex(done.index));
-        // It has its vote in any case.
+        // The promotion has succeeded even if this wait times out.
         let _ = timeout(PROMOTED_MAX, knows).await;
         Ok(changed)
     }
 
-    /// Hands leadership to `to` and returns when it leads. Only the leader can do that.
+    /// Transfers leadership to `to` and waits for the transfer to complete. Must be called on the leader.
     ///
     /// # Errors
     /// [`MoveLeaderError`].
@@ -291,7 +292,7 @@ impl Member {
         moved.unwrap_or(Err(MoveLeaderError::TimedOut))
     }
 
-    /// All members, by the membership applied here.
+    /// Returns all members in the locally applied membership.
     pub fn members(&self) -> Vec<ClusterMember> {
         self.consensus().applied_members()
     }
@@ -302,7 +303,7 @@ impl Member {
         found.map(|one| one.info.peer_urls).unwrap_or_default()
     }
 
-    /// True when this id once belonged to the cluster and does not any more.
+    /// Returns true if the ID belongs to a removed member.
     pub fn is_removed(&self, id: MemberId) -> bool {
         self.consensus().is_removed(id)
     }
@@ -317,7 +318,7 @@ impl Member {
         }
     }
 
-    /// The member's entry as of after this call began.
+    /// Looks up a member in a membership that is at least as recent as this call.
     async fn seen(&self, id: MemberId) -> Result<ClusterMember, MemberChangeError> {
         self.read_barrier().await?;
         let seen = self.members().into_iter().find(|member| member.id == id);
@@ -365,11 +366,11 @@ impl Member {
         };
         match outcome {
             Some(Outcome::Done(done)) => Ok(done),
-            // Only admissions and leaves get this answer.
+            // Only join and leave requests get this response.
             Some(Outcome::Waits(_)) => Err(MemberChangeError::TimedOut),
             Some(Outcome::Refused(number)) => match MembershipRefusal::from_number(number) {
                 Some(refusal) => Err(refusal.into()),
-                // A newer release has refused it for a reason that this one does not know.
+                // A newer release rejected the change for an unknown reason.
                 None => Err(MemberChangeError::TimedOut),
             },
             None => Err(MemberChangeError::TimedOut),

@@ -1,4 +1,4 @@
-//! Answers a member's questions about its own place in the cluster.
+//! Tracks this member's own role and state in the cluster.
 
 use super::change_service::ChangeService;
 use super::drain::Clients;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Between two checks of a starting member's entry in the membership.
+/// Polling interval for a starting member's entry in the membership.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A member's identity, and its state from joining to leaving.
@@ -23,9 +23,9 @@ pub(crate) struct OwnMembership {
     cluster: ClusterId,
     own: MemberId,
     pub(super) info: PublishedInfo,
-    /// The longest wait for a membership change.
+    /// The timeout of a membership change.
     request_limit: Duration,
-    /// For the ids of new members.
+    /// The RNG for new member IDs.
     random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     /// Stays true once set; see [`Member::is_learner`].
     has_vote: AtomicBool,
@@ -87,7 +87,7 @@ impl OwnMembership {
 }
 
 impl Member {
-    /// The cluster.
+    /// Returns the cluster ID.
     pub fn cluster(&self) -> ClusterId {
         self.inner.membership.cluster
     }
@@ -102,12 +102,12 @@ impl Member {
         self.inner.membership.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// True once a stop was requested.
+    /// Returns true once a stop was requested.
     pub fn is_stopping(&self) -> bool {
         self.inner.membership.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// True while this member is a learner, by the newest membership applied here. Cheap for voters.
+    /// Returns true while this member is a learner, by the newest membership applied here. Cheap for voters.
     pub fn is_learner(&self) -> bool {
         // A vote is permanent: a voter never becomes a learner again.
         if self.inner.membership.has_vote.load(Ordering::Relaxed) {
@@ -119,8 +119,8 @@ impl Member {
         own.is_some_and(|own| own.is_learner)
     }
 
-    /// True while this member is meant to vote, but cannot yet replace another voter in the quorum. False for learners
-    /// and read replicas. Cheap for voters.
+    /// Returns true while this member is meant to vote, but cannot yet replace another voter in the quorum. False for
+    /// learners and read replicas. Cheap for voters.
     pub fn awaits_vote(&self) -> bool {
         let is_full_voter = &self.inner.membership.is_full_voter;
         if is_full_voter.load(Ordering::Relaxed) || self.read_replica().is_some() {
@@ -133,7 +133,7 @@ impl Member {
         !self.is_learner() && !self.is_removed(self.id())
     }
 
-    /// Returns once [`Member::awaits_vote`] is false.
+    /// Waits until [`Member::awaits_vote`] is false.
     pub async fn wait_for_vote(&self) {
         while self.awaits_vote() {
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -149,8 +149,8 @@ impl Member {
         })
     }
 
-    /// Returns once the member list has this member's name and client URLs. The member must have caught up. The wait ends
-    /// with the request timeout, because a cluster that cannot write may still serve reads.
+    /// Waits until the member list has this member's name and client URLs. The member must have caught up. The wait
+    /// ends with the request timeout, because a cluster that cannot write may still serve reads.
     pub async fn wait_until_published(&self) {
         let deadline = Instant::now() + self.inner.membership.request_limit;
         while self.must_publish() && Instant::now() < deadline {
@@ -172,14 +172,14 @@ impl Member {
         rules.expect("no task panics while copying a value")
     }
 
-    /// Returns once this member has read in its log that it was removed from the cluster.
+    /// Waits until this member has read in its log that it was removed from the cluster.
     pub async fn removed(&self) {
         let mut removed = self.inner.membership.removed.subscribe();
         // The sender lives as long as this member.
         let _ = removed.wait_for(|removed| *removed).await;
     }
 
-    /// Makes this member bring the membership to its target while it leads, and lets empty members ask for admission.
+    /// Enables membership reconciliation while this member is the leader, and accepts join requests.
     ///
     /// # Panics
     /// When called twice.
@@ -197,7 +197,7 @@ impl Member {
         self.inner.membership.read_replica.get()
     }
 
-    /// True when the target size excludes this member, so that it must leave for good.
+    /// Returns true if this member is beyond the target size and must leave the cluster.
     pub fn is_surplus(&self) -> bool {
         if let Some(replica) = self.read_replica() {
             return replica.is_surplus();
@@ -220,7 +220,7 @@ impl Member {
             .and_then(|reconciling| *reconciling.wished.borrow())
     }
 
-    /// True when empty members are admitted automatically.
+    /// Returns true if new members are admitted automatically.
     pub fn is_unattended(&self) -> bool {
         self.inner.membership.reconciler_state.reconciling().is_some()
     }
@@ -229,12 +229,12 @@ impl Member {
         self.inner.membership.removed.send_replace(true);
     }
 
-    /// The longest wait for an outcome or a confirmation.
+    /// Returns the timeout of proposals and read confirmations.
     pub fn request_limit(&self) -> Duration {
         self.inner.membership.request_limit
     }
 
-    /// Draws an id for a new member.
+    /// Generates an ID for a new member.
     pub(super) fn draw_new_id(&self) -> MemberId {
         let mut random = self
             .inner

@@ -1,8 +1,8 @@
-//! Brings the membership to its target size: admits, promotes, replaces and removes members.
+//! Reconciles the membership with its target size by adding, promoting, replacing and removing members.
 //!
-//! The leader does this, one step at a time. [`plan`] and [`replicas`] decide; this file observes and acts. Every member has a
-//! [`ReconcilerState`], where empty data directories ask for admission; only the leader's counts. This module opens no socket and does not
-//! know the source of the target size.
+//! The leader makes one change at a time. [`plan`] and [`replicas`] choose the changes, and this file collects their
+//! input and executes them. Every member has a [`ReconcilerState`] for join requests, but only the leader's is used.
+//! This module opens no sockets and does not know the source of the target size.
 
 mod cluster_status;
 mod eligible;
@@ -29,13 +29,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A member that lacks no more entries than this acknowledges new ones at once.
+/// Maximum lag, in entries, at which a member counts as caught up.
 const LAG_MAX: u64 = 1000;
 
-/// Steps without a pause between them at most: each is an entry of the log.
+/// Maximum number of steps per reconciliation pass. Each step appends a log entry.
 const STEPS_MAX: usize = 8;
 
-/// Observes and acts while this member leads. Cheap to clone.
+/// Reconciles the membership while this member is the leader. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Reconciler {
     own: MemberId,
@@ -45,7 +45,7 @@ pub(crate) struct Reconciler {
 }
 
 impl Reconciler {
-    /// For this member; a member that is silent for longer than `silent_max` counts as down.
+    /// Creates a reconciler. A member that has not responded for longer than `silent_max` is considered down.
     pub(crate) fn new(own: MemberId, consensus: Consensus, silent_max: Duration) -> Self {
         Self {
             own,
@@ -59,7 +59,7 @@ impl Reconciler {
         &self.reconciler_state
     }
 
-    /// Takes the steps that are due, if this member leads. `draw` yields new ids.
+    /// Runs one reconciliation pass if this member is the leader. `draw` generates new member IDs.
     pub(crate) async fn work(&self, draw: impl Fn() -> MemberId) {
         for _ in 0..STEPS_MAX {
             let standing = *self.consensus.standing().borrow();
@@ -73,7 +73,7 @@ impl Reconciler {
             };
             let led_for = self.reconciler_state.led_for(standing.term);
             let Some(reconciling) = self.reconciler_state.reconciling() else {
-                // This member has no target, but an earlier leader had one: finish the replacement that it began.
+                // This member has no target size, but must finish a replacement that an earlier leader started.
                 if self.is_committed(&membership) && membership.is_joint() {
                     let _ = self.write(&membership, MemberChange::Settle).await;
                 }
@@ -87,7 +87,7 @@ impl Reconciler {
                 let replicas = self.observe_replicas(&reconciling.roll, &membership, &observed, led_for);
                 step = replicas.next(&step).unwrap_or(step);
             }
-            // Silence means nothing before the running members had time to answer this leader.
+            // Don't treat members as down before they have had time to respond to this leader.
             if led_for < self.silent_max && step != Step::Settle {
                 step = Step::Rest;
             }
@@ -99,7 +99,7 @@ impl Reconciler {
         }
     }
 
-    /// Notes the request of an empty data directory, and returns why it must wait.
+    /// Records a join request, and returns the reason why the new member must wait.
     pub(crate) fn seek(&self, seek: &JoinRequest) -> Option<String> {
         let reconciling = self.reconciler_state.reconciling()?;
         let pending_member = PendingMember {
@@ -133,7 +133,8 @@ impl Reconciler {
         ))
     }
 
-    /// Notes a member's report that it is beyond the target size; answers "done" when only its clients prevent the removal.
+    /// Records a leave request from a member beyond the target size. Responds "done" if only its clients block the
+    /// removal.
     pub(crate) fn hear_leave(&self, leave: &Leave) -> ChangeResponse {
         self.reconciler_state.leaves(leave);
         let (member, membership) = (MemberId(leave.member), self.consensus.membership_view());
@@ -149,7 +150,7 @@ impl Reconciler {
         }
     }
 
-    /// True when this member is a read replica that the leader has admitted.
+    /// Returns true if `id` is a read replica that the leader admitted.
     pub(crate) fn is_replica(&self, membership: &MembershipView, id: MemberId) -> bool {
         let found = membership.members.iter().find(|one| one.member.id == id);
         let known = found.zip(self.reconciler_state.reconciling());
@@ -220,7 +221,7 @@ impl Reconciler {
         }
     }
 
-    /// Carries a step out; true when another one may follow at once.
+    /// Executes a step. Returns true if another step may follow immediately.
     async fn act(
         &self,
         membership: &MembershipView,
@@ -246,7 +247,8 @@ impl Reconciler {
                 let Some(peer_urls) = self.reconciler_state.urls(pending_member) else {
                     return false;
                 };
-                // Only its name marks a read replica, so the first entry must have it. Voters publish theirs when they start.
+                // A read replica is recognized only by its name, so the first entry must include it. Voters publish
+                // their names at startup.
                 let replica_name = pending_member.rank.is_none().then(|| pending_member.name.clone());
                 let info = MemberInfo {
                     name: replica_name.unwrap_or_default(),
@@ -265,7 +267,7 @@ impl Reconciler {
                 true
             }
             Err(error) => {
-                // The next check tries again.
+                // The next pass retries.
                 tracing::debug!(%error, "{told}: failed, retrying");
                 false
             }
@@ -281,7 +283,7 @@ impl Reconciler {
     }
 }
 
-/// A member of another name that has one of the requested peer URLs.
+/// Returns a member with a different name that uses one of the requested peer URLs.
 fn url_owner(membership: &MembershipView, request: &JoinRequest) -> Option<MemberId> {
     let mut members = membership.members.iter().map(|one| &one.member);
     let owner = members
@@ -289,7 +291,7 @@ fn url_owner(membership: &MembershipView, request: &JoinRequest) -> Option<Membe
     owner.map(|owner| owner.id)
 }
 
-/// Describes a step for people. The history has its result.
+/// Returns a human-readable description of a step. The result of the step is recorded in the history.
 fn tell(step: &Step, observed: &Observed) -> String {
     let find = |id: &MemberId| observed.members.iter().find(|one| one.id == *id);
     let who = |id: &MemberId| match find(id) {
@@ -318,12 +320,12 @@ fn tell(step: &Step, observed: &Observed) -> String {
     }
 }
 
-/// True when the reason deserves a line in the log: one that passes within moments does not.
+/// Returns true if the step is a wait that should be logged. Transient waits are not logged.
 fn is_worth_telling(step: &Step) -> bool {
     let passes =
         |reason: &Reason| matches!(reason, Reason::UnderWay | Reason::Coming(_) | Reason::Serves(..));
     matches!(step, Step::Wait(reason) if !passes(reason))
 }
 
-/// A noted value with the time it was noted.
+/// A value and the time at which it was recorded.
 type Since<T> = Option<(T, Instant)>;

@@ -1,8 +1,8 @@
 //! Detects the removal of a member that lost contact with its cluster.
 //!
-//! The member greets the peers of its start, which answer if it was removed. This is needed because no member calls it: it may have joined
-//! and been removed before it received any log, and then it knows no member; or all the others were replaced while it was down, and then it
-//! knows only members that are gone. Without this check it would wait for ever.
+//! The member connects to its configured peers, which report a removal in the handshake. Otherwise it could wait
+//! forever, because no peer contacts it: it may have been removed before it received any log entry, so that it knows no
+//! members, or all members that it knows may have been replaced while it was down.
 
 use crate::bootstrap::BootstrapService;
 use crate::member::Member;
@@ -11,10 +11,10 @@ use almadia_wal::LogId;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Between two checks. An election is over long before the second one.
+/// Interval between checks, which is much longer than an election.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Checks until the member ends.
+/// Checks for a removal until the member stops.
 pub async fn watch_for_removal(member: Member, bootstrap: BootstrapService) {
     let checks = async {
         let mut ticks = interval(CHECK_INTERVAL);
@@ -22,7 +22,7 @@ pub async fn watch_for_removal(member: Member, bootstrap: BootstrapService) {
         let (mut was_alone, mut logged) = (false, None);
         loop {
             ticks.tick().await;
-            // Needs proof: a member that comes back alone believes in the leader of its last vote until a message contradicts.
+            // Require a confirmed leader: a member that restarts alone still assumes the leader from its last vote.
             let is_alone = !member.has_leader();
             if is_alone && was_alone {
                 if !crate::health::waits_for_disk(&member.health()) {

@@ -1,6 +1,6 @@
-//! Defines the requests for membership changes from a member to the leader.
+//! Defines the membership change requests that members send to the leader.
 //!
-//! A request may arrive twice: it names the result, and a result that exists already is a success.
+//! Requests are idempotent: each describes the desired result, and succeeds if that result already holds.
 
 use super::MembershipRefusal;
 use almadia_command::{LogIndex, MemberId};
@@ -11,13 +11,13 @@ use prost::Message;
 /// members of all releases report a timeout; the API layer then checks the caller again for the exact error.
 const PERMISSION_DENIED: u32 = 100;
 
-/// One change.
+/// A request for one membership change.
 #[derive(Clone, PartialEq, Message)]
 pub struct ChangeRequest {
-    /// The change.
+    /// The requested change.
     #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub change: Option<Change>,
-    /// The check for a majority is off: the asking member has [`ChangeRules::is_strict`] off.
+    /// Whether to skip the quorum check, because the requester has [`ChangeRules::is_strict`] disabled.
     #[prost(bool, tag = "9")]
     pub is_reckless: bool,
     /// See [`ChangeRules::learners_max`]; 0 for its default.
@@ -31,9 +31,9 @@ pub struct ChangeRequest {
 /// The rules for the changes that clients request from this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeRules {
-    /// Changes that could cost the majority are refused (`--strict-reconfig-check`).
+    /// Whether to reject changes that could lose the quorum (`--strict-reconfig-check`).
     pub is_strict: bool,
-    /// Learners at the same time at most (`--max-learners`).
+    /// Maximum number of learners (`--max-learners`).
     pub learners_max: u32,
 }
 
@@ -47,7 +47,7 @@ impl Default for ChangeRules {
 }
 
 impl ChangeRequest {
-    /// Requests a change by these rules.
+    /// Creates a request that is validated with the given rules.
     pub fn new(change: Change, rules: ChangeRules) -> Self {
         Self {
             change: Some(change),
@@ -76,26 +76,26 @@ pub enum Change {
     /// Add a member.
     #[prost(message, tag = "1")]
     Add(Add),
-    /// Remove a member. The asking member has seen it in the membership after its client's request.
+    /// Remove a member. The requester has confirmed that the member existed after the client's request.
     #[prost(fixed64, tag = "2")]
     Remove(u64),
     /// Change a member's peer URLs.
     #[prost(message, tag = "3")]
     Update(Update),
-    /// Promote a learner. The asking member has seen it as a learner after its client's request.
+    /// Promote a learner. The requester has confirmed that the member was a learner after the client's request.
     #[prost(fixed64, tag = "4")]
     Promote(u64),
-    /// An empty data directory claims the id that was allotted to its address.
+    /// A new member claims the ID that was reserved for its address.
     #[prost(message, tag = "5")]
     IdClaim(IdClaim),
     /// A member publishes its name and client URLs.
     #[prost(message, tag = "6")]
     Publish(Publish),
-    /// An empty data directory asks for admission. The request itself changes nothing: the leader notes it.
+    /// A new member requests to join. The leader only records the request.
     #[prost(message, tag = "7")]
     JoinRequest(JoinRequest),
-    /// A member reports that it is beyond the target size. The report itself changes nothing: the leader notes it, and answers "done" when
-    /// only the member's clients prevent the removal.
+    /// A member reports that it is beyond the target size. The leader only records the report, and responds "done" if
+    /// only the member's clients block the removal.
     #[prost(message, tag = "8")]
     Leave(Leave),
 }
@@ -103,13 +103,13 @@ pub enum Change {
 /// See [`Change::JoinRequest`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct JoinRequest {
-    /// The number drawn for the data directory.
+    /// The random instance ID of the data directory.
     #[prost(fixed64, tag = "1")]
     pub instance: u64,
-    /// Its name.
+    /// The new member's name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Its peer URLs.
+    /// The new member's peer URLs.
     #[prost(string, repeated, tag = "3")]
     pub peer_urls: Vec<String>,
 }
@@ -117,10 +117,10 @@ pub struct JoinRequest {
 /// See [`Change::Leave`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Leave {
-    /// The member.
+    /// The ID of the leaving member.
     #[prost(fixed64, tag = "1")]
     pub member: u64,
-    /// Clients have calls under way through it, or may begin some.
+    /// Whether the member has client requests in flight or still accepts new ones.
     #[prost(bool, tag = "2")]
     pub serves_clients: bool,
 }
@@ -128,13 +128,13 @@ pub struct Leave {
 /// See [`Change::Add`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Add {
-    /// The id drawn for it.
+    /// The ID generated for the new member.
     #[prost(fixed64, tag = "1")]
     pub member: u64,
-    /// Its peer URLs.
+    /// The new member's peer URLs.
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: Vec<String>,
-    /// It stays without a vote.
+    /// Whether the member is added as a learner.
     #[prost(bool, tag = "3")]
     pub is_learner: bool,
 }
@@ -142,10 +142,10 @@ pub struct Add {
 /// See [`Change::Update`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Update {
-    /// The member.
+    /// The ID of the member to update.
     #[prost(fixed64, tag = "1")]
     pub member: u64,
-    /// Its new peer URLs.
+    /// The new peer URLs.
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: Vec<String>,
 }
@@ -153,10 +153,10 @@ pub struct Update {
 /// See [`Change::IdClaim`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct IdClaim {
-    /// The number drawn for the data directory.
+    /// The random instance ID of the data directory.
     #[prost(fixed64, tag = "1")]
     pub instance: u64,
-    /// Its peer URLs.
+    /// The peer URLs of the claiming member.
     #[prost(string, repeated, tag = "2")]
     pub peer_urls: Vec<String>,
 }
@@ -164,21 +164,21 @@ pub struct IdClaim {
 /// See [`Change::Publish`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Publish {
-    /// The member.
+    /// The member ID.
     #[prost(fixed64, tag = "1")]
     pub member: u64,
-    /// Its name.
+    /// The member name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Its client URLs.
+    /// The advertised client URLs.
     #[prost(string, repeated, tag = "3")]
     pub client_urls: Vec<String>,
 }
 
-/// The leader's answer to a change.
+/// The leader's response to a change request.
 #[derive(Clone, PartialEq, Message)]
 pub struct ChangeResponse {
-    /// Done or refused.
+    /// The outcome of the request.
     #[prost(oneof = "Outcome", tags = "1, 2, 3")]
     pub outcome: Option<Outcome>,
 }
@@ -186,13 +186,13 @@ pub struct ChangeResponse {
 /// See [`ChangeResponse`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Outcome {
-    /// The membership is as requested.
+    /// The requested change is in effect.
     #[prost(message, tag = "1")]
     Done(Done),
-    /// Refused, and nothing was written: a [`MembershipRefusal`] by its number.
+    /// The request was rejected without a log entry. Holds a [`MembershipRefusal`] discriminant.
     #[prost(uint32, tag = "2")]
     Refused(u32),
-    /// The request was noted; why it must wait, for people.
+    /// The request was recorded but must wait, for the given human-readable reason.
     #[prost(string, tag = "3")]
     Waits(String),
 }
@@ -200,7 +200,7 @@ pub enum Outcome {
 /// See [`Outcome::Done`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Done {
-    /// Every member that has applied this entry knows the change.
+    /// The log index from which the change is visible.
     #[prost(uint64, tag = "1")]
     pub index: u64,
     /// The changed member.
@@ -209,7 +209,7 @@ pub struct Done {
 }
 
 impl ChangeResponse {
-    /// The membership is as requested, for every member that has applied the log up to `index`.
+    /// Creates a success response for a change that is visible from `index`.
     pub fn done(index: LogIndex, member: MemberId) -> Self {
         let (index, member) = (index.0, member.0);
         Self {
@@ -217,21 +217,21 @@ impl ChangeResponse {
         }
     }
 
-    /// The request was noted and must wait.
+    /// Creates a response for a request that was recorded but must wait.
     pub fn waits(reason: String) -> Self {
         Self {
             outcome: Some(Outcome::Waits(reason)),
         }
     }
 
-    /// The author may not change the membership.
+    /// Creates a response for an author that may not change the membership.
     pub fn permission_denied() -> Self {
         Self {
             outcome: Some(Outcome::Refused(PERMISSION_DENIED)),
         }
     }
 
-    /// The request is refused.
+    /// Creates a rejection response.
     pub fn refused(refusal: MembershipRefusal) -> Self {
         Self {
             outcome: Some(Outcome::Refused(refusal as u32)),

@@ -1,9 +1,9 @@
-//! Checks requested membership changes: pure functions of the members and their progress.
+//! Validates membership changes, as pure functions of the members and their progress.
 //!
-//! These are etcd's rules in etcd's order. Among them is "strict reconfiguration", which the asking member may switch off
-//! (`--strict-reconfig-check=false`). Two more rules matter only here: a change must leave a reachable majority of the members that vote
-//! *now*, because a member that was added as a voter votes only after it has caught up; and an id belongs to the first data directory that
-//! claims it.
+//! These are etcd's rules in etcd's order, including "strict reconfiguration", which the requester can disable
+//! (`--strict-reconfig-check=false`). There are two additional rules. A change must leave a reachable majority of the
+//! *current* voters, because a member that is added as a voter only votes after catching up. An ID belongs to the first
+//! data directory that claims it.
 
 use super::MembershipRefusal;
 use super::request::{Add, Change, ChangeRules, IdClaim, Publish, Update};
@@ -12,40 +12,40 @@ use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{MemberChange, MemberInfo, MemberProgress};
 use std::time::Duration;
 
-/// A future voter gets its vote when it lacks no more entries than this: then it acknowledges new ones at once.
+/// Maximum lag, in entries, at which a pending voter is promoted. It then acknowledges new entries promptly.
 const LAG_MAX: u64 = 1000;
 
-/// The input of the decision.
+/// The cluster state against which a change is validated.
 pub struct Situation<'a> {
-    /// The leader, which decides.
+    /// The leader's member ID.
     pub own: MemberId,
     /// All members.
     pub members: &'a [MemberProgress],
     /// The last entry of the leader's log.
     pub last: LogIndex,
-    /// Tells the ids of removed members.
+    /// Returns true for the IDs of removed members.
     pub is_removed: &'a dyn Fn(MemberId) -> bool,
-    /// A member without an answer for longer counts as down.
+    /// Time without a response after which a member is considered down.
     pub silent_max: Duration,
-    /// The rules that the asking member wants checked.
+    /// The validation rules chosen by the requester.
     pub rules: ChangeRules,
 }
 
 /// The decision on a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Write this change, which concerns this member.
+    /// Append this change, which affects the given member.
     Write(MemberChange, MemberId),
-    /// The membership is so already: the request is a repetition.
+    /// The change is already in effect, so the request is a duplicate.
     Already(MemberId),
-    /// Refuse the request.
+    /// Reject the request.
     Refuse(MembershipRefusal),
-    /// The leader cannot remove itself: another member must lead first and decide.
+    /// Transfer leadership first, because the leader cannot remove itself.
     HandOver,
 }
 
 impl Situation<'_> {
-    /// Decides on one request.
+    /// Validates a change request.
     pub fn decide(&self, change: &Change) -> Decision {
         let decided = match change {
             Change::Add(add) => self.add(add),
@@ -54,7 +54,7 @@ impl Situation<'_> {
             Change::Promote(id) => self.promote(MemberId(*id)),
             Change::IdClaim(claim) => self.claim(claim),
             Change::Publish(publish) => self.publish(publish),
-            // These change nothing; the reconciler notes them.
+            // These requests change nothing, and are recorded by the reconciler.
             Change::JoinRequest(_) | Change::Leave(_) => Err(MembershipRefusal::MemberNotFound),
         };
         decided.unwrap_or_else(Decision::Refuse)
@@ -126,7 +126,7 @@ impl Situation<'_> {
 
     fn remove(&self, id: MemberId) -> Result<Decision, MembershipRefusal> {
         let Some(leaving) = self.find(id) else {
-            // The asking member has seen it in the membership, so it left meanwhile.
+            // The requester saw the member in the membership, so it has been removed since.
             let was_there = (self.is_removed)(id);
             return if was_there {
                 Ok(Decision::Already(id))
@@ -187,11 +187,11 @@ impl Situation<'_> {
     fn promote(&self, id: MemberId) -> Result<Decision, MembershipRefusal> {
         let learner = self.find(id).ok_or(MembershipRefusal::MemberNotFound)?;
         if !learner.member.is_learner {
-            // The asking member has seen it as a learner, so it got its vote meanwhile.
+            // The requester saw the member as a learner, so it has been promoted since.
             return Ok(Decision::Already(id));
         }
         let matched = learner.matched.map_or(0, |matched| u128::from(matched.0));
-        // etcd's: nine tenths of the leader's log.
+        // As in etcd, the learner needs 90% of the leader's log.
         if matched * 10 < u128::from(self.last.0) * 9 {
             return Err(MembershipRefusal::LearnerNotReady);
         }
@@ -245,7 +245,8 @@ impl Situation<'_> {
         one.member.id == self.own || one.silent_for.is_some_and(|silent| silent <= self.silent_max)
     }
 
-    /// With the new member counted as down, there must still be a majority: of started members, if it will vote, and of reachable members.
+    /// Checks that the reachable members, and for a new voter also the started members, remain a majority if the new
+    /// member counts as down.
     fn check_coming(&self, add: &Add) -> Result<(), MembershipRefusal> {
         let voting = self.voting().count();
         let started = self.voting().filter(|one| is_started(one)).count();
@@ -271,10 +272,9 @@ impl Situation<'_> {
     }
 }
 
-/// True when the data directory that claims has this member's id, or may get it: the id was allotted to its address and to no other
-/// directory.
+/// Returns true if the claimant already owns this member's ID, or if the ID is unclaimed and reserved for its address.
 pub fn may_claim(info: &MemberInfo, claim: &IdClaim) -> bool {
-    // A member that was silent during the bootstrap has its name from the list, and nothing else until it has started.
+    // A member that missed the bootstrap has only its name from the initial list until it starts.
     let is_awaited = info.voter_to_be && info.client_urls.is_empty();
     let is_free =
         info.instance == 0 && (info.name.is_empty() || is_awaited) || planted(Bug::IdGivenByAddress);
@@ -300,7 +300,7 @@ fn majority(count: usize) -> usize {
     count / 2 + 1
 }
 
-/// A trailing slash does not make another address.
+/// Returns true if the lists have a URL in common, ignoring trailing slashes.
 pub(super) fn share_one(left: &[String], right: &[String]) -> bool {
     let bare = |url: &String| url.trim_end_matches('/').to_owned();
     left.iter()

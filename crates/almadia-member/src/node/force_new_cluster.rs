@@ -65,7 +65,7 @@ impl FromStr for Survivor {
     }
 }
 
-/// A recovery that this start must carry out before the member runs.
+/// A recovery that must complete before the member starts.
 pub(super) struct Recovery {
     /// The member's identity in the new cluster.
     pub identity: Identity,
@@ -120,7 +120,7 @@ impl ForceNewCluster {
         }))
     }
 
-    /// Whether the request is a new one for this member; logs why not.
+    /// Returns true if the request is new and applies to this member. Otherwise, logs the reason.
     fn applies_to(&self, identity: &Identity, was_set: bool) -> bool {
         let own = Survivor {
             name: identity.name.clone(),
@@ -148,7 +148,7 @@ impl ForceNewCluster {
 }
 
 impl Recovery {
-    /// Carries out the steps of this module's description, on a log that no other code drives yet.
+    /// Executes the steps in the module documentation, before the WAL writer is started.
     pub(super) fn run(
         &self,
         disk: &dyn Disk,
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_survivor_is_a_name_and_a_hexadecimal_id() {
+    fn survivor_is_parsed_from_name_and_hex_cluster_id() {
         let parsed = |text: &str| text.parse::<Survivor>().map(|survivor| survivor.to_string()).ok();
         for text in ["a@b@1f", " a@b@0x1F\r\n", "a@b@001f"] {
             assert_eq!(parsed(text).as_deref(), Some("a@b@1f"), "{text:?}");

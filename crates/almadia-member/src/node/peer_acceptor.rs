@@ -1,4 +1,4 @@
-//! Hands connections of peers to the bootstrap service, or to the member once it runs.
+//! Routes peer connections to the bootstrap service, or to the member once it runs.
 
 use crate::bootstrap::BootstrapService;
 use crate::member::Member;
@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tracing::debug;
 
-/// Pipes that wait for the member to start at most: each lane of each peer, twice. More are closed, and their peers dial again.
+/// Maximum number of pipes queued until the member starts: two per lane and peer. Further pipes are closed and
+/// redialed.
 const WAITING_MAX: usize = 64;
 
-/// Takes accepted pipes. Clones share the member.
+/// Dispatches inbound peer pipes. Clones share the same member.
 #[derive(Clone)]
 pub struct PeerAcceptor {
     bootstrap: BootstrapService,
@@ -37,12 +38,12 @@ impl PeerAcceptor {
         }
     }
 
-    /// Answers peers while there is no member, and asks them for a cluster.
+    /// Returns the bootstrap service, which talks to peers before the member starts.
     pub fn bootstrap(&self) -> &BootstrapService {
         &self.bootstrap
     }
 
-    /// Takes a pipe that a peer has opened. Does not block.
+    /// Dispatches a pipe that a peer has opened. Does not block.
     pub fn accept(&self, lane: Lane, from: MemberId, pipe: Pipe) {
         match &mut *self.state() {
             State::Stopped => {}
@@ -58,7 +59,7 @@ impl PeerAcceptor {
         }
     }
 
-    /// From now on the member gets the pipes: those that wait, and all that come.
+    /// Routes all queued and future pipes to the member.
     pub(super) fn hand_over(&self, member: &Member) {
         let before = std::mem::replace(&mut *self.state(), State::Running(member.clone()));
         let State::Starting(waiting) = before else {
@@ -72,10 +73,10 @@ impl PeerAcceptor {
         }
     }
 
-    /// Closes all pipes that come from now on.
+    /// Rejects all future pipes.
     pub(super) fn close(&self) {
         let before = std::mem::replace(&mut *self.state(), State::Stopped);
-        // Not under the lock: what the member holds may look at this.
+        // Drop outside the lock, because the member's destructors may access it.
         drop(before);
     }
 

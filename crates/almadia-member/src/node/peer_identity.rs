@@ -1,4 +1,4 @@
-//! Introduces a member to its peers in the first frame of every connection.
+//! Identifies a member to its peers in the handshake of every connection.
 
 use crate::hello::{Hello, HelloRefusal, PROTOCOL_VERSION, admit, check, protocol_version_min};
 use almadia_command::{ClusterId, ClusterVersion, GroupId, MemberId};
@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
-/// A member's identity in handshakes, and the peers' verdicts on it. Clones share their state.
+/// A member's handshake identity, and whether a peer has reported its removal. Clones share their state.
 #[derive(Clone)]
 pub struct PeerIdentity {
     group: GroupId,
     name: Arc<str>,
-    /// Changes once at most, when a cluster admits the member under an id that was allotted to it.
+    /// The member ID. It changes at most once, when a cluster admits the member under an assigned ID.
     member: Arc<AtomicU64>,
-    /// 0 until the member belongs to one. Set once.
+    /// The cluster ID, or 0 until the member joins a cluster. Set once.
     cluster: Arc<AtomicU64>,
-    /// A peer has said that this member was removed from the cluster.
+    /// Whether a peer has reported that this member was removed from the cluster.
     removed: watch::Sender<bool>,
     knows_removed: Arc<OnceLock<KnowsRemoved>>,
     cluster_version: Arc<OnceLock<ReadsVersion>>,
@@ -27,7 +27,7 @@ pub struct PeerIdentity {
 /// Returns the cluster version that the member has applied.
 type ReadsVersion = Box<dyn Fn() -> ClusterVersion + Send + Sync>;
 
-/// Whether an id belonged to the cluster once and does not any more.
+/// Returns true for the ID of a removed member.
 type KnowsRemoved = Box<dyn Fn(MemberId) -> bool + Send + Sync>;
 
 impl fmt::Debug for PeerIdentity {
@@ -41,7 +41,7 @@ impl fmt::Debug for PeerIdentity {
 }
 
 impl PeerIdentity {
-    /// The member as its identity file has it.
+    /// Creates the handshake identity from the persisted identity.
     pub fn new(identity: &Identity) -> Self {
         Self {
             group: identity.group,
@@ -54,10 +54,10 @@ impl PeerIdentity {
         }
     }
 
-    /// From now on the member belongs to `cluster`, as `member`.
+    /// Records that the member has joined `cluster` with the ID `member`.
     ///
     /// # Panics
-    /// When it belonged to another one.
+    /// If it already belongs to another cluster.
     pub fn belongs_to(&self, cluster: ClusterId, member: MemberId) {
         self.member.store(member.get(), Ordering::Relaxed);
         let before = self.cluster.swap(cluster.get(), Ordering::Relaxed);
@@ -82,7 +82,7 @@ impl PeerIdentity {
         ClusterId(self.cluster.load(Ordering::Relaxed))
     }
 
-    /// The first frame to the peer `to`; to a peer that has dialed, 0 and no name.
+    /// Builds the hello for the peer `to`. A listener passes ID 0 and an empty name.
     pub fn hello(&self, to: MemberId, to_name: &str, lane: u8) -> Hello {
         let cluster_version = self.cluster_version.get().map(|read| read());
         Hello {
@@ -98,10 +98,10 @@ impl PeerIdentity {
         }
     }
 
-    /// Both sides of a handshake in a network without sockets: `peer` has dialed this member, looking for `to`.
+    /// Runs both sides of a handshake in an in-memory network, where `peer` dialed `to` and reached this member.
     ///
     /// # Errors
-    /// [`HelloRefusal`] of either side.
+    /// [`HelloRefusal`] from either side.
     pub fn shake_hands(&self, peer: &Self, to: &PeerAddress, lane: Lane) -> Result<(), HelloRefusal> {
         let theirs = peer.hello(to.member, &to.name, lane as u8);
         let ours = self.hello(MemberId(0), "", lane as u8);
@@ -113,16 +113,16 @@ impl PeerIdentity {
         check(&theirs, &ours)
     }
 
-    /// From now on connections of the peers that `knows_removed` knows are refused, and the peers told why.
+    /// Rejects future connections from peers for which `knows_removed` returns true, and sends them the reason.
     ///
     /// # Panics
-    /// When it was called before.
+    /// If called twice.
     pub fn refuse_removed(&self, knows_removed: impl Fn(MemberId) -> bool + Send + Sync + 'static) {
         let is_new = self.knows_removed.set(Box::new(knows_removed)).is_ok();
         assert!(is_new, "a process has one member");
     }
 
-    /// From now on peers are refused if their release does not support the version that `read` returns.
+    /// Rejects future connections from peers whose release does not support the version that `read` returns.
     pub(super) fn require_version(&self, read: impl Fn() -> ClusterVersion + Send + Sync + 'static) {
         self.cluster_version.get_or_init(|| Box::new(read));
     }
@@ -133,14 +133,14 @@ impl PeerIdentity {
         known.is_some_and(|knows_removed| knows_removed(peer))
     }
 
-    /// Notes that a peer has said that this member was removed from the cluster.
+    /// Records a peer's report that this member was removed from the cluster.
     pub fn was_removed(&self) {
         self.removed.send_replace(true);
     }
 
-    /// Returns once a peer has said so.
+    /// Waits until a peer reports that this member was removed.
     pub async fn removed(&self) {
-        // The sender lives as long as this.
+        // The sender lives as long as `self`.
         let _ = self.removed.subscribe().wait_for(|removed| *removed).await;
     }
 }

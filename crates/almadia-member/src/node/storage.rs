@@ -1,4 +1,4 @@
-//! Opens log and store, and refuses a store that its log does not continue.
+//! Opens the log and the store, and checks that they are consistent.
 
 use super::{NodeError, Random, Recovery, draw_from};
 use almadia_command::planted::{Bug, planted};
@@ -12,12 +12,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tracing::{error, info, warn};
 
-/// Returns when the log's writer has ended, with the error that stopped it, if any.
+/// A future that resolves when the WAL writer exits, with its error if it failed.
 pub type LogEnd = Pin<Box<dyn Future<Output = Result<(), WalError>> + Send>>;
 
-/// Does the file work of a member: on threads in a server, step by step in a simulator.
+/// Runs a member's file I/O, on threads in the server and step by step in the simulator.
 pub trait StorageDriver: Send + Sync {
-    /// `life` draws the numbers that tell a segment's bytes from those of its earlier uses.
+    /// Returns the WAL options. `life` generates the numbers that distinguish a reused segment's data from stale data.
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> almadia_wal::Options;
 
     /// How the store writes and checks its files.
@@ -35,24 +35,24 @@ pub trait StorageDriver: Send + Sync {
         None
     }
 
-    /// Makes applying take time in a simulation. Called once.
+    /// Returns the simulated apply latency, if any. Called once.
     fn apply_pace(&self) -> Option<ApplyPace> {
         None
     }
 
-    /// Starts to write the log's entries, until the log is closed.
+    /// Starts the WAL writer, which runs until the log is closed.
     ///
     /// # Errors
-    /// When the system has no threads.
+    /// Fails if a thread cannot be spawned.
     fn drive_log(&mut self, wal: &Wal, writer: Writer) -> io::Result<()>;
 
-    /// Begins to do the store's file work.
+    /// Starts the storage thread.
     ///
     /// # Errors
-    /// When the system has no threads.
+    /// Fails if a thread cannot be spawned.
     fn drive_store(&mut self, keeper: Keeper) -> io::Result<KeeperHandle>;
 
-    /// Waits until everything that the log was told is written. The log is closed by then. Called once.
+    /// Waits for all pending WAL writes. Called once, after the log has been closed.
     fn log_end(&mut self) -> LogEnd;
 }
 
@@ -91,7 +91,8 @@ pub(super) fn open(
          for hardware errors");
     }
     info!(revision = %store.views().load().revision(), "opened the store");
-    // An empty log that has a vote is not a lost one: a new member took a snapshot and died before its log knew where it begins.
+    // An empty log with a vote was not lost: a new member installed a snapshot and crashed before recording the log's
+    // start.
     let applied = store.views().load().applied().0.get();
     if recovered.is_blank() && applied > 0 && !planted(Bug::LostLogIgnored) {
         return Err(NodeError::LogMissing {
@@ -137,7 +138,7 @@ fn refuse_gap(keeper: &Keeper, purged: Option<LogId>) -> Result<(), KeeperError>
     Err(KeeperError::NothingValid([keeper.damages(), &[gap]].concat()))
 }
 
-/// Preallocated files do not count: nothing was ever written there that is still promised.
+/// Returns true if the WAL has a segment. Preallocated files do not count, because they hold no live data.
 fn has_segment(disk: &dyn Disk) -> Result<bool, DiskError> {
     let is_segment = |name: &String| {
         let number = name.strip_suffix(".wal");
@@ -151,7 +152,7 @@ mod tests {
     use super::*;
     use almadia_disk::MemDisk;
 
-    /// Writes nothing: what a start itself has written is there.
+    /// A driver that does no I/O, so that the disk contains only the writes made during startup.
     struct Nothing;
 
     impl StorageDriver for Nothing {
@@ -178,9 +179,9 @@ mod tests {
         open(&disk, &random, &mut Nothing, None).map(drop)
     }
 
-    /// Promise: a member that lost its wal/ does not vote under its old id, not even when the store is empty.
+    /// A member that lost its wal/ must not vote under its old ID, even if the store is empty.
     #[test]
-    fn a_store_without_its_log_is_refused() {
+    fn store_without_wal_is_rejected() {
         let disk = MemDisk::new();
         opened(&disk).unwrap();
         disk.create("MANIFEST-77").unwrap();
@@ -201,7 +202,7 @@ mod tests {
     /// The log lacks entries that the previous checkpoint needs after a restore, and after a crash that lost log entries
     /// which the newest checkpoint contains.
     #[test]
-    fn a_previous_checkpoint_is_used_only_if_the_log_continues_it() {
+    fn checkpoint_fallback_requires_contiguous_log() {
         use almadia_command::{LogIndex, Term};
         for (purged, is_usable) in [(5, true), (6, false)] {
             let disk = MemDisk::new();
@@ -235,10 +236,10 @@ mod tests {
         }
     }
 
-    /// The disk of a new member that took a snapshot and lost its power before its log had heard where it begins: the log is empty but
-    /// for a vote. It goes on; without the vote nothing was ever written there, and it is refused.
+    /// A new member installed a snapshot and lost power before recording the log's start, so the log has only a vote.
+    /// The member must start. Without the vote, the log was never written and is rejected.
     #[test]
-    fn an_empty_log_with_a_vote_is_not_a_lost_one() {
+    fn empty_log_with_vote_is_accepted() {
         for has_vote in [false, true] {
             let disk = MemDisk::new();
             let shared: Arc<dyn Disk> = Arc::new(disk.clone());

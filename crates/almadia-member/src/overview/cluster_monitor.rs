@@ -1,4 +1,4 @@
-//! Asks all members for their status, repeatedly, over pipes that stay open.
+//! Polls the status of all members over persistent pipes.
 
 use super::report::{Report, ReportOptions};
 use crate::forward::wire;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A member that needs longer counts as silent in this round, so that a dead member does not delay the others.
+/// Timeout of a status request, so that a dead member does not delay the others.
 const ANSWER_MAX: Duration = Duration::from_millis(400);
 
 /// Entries requested from the end of each log.
@@ -21,17 +21,17 @@ const TAIL_ENTRIES: u32 = 40;
 /// A member's status in one round.
 #[derive(Clone, Debug)]
 pub struct MemberObservation {
-    /// The member.
+    /// The observed member.
     pub member: ClusterMember,
-    /// Its report; `None` when it did not answer this time.
+    /// The member's report, or `None` if it did not respond in this round.
     pub report: Option<Report>,
-    /// How long the answer took; `None` for this member itself and without an answer.
+    /// The response time, or `None` for the local member or if there was no response.
     pub round_trip: Option<Duration>,
-    /// The time since its last answer; `None` when it has given none.
+    /// The time since the last response, or `None` if the member has never responded.
     pub silent_for: Option<Duration>,
 }
 
-/// Between two questions to a member that has not applied enough yet.
+/// Polling interval for a peer's applied index.
 const APPLIED_PAUSE: Duration = Duration::from_millis(5);
 
 /// Monitors all members until it is dropped, which closes its pipes.
@@ -59,7 +59,7 @@ impl Member {
         }
     }
 
-    /// Returns once another member reports that it has applied the log up to `index`.
+    /// Waits until another member reports that it has applied the log up to `index`.
     pub(crate) async fn has_applied(&self, id: MemberId, index: LogIndex) {
         if id == self.id() {
             return;
@@ -89,7 +89,7 @@ pub(crate) fn address_of(member: &ClusterMember) -> PeerAddress {
 }
 
 impl ClusterMonitor {
-    /// Asks every member of the newest membership once; the result is in the order of their ids.
+    /// Polls every member of the latest membership once. The results are sorted by member ID.
     pub async fn look(&mut self) -> Vec<MemberObservation> {
         let members = self.member.inner.consensus.members();
         let mut lines = std::mem::take(&mut self.lines);
@@ -107,7 +107,7 @@ impl ClusterMonitor {
             asked.spawn(async move { (address.member, line.ask(network, address).await) });
         }
         while let Some(answered) = asked.join_next().await {
-            // The runtime reports a task that panicked; its line begins again.
+            // The runtime reports a task that panicked, and its connection state is recreated.
             if let Ok((id, line)) = answered {
                 self.lines.insert(id, line);
             }
@@ -131,12 +131,12 @@ impl ClusterMonitor {
 }
 
 impl Line {
-    /// Asks, and returns with the answer or without one.
+    /// Sends a status request and records the response, if any.
     async fn ask(mut self, network: Arc<dyn PeerNetwork>, address: PeerAddress) -> Self {
         let began = Instant::now();
         match timeout(ANSWER_MAX, self.answer(network, address)).await {
             Ok(Some(report)) => self.take(report, Some(began.elapsed())),
-            // A late answer must not count for the next question.
+            // Drop the pipe, so that a late response is not matched to the next request.
             Ok(None) | Err(_) => self.pipe = None,
         }
         self

@@ -1,8 +1,8 @@
-//! Reports the status of this member and collects that of the others.
+//! Reports the status of this member and collects the status of its peers.
 //!
-//! For people only; nothing decides by it. The others are asked over the forward lane, by the ids and addresses of the newest membership
-//! entry, like any peer: this needs no client address, certificate or token, and it shows which member is cut off from its peers. Members
-//! are asked only while a person looks. docs/decisions/0011-a-console-that-asks-peers.md has the reasons.
+//! The data is only informational. Peers are polled over the forward lane, using the IDs and addresses in the latest
+//! membership entry. This needs no client address, certificate or token, and shows which members are partitioned.
+//! Polling runs only while a user is watching. See docs/decisions/0011-a-console-that-asks-peers.md.
 
 mod cluster_monitor;
 mod report;
@@ -20,16 +20,16 @@ use crate::member::{Inner, Member};
 use almadia_consensus::PeerNetwork;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-/// Returns figures of the process around a member, as text that the member only passes on.
+/// Returns process-level statistics as text that is opaque to the member.
 pub type Figures = Box<dyn Fn() -> String + Send + Sync>;
 
-/// The state behind a member's reports and its questions to the others.
+/// The state needed to build status reports and to poll peers.
 pub(crate) struct OverviewState {
     event_log: EventLog,
     /// The peers from which this member was isolated on purpose, as last reported.
     isolation: Mutex<Isolation>,
     network: Arc<dyn PeerNetwork>,
-    /// The number drawn for this start of the process.
+    /// The random incarnation number of this process.
     drawn: u32,
     figures: OnceLock<Figures>,
 }
@@ -59,7 +59,7 @@ impl OverviewState {
     }
 }
 
-/// Answers a status question for this member; `None` once the member is gone.
+/// Handles a status request. Returns `None` if the member has stopped.
 pub(crate) fn answer(member: &Weak<Inner>, options: ReportOptions) -> Option<LeaderResponse> {
     let member = Member {
         inner: member.upgrade()?,

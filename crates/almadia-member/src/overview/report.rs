@@ -1,4 +1,4 @@
-//! Builds a member's status report for people.
+//! Builds a member's status report.
 
 use crate::event_log::{Event, Isolation, MemberEvent};
 use crate::member::Member;
@@ -7,22 +7,22 @@ use almadia_consensus::Role;
 use prost::Message;
 use tokio::time::Instant;
 
-/// Events in one report at most; the others follow when it is asked again.
+/// Maximum number of events per report. The rest are returned by later requests.
 const EVENTS_MAX: usize = 64;
 
-/// Entries from the log's end in one report at most.
+/// Maximum number of log tail entries per report.
 const TAIL_MAX: u64 = 64;
 
 /// The options of a report.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ReportOptions {
-    /// The process start that the receiver knows already; 0 for none.
+    /// The incarnation number that the requester last saw, or 0.
     #[prost(uint32, tag = "1")]
     pub life: u32,
-    /// The receiver knows this start's events up to this number.
+    /// The number of the last event that the requester has from that incarnation.
     #[prost(uint64, tag = "2")]
     pub after: u64,
-    /// The report has the terms of this many entries at the log's end.
+    /// The number of log tail entries whose terms are included.
     #[prost(uint32, tag = "3")]
     pub tail: u32,
 }
@@ -30,77 +30,77 @@ pub struct ReportOptions {
 /// A member's status.
 #[derive(Clone, PartialEq, Message)]
 pub struct Report {
-    /// The number drawn for this start of its process.
+    /// The random incarnation number of the member's process.
     #[prost(uint32, tag = "1")]
     pub life: u32,
-    /// Its term.
+    /// The current term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// 0 learner, 1 follower, 2 candidate, 3 leader.
     #[prost(uint32, tag = "3")]
     pub role: u32,
-    /// The leader of its term; 0 when it knows none.
+    /// The leader's member ID, or 0 if it is unknown.
     #[prost(uint64, tag = "4")]
     pub leader: u64,
-    /// The last entry of its log.
+    /// The index of the last log entry.
     #[prost(uint64, tag = "5")]
     pub last: u64,
-    /// The last entry that it knows to be committed.
+    /// The commit index.
     #[prost(uint64, tag = "6")]
     pub committed: u64,
-    /// The last one in its store.
+    /// The applied index.
     #[prost(uint64, tag = "7")]
     pub applied: u64,
-    /// Its store's revision.
+    /// The store revision.
     #[prost(int64, tag = "8")]
     pub revision: i64,
-    /// Keys in its store.
+    /// The number of keys.
     #[prost(uint64, tag = "9")]
     pub keys: u64,
     /// Size of the data that can still be read.
     #[prost(uint64, tag = "10")]
     pub live_bytes: u64,
-    /// Size of its segment files.
+    /// The size of the segment files.
     #[prost(uint64, tag = "11")]
     pub disk_bytes: u64,
-    /// Writes are refused because the disk is full.
+    /// Whether writes are rejected because the disk is full.
     #[prost(bool, tag = "12")]
     pub no_space: bool,
-    /// Its state differs from the others'.
+    /// Whether the member's state has diverged from its peers.
     #[prost(bool, tag = "13")]
     pub corrupt: bool,
-    /// Its watchers.
+    /// The number of watchers.
     #[prost(uint64, tag = "14")]
     pub watchers: u64,
-    /// Entries that its log has written since the start.
+    /// The number of log entries written since startup.
     #[prost(uint64, tag = "15")]
     pub entries_written: u64,
-    /// Syncs of its log since the start.
+    /// The number of WAL syncs since startup.
     #[prost(uint64, tag = "16")]
     pub syncs: u64,
-    /// Leases in its store.
+    /// The number of leases.
     #[prost(uint64, tag = "17")]
     pub leases: u64,
     /// The terms of its log's last entries, oldest first; the newest one is at `last`.
     #[prost(uint64, repeated, tag = "20")]
     pub tail_terms: Vec<u64>,
-    /// On a leader: the progress of the others.
+    /// The replication progress of the followers. Set only on the leader.
     #[prost(message, repeated, tag = "21")]
     pub followers: Vec<FollowerProgress>,
     /// Events that the receiver does not know yet, oldest first.
     #[prost(message, repeated, tag = "22")]
     pub events: Vec<ReportedEvent>,
-    /// The peers from which it is isolated on purpose, in both directions.
+    /// The peers from which the member is deliberately isolated, in both directions.
     #[prost(uint64, repeated, tag = "23")]
     pub cut_from: Vec<u64>,
-    /// It is isolated from all peers on purpose. Only its own clients can learn of it.
+    /// Whether the member is deliberately isolated from all peers. Only its own clients can see this.
     #[prost(bool, tag = "24")]
     pub isolated: bool,
-    /// There is proof of a leader: it received a message from the leader a moment ago, or leads and a majority has answered. Missing from
-    /// members of older releases.
+    /// Whether the member recently heard from the leader, or is the leader and recently heard from a majority. Not set
+    /// by older releases.
     #[prost(bool, optional, tag = "25")]
     pub hears_leader: Option<bool>,
-    /// From [`Member::add_to_reports`], in reports with a tail. Empty from members of older releases.
+    /// The statistics from [`Member::add_to_reports`], if a log tail was requested. Empty on older releases.
     #[prost(string, tag = "26")]
     pub figures: String,
 }
@@ -108,13 +108,13 @@ pub struct Report {
 /// Another member's progress, as its leader knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct FollowerProgress {
-    /// The member.
+    /// The follower's member ID.
     #[prost(uint64, tag = "1")]
     pub member: u64,
-    /// The last entry that it certainly has; 0 when unknown.
+    /// The highest index known to be replicated to the follower, or 0 if unknown.
     #[prost(uint64, tag = "2")]
     pub matched: u64,
-    /// Milliseconds since its last answer; none without any.
+    /// Milliseconds since the follower's last response, or `None` if it has never responded.
     #[prost(uint64, optional, tag = "3")]
     pub silent_ms: Option<u64>,
 }
@@ -122,7 +122,7 @@ pub struct FollowerProgress {
 /// An event of a member's event log.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReportedEvent {
-    /// Its number since the member's start.
+    /// The event's sequence number since the member started.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The event's age, so that clocks need not agree.
@@ -134,10 +134,10 @@ pub struct ReportedEvent {
     /// The member's term.
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// The commit index that it knew then.
+    /// The member's commit index at the time of the event.
     #[prost(uint64, tag = "5")]
     pub committed: u64,
-    /// The other member it concerns; 0 for none.
+    /// The ID of the peer that the event refers to, or 0.
     #[prost(uint64, tag = "6")]
     pub subject: u64,
     /// Details, as text.
@@ -151,40 +151,40 @@ pub struct ReportedEvent {
 pub enum EventKind {
     /// An event of a newer release.
     Unknown = 0,
-    /// Its process started.
+    /// The process started.
     Started = 1,
-    /// It became a learner.
+    /// The member became a learner.
     Learner = 2,
-    /// It became a follower.
+    /// The member became a follower.
     Follower = 3,
-    /// It asked for votes.
+    /// The member started an election.
     Candidate = 4,
-    /// It was elected.
+    /// The member was elected leader.
     Leader = 5,
-    /// It received a higher term.
+    /// The member saw a higher term.
     Term = 6,
-    /// It received a message from the subject as leader.
+    /// The member recognized the subject as its leader.
     Follows = 7,
-    /// It knows of no leader.
+    /// The member lost its leader.
     Leaderless = 8,
-    /// The members have changed; the text says how.
+    /// The membership changed, as described in the event's text.
     Membership = 9,
-    /// It sent a snapshot to the subject.
+    /// The member sent a snapshot to the subject.
     SnapshotSent = 10,
-    /// It installed a snapshot.
+    /// The member installed a snapshot.
     SnapshotInstalled = 11,
-    /// Its state differs.
+    /// The member's state diverged from the majority.
     Differs = 12,
-    /// It has the right state again.
+    /// The member's diverged state was repaired.
     SetRight = 13,
-    /// It was isolated on purpose from the peers in the text; from all, if there are none.
+    /// The member was deliberately isolated from the peers listed in the text, or from all if it is empty.
     Isolated = 14,
-    /// Its isolation ended.
+    /// The isolation ended.
     Healed = 15,
 }
 
 impl Member {
-    /// Adds figures to the reports for people. The first call counts.
+    /// Registers a source of extra statistics for status reports. Only the first call has an effect.
     pub fn add_to_reports(&self, figures: super::Figures) {
         self.inner.overview.figures.get_or_init(|| figures);
     }
@@ -251,7 +251,7 @@ impl Member {
         }
     }
 
-    /// The names of members; those without a name by their ids.
+    /// Formats the members' names, falling back to the ID for a member without a name.
     fn names_of(&self, ids: &[MemberId]) -> String {
         let members = self.inner.consensus.members();
         let name = |id: &MemberId| {
@@ -344,9 +344,9 @@ fn kind_of(role: Role) -> EventKind {
 mod tests {
     use super::*;
 
-    /// Compatibility: the first release with reports did not report links. Its reports are read, and it reads ours.
+    /// The first release with reports had no link fields. Reports must stay compatible in both directions.
     #[test]
-    fn a_report_of_an_older_release_says_nothing_of_links() {
+    fn report_is_compatible_with_older_release() {
         let older: &[u8] = &[0x08, 7, 0x10, 3, 0x18, 1];
         let report = Report::decode(older).unwrap();
         assert_eq!((report.life, report.term, report.role), (7, 3, 1));

@@ -23,7 +23,7 @@ pub(super) const BATCH_MAX: usize = 1024;
 /// Maximum size of the plain list, which is far below the queue's limits.
 const LIST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// A batch of this size waits for no further commands.
+/// Batch size at which the proposer stops waiting for more commands.
 const READY_BYTES: u64 = 128 * 1024;
 const READY_COUNT: usize = 128;
 
@@ -36,7 +36,7 @@ const VISITED_KEY_BYTES: u64 = 16;
 /// A command that visits more keys than this is costly: applying it can take milliseconds.
 const CHEAP_KEYS_MAX: u64 = 2048;
 
-/// A command that waits.
+/// A queued command.
 #[derive(Debug)]
 pub(super) struct Queued<T> {
     pub(super) priority: Priority,
@@ -52,7 +52,7 @@ impl<T> Queued<T> {
     }
 }
 
-/// The commands that wait. At least one of `list` and `fair` is empty.
+/// The queued commands. At least one of `list` and `fair` is empty.
 #[derive(Debug)]
 pub(super) struct Backlog<T> {
     list: Vec<Queued<T>>,
@@ -79,7 +79,7 @@ impl<T> Default for Backlog<T> {
 }
 
 impl<T> Backlog<T> {
-    /// Limits the bytes by this memory budget.
+    /// Sets the memory budget that limits the queued bytes.
     pub(super) fn set_paging(&mut self, paging: Option<Arc<Paging>>) {
         self.paging = paging;
     }
@@ -107,7 +107,7 @@ impl<T> Backlog<T> {
         self.awaited_count = count.min(READY_COUNT);
     }
 
-    /// Whether the next batch has nothing to wait for.
+    /// Whether the next batch can be sent without waiting.
     pub(super) fn is_ready(&self) -> bool {
         self.len() >= self.awaited_count || self.bytes() >= READY_BYTES
     }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn one_batch_never_enters_the_fair_queue() {
+    fn single_batch_bypasses_the_fair_queue() {
         let mut backlog = Backlog::default();
         for connection in 0..BATCH_MAX as u64 {
             assert!(backlog.push(queued(connection, 1500)).is_empty());
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_rejects_the_flood_and_serves_the_newcomer_first() {
+    fn full_queue_sheds_heaviest_client_and_serves_new_one_first() {
         let large = 1024 * 1024 - COMMAND_OVERHEAD_BYTES;
         for (budget_bytes, bytes, count_max) in [
             (u64::MAX, 100, QUEUE_MAX),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn costly_commands_leave_one_at_a_time_while_several_users_write() {
+    fn costly_commands_are_serialized_with_multiple_users() {
         for (is_shared, expected) in [(true, &[2, 1][..]), (false, &[2, 1, 1, 1])] {
             let mut backlog = Backlog::default();
             for _ in 0..3 {

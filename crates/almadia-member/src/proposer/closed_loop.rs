@@ -6,7 +6,7 @@
 use std::ops::Range;
 use tokio::time::Instant;
 
-/// After failed waits, up to this many batches leave at once.
+/// Maximum number of batches sent without a delay after unsuccessful waits.
 const BACKOFF_BATCHES_MAX: u32 = 128;
 
 /// Decides whether a batch waits for the writers of the previous one. It reads no clock.
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_follow_the_kind_of_clients() {
+    fn batches_wait_only_for_closed_loop_clients() {
         let mut detector = ClosedLoopDetector::default();
         let mut waits_in_1000_batches = |arrived_count, flight_ms: u64| {
             let now = Instant::now();

@@ -16,10 +16,10 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// The pause after a change of leader lost a proposal: the new leader needs a moment before it accepts.
+/// Delay before retrying a proposal lost in a leader change, which gives the new leader time to become ready.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// A command's bytes, the caller that waits for its result, and since when.
+/// An encoded command, with its waiting caller and the time at which it was queued.
 #[derive(Debug)]
 pub(super) struct QueuedProposal {
     pub(super) bytes: Bytes,
@@ -50,7 +50,7 @@ impl Inbox {
     }
 }
 
-/// Why a command has no outcome.
+/// The reason why a proposal failed.
 #[derive(Debug)]
 pub(crate) enum ProposalFailure {
     Error(ProposeError),
@@ -153,7 +153,7 @@ impl ProposalQueue {
         self.propose_entry(&command.clone().into()).await
     }
 
-    /// The same for an entry.
+    /// Like [`Self::propose`], for a complete entry.
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -166,7 +166,7 @@ impl ProposalQueue {
         })
     }
 
-    /// True when the member stops.
+    /// Returns true if the member is stopping.
     pub fn is_closed(&self) -> bool {
         self.wake.is_closed()
     }

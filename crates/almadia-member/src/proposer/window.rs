@@ -13,11 +13,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The smallest window while several users write, and while one user writes.
+/// The minimum window sizes for multiple users and for a single user.
 const SHARED_BYTES_MIN: u64 = 256 * 1024;
 const BYTES_MIN: u64 = 512 * 1024;
 
-/// The largest window: what the log accepts unsynced.
+/// The maximum window size, equal to the log's limit on unsynced bytes.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A lone user may have this fraction of its backlog in flight, which costs others the same fraction of its own latency.
@@ -26,7 +26,7 @@ const BACKLOG_SHARE: u64 = 64;
 /// The window always allows this throughput, so that it opens at once when the disks become slow.
 const BYTES_PER_MS_MIN: u64 = 4 * 1024;
 
-/// Commands up to this size do not count while one user writes: large batches of them are what makes puts cheap.
+/// Commands up to this size are not counted while there is a single user, because large batches make puts cheap.
 const SMALL_BYTES_MAX: u64 = 2 * 1024;
 
 /// Commands of sparse flows up to this size never count.
@@ -44,7 +44,7 @@ const PROBE_PERIOD_MS: u64 = 1000;
 /// The idle latency is the lowest of this many periods, so that one stall does not open the window.
 const IDLE_PERIODS: u64 = 5;
 
-/// A probe costs two rounds. It needs this many since the last one, and is left out if rounds are slower than this.
+/// A probe costs two rounds, so probes are at least this many rounds apart, and are skipped if rounds are too slow.
 const PROBE_ROUNDS_MIN: u32 = 16;
 const PROBE_LATENCY_MAX: Duration = Duration::from_millis(500);
 
@@ -87,7 +87,7 @@ struct Timing {
     is_probe: bool,
 }
 
-/// What the window allows for the next batch.
+/// The window capacity available to the next batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacity {
     window: u64,
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_on_fast_disks_keeps_rounds_short() {
+    fn latency_stays_low_under_flood_on_fast_disks() {
         let mut cluster = Cluster::new();
         cluster.round(1, 1);
         let rounds = cluster.flood(60, 1);
@@ -307,14 +307,14 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_that_meets_a_stall_on_a_new_member_keeps_rounds_short() {
+    fn initial_stall_does_not_inflate_latency_under_flood() {
         let mut cluster = Cluster::new();
         cluster.round(2000, 100);
         assert!(longest(&cluster.flood(3, 1)) < Duration::from_millis(15));
     }
 
     #[test]
-    fn the_window_follows_the_disks_in_both_directions() {
+    fn window_adapts_to_disk_latency() {
         let mut cluster = Cluster::new();
         cluster.round(1, 1);
         cluster.flood(5, 1);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn small_commands_pass_a_full_window_unless_they_flood_other_users() {
+    fn small_commands_bypass_full_window_unless_flooding_others() {
         for is_shared in [false, true] {
             let mut capacity = SendWindow::default().capacity(0, 0, is_shared);
             let large = [(); 3].map(|()| capacity.admit(1024 * KIB, true));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_costly_command_is_followed_by_a_pause_as_long_as_its_apply() {
+    fn pause_after_costly_command_matches_its_apply_time() {
         let mut cluster = Cluster::new();
         cluster.round(1, 10);
         let Cluster { mut window, now, .. } = cluster;

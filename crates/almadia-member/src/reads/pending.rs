@@ -137,7 +137,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(7);
 
     #[test]
-    fn a_round_confirms_only_reads_that_arrived_before_it() {
+    fn round_confirms_only_reads_that_arrived_before_it() {
         let pending = PendingReads::new(TIMEOUT);
         let [(mut first, slow), (mut second, fast), (mut third, _)] =
             [(); 3].map(|()| (pending.push().unwrap().0, pending.begin_round().0));

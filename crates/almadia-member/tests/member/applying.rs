@@ -15,7 +15,8 @@ use tokio::time::sleep;
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: u64 = 300;
 
-/// A cluster with [`KEYS`] keys, its leader, a follower, and the time for which the leader applies an entry that visits all keys.
+/// Returns a cluster with [`KEYS`] keys, its leader, a follower, and the leader's apply time for an entry that visits
+/// all keys.
 async fn start() -> (TestCluster, Member, Member, SyncTime) {
     let (world, mut times) = (TestCluster::new(3), BTreeMap::<MemberId, SyncTime>::new());
     for id in world.ids() {
@@ -50,7 +51,7 @@ async fn delete_all(member: &Member) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_wait_for_an_earlier_entry_counts_as_applying() {
+async fn wait_for_earlier_entry_counts_as_apply_time() {
     let (_world, leader, follower, time) = start().await;
     time.set(SECOND);
     delete_all(&follower).await;
@@ -62,7 +63,7 @@ async fn the_wait_for_an_earlier_entry_counts_as_applying() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_apply_causes_no_election_and_ends_no_lease() {
+async fn long_apply_causes_no_election_or_lease_expiry() {
     let (_world, leader, follower, time) = start().await;
     leader
         .propose(Kind::LeaseGrant(LeaseGrant { id: 7, ttl: 3 }).into())
@@ -105,7 +106,7 @@ async fn a_long_apply_causes_no_election_and_ends_no_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stops_applying_is_unhealthy_and_hands_over() {
+async fn stalled_apply_triggers_leadership_transfer() {
     let (world, leader, follower, time) = start().await;
     time.set(3600 * SECOND);
     delete_all(&follower).await;

@@ -19,7 +19,7 @@ async fn cluster() -> (TestCluster, Vec<Member>) {
     (world, members)
 }
 
-/// Returns the latency.
+/// Writes a key and returns the latency.
 async fn write(member: &Member) -> Duration {
     let started_at = Instant::now();
     member.propose(put("k", &"v".repeat(500))).await.unwrap();
@@ -63,7 +63,7 @@ async fn independent_clients_do_not_wait_for_each_other() {
 
 /// The batch leaves as soon as the last client has returned, not when the delay is over.
 #[tokio::test(start_paused = true)]
-async fn clients_that_write_in_a_loop_are_as_fast_as_a_single_one() {
+async fn closed_loop_clients_match_single_client_latency() {
     const WRITES_EACH: usize = 50;
     let (world, members) = cluster().await;
     let run = async |clients: usize| {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 pub const VALUE_BYTES: u64 = 256 * 1024;
 
-/// Bytes that do not compress.
+/// Generates incompressible bytes.
 pub fn noise(seed: u64) -> Vec<u8> {
     TestRng::new(seed).bytes(VALUE_BYTES as usize)
 }
@@ -53,7 +53,7 @@ async fn until(what: &str, is_done: impl Fn() -> bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_resumes_after_a_crash_of_the_receiver() {
+async fn snapshot_transfer_resumes_after_receiver_crash() {
     const BYTES: u64 = 24 * VALUE_BYTES;
     let (world, leader, follower) = left_behind(0..24).await;
     world.slow_down(Lane::Snapshot, Duration::from_millis(100));
@@ -73,7 +73,7 @@ async fn a_transfer_resumes_after_a_crash_of_the_receiver() {
 
 /// A third of the files is dead after the compaction: too little for the garbage collection.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_that_does_not_fit_is_not_sent_until_a_compaction_makes_it_fit() {
+async fn oversized_snapshot_is_deferred_until_compaction() {
     let (world, leader, follower) = left_behind((0..8).chain(0..16)).await;
     let disk = world.disk(follower);
     let space = disk.space().unwrap();
@@ -102,7 +102,7 @@ async fn a_snapshot_that_does_not_fit_is_not_sent_until_a_compaction_makes_it_fi
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_complete_file_that_was_damaged_between_two_attempts_is_sent_again() {
+async fn file_corrupted_between_attempts_is_resent() {
     let (world, leader, follower) = left_behind(0..4).await;
     let disk = world.disk(follower);
     let complete_file = || {

@@ -1,4 +1,4 @@
-//! Tests clusters of members in one process, below the sockets.
+//! Tests in-process clusters without sockets.
 
 use almadia_test_cluster::{TestCluster, get, put};
 use std::future::poll_fn;
@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A value written through any member is read through any other (M1.1, M1.4).
+/// A value written through any member can be read through any other.
 #[tokio::test(start_paused = true)]
-async fn any_member_takes_writes_and_reads() {
+async fn every_member_serves_writes_and_reads() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let ids = world.ids();
@@ -30,9 +30,9 @@ async fn any_member_takes_writes_and_reads() {
     }
 }
 
-/// A task that waits for a member's end is not woken by the member's work, and learns of the end.
+/// A task that waits for a member to stop is woken when it stops, and not by normal work.
 #[tokio::test(start_paused = true)]
-async fn waiting_for_the_end_costs_nothing() {
+async fn waiting_for_shutdown_causes_no_spurious_wakeups() {
     let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.ids()[0]);
@@ -60,9 +60,8 @@ async fn waiting_for_the_end_costs_nothing() {
     assert!(ended.to_string().contains("stopped"), "{ended}");
 }
 
-/// A member alone is a cluster.
 #[tokio::test(start_paused = true)]
-async fn one_member_alone() {
+async fn single_member_cluster_serves_requests() {
     let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.ids()[0]);
@@ -70,10 +69,9 @@ async fn one_member_alone() {
     assert_eq!(get(&member, "k").await.as_deref(), Some(b"v".as_slice()));
 }
 
-/// The leader dies in the middle of writes; callers on the other members see no error, and no write is lost or applied twice (M1.4, M1.6,
-/// M1.7).
+/// The leader crashes during writes. Clients of the other members see no error, and no write is lost or applied twice.
 #[tokio::test(start_paused = true)]
-async fn writers_at_followers_do_not_notice_that_the_leader_died() {
+async fn leader_crash_is_transparent_to_follower_clients() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -110,9 +108,8 @@ async fn writers_at_followers_do_not_notice_that_the_leader_died() {
     }
 }
 
-/// Acknowledged writes survive when all members die at once and come back (M1.6).
 #[tokio::test(start_paused = true)]
-async fn nothing_acknowledged_is_lost_when_all_die() {
+async fn acknowledged_writes_survive_full_cluster_crash() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -137,9 +134,9 @@ async fn nothing_acknowledged_is_lost_when_all_die() {
     assert!(world.member(leader).term() > term);
 }
 
-/// B1.8: a leader that is cut off confirms no read and applies no write; reconnected, it follows and has all entries.
+/// An isolated leader confirms no read and applies no write. After reconnecting, it catches up as a follower.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_cut_off_serves_nothing_stale() {
+async fn isolated_leader_serves_no_stale_data() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
@@ -168,10 +165,10 @@ async fn a_leader_that_is_cut_off_serves_nothing_stale() {
     );
 }
 
-/// A follower that restarts within a term draws new tickets, perhaps lower ones: its writes must not be mistaken for repetitions of old
-/// ones (before, they were dropped silently).
+/// A follower that restarts within a term may use lower tickets than before. Its writes must not be dropped as
+/// duplicates.
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_restarted_within_the_term_writes_at_once() {
+async fn follower_can_write_after_restart_within_term() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -192,7 +189,7 @@ async fn a_follower_that_restarted_within_the_term_writes_at_once() {
 
 /// A follower that missed more than the leader kept gets a snapshot.
 #[tokio::test(start_paused = true)]
-async fn a_follower_far_behind_takes_a_snapshot() {
+async fn lagging_follower_receives_snapshot() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -214,9 +211,8 @@ async fn a_follower_far_behind_takes_a_snapshot() {
     assert_eq!(late.view().revision(), member.view().revision());
 }
 
-/// A graceful stop hands leadership over (M5.3).
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stops_hands_over() {
+async fn graceful_stop_transfers_leadership() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;

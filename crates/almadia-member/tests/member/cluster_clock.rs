@@ -63,7 +63,7 @@ async fn write(member: &Member) -> i64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_write_after_a_start_or_an_election_has_the_true_time_despite_one_wrong_clock() {
+async fn first_write_of_term_has_correct_time_despite_skewed_clock() {
     for error_ms in [YEAR_MS, -YEAR_MS] {
         for wrong in 0..3 {
             let mut errors_ms = [0; 3];
@@ -93,7 +93,7 @@ async fn the_first_write_after_a_start_or_an_election_has_the_true_time_despite_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_of_the_leaders_clock_shows_in_its_metric_and_not_in_the_log() {
+async fn leader_clock_step_affects_metric_but_not_log() {
     for size in [1, 2, 5] {
         let cluster = Cluster::start(&vec![0; size]).await;
         let leader = cluster.world.leader().await;
@@ -117,7 +117,7 @@ async fn a_step_of_the_leaders_clock_shows_in_its_metric_and_not_in_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn times_keep_advancing_on_every_member_after_all_clocks_were_a_year_ahead() {
+async fn timestamps_advance_after_clocks_step_back_one_year() {
     let cluster = Cluster::start(&[YEAR_MS; 3]).await;
     let ids = cluster.world.ids();
     let mut last_ms = write(&cluster.world.member(ids[0])).await;
@@ -174,7 +174,7 @@ async fn membership_changes_are_journaled_with_time_and_author() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_survivor_of_a_lost_quorum_keeps_the_version_and_the_times() {
+async fn forced_cluster_keeps_version_and_timestamps() {
     let cluster = Cluster::start(&[0; 3]).await;
     let (world, survivor) = (&cluster.world, cluster.world.leader().await);
     let time_ms = write(&world.member(survivor)).await;
@@ -198,7 +198,7 @@ async fn the_survivor_of_a_lost_quorum_keeps_the_version_and_the_times() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn steps_of_the_clocks_are_logged_and_affect_neither_leases_nor_elections() {
+async fn clock_steps_do_not_affect_leases_or_elections() {
     let (log, cluster) = (CapturedLog::start(), Cluster::start(&[0; 3]).await);
     let leader = cluster.world.member(cluster.world.leader().await);
     let grant = LeaseGrant { id: 1, ttl: 60 };

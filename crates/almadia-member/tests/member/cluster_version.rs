@@ -34,7 +34,7 @@ async fn held_back() -> (TestCluster, MemberId) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_cluster_has_the_latest_version_before_its_first_write() {
+async fn new_cluster_has_latest_version_before_first_write() {
     for (size, writer) in [(1, 0), (3, 0), (3, 1), (3, 2)] {
         let world = TestCluster::new(size);
         world.set_round_trip(Duration::from_millis(40));
@@ -49,7 +49,7 @@ async fn a_new_cluster_has_the_latest_version_before_its_first_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_is_down_holds_the_version_back_but_not_the_writes() {
+async fn unreachable_member_blocks_upgrade_but_not_writes() {
     let world = TestCluster::new(3);
     let ids = world.ids();
     let member = world.start(ids[0]).await;
@@ -64,7 +64,7 @@ async fn a_member_that_is_down_holds_the_version_back_but_not_the_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_counts_before_and_after_its_start() {
+async fn learner_blocks_upgrade_before_and_after_start() {
     let (mut world, holder) = held_back().await;
     let member = world.member(holder);
     let added = member.add_member(vec!["http://new:1".to_owned()], true).await;
@@ -84,7 +84,7 @@ async fn a_learner_counts_before_and_after_its_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_enabled_downgrade_holds_the_version_back() {
+async fn enabled_downgrade_blocks_upgrade() {
     let (world, holder) = held_back().await;
     let downgrade = |target: &str| {
         let target = target.to_owned();
@@ -99,7 +99,7 @@ async fn an_enabled_downgrade_holds_the_version_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_that_comes_too_late_changes_nothing() {
+async fn version_limit_has_no_effect_after_upgrade() {
     let world = TestCluster::new(3);
     world.start_all().await;
     assert_eq!(settled(&world).await.0, 4);
@@ -111,7 +111,7 @@ async fn a_limit_that_comes_too_late_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_handshake_rejects_an_earlier_release_once_the_version_is_raised() {
+async fn handshake_rejects_older_release_after_upgrade() {
     let (world, holder) = held_back().await;
     let (own, lane) = (world.ids()[0], Lane::Append as u8);
     let earlier = Hello {
@@ -135,7 +135,7 @@ async fn the_handshake_rejects_an_earlier_release_once_the_version_is_raised() {
 
 /// A member is either part of the decision, and then prevents it because it has not started, or is added after the new version.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_is_added_meanwhile_never_precedes_the_new_version_in_the_log() {
+async fn concurrent_member_add_never_precedes_upgrade_in_log() {
     let mut versions = Vec::new();
     for pause_ms in (0..600).step_by(25) {
         let world = TestCluster::new(2);

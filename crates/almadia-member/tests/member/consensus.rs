@@ -1,4 +1,4 @@
-//! Tests consensus where answers do not show it: pre-votes, shared rounds, message sizes.
+//! Tests consensus behaviour that responses do not reveal: pre-votes, shared rounds and message sizes.
 
 use almadia_command::{Kind, LeaseGrant, MemberId};
 use almadia_consensus::Lane;
@@ -17,10 +17,10 @@ fn follower_of(world: &TestCluster, leader: MemberId) -> MemberId {
     ids.find(|id| *id != leader).expect("there are three")
 }
 
-/// Pre-vote: a follower that is cut off for many elections asks for pre-votes, gets none, and raises no term; when it is back, the leader
-/// goes on in its old term.
+/// With pre-vote, an isolated follower does not increase its term, so the leader keeps its term when the follower
+/// returns.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_was_cut_off_unseats_no_leader() {
+async fn rejoining_member_does_not_disrupt_leader() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -50,9 +50,9 @@ async fn a_member_that_was_cut_off_unseats_no_leader() {
     }
 }
 
-/// A leader that ends is replaced when its lease is over, however often: the cluster waits for no election timeout, and no vote splits.
+/// A stopped leader is replaced as soon as its lease expires, without an election timeout or a split vote.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_ended_is_replaced_early() {
+async fn stopped_leader_is_replaced_before_election_timeout() {
     let world = TestCluster::new(5);
     world.start_all().await;
     let settings = Settings::default();
@@ -76,7 +76,7 @@ async fn a_leader_that_ended_is_replaced_early() {
 
 /// Waiting reads share one confirmation: a thousand at once cost the frames of a few, on the leader and on a follower.
 #[tokio::test(start_paused = true)]
-async fn reads_at_once_share_their_rounds() {
+async fn concurrent_reads_share_confirmation_rounds() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -122,7 +122,7 @@ fn frame_is(frame: &almadia_test_cluster::RecordedFrame, lane: Lane, from: Membe
 
 /// Appends are limited by bytes: a follower that missed many large entries gets them in messages of at most the bound plus one entry.
 #[tokio::test(start_paused = true)]
-async fn what_a_lagging_member_gets_is_cut_by_bytes() {
+async fn catch_up_appends_are_limited_by_size() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -180,7 +180,7 @@ async fn what_a_lagging_member_gets_is_cut_by_bytes() {
 /// The log that follows a snapshot stays until its receiver has caught up, however long the transfer takes and however much is written and
 /// purged meanwhile: else one snapshot would follow the other for ever.
 #[tokio::test(start_paused = true)]
-async fn a_slow_snapshot_is_sent_once() {
+async fn slow_snapshot_is_sent_once() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -222,9 +222,9 @@ async fn a_slow_snapshot_is_sent_once() {
     assert!(get(&late, "meanwhile-299").await.is_some());
 }
 
-/// The description of a snapshot contains all leases and comes in pieces: however many there are, it fits the frames.
+/// The snapshot header contains all leases, and is chunked so that any number of them fits into frames.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_with_many_leases_fits_its_frames() {
+async fn snapshot_with_many_leases_fits_its_frames() {
     const LEASES: i64 = 40_000;
     let world = TestCluster::new(3);
     world.start_all().await;
@@ -260,9 +260,9 @@ async fn a_snapshot_with_many_leases_fits_its_frames() {
     );
 }
 
-/// M1.7: when the leader's machine is gone, a dial gets no answer; a follower that tries turns to the next leader as soon as there is one.
+/// Dials to a dead host hang. A follower must still switch to the next leader as soon as there is one.
 #[tokio::test(start_paused = true)]
-async fn a_follower_does_not_wait_for_a_machine_that_is_gone() {
+async fn hanging_dial_does_not_delay_leader_switch() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;

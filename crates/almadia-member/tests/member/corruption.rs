@@ -1,6 +1,6 @@
-//! Tests that a member with a different store is detected and repaired.
+//! Tests that a member with a diverged store is detected and repaired.
 //!
-//! It is found at the next compaction, serves no client, and gets the leader's state in place (known failures 1, 7; B5.3).
+//! The divergence is found at the next compaction. The member then stops serving and installs the leader's state.
 
 use almadia_command::{Command, Compact, Kind, LogIndex, MemberId};
 use almadia_disk::MemDisk;
@@ -55,7 +55,7 @@ fn hash(world: &TestCluster, id: MemberId) -> (i64, u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_differs_is_set_right_while_others_write() {
+async fn diverged_follower_is_repaired_during_writes() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -110,9 +110,8 @@ async fn a_follower_that_differs_is_set_right_while_others_write() {
     );
 }
 
-/// A member in quarantine answers no client from its state.
 #[tokio::test(start_paused = true)]
-async fn a_member_in_quarantine_serves_no_client() {
+async fn quarantined_member_rejects_client_requests() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -146,7 +145,7 @@ fn held(disk: MemDisk) -> (Recovered, LogIndex) {
 /// entries. Only entries that the received state covers leave the log, and only once that state is safe: after a power loss at any moment,
 /// both together reach as far as before.
 #[tokio::test(start_paused = true)]
-async fn log_and_vote_of_a_member_that_is_set_right_stay() {
+async fn repair_preserves_log_and_vote() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -196,9 +195,9 @@ async fn log_and_vote_of_a_member_that_is_set_right_stay() {
     );
 }
 
-/// The streams of a member that differs end as soon as the difference is found, and not before; those of other members go on.
+/// A diverged member's streams end when the divergence is detected, and not before. Other members' streams continue.
 #[tokio::test(start_paused = true)]
-async fn streams_hear_of_the_fence() {
+async fn fencing_terminates_streams() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -223,7 +222,7 @@ async fn streams_hear_of_the_fence() {
 /// A leader that differs from the two others hands leadership over, enters quarantine as a follower, and takes the next leader's state;
 /// clients' writes go on, and no alarm is raised.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_differs_hands_over_and_is_set_right() {
+async fn diverged_leader_steps_down_and_is_repaired() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let first = world.leader().await;
@@ -267,9 +266,9 @@ async fn a_leader_that_differs_hands_over_and_is_set_right() {
     assert_eq!(world.member(other).view().alarms().raised().count(), 0);
 }
 
-/// With two members the right state is unknown: the alarm is raised and changes are refused.
+/// With two members, the correct state is unknown, so the alarm is raised and writes are rejected.
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_the_alarm_is_raised() {
+async fn divergence_without_majority_raises_alarm() {
     let world = TestCluster::new(2);
     world.start_all().await;
     let leader = world.leader().await;
@@ -291,9 +290,8 @@ async fn without_a_majority_the_alarm_is_raised() {
     assert!(world.ids().contains(&alarm.member));
 }
 
-/// Members that agree are left alone, compaction after compaction.
 #[tokio::test(start_paused = true)]
-async fn members_that_agree_are_left_alone() {
+async fn consistent_members_are_never_quarantined() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -315,7 +313,7 @@ async fn members_that_agree_are_left_alone() {
 /// A member that differs is not stopped while the majority needs it: it could not even receive the right state then. It is repaired as soon
 /// as another member is back.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_the_majority_needs_is_not_stopped() {
+async fn repair_is_deferred_while_quorum_needs_member() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;

@@ -1,6 +1,6 @@
-//! Tests that a full disk refuses puts, breaks nothing, and recovers with free space.
+//! Tests that a full disk rejects puts safely, and that writes resume with free space.
 //!
-//! The volumes are tiny, so that a few hundred writes fill them; time is virtual, so waiting costs nothing.
+//! The volumes are small enough for a few hundred writes to fill them. The tests run in virtual time.
 
 use crate::captured_log::CapturedLog;
 use almadia_command::{Command, Compact, Kind};
@@ -18,7 +18,7 @@ fn noise(seed: u64, bytes: usize) -> String {
     TestRng::new(seed).text(bytes)
 }
 
-/// Puts values of 64 KiB until one is refused; returns the number of accepted ones.
+/// Puts 64 KiB values until one is rejected, and returns the number accepted.
 async fn fill(member: &Member, round: &str) -> usize {
     for number in 0..10_000 {
         let value = noise(number as u64, 64 * 1024);
@@ -42,10 +42,10 @@ async fn accepted_within(member: &Member, command: Command, limit: Duration) {
         .expect("accepted again by itself");
 }
 
-/// Promise: with a full disk puts report it, reads and deletes go on, and no member needs a restart. The world panics when the log's writer
-/// fails.
+/// On a full disk, puts fail while reads and deletes continue, and no member needs a restart. The harness panics if the
+/// WAL writer fails.
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_refuses_puts_and_nothing_else() {
+async fn full_disk_rejects_only_puts() {
     for capacity in [40 * MIB, 100 * MIB] {
         let world = TestCluster::new(1);
         let id = world.ids()[0];
@@ -75,9 +75,9 @@ async fn a_full_disk_refuses_puts_and_nothing_else() {
     }
 }
 
-/// Promise: a member survives even a volume that another program fills to the last byte.
+/// A member survives even a volume that another program fills to the last byte.
 #[tokio::test(start_paused = true)]
-async fn a_volume_without_a_byte_left_does_not_stop_a_member() {
+async fn member_survives_completely_full_volume() {
     let world = TestCluster::new(1);
     let id = world.ids()[0];
     let member = world.start(id).await;
@@ -102,9 +102,10 @@ async fn a_volume_without_a_byte_left_does_not_stop_a_member() {
     accepted_within(&member, put("after", "3"), Duration::from_secs(2)).await;
 }
 
-/// Promise: deleting and compacting frees a volume on which the next checkpoint did not fit. No file is freed without a checkpoint.
+/// Deleting and compacting frees a volume on which the next checkpoint did not fit. No file is freed without a
+/// checkpoint.
 #[tokio::test(start_paused = true)]
-async fn writes_resume_although_the_deleted_keys_never_fitted_into_a_checkpoint() {
+async fn deletion_frees_volume_too_full_for_a_checkpoint() {
     let (log, world) = (CapturedLog::start(), TestCluster::new(1));
     let id = world.ids()[0];
     world.disk(id).set_capacity(200 * MIB);
@@ -163,9 +164,9 @@ async fn writes_resume_although_the_deleted_keys_never_fitted_into_a_checkpoint(
     }
 }
 
-/// Promise: a small WAL volume does not limit the store, and either volume closes the gate when it is full.
+/// A small WAL volume does not limit the store, and either volume closes the gate when it is full.
 #[tokio::test(start_paused = true)]
-async fn a_separate_wal_volume_has_its_own_free_space() {
+async fn separate_wal_volume_is_checked_independently() {
     let (mut world, wal) = (TestCluster::new(1), MemDisk::new());
     let id = world.ids()[0];
     wal.set_capacity(32 * MIB);
@@ -189,7 +190,7 @@ async fn a_separate_wal_volume_has_its_own_free_space() {
     }
 }
 
-/// Waits, in virtual time, until `holds`.
+/// Waits in virtual time until the condition holds.
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {
@@ -201,10 +202,10 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
         .unwrap_or_else(|_| panic!("{what} within a minute"));
 }
 
-/// Promise: a full disk on one follower costs the cluster only that follower's vote. The others go on; it acknowledges nothing that it has
-/// not synced, refuses commands that store data, and catches up by itself once there is space. The world panics when a log's writer fails.
+/// A full disk on a follower costs the cluster only that follower's vote. The follower acknowledges no unsynced entry,
+/// rejects commands that store data, and catches up once space is freed. The harness panics if a WAL writer fails.
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_at_a_follower_stops_no_other_member() {
+async fn full_follower_disk_does_not_affect_other_members() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -268,10 +269,9 @@ async fn a_full_disk_at_a_follower_stops_no_other_member() {
     accepted_within(&leading, put("with-two", "5"), Duration::from_secs(10)).await;
 }
 
-/// Promise: a follower with a full disk never makes a majority: an entry that only it and the leader could hold is not acknowledged before
-/// there is space.
+/// An entry that only the leader and a follower with a full disk could store is not acknowledged until space is freed.
 #[tokio::test(start_paused = true)]
-async fn a_follower_without_room_makes_no_majority() {
+async fn follower_with_full_disk_does_not_count_towards_quorum() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;

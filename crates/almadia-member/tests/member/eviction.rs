@@ -1,4 +1,4 @@
-//! Tests members with damage in records that they no longer have in memory.
+//! Tests corruption of records that were evicted from memory.
 
 use almadia_command::{Command, Compact, Kind, MemberId, Put, Range, Revision};
 use almadia_disk::Disk;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Members that have evicted the key "old", and the leader, on which the block with it is damaged.
+/// Returns a cluster that has evicted the key "old", and its leader, whose block with that key is corrupt.
 async fn damaged(size: u64) -> (TestCluster, MemberId) {
     let world = TestCluster::new(size);
     for id in world.ids() {
@@ -41,7 +41,7 @@ fn keep_value() -> Command {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_is_refused_until_a_peer_has_sent_the_record() {
+async fn read_of_corrupt_record_fails_until_repaired() {
     let (world, id) = damaged(3).await;
     assert_eq!(read(&world.member(id), "old"), Err(Refusal::Corrupt));
     sleep(Duration::from_secs(1)).await;
@@ -52,7 +52,7 @@ async fn a_read_is_refused_until_a_peer_has_sent_the_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_waits_for_the_repair() {
+async fn command_waits_for_the_repair() {
     let (world, id) = damaged(3).await;
     let applied = world.member(id).propose(keep_value()).await.unwrap();
     assert!(applied.outcome.result.is_ok());
@@ -60,7 +60,7 @@ async fn a_command_waits_for_the_repair() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_member_goes_on_and_is_whole_once_the_record_is_compacted() {
+async fn single_member_recovers_when_corrupt_record_is_compacted() {
     let (world, id) = damaged(1).await;
     let member = world.member(id);
     sleep(Duration::from_secs(90)).await;
@@ -82,7 +82,7 @@ async fn a_lone_member_goes_on_and_is_whole_once_the_record_is_compacted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_member_ends_rather_than_skip_a_command() {
+async fn single_member_stops_instead_of_skipping_a_command() {
     let (world, id) = damaged(1).await;
     let member = world.member(id);
     assert!(member.propose(keep_value()).await.is_err());
@@ -92,7 +92,8 @@ async fn a_lone_member_ends_rather_than_skip_a_command() {
     assert!(ended.0.contains("failed to read a value from disk"), "{ended}");
 }
 
-/// Members that have evicted a deletion at revision 3. Its block is damaged on the first `damaged_count` of them.
+/// Returns a cluster that has evicted a deletion at revision 3, whose block is corrupt on the first `damaged_count`
+/// members.
 async fn damaged_deletion(size: u64, damaged_count: usize) -> (TestCluster, Member) {
     let (world, origin) = (TestCluster::new(size), tokio::time::Instant::now());
     for id in world.ids() {
@@ -122,7 +123,7 @@ fn is_deletion_dated(member: &Member) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repair_waits_for_the_only_peer_that_has_the_time_of_a_deletion() {
+async fn repair_waits_for_only_peer_with_deletion_timestamp() {
     let (world, member) = damaged_deletion(3, 2).await;
     world.isolate(world.ids()[2], true);
     sleep(Duration::from_secs(120)).await;
@@ -132,7 +133,7 @@ async fn a_repair_waits_for_the_only_peer_that_has_the_time_of_a_deletion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repair_gives_up_the_time_of_a_deletion_that_no_peer_has() {
+async fn repair_drops_deletion_timestamp_missing_on_all_peers() {
     for (size, seconds) in [(1, 5), (3, 120)] {
         let (_world, member) = damaged_deletion(size, 3).await;
         sleep(Duration::from_secs(seconds)).await;

@@ -27,7 +27,7 @@ async fn write(member: &Member, command: Command) -> Result<(), SubmitError> {
     submit(member, command, ClientId::default()).await
 }
 
-/// The leader first.
+/// Returns all members, starting with the leader.
 async fn members(world: &TestCluster) -> Vec<Member> {
     world.start_all().await;
     let leader = world.leader().await;
@@ -81,9 +81,9 @@ fn update(puts: &[(&str, &str)]) -> Command {
     Kind::Txn(txn).into()
 }
 
-/// Promise: beside a flood, on the same member or another, a small write takes a tenth of the flood's time at most.
+/// During a flood on any member, a small write takes at most a tenth as long as the flood's writes.
 #[tokio::test(start_paused = true)]
-async fn a_small_write_passes_a_flood() {
+async fn small_write_overtakes_flood() {
     for (flooded, connections) in [(0, 2000), (1, 4)] {
         let world = TestCluster::new(3);
         let members = members(&world).await;
@@ -112,9 +112,9 @@ async fn a_small_write_passes_a_flood() {
     }
 }
 
-/// Promise: a full queue rejects the user that has filled it, and a rejected write is not applied.
+/// A full queue rejects the user that has filled it, and a rejected write is not applied.
 #[tokio::test(start_paused = true)]
-async fn an_overload_is_rejected_at_its_cause() {
+async fn full_queue_rejects_heaviest_user() {
     let world = TestCluster::new(1);
     let member = members(&world).await.remove(0);
     let before = member.view().revision().0;
@@ -133,9 +133,9 @@ async fn an_overload_is_rejected_at_its_cause() {
     );
 }
 
-/// Promise: a rate holds for the cluster, however the clients are spread over the members, and only for its prefix.
+/// A rate holds for the cluster, however the clients are spread over the members, and only for its prefix.
 #[tokio::test(start_paused = true)]
-async fn a_rate_is_shared_by_all_members() {
+async fn rate_limit_is_cluster_wide() {
     let world = TestCluster::new(3);
     let members = members(&world).await;
     set_quota(&members[0], "slow/", |quota| quota.writes_per_second = Some(10)).await;
@@ -179,9 +179,9 @@ fn limit_memory(world: &TestCluster, ids: &[MemberId]) -> Arc<AtomicU64> {
     used_mib
 }
 
-/// Promise: low priority is rejected first, then normal and growing writes, then high-priority overwrites. Deletes pass.
+/// Low priority is rejected first, then normal and growing writes, then high-priority overwrites. Deletes pass.
 #[tokio::test(start_paused = true)]
-async fn the_gate_closes_by_priority() {
+async fn writes_are_rejected_in_priority_order() {
     let world = TestCluster::new(3);
     let used_mib = limit_memory(&world, &world.ids());
     let members = members(&world).await;
@@ -217,9 +217,9 @@ async fn the_gate_closes_by_priority() {
     }
 }
 
-/// Promise: renewals continue while overwrites fill the volume with history, and a compaction then makes space.
+/// Renewals continue while overwrites fill the volume with history, and a compaction then makes space.
 #[tokio::test(start_paused = true)]
-async fn the_reserve_holds_against_overwrites() {
+async fn reserve_keeps_renewals_working_on_full_volume() {
     let world = TestCluster::new(1);
     world.disk(world.ids()[0]).set_capacity(40 * MIB);
     let member = members(&world).await.remove(0);

@@ -1,4 +1,4 @@
-//! Tests leadership, readiness and logging with sick disks and long round trips.
+//! Tests leadership, readiness and logging with faulty disks and high latency.
 
 use crate::captured_log::CapturedLog;
 use almadia_command::{MemberId, Term};
@@ -53,7 +53,7 @@ impl Cluster {
     }
 }
 
-/// Returns how long it took until `holds`.
+/// Waits until the condition holds, and returns the elapsed time.
 async fn until(limit: Duration, what: &str, holds: impl Fn() -> bool) -> Duration {
     let started_at = Instant::now();
     while !holds() {
@@ -96,7 +96,7 @@ async fn one_election_replaces_a_dead_leader_on_slow_disks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_round_trip_causes_no_election() {
+async fn long_round_trip_causes_no_election() {
     for round_trip in [120 * MS, 300 * MS] {
         let cluster = Cluster::start(3, round_trip).await;
         sleep(30 * SECOND).await;
@@ -127,7 +127,7 @@ async fn equally_slow_members_keep_their_leader_and_stay_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_with_a_hung_disk_hands_over_stays_small_and_rejoins() {
+async fn leader_with_hung_disk_steps_down_and_rejoins() {
     const VALUE_BYTES: usize = 512 * 1024;
     let cluster = Cluster::start(3, Duration::ZERO).await;
     let (hung, follower) = (cluster.world.member(cluster.leader), cluster.follower());
@@ -153,7 +153,7 @@ async fn a_leader_with_a_hung_disk_hands_over_stays_small_and_rejoins() {
 
 /// The election would wait for the hung disk, and reads would stop too.
 #[tokio::test(start_paused = true)]
-async fn a_hung_leader_stays_while_the_majority_needs_it() {
+async fn hung_leader_stays_while_quorum_needs_it() {
     let cluster = Cluster::start(3, Duration::ZERO).await;
     cluster.world.crash(cluster.followers[1]).await;
     cluster.sync_times[&cluster.leader].set(HUNG);
@@ -165,7 +165,7 @@ async fn a_hung_leader_stays_while_the_majority_needs_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_with_a_full_volume_hands_over_and_forwards_writes() {
+async fn leader_with_full_volume_steps_down_and_forwards_writes() {
     let cluster = Cluster::start(3, Duration::ZERO).await;
     let (full, disk) = (
         cluster.world.member(cluster.leader),
@@ -183,7 +183,7 @@ async fn a_leader_with_a_full_volume_hands_over_and_forwards_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_highest_priority_leads_while_it_is_healthy() {
+async fn healthy_member_with_highest_priority_leads() {
     let cluster = Cluster::start(3, Duration::ZERO).await;
     let preferred = cluster.follower();
     let _writer = write_continuously(cluster.world.member(cluster.leader), 1, 100 * MS);
@@ -198,7 +198,7 @@ async fn the_highest_priority_leads_while_it_is_healthy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn small_writes_pass_a_flood_of_large_ones() {
+async fn small_writes_overtake_flood_of_large_writes() {
     let cluster = Cluster::start(3, Duration::ZERO).await;
     cluster.slow_all(100 * MS);
     let follower = cluster.follower();
@@ -215,7 +215,7 @@ async fn small_writes_pass_a_flood_of_large_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_reports_clock_skew_elections_and_a_lost_quorum() {
+async fn log_reports_clock_skew_elections_and_a_lost_quorum() {
     let log = CapturedLog::start();
     let cluster = Cluster::start(3, Duration::ZERO).await;
     cluster.world.member(cluster.leader).set_wall_clock(|| 1_000_000);

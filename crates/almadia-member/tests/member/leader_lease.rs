@@ -1,6 +1,6 @@
-//! Tests the leader lease on clusters in one process, in virtual time.
+//! Tests the leader lease with in-process clusters in virtual time.
 //!
-//! While a leader renews leases without asking, no other member leads; without its leader lease, it asks the others.
+//! While a leader renews leases locally, no other member may lead. Without its leader lease, it must contact a quorum.
 
 use almadia_command::{Kind, LeaseGrant, LeaseId, LeaseRevoke, MemberId, Term};
 use almadia_member::Member;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 const MS: Duration = Duration::from_millis(1);
 
-/// Longer than the usable part of a leader lease, with the settings of this world.
+/// A duration longer than the usable part of a leader lease, with the test cluster's settings.
 const LEASE: Duration = Duration::from_millis(600);
 
 async fn grant(member: &Member, id: i64, ttl: i64) {
@@ -20,7 +20,7 @@ async fn grant(member: &Member, id: i64, ttl: i64) {
     granted.unwrap().outcome.result.unwrap();
 }
 
-/// A world of three with lease 7, and its leader and followers.
+/// Returns a three-member cluster with lease 7, its leader and its followers.
 async fn three() -> (TestCluster, MemberId, [MemberId; 2]) {
     let world = TestCluster::new(3);
     world.start_all().await;
@@ -30,7 +30,7 @@ async fn three() -> (TestCluster, MemberId, [MemberId; 2]) {
     (world, leader, [followers[0], followers[1]])
 }
 
-/// True while the member renews without asking. Then no member may lead a later term: that is the promise.
+/// Returns true if the member renews leases locally, and then asserts that no member leads a later term.
 fn renews(world: &TestCluster, id: MemberId, up: &[MemberId]) -> bool {
     let member = world.member(id);
     let Some(ttl) = member.renew_lease_at_once(LeaseId(7)) else {
@@ -49,7 +49,7 @@ fn renews(world: &TestCluster, id: MemberId, up: &[MemberId]) -> bool {
     true
 }
 
-/// Checks each millisecond; returns how often each of these renewed without asking.
+/// Polls every millisecond, and returns the number of local renewals on each member.
 async fn watch(world: &TestCluster, up: &[MemberId], time: Duration) -> Vec<u32> {
     let mut counts = vec![0; up.len()];
     let end = Instant::now() + time;
@@ -62,9 +62,9 @@ async fn watch(world: &TestCluster, up: &[MemberId], time: Duration) -> Vec<u32>
     counts
 }
 
-/// A healthy leader renews without asking all the time, and no other member ever does.
+/// A healthy leader always renews locally, and no other member ever does.
 #[tokio::test(start_paused = true)]
-async fn a_leader_with_a_majority_asks_no_member() {
+async fn healthy_leader_renews_without_round_trip() {
     let (world, leader, _) = three().await;
     tokio::time::sleep(LEASE).await;
     let ids = world.ids();
@@ -75,9 +75,9 @@ async fn a_leader_with_a_majority_asks_no_member() {
     }
 }
 
-/// A leader that is cut off stops before the others may elect, at whatever moment between heartbeats that happens.
+/// An isolated leader stops renewing before the others can elect a new one, whenever the partition starts.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_cut_off_stops_in_time() {
+async fn isolated_leader_loses_lease_before_election() {
     let (world, _, _) = three().await;
     let ids = world.ids();
     for round in 0..20 {
@@ -102,7 +102,7 @@ async fn a_leader_that_is_cut_off_stops_in_time() {
 
 /// After a transfer of leadership the old leader stops before the new one begins, though followers would have waited.
 #[tokio::test(start_paused = true)]
-async fn the_old_leader_stops_before_the_next_begins() {
+async fn leader_leases_do_not_overlap_during_transfer() {
     let (world, _, _) = three().await;
     let ids = world.ids();
     for round in 0..30 {
@@ -113,7 +113,7 @@ async fn the_old_leader_stops_before_the_next_begins() {
         let member = world.member(leader);
         let moving = tokio::spawn(async move { member.move_leader(heir).await });
         while !moving.is_finished() {
-            // Often within a millisecond: most of a transfer takes no time in this world.
+            // Poll many times per millisecond, because most of a transfer takes no virtual time.
             for _ in 0..50 {
                 for id in &ids {
                     renews(&world, *id, &ids);
@@ -127,10 +127,10 @@ async fn the_old_leader_stops_before_the_next_begins() {
     }
 }
 
-/// A follower that restarts has forgotten its last answer to the leader, on which the leader may rely. Here the leader has only this
-/// follower's answers: the other one is cut off from the leader and asks for votes all the time.
+/// A restarted follower has forgotten its last response, which the leader may rely on. Here only that follower responds
+/// to the leader. The other one is partitioned from the leader and keeps requesting votes.
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_restarts_does_not_vote_at_once() {
+async fn restarted_follower_delays_its_vote() {
     let (world, leader, [witness, rival]) = three().await;
     let ids = world.ids();
     world.part(leader, rival, true);
@@ -156,7 +156,7 @@ async fn a_follower_that_restarts_does_not_vote_at_once() {
 
 /// The vote delay after a restart does not keep a whole cluster from coming back.
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_restarts_elects_within_a_second_or_so() {
+async fn restarted_cluster_elects_leader_promptly() {
     let (world, _, _) = three().await;
     for _ in 0..10 {
         for id in world.ids() {
@@ -186,10 +186,9 @@ async fn a_cluster_that_restarts_elects_within_a_second_or_so() {
     );
 }
 
-/// The leader knows everything that was acknowledged on a follower, though it renews without asking: a lease granted there exists, and one
-/// revoked there is gone.
+/// Even when it renews locally, the leader sees every grant and revocation that a follower has acknowledged.
 #[tokio::test(start_paused = true)]
-async fn what_was_acknowledged_elsewhere_is_known() {
+async fn local_renewal_sees_changes_acknowledged_by_followers() {
     let (world, leader, followers) = three().await;
     tokio::time::sleep(LEASE).await;
     let leader = world.member(leader);

@@ -1,4 +1,4 @@
-//! Tests when streams that require a leader end, on members in virtual time (B0.13).
+//! Tests the termination of streams that require a leader, in virtual time.
 
 use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
@@ -6,9 +6,9 @@ use tokio::time::{Instant, timeout};
 
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// No stream ends while there is a leader, also over a change of leader.
+/// Streams stay open while there is a leader, including across a leader change.
 #[tokio::test(start_paused = true)]
-async fn a_cluster_with_a_leader_ends_nothing() {
+async fn streams_stay_open_while_there_is_a_leader() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
@@ -27,9 +27,9 @@ async fn a_cluster_with_a_leader_ends_nothing() {
     assert!(ends.iter().all(|end| !end.is_finished()));
 }
 
-/// A follower that is cut off ends them after a while, and so does a leader without followers.
+/// An isolated follower or leader terminates the streams after a timeout.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_is_cut_off_knows_no_leader() {
+async fn isolated_member_reports_no_leader() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -49,9 +49,9 @@ async fn a_member_that_is_cut_off_knows_no_leader() {
     }
 }
 
-/// A member reports a leader only with proof: after the loss of the majority, leader and followers stop reporting one.
+/// After a quorum loss, neither the leader nor its followers report a leader.
 #[tokio::test(start_paused = true)]
-async fn a_leader_is_had_by_proof() {
+async fn has_leader_requires_recent_confirmation() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -99,7 +99,7 @@ async fn a_leader_is_had_by_proof() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_single_member_leads_itself() {
+async fn single_member_has_a_leader() {
     let world = TestCluster::new(1);
     world.start_all().await;
     let alone = world.leader().await;

@@ -22,13 +22,13 @@ async fn cluster() -> (TestCluster, Member, Vec<MemberId>, Member) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ordinary_learner_stays_restricted() {
+async fn ordinary_learner_stays_restricted() {
     let (_world, leader, _, learner) = cluster().await;
     assert!(learner.is_restricted_learner() && !leader.is_restricted_learner());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_isolated_learner_confirms_no_read() {
+async fn isolated_learner_confirms_no_read() {
     let (world, leader, _, learner) = cluster().await;
     world.isolate(learner.id(), true);
     leader.propose(put("k", "new")).await.unwrap();
@@ -38,7 +38,7 @@ async fn an_isolated_learner_confirms_no_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_and_a_deposed_leader_are_no_quorum() {
+async fn learner_and_deposed_leader_do_not_form_a_quorum() {
     let (world, leader, followers, learner) = cluster().await;
     let partition = |cut| {
         for id in &followers {
@@ -58,7 +58,7 @@ async fn a_learner_and_a_deposed_leader_are_no_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vanished_learner_holds_back_neither_two_voters_nor_their_log() {
+async fn dead_learner_blocks_neither_writes_nor_log_purge() {
     let (world, leader, followers, learner) = cluster().await;
     world.vanish(learner.id()).await;
     world.crash(followers[0]).await;

@@ -1,6 +1,6 @@
-//! Tests leases on clusters in one process, in virtual time.
+//! Tests leases with in-process clusters in virtual time.
 //!
-//! They guard the promises B3.3, B3.4, B3.6, B3.7 and B0.16, and known failures 19, 20 and 21 of other systems.
+//! The tests cover renewal, expiry and failover, including known bugs of other systems.
 
 use almadia_command::{
     Command, Kind, LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRemaining, LeaseRevoke, MemberId, Put,
@@ -51,9 +51,9 @@ async fn gone_after(member: &Member, key: &str, begun: Instant) -> Duration {
     begun.elapsed()
 }
 
-/// B3.6, B0.16: the keys expire when the time is over, not before and not much later, in one revision, on every member.
+/// The keys expire on time, in a single revision, on every member.
 #[tokio::test(start_paused = true)]
-async fn keys_go_with_their_lease() {
+async fn keys_expire_with_their_lease() {
     let (world, _, followers) = three().await;
     let member = world.member(followers[0]);
     let begun = Instant::now();
@@ -75,9 +75,9 @@ async fn keys_go_with_their_lease() {
     }
 }
 
-/// B3.3: renewed through a follower, the lease lives on without a single log entry; then it expires in time.
+/// A lease that is renewed through a follower needs no log entries, and expires on time afterwards.
 #[tokio::test(start_paused = true)]
-async fn keepalives_through_followers_cost_no_entries() {
+async fn keepalives_through_followers_need_no_log_entries() {
     let (world, _, followers) = three().await;
     let (one, other) = (world.member(followers[0]), world.member(followers[1]));
     grant(&one, 7, 3).await;
@@ -103,9 +103,9 @@ async fn keepalives_through_followers_cost_no_entries() {
     assert_eq!(one.keep_lease_alive(LeaseId(7)).await, Ok(0));
 }
 
-/// B3.3: the leader knows a lease as soon as any member has acknowledged its grant.
+/// The leader knows a lease as soon as any member has acknowledged its grant.
 #[tokio::test(start_paused = true)]
-async fn a_lease_just_granted_can_be_kept_alive_anywhere() {
+async fn new_lease_can_be_renewed_on_any_member() {
     let (world, _, _) = three().await;
     for (number, id) in world.ids().into_iter().enumerate() {
         let lease = number as i64 + 1;
@@ -116,9 +116,9 @@ async fn a_lease_just_granted_can_be_kept_alive_anywhere() {
     }
 }
 
-/// B3.4, B3.5: every member reports the same time left, and lists leases by their end.
+/// Every member reports the same remaining TTL, and lists leases in order of expiry.
 #[tokio::test(start_paused = true)]
-async fn what_is_left_is_told_by_every_member() {
+async fn every_member_reports_remaining_ttl() {
     let (world, leader, _) = three().await;
     let member = world.member(leader);
     for (id, ttl) in [(1, 300), (2, 100), (3, 200)] {
@@ -139,10 +139,10 @@ async fn what_is_left_is_told_by_every_member() {
     assert_eq!(member.leases_by_expiry().await.unwrap(), [LeaseId(1)]);
 }
 
-/// Known failure 20 (etcd#17132, #9395, #13294, #20273): leaders that change more often than the lease's time do not make it live for ever.
-/// Each change adds a tenth of its time and the time without a leader; the first also up to half of it.
+/// Frequent leader changes must not keep a lease alive forever (etcd#17132, #9395, #13294, #20273). Each change adds a
+/// tenth of the TTL and the time without a leader, and the first also adds up to half of the TTL.
 #[tokio::test(start_paused = true)]
-async fn a_lease_ends_through_any_number_of_leaders() {
+async fn lease_expires_despite_frequent_leader_changes() {
     let (world, _, _) = three().await;
     let begun = Instant::now();
     grant(&world.member(world.ids()[0]), 7, 60).await;
@@ -171,10 +171,10 @@ async fn a_lease_ends_through_any_number_of_leaders() {
     );
 }
 
-/// B3.7: a lease that is kept alive lives through any number of leaders, and the log never notes less than its whole time when a renewal
-/// was answered.
+/// A renewed lease survives any number of leader changes, and the log never has a reduced TTL for it after an
+/// acknowledged renewal.
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_is_kept_alive_lives_through_any_number_of_leaders() {
+async fn renewed_lease_survives_leader_changes() {
     let (world, _, _) = three().await;
     grant(&world.member(world.ids()[0]), 7, 12).await;
     put_on(&world.member(world.ids()[0]), "k", 7).await;
@@ -195,10 +195,10 @@ async fn a_lease_that_is_kept_alive_lives_through_any_number_of_leaders() {
     assert!(get(&member, "k").await.is_some());
 }
 
-/// Known failure 19 (etcd#15247, #12528): a leader that was cut off counts on, but ends no lease that the next leader keeps alive; not
-/// while it is cut off, not when it comes back.
+/// An isolated leader must not revoke a lease that the next leader renews, either during the partition or after it
+/// (etcd#15247, #12528).
 #[tokio::test(start_paused = true)]
-async fn a_former_leader_ends_no_lease() {
+async fn former_leader_cannot_revoke_lease() {
     let (world, old, followers) = three().await;
     grant(&world.member(old), 7, 4).await;
     put_on(&world.member(old), "k", 7).await;
@@ -269,7 +269,7 @@ async fn side_by_side(member: &Member, count: i64, ttl: i64) {
     while under_way.join_next().await.is_some() {}
 }
 
-/// B3.6: ten thousand leases that expire together are gone within a second or so, and clients' puts go on meanwhile.
+/// Ten thousand leases that expire together are revoked within about a second, without blocking client puts.
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_leases_expire_together() {
     let (world, leader, followers) = three().await;
@@ -279,7 +279,7 @@ async fn ten_thousand_leases_expire_together() {
     let deadline = Instant::now() + 60 * SECOND;
     assert_eq!(world.member(leader).view().leases().len(), 10_000);
     tokio::time::sleep_until(deadline - 2 * SECOND).await;
-    // Together: all are renewed at one moment.
+    // Renew all leases at the same time, so that they expire together.
     let mut renewals = JoinSet::new();
     for lease in 1..=10_000 {
         let client = client.clone();
@@ -303,7 +303,7 @@ async fn ten_thousand_leases_expire_together() {
     println!("10,000 leases gone {took:?} after their time; put p99 {busy:?}, before {usual:?}");
 }
 
-/// Checkpoints and snapshots contain leases and their keys (B3.7).
+/// Checkpoints and snapshots contain leases and their keys.
 #[tokio::test(start_paused = true)]
 async fn leases_survive_restarts_and_snapshots() {
     let (world, leader, followers) = three().await;
@@ -345,9 +345,9 @@ async fn leases_survive_restarts_and_snapshots() {
     }
 }
 
-/// Ids that members draw are positive and differ, also for the same member after a restart.
+/// Generated lease IDs are positive, and unique across members and restarts.
 #[tokio::test(start_paused = true)]
-async fn drawn_ids_differ() {
+async fn generated_lease_ids_are_unique() {
     let (world, leader, _) = three().await;
     let mut drawn = Vec::new();
     for id in world.ids() {
@@ -385,7 +385,7 @@ async fn outage(world: &TestCluster, length: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_survives_outages_while_its_holder_keeps_trying() {
+async fn lease_survives_outages_while_client_retries() {
     let (world, _, followers) = three().await;
     let member = world.member(followers[0]);
     grant(&member, 7, 3).await;
@@ -402,7 +402,7 @@ async fn a_lease_survives_outages_while_its_holder_keeps_trying() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abandoned_lease_expires_under_repeated_outages() {
+async fn abandoned_lease_expires_under_repeated_outages() {
     let (world, leader, _) = three().await;
     let member = world.member(leader);
     grant(&member, 7, 10).await;

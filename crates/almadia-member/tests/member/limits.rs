@@ -1,6 +1,6 @@
 //! Tests the limits on memory and live data.
 //!
-//! Commands that store data are refused before anything breaks, the others go on, and free space is all it takes to recover.
+//! At a limit, only commands that store data are rejected, and freeing space is enough to recover.
 
 use almadia_command::{Command, Compact, Kind, LeaseGrant, MemberId, Operation, OperationKind, Txn};
 use almadia_member::{COMMAND_BYTES_MAX, Limits, Member, MemoryBudget, ProposeError};
@@ -20,9 +20,9 @@ fn grant() -> Command {
     Kind::LeaseGrant(LeaseGrant { id: 7, ttl: 60 }).into()
 }
 
-/// B1.16: a physical compaction is answered when all dropped revisions are gone, another one before.
+/// A physical compaction returns after all compacted revisions are dropped. A normal one returns earlier.
 #[tokio::test(start_paused = true)]
-async fn a_physical_compaction_is_answered_when_it_is_done() {
+async fn physical_compaction_waits_for_completion() {
     let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.leader().await);
@@ -43,7 +43,7 @@ async fn a_physical_compaction_is_answered_when_it_is_done() {
 /// The largest command reaches every member from a follower, in frames that a socket carries; a larger one would stop the log on all
 /// members.
 #[tokio::test(start_paused = true)]
-async fn a_command_that_fits_no_frame_is_refused() {
+async fn command_larger_than_a_frame_is_rejected() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -61,7 +61,7 @@ async fn a_command_that_fits_no_frame_is_refused() {
 
 /// No member could decode it from the log.
 #[tokio::test(start_paused = true)]
-async fn a_transaction_that_is_nested_too_deeply_is_refused() {
+async fn deeply_nested_transaction_is_rejected() {
     let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.leader().await);
@@ -86,7 +86,7 @@ async fn a_transaction_that_is_nested_too_deeply_is_refused() {
     }
 }
 
-/// Commands that store data are refused, and all others are accepted.
+/// Asserts that commands that store data are rejected, and that all others are accepted.
 async fn check_closed(member: &Member, number: u32) {
     for command in [put("more", "x"), grant()] {
         let refused = member.propose(command).await.unwrap_err();
@@ -101,7 +101,7 @@ async fn check_closed(member: &Member, number: u32) {
     member.propose(compact(member.view().revision().0)).await.unwrap();
 }
 
-/// Puts until one is refused; returns the number of accepted ones.
+/// Puts keys until one is rejected, and returns the number accepted.
 async fn fill(member: &Member) -> u32 {
     for number in 0..10_000 {
         let value = "v".repeat(1000);
@@ -133,9 +133,9 @@ async fn led_by_the_first(world: &TestCluster) -> (MemberId, Member) {
     (id, member)
 }
 
-/// Promise (B1.20): the quota counts live data, closes and opens the gate by itself, and is off by default.
+/// The quota counts live data, blocks and unblocks writes automatically, and is disabled by default.
 #[tokio::test(start_paused = true)]
-async fn a_quota_counts_what_lives() {
+async fn quota_counts_only_live_data() {
     let world = TestCluster::new(1);
     world.limit(
         world.ids()[0],
@@ -181,9 +181,9 @@ async fn a_quota_counts_what_lives() {
     assert!(member.view().sizes().live_bytes > MIB, "off unless set");
 }
 
-/// Promise: history counts as in use until it is compacted; what is not in use is free when a defragmentation returns.
+/// History counts as in use until it is compacted. Unused space has been freed when a defragmentation returns.
 #[tokio::test(start_paused = true)]
-async fn a_defragmentation_frees_what_is_not_in_use() {
+async fn defragmentation_frees_unused_space() {
     let world = TestCluster::new(1);
     let (_, member) = led_by_the_first(&world).await;
     // Too little of it becomes garbage for the background to rewrite the segment.
@@ -218,10 +218,10 @@ async fn a_defragmentation_frees_what_is_not_in_use() {
     assert_eq!(get(&member, "key-699").await.map(|value| value.len()), Some(1000));
 }
 
-/// Promise: before memory runs out writes are refused with etcd's "no space", reads and deletions go on, and writes are
-/// accepted again as soon as there is memory.
+/// Before memory runs out, writes are rejected with etcd's "no space" error while reads and deletions continue. Writes
+/// resume as soon as memory is available.
 #[tokio::test(start_paused = true)]
-async fn full_memory_refuses_writes_until_there_is_room() {
+async fn writes_are_rejected_while_memory_is_full() {
     let world = TestCluster::new(1);
     let used = Arc::new(AtomicU64::new(50 * MIB));
     let tell = used.clone();

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_stop_logs_no_problem() {
+async fn clean_stop_logs_no_problem() {
     let world = TestCluster::new(1);
     world.start_all().await;
     let member = world.member(world.leader().await);
@@ -31,7 +31,7 @@ async fn a_clean_stop_logs_no_problem() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_low_on_memory_hands_over_and_stays_ready() {
+async fn leader_low_on_memory_steps_down_and_stays_ready() {
     const BUDGET_BYTES: u64 = 100 << 20;
     let (world, full_member) = (TestCluster::new(3), Arc::new(AtomicU64::new(0)));
     world.set_round_trip(SECOND / 10);
@@ -70,7 +70,7 @@ async fn a_leader_that_is_low_on_memory_hands_over_and_stays_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_leader_reports_a_peer_that_returns() {
+async fn leader_logs_peer_recovery() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;

@@ -9,7 +9,7 @@ use almadia_test_cluster::{TestCluster, TestStorage, delete, get, put};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// A member and its data directory, away from its peers.
+/// A member and its data directory, separated from its peers.
 #[derive(Clone)]
 struct Survivor {
     id: MemberId,
@@ -17,7 +17,7 @@ struct Survivor {
 }
 
 impl Survivor {
-    /// What a kill at this moment leaves.
+    /// Captures the state that killing the member now would leave.
     fn of(world: &TestCluster, id: MemberId) -> Self {
         let disk = world.disk(id).copy();
         Self { id, disk }
@@ -102,7 +102,7 @@ async fn grow(world: &mut TestCluster, member: &Member) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_survivor_has_what_it_had_served_and_nothing_uncommitted() {
+async fn restarted_survivor_has_served_but_no_uncommitted_data() {
     let (world, leader) = lost_quorum().await;
     for id in world.ids() {
         let (_world, member) = Survivor::of(&world, id).start(&world, &flag(false)).await;
@@ -114,7 +114,7 @@ async fn a_restarted_survivor_has_what_it_had_served_and_nothing_uncommitted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_confirmed_snapshot_has_every_acknowledged_write() {
+async fn confirmed_snapshot_has_every_acknowledged_write() {
     let world = TestCluster::new(3);
     world.slow_down(almadia_consensus::Lane::Append, Duration::from_millis(100));
     world.start_all().await;
@@ -127,7 +127,7 @@ async fn a_confirmed_snapshot_has_every_acknowledged_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forced_cluster_has_the_whole_log_and_a_new_id() {
+async fn forced_cluster_has_the_whole_log_and_a_new_id() {
     let (world, id) = lost_quorum().await;
     let survivor = Survivor::of(&world, id);
     let old = survivor.cluster();
@@ -140,7 +140,7 @@ async fn a_forced_cluster_has_the_whole_log_and_a_new_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_can_be_the_survivor() {
+async fn learner_can_be_the_survivor() {
     let mut world = TestCluster::new(1);
     world.start_all().await;
     let first = world.member(world.leader().await);
@@ -155,9 +155,9 @@ async fn a_learner_can_be_the_survivor() {
     assert_eq!(member.members()[0].info.peer_urls, urls);
 }
 
-/// A flag that stays in a manifest splits nothing, and there are two ways out of a second disaster.
+/// A flag that is left in a manifest must not split the cluster, and there are two ways to recover a second time.
 #[tokio::test(start_paused = true)]
-async fn the_request_acts_once() {
+async fn force_new_cluster_applies_only_once() {
     let (world, id) = lost_quorum().await;
     for request in [flag(true), from(id, world.member(id).cluster())] {
         let (mut grown, member) = Survivor::of(&world, id).start(&world, &request).await;
@@ -187,7 +187,7 @@ async fn the_request_acts_once() {
 
 /// New members often get the survivor's command line.
 #[tokio::test(start_paused = true)]
-async fn the_flag_on_an_empty_directory_does_not_act_later() {
+async fn force_flag_on_empty_directory_has_no_later_effect() {
     let world = TestCluster::new(3);
     let (id, disk) = (world.ids()[0], MemDisk::new());
     let options = almadia_member::node::NodeOptions::new(almadia_test_cluster::GROUP, format!("m{id}"));
@@ -202,7 +202,7 @@ async fn the_flag_on_an_empty_directory_does_not_act_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_without_data_is_refused_and_unchanged() {
+async fn member_without_data_cannot_force_a_cluster() {
     let mut world = TestCluster::new(1);
     let id = MemberId(99);
     world.admit(id);
@@ -220,7 +220,7 @@ async fn a_member_without_data_is_refused_and_unchanged() {
 /// After a kill or a power loss between any two calls of the disk, the member is in its old cluster or alone in a new one, and a second run
 /// completes the first.
 #[tokio::test(start_paused = true)]
-async fn the_recovery_may_be_interrupted_at_every_moment() {
+async fn recovery_survives_interruption_at_any_point() {
     let (world, id) = lost_quorum().await;
     let survivor = Survivor::of(&world, id);
     let old = survivor.cluster();

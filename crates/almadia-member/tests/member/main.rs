@@ -1,6 +1,6 @@
-//! Tests whole members in virtual time, one file for each promise.
+//! Tests complete members in virtual time, with one file per topic.
 //!
-//! Disks are in memory and the network is a table. It is one test program, since each further one would compile consensus again.
+//! Disks and the network are in memory. All tests share one executable, because each would compile consensus again.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on may panic")]
 
 mod applying;

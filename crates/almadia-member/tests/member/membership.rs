@@ -1,6 +1,4 @@
-//! Tests how members join, get their vote, move and leave.
-//!
-//! Rows B4.1 to B4.7 and B5.6 of SURFACE.md, in clusters in one process.
+//! Tests adding, promoting, updating and removing members in in-process clusters.
 
 use almadia_command::MemberId;
 use almadia_member::bootstrap::{Admission, Admittance, Ask};
@@ -41,12 +39,12 @@ fn listed(member: &Member, id: MemberId) -> Option<ClusterMember> {
     member.members().into_iter().find(|one| one.id == id)
 }
 
-/// Asks again while the members are still getting to know each other.
+/// Adds a member, retrying while the members are still connecting to each other.
 pub async fn add(member: &Member, number: u64, is_learner: bool) -> Changed {
     member.add_member(url(number), is_learner).await.unwrap()
 }
 
-/// Has an empty disk admitted and started.
+/// Admits and starts a member with an empty disk.
 pub async fn join(world: &mut TestCluster, through: &Member, added: MemberId, number: u64) -> Member {
     let instance = MemberId(number + 7_000_000);
     let admitted = through.admit(ask(instance, number)).await;
@@ -69,10 +67,10 @@ async fn of_three() -> (TestCluster, Member, Vec<MemberId>) {
     (world, leader, followers)
 }
 
-/// B4.1, B4.4, B4.5, B4.7, B4.2: a learner is added through a follower, is listed without a name, starts, publishes its name, gets its
-/// vote, and leaves for good.
+/// A learner is added through a follower and listed without a name. It then starts, publishes its name, is promoted,
+/// and is removed.
 #[tokio::test(start_paused = true)]
-async fn a_learner_comes_gets_its_vote_and_goes() {
+async fn learner_can_be_added_promoted_and_removed() {
     let (mut world, leader, followers) = of_three().await;
     let follower = world.member(followers[0]);
     let added = add(&follower, 1, true).await;
@@ -105,10 +103,10 @@ async fn a_learner_comes_gets_its_vote_and_goes() {
     );
 }
 
-/// B4.1: a member that is added as a voter is listed as one at once, endangers nothing before it has started, and votes when it has caught
-/// up: from then on the two members need each other.
+/// A new voter is listed as one immediately, but counts towards the quorum only after it has caught up. From then on,
+/// the quorum needs both members.
 #[tokio::test(start_paused = true)]
-async fn a_voter_votes_when_it_has_caught_up() {
+async fn new_voter_counts_only_after_catching_up() {
     let mut world = TestCluster::new(1);
     world.start_all().await;
     let first = world.member(world.leader().await);
@@ -138,12 +136,12 @@ async fn a_voter_votes_when_it_has_caught_up() {
     first.propose(put("k", "3")).await.unwrap();
 }
 
-/// B4.2: the leader is removed after another member leads; the removed one learns of it.
+/// The leader is removed after another member has taken over, and learns of its removal.
 #[tokio::test(start_paused = true)]
 async fn removing_the_leader_moves_leadership_first() {
     let (world, leader, followers) = of_three().await;
     let changed = leader.remove_member(leader.id()).await;
-    // The removed member may stop before it gets the answer, but not before the removal.
+    // The removed member may stop before it gets the response, but not before the removal.
     let other = world.member(followers[0]);
     until("it is removed", || other.is_removed(leader.id())).await;
     if let Ok(changed) = changed {
@@ -157,9 +155,9 @@ async fn removing_the_leader_moves_leadership_first() {
     );
 }
 
-/// B4.2: with one of three members down, the other two must stay; the one that is down may be removed.
+/// With one of three members down, only that member may be removed.
 #[tokio::test(start_paused = true)]
-async fn the_majority_is_kept() {
+async fn removal_that_would_lose_quorum_is_rejected() {
     let (world, leader, followers) = of_three().await;
     world.crash(followers[0]).await;
     let unhealthy = Err(MemberChangeError::Refused(MembershipRefusal::Unhealthy));
@@ -175,9 +173,9 @@ async fn the_majority_is_kept() {
     add(&leader, 1, false).await;
 }
 
-/// B4.3, etcd#21694: a learner that moves stays a learner, and is reached at its new address without a new leader.
+/// An updated learner stays a learner, and is reached at its new address without a leader change (etcd#21694).
 #[tokio::test(start_paused = true)]
-async fn a_member_that_moves_is_found_and_stays_what_it_is() {
+async fn updated_learner_is_reachable_and_stays_a_learner() {
     let (mut world, leader, followers) = of_three().await;
     let added = add(&leader, 1, true).await.member;
     let learner = join(&mut world, &leader, added, 1).await;
@@ -209,9 +207,9 @@ async fn a_member_that_moves_is_found_and_stays_what_it_is() {
     assert_eq!(refused, Err(MembershipRefusal::PeerUrlTaken.into()));
 }
 
-/// B5.6: only the leader transfers leadership, only to a voter, and at once.
+/// Only the leader can transfer leadership, and only to a voter. The transfer is immediate.
 #[tokio::test(start_paused = true)]
-async fn leadership_is_moved() {
+async fn move_leader_transfers_leadership_to_a_voter() {
     let (_world, leader, followers) = of_three().await;
     assert_eq!(
         leader.move_leader(MemberId(1234)).await,
@@ -237,7 +235,7 @@ struct Churn {
     rng: TestRng,
     /// The running members.
     up: BTreeSet<MemberId>,
-    /// All members that ever belonged, and whether a later list lacked them.
+    /// Every member that ever belonged to the cluster, and whether it was missing from a later list.
     ever: BTreeMap<MemberId, bool>,
     next_url: u64,
     puts: u64,
@@ -340,7 +338,7 @@ impl Churn {
         self.world.start(id).await;
     }
 
-    /// A member that has left a member's list never returns to it.
+    /// Asserts that a removed member never reappears in a member list.
     fn look(&mut self) {
         for id in &self.up {
             let member = self.world.member(*id);
@@ -387,10 +385,10 @@ impl Churn {
     }
 }
 
-/// Known failure 23: adding, promoting, moving and removing in random order, with crashes and snapshots. All lists become equal, no removed
-/// member comes back, no acknowledged write is lost. A failure prints its seed.
+/// Adds, promotes, updates and removes members at random, with crashes and snapshots. All member lists converge, no
+/// removed member reappears, and no acknowledged write is lost. A failure prints its seed.
 #[test]
-fn members_come_and_go_at_random() {
+fn random_membership_changes_converge() {
     let seeds: u64 = std::env::var("ALMADIA_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let runtime = tokio::runtime::Builder::new_current_thread()

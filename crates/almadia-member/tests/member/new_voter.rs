@@ -1,4 +1,4 @@
-//! Tests when a member that was added as a voter begins to count.
+//! Tests when a newly added voter starts to count towards the quorum.
 
 use crate::membership::{add, join};
 use almadia_command::MemberId;
@@ -22,7 +22,7 @@ async fn two_voters() -> (TestCluster, Member, MemberId) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_member_may_fail_once_the_new_voter_no_longer_awaits_its_vote() {
+async fn cluster_tolerates_a_failure_once_new_voter_is_promoted() {
     for leader_fails in [false, true] {
         let (mut world, leader, follower) = two_voters().await;
         let id = add(&leader, 1, false).await.member;
@@ -37,7 +37,7 @@ async fn any_member_may_fail_once_the_new_voter_no_longer_awaits_its_vote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_member_lists_the_name_of_a_member_that_has_published_it() {
+async fn published_name_is_listed_on_every_member() {
     let (mut world, leader, _) = two_voters().await;
     let id = add(&leader, 1, true).await.member;
     let new = join(&mut world, &leader, id, 1).await;
@@ -54,7 +54,7 @@ async fn every_member_lists_the_name_of_a_member_that_has_published_it() {
 
 /// kubeadm promotes a learner only after it has started.
 #[tokio::test(start_paused = true)]
-async fn a_learner_awaits_no_vote() {
+async fn learner_does_not_wait_for_promotion() {
     let (mut world, leader, _) = two_voters().await;
     let id = add(&leader, 1, true).await.member;
     let learner = join(&mut world, &leader, id, 1).await;
@@ -63,7 +63,7 @@ async fn a_learner_awaits_no_vote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_failure_before_the_new_voter_starts_lasts_until_that_member_returns() {
+async fn failure_before_new_voter_starts_is_recoverable() {
     let (mut world, leader, follower) = two_voters().await;
     let id = add(&leader, 1, false).await.member;
     world.crash(follower).await;

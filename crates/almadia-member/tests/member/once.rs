@@ -5,15 +5,15 @@
 use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
-/// The leader dies this many steps after the request at most; the steps include every moment from "the leader has not received it" to "all
-/// members have applied it".
+/// Maximum number of steps between the request and the leader's crash. The range covers every point from before the
+/// leader receives the request until all members have applied it.
 const STEPS_MAX: u32 = 80;
 const STEP: Duration = Duration::from_micros(50);
 
 #[test]
-fn a_leader_that_dies_and_is_back_at_once_does_nothing_twice() {
+fn quick_leader_restart_does_not_apply_command_twice() {
     for steps in 0..STEPS_MAX {
-        // Each run needs its own runtime: the members of one world would go on in the next.
+        // Each run needs its own runtime, or its members would keep running during the next.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -38,7 +38,7 @@ async fn leader_gone_after(steps: u32) {
     world.crash(leader).await;
     world.start(leader).await;
     let applied = asked.await.unwrap().unwrap();
-    // All messages under way have arrived or failed by then.
+    // All in-flight messages have been delivered or have failed by then.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let made = member.view().revision().get() - before.get();
     assert_eq!(

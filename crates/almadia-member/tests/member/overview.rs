@@ -14,7 +14,7 @@ fn of(seen: &[MemberObservation], id: MemberId) -> &MemberObservation {
         .unwrap()
 }
 
-/// Asks until the condition holds, like the console.
+/// Polls until the condition holds, like the console.
 async fn look_until(
     cluster_monitor: &mut ClusterMonitor,
     is_so: impl Fn(&[MemberObservation]) -> bool,
@@ -33,9 +33,9 @@ async fn look_until(
         .expect("it becomes so")
 }
 
-/// Any member reports all of them: roles, terms, the progress of each log, and the terms of its last entries.
+/// Any member reports every member's role, term, log progress and log tail.
 #[tokio::test(start_paused = true)]
-async fn a_follower_shows_all_members() {
+async fn follower_reports_all_members() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -75,7 +75,7 @@ async fn a_follower_shows_all_members() {
 /// The reports show that a leader is cut off, that another one leads in a higher term, and that the old one comes back; each event is
 /// reported once.
 #[tokio::test(start_paused = true)]
-async fn a_change_of_leader_is_seen_and_told() {
+async fn leader_change_is_reported_once() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
@@ -130,7 +130,7 @@ async fn a_change_of_leader_is_seen_and_told() {
 /// A member that was isolated on purpose reports that at once for itself, and to the others as soon as they reach it again; one that is
 /// isolated from a single peer names that peer.
 #[tokio::test(start_paused = true)]
-async fn an_isolation_is_told() {
+async fn isolation_is_reported() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
@@ -177,9 +177,8 @@ async fn an_isolation_is_told() {
     );
 }
 
-/// A member that restarts reports the events of its new run from the beginning.
 #[tokio::test(start_paused = true)]
-async fn a_new_life_is_told_from_its_beginning() {
+async fn restarted_member_reports_all_new_events() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;

@@ -21,7 +21,7 @@ struct Acknowledged {
     syncs: BTreeMap<MemberId, usize>,
 }
 
-/// Writes, compacts and makes checkpoints, and notes which writes were acknowledged when.
+/// Runs writes, compactions and checkpoints, and records when each write was acknowledged.
 async fn run(world: &TestCluster, writes: usize) -> Vec<Acknowledged> {
     for id in world.ids() {
         world.disk(id).start_recording();
@@ -92,7 +92,7 @@ async fn check(world: &TestCluster, expected: &[&Acknowledged], moment: &str) {
 
 /// One member: a power loss right after every single sync (etcd#14370 lost writes here).
 #[tokio::test(start_paused = true)]
-async fn one_member_loses_power_after_every_sync() {
+async fn single_member_survives_power_loss_after_every_sync() {
     let world = TestCluster::new(1);
     let acknowledged = run(&world, 48).await;
     let id = world.ids()[0];
@@ -119,7 +119,7 @@ async fn one_member_loses_power_after_every_sync() {
 
 /// Three members lose power at the same moment: right after each acknowledged write.
 #[tokio::test(start_paused = true)]
-async fn three_members_lose_power_at_once() {
+async fn cluster_survives_simultaneous_power_loss() {
     let world = TestCluster::new(3);
     let acknowledged = run(&world, 48).await;
     for last in 0..acknowledged.len() {
@@ -131,10 +131,10 @@ async fn three_members_lose_power_at_once() {
     }
 }
 
-/// A new member that receives the whole state loses power at any moment. Between the moment at which its store holds the state and the one
-/// at which its log knows its beginning, the log is empty: it must not count as a lost log.
+/// A new member loses power at any point of a snapshot installation. After the store has the snapshot and before the
+/// log records its start, the log is empty, and must not be treated as lost.
 #[tokio::test(start_paused = true)]
-async fn a_new_member_loses_power_while_it_takes_the_state() {
+async fn snapshot_install_survives_power_loss() {
     let mut world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.member(world.leader().await);

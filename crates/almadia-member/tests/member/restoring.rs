@@ -51,9 +51,9 @@ fn restored(bytes: &[u8], token: u8, name: &str) -> (MemDisk, Restored) {
     (disk, restored)
 }
 
-/// B5.2: writes before the backup are in the new cluster, later ones are not, and revisions go on above all that were ever seen.
+/// The new cluster has exactly the writes from before the backup, and its revisions exceed all earlier ones.
 #[tokio::test(start_paused = true)]
-async fn b5_2_a_backup_becomes_a_cluster() {
+async fn backup_is_restored_as_a_new_cluster() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let ids = world.ids();
@@ -112,9 +112,8 @@ async fn b5_2_a_backup_becomes_a_cluster() {
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
 }
 
-/// Another token is another cluster, with other ids.
 #[tokio::test(start_paused = true)]
-async fn a_token_makes_the_cluster() {
+async fn different_token_yields_different_ids() {
     let world = TestCluster::new(1);
     world.start_all().await;
     world.member(world.ids()[0]).propose(put("k", "v")).await.unwrap();
@@ -125,9 +124,9 @@ async fn a_token_makes_the_cluster() {
     assert_ne!(one.identity.member, other.identity.member);
 }
 
-/// Invalid settings and a directory in use are refused, and an interrupted restore leaves no member.
+/// Invalid settings and a non-empty directory are rejected, and an interrupted restore leaves no member.
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_restored_is_refused() {
+async fn invalid_restore_is_rejected() {
     let world = TestCluster::new(1);
     world.start_all().await;
     world.member(world.ids()[0]).propose(put("k", "v")).await.unwrap();

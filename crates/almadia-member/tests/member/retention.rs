@@ -1,4 +1,4 @@
-//! Tests that neither a sick follower nor a long term keeps the leader's disk space.
+//! Tests that unhealthy followers and long terms do not pin the leader's disk space.
 
 use crate::catching_up::{VALUE_BYTES, noise};
 use almadia_command::{Compact, DeleteRange, Kind, Put};
@@ -84,32 +84,32 @@ async fn outlasts(sickness: Sickness) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn puts_outlast_a_follower_with_a_full_disk() {
+async fn puts_continue_with_full_follower_disk() {
     outlasts(Sickness::FullDisk).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn puts_outlast_a_follower_with_a_hung_disk() {
+async fn puts_continue_with_hung_follower_disk() {
     outlasts(Sickness::HungDisk).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn puts_outlast_a_follower_with_a_slow_disk() {
+async fn puts_continue_with_slow_follower_disk() {
     outlasts(Sickness::SlowDisk).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn puts_outlast_a_follower_with_a_slow_snapshot() {
+async fn puts_continue_during_slow_snapshot_transfer() {
     outlasts(Sickness::SlowSnapshot).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn puts_outlast_a_paused_follower() {
+async fn puts_continue_with_paused_follower() {
     outlasts(Sickness::Paused).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_releases_the_state_of_its_election() {
+async fn leader_does_not_pin_state_from_its_election() {
     let world = TestCluster::new(1);
     let member = world.start(world.ids()[0]).await;
     write(&member, 0).await;

@@ -25,7 +25,7 @@ async fn roll_back(drops_log: bool) -> (TestCluster, [MemberId; 3]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_leader_repairs_it_from_the_log_or_a_snapshot() {
+async fn rolled_back_follower_is_repaired_from_log_or_snapshot() {
     for drops_log in [false, true] {
         let (world, [leader, rolled_back, _]) = roll_back(drops_log).await;
         let term = world.member(leader).term();
@@ -36,7 +36,7 @@ async fn the_same_leader_repairs_it_from_the_log_or_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_elects_no_member_that_lacks_the_lost_entries() {
+async fn rolled_back_follower_does_not_elect_stale_candidate() {
     let (world, [leader, rolled_back, behind]) = roll_back(false).await;
     world.slow_down(Lane::Append, Duration::from_secs(60));
     // The second process learns of the loss too, although the leader has reset the follower's progress by then.

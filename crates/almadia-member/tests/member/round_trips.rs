@@ -43,7 +43,7 @@ where
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_does_not_wait_a_round_for_earlier_ones() {
+async fn write_does_not_wait_for_earlier_rounds() {
     let (world, leader, others) = cluster(3, ROUND_TRIP).await;
     let write = |member: Member| async move { drop(member.propose(put("k", "v")).await.unwrap()) };
     let (at_leader, at_follower) = tokio::join!(
@@ -55,7 +55,7 @@ async fn a_write_does_not_wait_a_round_for_earlier_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_takes_one_round_trip_on_each_of_three_members() {
+async fn read_takes_one_round_trip_on_each_of_three_members() {
     let (world, ..) = cluster(3, ROUND_TRIP).await;
     let read = |member: Member| async move { member.read_barrier().await.unwrap() };
     for id in world.ids() {
@@ -66,7 +66,7 @@ async fn a_read_takes_one_round_trip_on_each_of_three_members() {
 
 /// The leader's lease still holds at that moment; reads do not rely on it.
 #[tokio::test(start_paused = true)]
-async fn a_leader_and_one_of_four_followers_confirm_no_read() {
+async fn read_is_not_confirmed_by_two_of_five_members() {
     let (world, leader, others) = cluster(5, Duration::ZERO).await;
     for id in &others[1..] {
         world.part(leader, *id, true);
@@ -77,7 +77,7 @@ async fn a_leader_and_one_of_four_followers_confirm_no_read() {
     assert!(at_leader.is_err() && at_follower.is_err());
 }
 
-/// Sends one frame as a peer, and returns the answer.
+/// Sends one frame as a peer, and returns the response.
 async fn ask(member: &Member, lane: Lane, from: MemberId, frame: &[u8]) -> Bytes {
     let (mut near, far) = Pipe::pair();
     member.accept(lane, from, far);
@@ -89,9 +89,9 @@ fn term(member: &Member) -> u8 {
     member.standing().borrow().term.0.try_into().unwrap()
 }
 
-/// A follower of an earlier release names no term.
+/// A follower of an earlier release sends no term.
 #[tokio::test(start_paused = true)]
-async fn a_follower_counts_for_its_read_only_with_the_leader_s_term() {
+async fn requester_counts_towards_read_quorum_only_in_same_term() {
     const REFUSED: &[u8] = b"\x18\x07";
     let (world, id, others) = cluster(3, Duration::ZERO).await;
     world.isolate(id, true);
@@ -102,7 +102,7 @@ async fn a_follower_counts_for_its_read_only_with_the_leader_s_term() {
     assert_ne!(answer(&[0x10, 7, 0x20, term(&leader)]).await, REFUSED);
 }
 
-/// A heartbeat for a read, of member 1 in that term.
+/// Encodes a read heartbeat from member 1 in the given term.
 fn question(term: u8) -> Vec<u8> {
     [
         b"\x08\x01\x22\x0e\x0a\x06\x08".as_slice(),
@@ -116,7 +116,7 @@ const CONFIRMED: &[u8] = b"\x08\x01\x1a\x00";
 
 /// Its next start in the same process may vote in a later term while the connection is still open.
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_has_stopped_confirms_no_read() {
+async fn stopped_voter_does_not_confirm_reads() {
     let (world, leader, others) = cluster(3, Duration::ZERO).await;
     let (voter, (mut near, far)) = (world.member(others[0]), Pipe::pair());
     voter.accept(Lane::Control, leader, far);
@@ -131,7 +131,7 @@ async fn a_voter_that_has_stopped_confirms_no_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_confirms_no_read_of_an_earlier_term() {
+async fn voter_does_not_confirm_reads_from_earlier_term() {
     let (world, old, others) = cluster(3, Duration::ZERO).await;
     let answer = async |term| ask(&world.member(others[0]), Lane::Control, old, &question(term)).await;
     let earlier = term(&world.member(old));

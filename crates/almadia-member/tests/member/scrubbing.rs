@@ -1,7 +1,7 @@
-//! Tests that damaged segments are detected and repaired.
+//! Tests that corrupt segments are detected and repaired.
 //!
-//! A running member finds the damage within a round of scrubbing and repairs it from memory. A start never serves damaged data, but goes
-//! back to the previous manifest and the log.
+//! A running member finds corruption within one scrub cycle and repairs it from memory. A starting member never serves
+//! corrupt data, and falls back to the previous manifest and the log.
 
 use almadia_command::MemberId;
 use almadia_disk::{Disk, MemDisk};
@@ -17,13 +17,13 @@ fn segments(disk: &MemDisk) -> BTreeSet<String> {
     segments.map(|name| format!("seg/{name}")).collect()
 }
 
-/// Flips one bit in the middle of a file, between two blocks' headers: there are values.
+/// Flips one bit in the middle of a file, in the values between two block headers.
 fn rot(disk: &MemDisk, name: &str) {
     let middle = disk.contents(name).unwrap().len() as u64 / 2;
     disk.flip_bit(name, middle, 3);
 }
 
-/// The damage that a start on this disk would find.
+/// Returns the number of corruptions that a start on this disk would find.
 fn damages(disk: &MemDisk) -> usize {
     let disk: Arc<dyn Disk> = Arc::new(disk.copy());
     let (keeper, _) = Keeper::open(disk, Options::deterministic()).unwrap();
@@ -57,10 +57,10 @@ async fn check_content(world: &TestCluster, id: MemberId) {
     }
 }
 
-/// Promise: damage is found while the correct data are still in memory, within a minute for each segment, and repaired; damaged data are
-/// never served, and a later start finds whole files.
+/// Corruption is found within a minute per segment, and repaired while the correct data is still in memory. Corrupt
+/// data is never served, and a later start finds intact files.
 #[tokio::test(start_paused = true)]
-async fn rot_at_rest_is_mended_while_the_member_serves() {
+async fn bit_rot_is_repaired_online() {
     let world = TestCluster::new(3);
     let (leader, victim) = with_checkpoints(&world).await;
     let disk = world.disk(victim);
@@ -89,9 +89,9 @@ async fn rot_at_rest_is_mended_while_the_member_serves() {
     world.member(leader).propose(put("after", "x")).await.unwrap();
 }
 
-/// Promise: a start with a damaged segment goes back to the previous manifest and the log, and serves correct data.
+/// A start with a corrupt segment falls back to the previous manifest and the log, and serves correct data.
 #[tokio::test(start_paused = true)]
-async fn a_start_does_not_serve_rot() {
+async fn startup_recovers_from_corrupt_segment() {
     let world = TestCluster::new(3);
     let (_, victim) = with_checkpoints(&world).await;
     let disk = world.disk(victim);
@@ -104,9 +104,9 @@ async fn a_start_does_not_serve_rot() {
     check_content(&world, victim).await;
 }
 
-/// Promise: when both manifests need the damaged segment, a start reports that and serves nothing.
+/// If both manifests need the corrupt segment, the start fails with an error.
 #[tokio::test(start_paused = true)]
-async fn a_start_without_a_whole_manifest_is_refused() {
+async fn startup_fails_without_an_intact_manifest() {
     let world = TestCluster::new(3);
     let (_, victim) = with_checkpoints(&world).await;
     let disk = world.disk(victim);
@@ -123,10 +123,10 @@ async fn a_start_without_a_whole_manifest_is_refused() {
     }
 }
 
-/// Damage on a leader's disk reaches neither another member nor a backup: it is found when the file is read, repaired from memory, and the
-/// next attempt is whole.
+/// Corruption on the leader's disk is detected when the file is read and repaired from memory, so the next snapshot or
+/// backup attempt succeeds.
 #[tokio::test(start_paused = true)]
-async fn rot_is_not_handed_on() {
+async fn corruption_does_not_spread_to_peers_or_backups() {
     let world = TestCluster::new(3);
     let (leader, late) = with_checkpoints(&world).await;
     drop_log(&world.member(leader)).await;

@@ -1,7 +1,7 @@
-//! Tests the errors of a member that ends or loses its leader (B9.7).
+//! Tests the errors returned by a member that stops or loses its leader.
 //!
-//! "Stopping" and "no leader" promise that the command was not applied, so that a client may try again; every other case is "no outcome in
-//! time".
+//! "Stopping" and "no leader" guarantee that the command was not applied, so a client can safely retry. Every other
+//! case is reported as a timeout.
 
 use almadia_command::MemberId;
 use almadia_member::{MemberChangeError, ProposeError, ReadError};
@@ -13,14 +13,14 @@ fn others(world: &TestCluster, than: MemberId) -> Vec<MemberId> {
     world.ids().into_iter().filter(|id| *id != than).collect()
 }
 
-/// The command is in the leader's log when the leader ends, and may still be committed: here it is.
+/// The command is in the leader's log when the leader stops, and is committed later.
 #[tokio::test(start_paused = true)]
-async fn b9_7_what_stands_in_a_log_is_not_said_to_be_refused() {
+async fn appended_command_is_not_reported_as_rejected() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let member = world.member(leader);
-    // A leader without an answer from any member takes nothing into its log.
+    // A leader appends nothing until a member has responded to it.
     member.read_barrier().await.unwrap();
     for other in others(&world, leader) {
         world.crash(other).await;
@@ -33,12 +33,12 @@ async fn b9_7_what_stands_in_a_log_is_not_said_to_be_refused() {
     while member.status().last_log == before {
         sleep(Duration::from_millis(1)).await;
     }
-    // Long enough for the disk.
+    // Wait for the entry to be persisted.
     sleep(Duration::from_millis(100)).await;
     world.crash(leader).await;
     assert_eq!(asked.await.unwrap().unwrap_err(), ProposeError::TimedOut);
     drop(member);
-    // With only one of the others: it has the longer log, and wins.
+    // Restart with only one peer, so that the old leader wins with its longer log.
     world.start(leader).await;
     world.start(others(&world, leader)[0]).await;
     let leader = world.leader().await;
@@ -46,10 +46,10 @@ async fn b9_7_what_stands_in_a_log_is_not_said_to_be_refused() {
     assert_eq!(found.as_deref(), Some(b"v".as_slice()));
 }
 
-/// A member that has just started and reaches no other keeps commands waiting. When it ends, commands that it never tried to propose are
-/// refused, and no member applies them. It may have tried some: its log names a leader, which is not there.
+/// An isolated member that has just started queues commands. When it stops, those that it never proposed are rejected
+/// and never applied. It may have proposed some, because its log names a leader that is unreachable.
 #[tokio::test(start_paused = true)]
-async fn b9_7_what_was_never_proposed_is_refused() {
+async fn unproposed_command_is_rejected_on_stop() {
     let world = TestCluster::new(3);
     world.start_all().await;
     world.leader().await;
@@ -81,10 +81,10 @@ async fn b9_7_what_was_never_proposed_is_refused() {
     }
 }
 
-/// A follower forwards a membership change, and the leader ends this many steps later: before it receives it, after it has made it, and at
-/// every moment between. "No leader" is the answer only if the leader certainly did not receive it.
+/// A follower forwards a membership change, and the leader stops at every point from before receiving it to after
+/// applying it. "No leader" is returned only if the leader definitely did not receive the change.
 #[test]
-fn b9_7_no_leader_is_said_of_what_was_not_done() {
+fn no_leader_error_implies_change_was_not_made() {
     let mut done_unheard = 0;
     for steps in 0..60 {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -97,7 +97,7 @@ fn b9_7_no_leader_is_said_of_what_was_not_done() {
     assert!(done_unheard > 0, "the case that matters is among them");
 }
 
-/// True when the change was made and its answer lost.
+/// Returns true if the change was made but its response was lost.
 async fn leader_gone_after(steps: u32) -> bool {
     let world = TestCluster::new(3);
     world.start_all().await;
@@ -134,10 +134,11 @@ async fn leader_gone_after(steps: u32) -> bool {
     false
 }
 
-/// A member that has just started and reaches no other may have shown more before than it has applied by now. A read that waits for that
-/// when the member ends is refused, not answered from the old state. Found by the simulator: seed 125 with 320 s of virtual time.
+/// An isolated member that has just started may have served newer data before its restart. A read that is waiting for
+/// recovery when the member stops must fail instead of returning stale data. Found by simulator seed 125 with 320 s of
+/// virtual time.
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_what_was_shown_before_is_refused() {
+async fn read_waiting_for_recovery_fails_on_stop() {
     let world = TestCluster::new(3);
     world.start_all().await;
     world.leader().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_to_a_dead_member_causes_no_election() {
+async fn transfer_to_a_dead_member_causes_no_election() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.member(world.leader().await);
@@ -19,7 +19,7 @@ async fn a_transfer_to_a_dead_member_causes_no_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_beside_the_removal_of_its_successor_does_not_stop_writes() {
+async fn removing_the_transferee_does_not_block_writes() {
     for delay_ms in (0..24).step_by(2) {
         let world = TestCluster::new(2);
         world.set_round_trip(Duration::from_millis(2));
@@ -40,7 +40,7 @@ async fn a_transfer_beside_the_removal_of_its_successor_does_not_stop_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_steps_down_at_the_deadline_if_no_voter_can_campaign() {
+async fn leader_steps_down_at_the_deadline_if_no_voter_can_campaign() {
     let world = TestCluster::new(2);
     world.start_all().await;
     let leader = world.member(world.leader().await);

@@ -6,7 +6,7 @@ use almadia_store::watch::{KeyRange, Told, Watch, Watches};
 use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
-/// A watcher of everything from the beginning, and its events.
+/// A watcher of all keys from the first revision, and the events that it received.
 struct Follower {
     watches: Watches,
     told: Vec<(i64, u32)>,
@@ -75,10 +75,10 @@ fn others(world: &TestCluster, one: MemberId) -> Vec<MemberId> {
     world.ids().into_iter().filter(|id| *id != one).collect()
 }
 
-/// B2.10, B2.12: on every member a watcher gets all events once and in order while the leader is cut off, another one leads, and the old
-/// one comes back.
+/// On every member, a watcher receives all events once and in order while the leader is isolated, replaced and
+/// reconnected.
 #[tokio::test(start_paused = true)]
-async fn a_change_of_leader_loses_and_repeats_nothing() {
+async fn watch_delivers_events_exactly_once_across_leader_change() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
@@ -151,9 +151,9 @@ async fn after_a_snapshot(compact: bool) -> (Follower, i64) {
     (follower, last)
 }
 
-/// Row 11: a snapshot replaces the store under a live watcher, which gets all events that the snapshot skips.
+/// A snapshot replaces the store under an active watcher, which receives all events that the snapshot covers.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_loses_and_repeats_nothing() {
+async fn watch_delivers_events_exactly_once_across_snapshot() {
     let (follower, last) = after_a_snapshot(false).await;
     assert_eq!(follower.compacted, None);
     follower.has_all(last);
@@ -161,15 +161,15 @@ async fn a_snapshot_loses_and_repeats_nothing() {
 
 /// When the skipped events are compacted, the watcher gets that error instead.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_beyond_a_compaction_ends_the_watch() {
+async fn snapshot_past_compaction_cancels_watch() {
     let (follower, last) = after_a_snapshot(true).await;
     assert_eq!(follower.compacted, Some(last - 60));
     follower.has_all(11);
 }
 
-/// Row 17: a watch from a future revision, on a member that lags, gets no earlier event.
+/// A watch from a future revision receives no earlier event, even on a lagging member.
 #[tokio::test(start_paused = true)]
-async fn a_future_revision_is_waited_for_on_every_member() {
+async fn watch_from_future_revision_skips_earlier_events() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;

@@ -20,11 +20,11 @@ use tokio_rustls::server::TlsStream;
 /// The protocols for clients: gRPC, and plain HTTP for those that only want metrics or JSON.
 pub(super) const ALPN_CLIENTS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The answer of Go's server to a client that speaks HTTP/1 to a TLS port; clients know it.
+/// The response of Go's server to plain HTTP/1 on a TLS port, which clients recognize.
 const PLAIN_ANSWER: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// The listening side.
+/// Performs server-side TLS handshakes.
 #[derive(Debug)]
 pub struct Acceptor {
     live: Reloadable<ServerConfig>,
@@ -37,7 +37,7 @@ pub struct Acceptor {
 pub struct Handshaken<IO> {
     /// The decrypted stream.
     pub stream: Box<TlsStream<IO>>,
-    /// The other side's certificate, if it was requested; it is valid.
+    /// The verified client certificate, if one was requested.
     pub certificate: Option<Facts>,
 }
 
@@ -50,7 +50,7 @@ pub enum HandshakeFailure {
     /// The other side does not speak TLS.
     #[error("the client sent plain text to a TLS port; use https://")]
     PlainText,
-    /// A reason that a person may want to know.
+    /// The handshake was rejected for the given reason, which should be logged.
     #[error("{0}")]
     Refused(String),
 }
@@ -136,7 +136,7 @@ impl Acceptor {
         certificate.common_name.clone().filter(|_| counts)
     }
 
-    /// True with auto-TLS, which encrypts but authenticates no member, in either direction.
+    /// Returns true with auto-TLS, which encrypts but authenticates no member, in either direction.
     pub fn is_automatic(&self) -> bool {
         self.files.is_automatic
     }
@@ -164,7 +164,7 @@ impl Changing for Acceptor {
 /// The files of a listener.
 fn sources(files: &TlsFiles) -> Vec<Named> {
     let asks = files.asks_for_certificate();
-    // As in etcd: a listener that asks for certificates without naming authorities trusts those of this machine.
+    // As in etcd: a listener that asks for certificates without naming CAs trusts those of this machine.
     let trusted = files.trusted_ca.clone().or_else(connector::system_bundle);
     let all = [
         ("cert-file", files.certificate.clone()),
@@ -211,7 +211,7 @@ fn server_config(
     Ok((config, Validity::read(Some(certificate), get("trusted-ca-file"))?))
 }
 
-/// Translates the library's error.
+/// Converts a rustls error.
 fn failure(error: &io::Error) -> HandshakeFailure {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let Some(tls) = tls else {

@@ -1,6 +1,6 @@
-//! Makes a member's own certificate for auto-TLS, in its data directory.
+//! Generates a self-signed certificate for auto-TLS in the member's data directory.
 //!
-//! It encrypts, but no authority has signed it: so it proves nothing to a side that does not have it already.
+//! The certificate provides encryption, but authenticates the member only to parties that already have a copy.
 
 use super::certificate::{Facts, now};
 use super::issue::{self, Issued, Purpose, Wish};
@@ -20,8 +20,8 @@ const CERTIFICATE: &str = "cert.pem";
 /// A certificate with less time left than this is replaced at a start.
 const LEFT_MIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// The files of a set, including those that auto-TLS makes; `None` without TLS. The result is marked automatic only if the certificate was
-/// made here.
+/// Returns the TLS files, including those that auto-TLS generates, or `None` without TLS. The result is marked
+/// automatic only if the certificate was generated.
 pub(super) fn complete(
     files: &TlsFiles,
     settings: &TlsSettings,
@@ -60,7 +60,7 @@ pub(super) fn complete(
     };
     Ok(Some(match files.scope {
         Scope::Client => own,
-        // As in etcd: no authority signs the certificates of members, so none can be asked for.
+        // As in etcd: no CA signs the certificates of members, so none can be asked for.
         Scope::Peer => TlsFiles {
             trusted_ca: None,
             revoked: None,
@@ -70,7 +70,7 @@ pub(super) fn complete(
     }))
 }
 
-/// The path of the shown certificate, made here or by the operator.
+/// Returns the path of the presented certificate, whether generated or configured.
 pub fn certificate_of(files: &TlsFiles, data_dir: &Path) -> Option<PathBuf> {
     if files.certificate_is_own_work() {
         return Some(directory(files, data_dir).join(CERTIFICATE));
@@ -86,7 +86,7 @@ fn directory(files: &TlsFiles, data_dir: &Path) -> PathBuf {
     data_dir.join("tls").join(name)
 }
 
-/// True when the certificate there is for all these hosts and lasts for a while.
+/// Returns true if the existing certificate covers all `hosts` and is not about to expire.
 fn is_good(certificate: &Path, key: &Path, hosts: &[String]) -> bool {
     let named = Named::new("", certificate);
     let facts = named

@@ -1,6 +1,6 @@
-//! Reads the fields of a certificate, for people and for rules.
+//! Parses certificate fields for display and for access rules.
 //!
-//! It trusts nothing: signatures are checked elsewhere.
+//! Signatures are verified elsewhere.
 
 use super::pem::Named;
 use std::fmt::Write as _;
@@ -24,25 +24,25 @@ pub struct Facts {
     pub issuer: String,
     /// The serial number, in hexadecimal digits.
     pub serial: String,
-    /// Valid from, in seconds since 1970.
+    /// The start of the validity period, in Unix seconds.
     pub not_before: i64,
-    /// Valid until.
+    /// The end of the validity period, in Unix seconds.
     pub not_after: i64,
-    /// Valid for these host names; may begin with `*.`.
+    /// The DNS subject alternative names, which may start with `*.`.
     pub dns_names: Vec<String>,
-    /// Valid for these addresses.
+    /// The IP subject alternative names.
     pub addresses: Vec<IpAddr>,
-    /// True when it may sign other certificates.
+    /// Whether this is a CA certificate.
     pub is_authority: bool,
-    /// Its usages: `server`, `client`; empty: all.
+    /// The extended key usages (`server`, `client`). Empty means all.
     pub usages: Vec<&'static str>,
 }
 
 impl Facts {
-    /// Reads a certificate, whatever the bytes.
+    /// Parses a certificate without panicking.
     ///
     /// # Errors
-    /// Why these bytes are not a certificate.
+    /// Returns an error message if the certificate is malformed.
     pub fn read(certificate: &CertificateDer<'_>) -> Result<Self, String> {
         let (rest, read) =
             X509Certificate::from_der(certificate).map_err(|error| format!("not a certificate: {error}"))?;
@@ -68,7 +68,7 @@ impl Facts {
         })
     }
 
-    /// All hosts that it is valid for, names first.
+    /// Returns all subject alternative names, DNS names first.
     pub fn hosts(&self) -> Vec<String> {
         let addresses = self.addresses.iter().map(IpAddr::to_string);
         self.dns_names.iter().cloned().chain(addresses).collect()
@@ -85,21 +85,21 @@ impl Facts {
         digits.filter_map(byte).collect()
     }
 
-    /// The end of its validity, as text.
+    /// Formats the end of the validity period.
     pub fn not_after_text(&self) -> String {
         date(self.not_after)
     }
 
-    /// The beginning of its validity, as text.
+    /// Formats the start of the validity period.
     pub fn not_before_text(&self) -> String {
         date(self.not_before)
     }
 }
 
-/// Reads all certificates of a file.
+/// Reads all certificates in a file.
 ///
 /// # Errors
-/// Why there is none.
+/// Returns an error message if the file has no readable certificate.
 pub fn read_chain(path: &Path) -> Result<Vec<Facts>, String> {
     let named = Named::new("", path);
     let chain = named.read().and_then(|bytes| named.certificates(&bytes));

@@ -1,8 +1,9 @@
-//! Verifies the chain from a certificate to a trusted one (RFC 5280, section 6).
+//! Verifies the chain from a certificate to a trust anchor (RFC 5280, section 6).
 //!
-//! The rules are those of Go's crypto/x509, so that certificates that etcd accepts are accepted here: a trusted certificate may be shown
-//! itself, may be of version 1, may be marked as an authority. The library's own rules for the web reject all three. The library's
-//! algorithms check signatures, and x509-parser reads certificates; only the search and the rules are ours.
+//! The rules are those of Go's crypto/x509, so that every certificate that etcd accepts is accepted: a trusted
+//! certificate may be presented directly, may be version 1, and may be marked as a CA. The web PKI rules of rustls
+//! reject all three. rustls verifies signatures and x509-parser parses certificates; this module only builds and
+//! validates the path.
 
 use super::certificate::Facts;
 use super::names::{self, Constraints};
@@ -21,7 +22,7 @@ use x509_parser::prelude::FromDer;
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::X509Version;
 
-/// Signatures checked for one certificate at most, as in Go: the other side may send certificates that lead nowhere.
+/// Maximum number of signature checks per verification, as in Go. This bounds the work for a hostile chain.
 const SIGNATURES_MAX: u32 = 100;
 
 /// Shorter RSA keys are too weak to trust.
@@ -36,16 +37,16 @@ const RULES: [Oid<'static>; 5] = [
     OID_X509_EXT_NAME_CONSTRAINTS,
 ];
 
-/// The role of the side that shows a certificate.
+/// The role of the party that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The dialed side.
+    /// The TLS server.
     Server,
-    /// The dialing side.
+    /// The TLS client.
     Client,
 }
 
-/// Why a certificate is rejected, if the library has no error for it.
+/// A rejection reason for which rustls has no error variant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Reason(pub(super) String);
@@ -56,7 +57,7 @@ impl From<Reason> for Error {
     }
 }
 
-/// The trusted certificates, and the revocations of those that they have signed.
+/// The trust anchors and their revocation lists.
 #[derive(Debug)]
 pub(super) struct Authorities {
     trusted: Vec<Trusted>,
@@ -72,7 +73,7 @@ struct Trusted {
 }
 
 impl Authorities {
-    /// Takes the certificates that can be read; others are left out.
+    /// Creates a trust store, skipping certificates that cannot be parsed.
     pub(super) fn new(
         certificates: Vec<CertificateDer<'static>>,
         revoked: Revocations,
@@ -89,7 +90,7 @@ impl Authorities {
         }
     }
 
-    /// Their names, by which a client with several certificates can choose.
+    /// Returns the CA subjects, which let a client choose among several certificates.
     pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
         let subjects = self.trusted.iter().map(|trusted| trusted.subject.clone());
         subjects.map(DistinguishedName::from).collect()
@@ -99,7 +100,7 @@ impl Authorities {
         self.algorithms
     }
 
-    /// Trusts a certificate or returns the reason against it. `others` came with it, in any order.
+    /// Verifies a certificate. `others` are the intermediates presented with it, in any order.
     pub(super) fn verify(
         &self,
         certificate: &CertificateDer<'_>,
@@ -143,7 +144,7 @@ impl Authorities {
     }
 }
 
-/// Checks that a certificate is for a host.
+/// Checks that a certificate is valid for a host.
 pub(super) fn verify_host(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
     let link = Link::read(certificate)?;
     if names::is_for(&link.read, host) {
@@ -172,7 +173,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// True when a chain, from the shown certificate upwards, leads to a trusted one.
+    /// Extends the chain from the leaf upwards. Returns true if it reaches a trust anchor.
     fn grow(&mut self, chain: &mut Vec<&'a Link<'a>>) -> bool {
         let child = chain[chain.len() - 1];
         for (parents, is_root) in [(self.roots, true), (self.others, false)] {
@@ -199,7 +200,7 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Keeps the first reason that says more than "no trusted authority has signed it".
+    /// Records the first error that is more specific than "unknown issuer".
     fn note(&mut self, reason: Error) {
         let says_little =
             |error: &Error| *error == Error::InvalidCertificate(CertificateError::UnknownIssuer);
@@ -208,7 +209,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Checks that `parent` may have signed `child`, and has. `between` counts the authorities below it.
+    /// Checks that `parent` is allowed to sign `child` and did so. `between` is the number of CAs below `parent`.
     fn check_parent(
         &self,
         child: &Link<'_>,
@@ -287,12 +288,12 @@ impl<'a> Link<'a> {
         self.read.issuer.as_raw()
     }
 
-    /// Its public key, as encoded in it.
+    /// Returns the encoded public key.
     pub(super) fn key(&self) -> &[u8] {
         self.read.subject_pki.raw
     }
 
-    /// Its name, for an error.
+    /// Returns the certificate's name for error messages.
     pub(super) fn name(&self) -> String {
         match self.read.subject.to_string() {
             name if name.is_empty() => format!("with serial number {}", self.read.raw_serial_as_string()),
@@ -304,7 +305,7 @@ impl<'a> Link<'a> {
         Reason(format!("the certificate {} {what}", self.name())).into()
     }
 
-    /// True for the same authority, whichever authority has signed for it: certificates that sign each other lead nowhere.
+    /// Returns true if both certificates belong to the same CA, regardless of issuer. This detects cross-signing loops.
     fn is_same(&self, other: &Self) -> bool {
         let hosts = |link: &Self| {
             let names = link.read.get_extension_unique(&OID_X509_EXT_SUBJECT_ALT_NAME);
@@ -313,7 +314,7 @@ impl<'a> Link<'a> {
         self.subject() == other.subject() && self.key() == other.key() && hosts(self) == hosts(other)
     }
 
-    /// Checks that it is valid at this time, and has no critical extension that is unknown here.
+    /// Checks that the certificate is valid at `now` and has no unknown critical extension.
     fn check(&self, now: UnixTime) -> Result<(), Error> {
         for extension in self.read.extensions() {
             let matters = extension.critical || RULES.contains(&extension.oid);
@@ -347,7 +348,7 @@ impl<'a> Link<'a> {
         Err(Error::InvalidCertificate(error))
     }
 
-    /// The same error for an authority: the shown certificate is not the expired one.
+    /// Rewrites a validity error to blame this CA rather than the leaf certificate.
     fn outdated(&self, error: Error) -> Error {
         let validity = self.read.validity();
         match error {
@@ -363,7 +364,8 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Checks that it may sign others. Old certificates do not tell; they are accepted if they are trusted themselves.
+    /// Checks that the certificate may sign others. Old certificates without that information are accepted only as
+    /// roots.
     fn may_sign(&self, is_root: bool) -> Result<(), Error> {
         let constraints = self.read.basic_constraints().ok().flatten();
         let is_authority = match constraints {
@@ -383,13 +385,13 @@ impl<'a> Link<'a> {
         Ok(())
     }
 
-    /// Why the signature by `parent` does not count.
+    /// Returns the error for an invalid signature by `parent`.
     fn unsigned(&self, parent: &Link<'_>, bad: Bad) -> Error {
         match bad {
             Bad::Algorithm => self.refused(
                 "uses an insecure or unsupported signature algorithm, such as SHA-1; reissue it with SHA-256",
             ),
-            // Else it was another authority with the same name, perhaps a predecessor.
+            // Else it was another CA with the same name, perhaps a predecessor.
             Bad::Forged => parent
                 .check_key()
                 .err()
@@ -397,7 +399,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Checks that its key is long enough.
+    /// Checks that the key is long enough.
     fn check_key(&self) -> Result<(), Error> {
         let key = self.read.public_key().parsed();
         let is_weak = matches!(&key, Ok(PublicKey::RSA(key)) if key.key_size() < RSA_BITS_MIN);
@@ -407,7 +409,7 @@ impl<'a> Link<'a> {
         Ok(())
     }
 
-    /// True when it is made for a role; without an extended key usage it is made for any.
+    /// Returns true if the extended key usage allows `role`, or is absent.
     fn serves(&self, role: Role) -> bool {
         let usage = self.read.extended_key_usage().ok().flatten();
         usage.is_none_or(|usage| {

@@ -40,9 +40,9 @@ fn verdict(
     verify_host(&shown[0], &ServerName::try_from(host).unwrap())
 }
 
-/// Promise: certificates that etcd accepts are accepted, and those that it rejects are rejected.
+/// Certificates that etcd accepts are accepted, and those that it rejects are rejected.
 #[test]
-fn verdicts_are_those_of_go() {
+fn verification_matches_go() {
     let certificates = certificates();
     let find = |names: &str| -> Vec<_> {
         let names = names.split_whitespace();
@@ -65,7 +65,7 @@ fn verdicts_are_those_of_go() {
 
 /// Any changed certificate is rejected without much work.
 #[test]
-fn changed_certificates_are_refused() {
+fn modified_certificates_are_rejected() {
     let certificates = certificates();
     let (root, leaf) = (&certificates["root"], &certificates["leaf"]);
     for at in 0..leaf.len() {

@@ -1,6 +1,6 @@
-//! Performs TLS handshakes on the dialing side, and explains failures in one line.
+//! Performs client-side TLS handshakes, and explains failures in one line.
 //!
-//! It trusts a server that shows a certificate of a trusted authority for the dialed host. The explanation includes the remedy.
+//! A server is trusted if it presents a certificate from a trusted CA for the dialed host. Errors include advice.
 
 use super::pem::Named;
 use super::reload::{Changing, Contents, Reloadable};
@@ -22,7 +22,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-/// The files where systems keep the public authorities.
+/// The usual paths of the system CA bundle.
 const SYSTEM_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -30,31 +30,31 @@ const SYSTEM_BUNDLES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// The dialing side.
+/// Performs client-side TLS handshakes.
 #[derive(Debug)]
 pub struct Connector {
     live: Reloadable<ClientConfig>,
 }
 
-/// The authorities that a client trusts.
+/// The CAs that a client trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// The authorities in a file.
+    /// The CAs in a file.
     File(PathBuf),
-    /// Those of this machine.
+    /// The system's CAs.
     System,
-    /// All: this does not protect against an attacker in between.
+    /// Any certificate. This gives no protection against man-in-the-middle attacks.
     Anybody,
 }
 
 /// A client's TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// The trusted authorities.
+    /// The trusted CAs.
     pub trust: Trust,
-    /// The certificate to show.
+    /// The client certificate file.
     pub certificate: Option<PathBuf>,
-    /// Its key.
+    /// The client key file.
     pub key: Option<PathBuf>,
 }
 
@@ -62,13 +62,13 @@ pub struct ClientFiles {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct NotConnected {
-    /// In one line, with the remedy.
+    /// A one-line error message with advice.
     pub reason: String,
 }
 
 impl Connector {
-    /// For peers: shows this member's certificate, and trusts the authorities in the trusted CA file; without one, as in etcd, those of
-    /// this machine. With auto-TLS there is no authority to trust.
+    /// Creates a connector for peers. It presents this member's certificate and trusts the configured CA file or, as in
+    /// etcd, the system's CAs. With auto-TLS, no CA is checked.
     pub(super) fn for_peers(files: &TlsFiles, settings: &TlsSettings) -> Result<Self, TlsError> {
         let (rules, settings) = (Rules::of(files)?, settings.clone());
         let shown = match (&files.client_certificate, &files.client_key) {
@@ -117,10 +117,10 @@ impl Connector {
         self.live.look();
     }
 
-    /// For clients.
+    /// Creates a connector for clients.
     ///
     /// # Errors
-    /// The first file that cannot be used, and why.
+    /// Reports the first unusable file.
     pub fn for_clients(files: &ClientFiles) -> Result<Self, TlsError> {
         let (shown, mut sources) = match (&files.certificate, &files.key) {
             (None, None) => (None, Vec::new()),
@@ -159,7 +159,7 @@ impl Connector {
         }
     }
 
-    /// The library's configuration for one handshake, with these ALPN protocols.
+    /// Returns the rustls configuration for one handshake with the given ALPN protocols.
     pub fn config(&self, protocols: &[&[u8]]) -> Arc<ClientConfig> {
         let config = self.live.current();
         if protocols.is_empty() {
@@ -198,10 +198,10 @@ impl Changing for Connector {
     }
 }
 
-/// Converts a host for the library.
+/// Converts a host to a rustls server name.
 ///
 /// # Errors
-/// When it is neither a name nor an address.
+/// Fails if the host is neither a DNS name nor an IP address.
 pub fn server_name(host: &str) -> Result<ServerName<'static>, NotConnected> {
     ServerName::try_from(host.to_owned()).map_err(|_| NotConnected {
         reason: format!("{host} is not a valid host name or IP address"),
@@ -215,13 +215,13 @@ struct Flags {
     revoked: Option<String>,
 }
 
-/// The trusted authorities, by the flag that names the file.
+/// The source of the trusted CAs.
 enum Believed {
-    /// Those in its file.
+    /// The CAs in the file that the given flag names.
     File(String),
-    /// This machine has no list.
+    /// No CA, because the system has no bundle.
     Nobody,
-    /// All.
+    /// Any certificate, without verification.
     Anybody,
 }
 
@@ -268,7 +268,7 @@ fn client_config(
     ))
 }
 
-/// The file with the authorities that this machine trusts.
+/// Returns the path of the system CA bundle.
 pub(super) fn system_bundle() -> Option<PathBuf> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let usual = SYSTEM_BUNDLES.iter().map(PathBuf::from);
@@ -284,7 +284,7 @@ fn not_connected(error: &io::Error, host: &str) -> NotConnected {
     NotConnected { reason }
 }
 
-/// Translates the library's error for a client that has dialed `host`.
+/// Formats a rustls error for a client that dialed `host`.
 pub fn wording(error: &Error, host: &str) -> String {
     match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {

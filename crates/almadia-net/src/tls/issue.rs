@@ -1,6 +1,6 @@
-//! Makes certificate authorities, certificates and revocation lists.
+//! Generates CAs, certificates and revocation lists.
 //!
-//! For tests and small set-ups; it keeps no list of issued certificates.
+//! Intended for tests and small deployments. Issued certificates are not tracked.
 
 use super::certificate::now;
 use almadia_pem::Label;
@@ -15,46 +15,46 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
-/// Clocks of other machines may be behind by this much.
+/// The tolerated clock skew of other machines.
 const CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
-/// The longest validity: practically for ever.
+/// The maximum validity period, which is effectively unlimited.
 const VALIDITY_MAX: Duration = Duration::from_secs(100 * 366 * 24 * 60 * 60);
 
 /// The purpose of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// A server shows it to clients.
+    /// Server authentication.
     Server,
-    /// A client shows it.
+    /// Client authentication.
     Client,
-    /// Both: members dial and are dialed.
+    /// Both server and client authentication, as peers need.
     Peer,
 }
 
-/// The description of a certificate to make.
+/// The parameters of a certificate to issue.
 #[derive(Clone, Debug)]
 pub struct Wish {
-    /// Its common name.
+    /// The common name.
     pub name: String,
-    /// Names and addresses it is valid for.
+    /// The DNS names and IP addresses that the certificate is valid for.
     pub hosts: Vec<String>,
-    /// Its purpose.
+    /// The intended usage.
     pub purpose: Purpose,
-    /// Its validity from now on.
+    /// The validity period, starting now.
     pub validity: Duration,
 }
 
 /// A certificate and its key, in PEM.
 #[derive(Clone)]
 pub struct Issued {
-    /// Public.
+    /// The PEM-encoded certificate.
     pub certificate: String,
-    /// Secret: only for the owner.
+    /// The PEM-encoded private key.
     pub key: String,
 }
 
-/// Written by hand, so that no key gets into a log.
+/// Implemented manually to keep the key out of logs.
 impl std::fmt::Debug for Issued {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Issued")
@@ -63,15 +63,15 @@ impl std::fmt::Debug for Issued {
     }
 }
 
-/// Why a certificate cannot be made or saved.
+/// An error from generating or saving a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// The library rejects the description.
+    /// rcgen rejected the parameters.
     #[error("cannot generate {what}: {cause}")]
     Make {
-        /// The certificate.
+        /// A description of the certificate.
         what: String,
-        /// The library's error.
+        /// The rcgen error.
         cause: rcgen::Error,
     },
     /// The validity is too long or too short.
@@ -80,20 +80,20 @@ pub enum IssueError {
     /// The file exists already.
     #[error("{} already exists; use --force to overwrite it", path.display())]
     Exists {
-        /// Its path.
+        /// The path of the file.
         path: PathBuf,
     },
     /// The file cannot be written.
     #[error("cannot write {}: {cause}", path.display())]
     Write {
-        /// Its path.
+        /// The path of the file.
         path: PathBuf,
         /// The system's error.
         cause: io::Error,
     },
 }
 
-/// Makes an authority that signs itself.
+/// Generates a self-signed CA.
 ///
 /// # Errors
 /// [`IssueError`].
@@ -122,7 +122,7 @@ pub fn signed(wish: &Wish, authority: &Issued) -> Result<Issued, IssueError> {
     })
 }
 
-/// Makes a certificate that signs itself.
+/// Generates a self-signed certificate.
 ///
 /// # Errors
 /// [`IssueError`].
@@ -240,7 +240,7 @@ fn set_purpose(params: &mut CertificateParams, purpose: Purpose) {
     };
 }
 
-/// Sets only the validity: it begins a little before now.
+/// Returns parameters with only the validity period set, starting slightly in the past.
 fn dated(validity: Duration) -> Result<CertificateParams, IssueError> {
     if validity < Duration::from_secs(3600) || validity > VALIDITY_MAX {
         return Err(IssueError::Validity);

@@ -40,14 +40,14 @@ pub const CLIENT_CERTIFICATE_FLAGS: &str = "--cert-file and --key-file, or --aut
 pub const PEER_CERTIFICATE_FLAGS: &str =
     "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls";
 
-/// The certificates of a member. Dropping it ends the checks for changed files.
+/// A member's TLS configuration. Dropping it stops the reloading of changed files.
 #[derive(Debug, Default)]
 pub struct Certificates {
-    /// For `https://` and `unixs://` client URLs.
+    /// The acceptor for `https://` and `unixs://` client URLs.
     pub clients: Option<Arc<Acceptor>>,
-    /// For `https://` peer URLs this member listens on.
+    /// The acceptor for `https://` peer URLs.
     pub peers: Option<Arc<Acceptor>>,
-    /// For dialing `https://` peer URLs.
+    /// The connector for `https://` peer URLs.
     pub dialer: Option<Arc<Connector>>,
     _watching: reload::Watching,
 }

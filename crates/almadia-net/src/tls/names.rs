@@ -1,4 +1,4 @@
-//! Matches certificates with hosts, and authorities with names they may sign for.
+//! Matches certificates against host names and CA name constraints.
 //!
 //! The rules are in RFC 5280, section 4.2.1.10.
 
@@ -8,8 +8,8 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints, ParsedExtension};
 use x509_parser::x509::X509Name;
 
-/// True when a certificate is for a host. As in Go, its common name does not count, an address is not a name, and a star stands for the
-/// first label.
+/// Returns true if a certificate is valid for a host. As in Go, the common name is ignored, IP addresses do not match
+/// DNS names, and a wildcard matches the first label.
 pub(super) fn is_for(certificate: &X509Certificate<'_>, host: &ServerName<'_>) -> bool {
     let mut names = alternatives(certificate).iter();
     match host {
@@ -50,7 +50,7 @@ fn alternatives<'a, 'b>(certificate: &'b X509Certificate<'a>) -> &'b [GeneralNam
     names.next().unwrap_or_default()
 }
 
-/// The names that an authority may sign for.
+/// The name constraints of a CA.
 pub(super) struct Constraints<'a, 'b>(&'b NameConstraints<'a>);
 
 impl<'a, 'b> Constraints<'a, 'b> {
@@ -62,7 +62,7 @@ impl<'a, 'b> Constraints<'a, 'b> {
         })
     }
 
-    /// Checks that a certificate below has only allowed names; the error is the first other one.
+    /// Checks that a subordinate certificate has only permitted names. Returns the first violating name as the error.
     pub(super) fn check(&self, below: &X509Certificate<'_>) -> Result<(), String> {
         let subject = GeneralName::DirectoryName(below.subject.clone());
         let has_subject = below.subject.iter_rdn().next().is_some();
@@ -83,7 +83,7 @@ impl<'a, 'b> Constraints<'a, 'b> {
     }
 }
 
-/// True when all kinds of names in it are known here.
+/// Returns true if all name types in the constraints are supported.
 pub(super) fn are_understood(constraints: &NameConstraints<'_>) -> bool {
     let subtrees = [&constraints.permitted_subtrees, &constraints.excluded_subtrees];
     subtrees
@@ -107,7 +107,7 @@ enum Side {
     Excluded,
 }
 
-/// True when a name lies in a subtree; `None` if they are of different kinds.
+/// Returns true if a name lies in a subtree; `None` if they are of different kinds.
 fn lies_in(name: &GeneralName<'_>, base: &GeneralName<'_>, side: Side) -> Option<bool> {
     Some(match (name, base) {
         (GeneralName::DNSName(name), GeneralName::DNSName(base)) => domain_lies_in(name, base, side),
@@ -141,7 +141,7 @@ fn domain_lies_in(name: &str, base: &str, side: Side) -> bool {
     if let Some(front) = name.strip_suffix(&base) {
         return base.is_empty() || front.is_empty() || base.starts_with('.') || front.ends_with('.');
     }
-    // A star may stand for exactly the excluded name.
+    // A wildcard may match exactly the excluded name.
     let parent = base.split_once('.').map(|(_, parent)| parent);
     side == Side::Excluded && parent.is_some_and(|parent| name.strip_prefix("*.") == Some(parent))
 }

@@ -1,7 +1,7 @@
-//! Reads files of certificates, keys and revocation lists, and names their errors.
+//! Reads certificate, key and revocation list files.
 //!
-//! Only the form is checked. Whatever the bytes are, the result is the requested data or a one-line error that names the file and its
-//! problem.
+//! Only the format is checked. Any input yields either the requested data or a one-line error that names the file and
+//! its problem.
 
 use super::certificate::Facts;
 use almadia_pem::{Label, Part};
@@ -15,22 +15,22 @@ use x509_parser::revocation_list::CertificateRevocationList;
 /// The largest file that is read: a revocation list of a large company fits.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// An operator's file, with the flag that names it.
+/// A configured file path and the flag that set it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     /// The flag as typed, with its dashes.
     pub flag: String,
-    /// Its path.
+    /// The path of the file.
     pub path: PathBuf,
 }
 
-/// An unusable file.
+/// An error in a certificate, key or revocation list file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{flag} {}: {reason}", path.display())]
 pub struct FileError {
-    /// The flag that names it.
+    /// The flag that configured the file.
     pub flag: String,
-    /// Its path.
+    /// The path of the file.
     pub path: PathBuf,
     /// The problem, and the remedy.
     pub reason: String,
@@ -77,10 +77,10 @@ impl Named {
         Ok(bytes)
     }
 
-    /// The certificates in `bytes`, at least one; keys and parameters beside them are skipped.
+    /// Parses the certificates in `bytes`, skipping keys and parameters.
     ///
     /// # Errors
-    /// Names the data that are there instead.
+    /// Fails if there is no certificate, and reports what the file contains instead.
     pub fn certificates(&self, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
         let parts = self.parts(bytes)?;
         let found = parts
@@ -105,10 +105,10 @@ impl Named {
         Ok(found)
     }
 
-    /// The certificates of authorities in `bytes`, at least one.
+    /// Parses one or more CA certificates from `bytes`.
     ///
     /// # Errors
-    /// Also for a part that would have no effect here: the operator has put it there for a purpose.
+    /// Also fails on a section that would be ignored, because the operator expects it to have an effect.
     pub fn authorities(&self, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
         for part in self.parts(bytes)? {
             let remedy = match part.label {
@@ -126,10 +126,10 @@ impl Named {
         self.certificates(bytes)
     }
 
-    /// The first private key in `bytes`. Its bytes tell its kind: labels are often wrong.
+    /// Parses the first private key in `bytes`. The key type is detected from the data, because labels are often wrong.
     ///
     /// # Errors
-    /// There is no usable key. The error never contains a byte of the file.
+    /// Fails if there is no usable key. The error never includes file contents.
     pub fn key(&self, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, FileError> {
         let parts = self.parts(bytes)?;
         let is_encrypted = |part: &Part| part.is_encrypted || part.label == Label::EncryptedPrivateKey;
@@ -144,10 +144,10 @@ impl Named {
         }
     }
 
-    /// The revocation lists in `bytes`, at least one; etcd's are DER, and PEM is what most tools write.
+    /// Parses one or more revocation lists, in DER (as etcd requires) or PEM (as most tools write).
     ///
     /// # Errors
-    /// Names the data that are there instead, also beside lists: a list that is skipped would admit revoked clients.
+    /// Fails on any other content, because skipping a list would admit revoked clients.
     pub fn revocations(&self, bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, FileError> {
         if is_der(bytes) {
             return self.joined(bytes);
@@ -172,7 +172,7 @@ impl Named {
         Ok(lists.concat())
     }
 
-    /// Lists in DER, one after the other.
+    /// Parses concatenated DER revocation lists.
     fn joined(&self, bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, FileError> {
         let (mut lists, mut rest) = (Vec::new(), bytes);
         while !rest.trim_ascii().is_empty() {
@@ -223,7 +223,7 @@ fn is_der(bytes: &[u8]) -> bool {
     bytes.first() == Some(&0x30) && !bytes.is_ascii()
 }
 
-/// Only the certificate: OpenSSL appends the trusted purposes to a trusted one.
+/// Extracts the certificate, without the trust settings that OpenSSL appends to a trusted one.
 fn certificate(part: &Part) -> CertificateDer<'static> {
     let alone = match part.label {
         Label::TrustedCertificate => X509Certificate::from_der(&part.bytes).ok(),

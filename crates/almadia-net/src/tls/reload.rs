@@ -18,7 +18,7 @@ use tracing::{info, warn};
 /// The interval between two checks of the files.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A file that was written this recently may have been written again within the resolution of its times.
+/// Age below which a file's timestamps are unreliable, because it may have been rewritten within their resolution.
 const TIMES_TELL_AFTER: Duration = Duration::from_secs(2);
 
 /// A value that is built from files.
@@ -33,18 +33,18 @@ type Make<T> = Box<dyn Fn(&Contents) -> Result<(T, Validity), TlsError> + Send +
 
 /// The state of the files at the last check.
 struct Seen<T> {
-    /// `None`: their times are not reliable yet.
+    /// The file metadata, or `None` while the timestamps are too recent to be reliable.
     stamps: Option<Vec<Stamp>>,
     contents: Result<Contents, FileError>,
-    /// Of the value in use.
+    /// The validity periods of the value in use.
     validity: Validity,
     /// The value of the newest files, while their dates are worse than those in use.
     waiting: Option<(T, Validity)>,
-    /// The problems of `validity` that the log has named.
+    /// The problems of `validity` that have been logged.
     logged: Vec<FileError>,
 }
 
-/// Changes with the file: times of change in nanoseconds, length, inode number.
+/// The metadata that reveals a file change: timestamps in nanoseconds, length and inode number.
 #[derive(Debug, PartialEq, Eq)]
 struct Stamp(Option<(i128, i128, u64, u64)>);
 
@@ -75,7 +75,7 @@ impl<T> fmt::Debug for Reloadable<T> {
 
 /// A value that may need to be rebuilt.
 pub(super) trait Changing: Send + Sync + 'static {
-    /// Checks for changes, and takes over new values that are valid.
+    /// Checks for changes, and reloads the value if the new files are valid.
     fn look(&self);
 }
 
@@ -112,7 +112,7 @@ impl<T> Reloadable<T> {
         self.seen().validity.problems(now())
     }
 
-    /// Takes over changed files, and warns about the dates of those in use. Each state is logged once.
+    /// Reloads changed files, and warns about the validity of those in use. Each state is logged once.
     pub(super) fn look(&self) {
         self.look_at(now());
     }
@@ -216,7 +216,7 @@ pub(super) struct Watching {
 }
 
 impl Watching {
-    /// Watches one more value.
+    /// Adds a value to the watch list.
     pub(super) fn watch(&mut self, changing: Arc<impl Changing>) {
         self.tasks.spawn(async move {
             let mut interval = tokio::time::interval(LOOK_EVERY);
@@ -245,10 +245,10 @@ mod tests {
         Reloadable::open(vec![Named::new("--file", path)], make).expect("readable")
     }
 
-    /// Promise: valid contents are taken over at the next check, even when a file is written twice within a tick of its times; invalid
-    /// contents leave the old value in use.
+    /// Valid contents are loaded at the next check, even if a file is written twice within its timestamp resolution.
+    /// Invalid contents leave the old value in use.
     #[test]
-    fn the_newest_good_contents_count() {
+    fn latest_valid_contents_are_used() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         let write = |bytes: &[u8]| std::fs::write(&path, bytes).unwrap();
@@ -270,9 +270,9 @@ mod tests {
         assert_eq!(*live.current(), "new");
     }
 
-    /// Old times are trusted, and a change of them causes another reading.
+    /// Old timestamps are trusted, and a change to them triggers a reload.
     #[test]
-    fn times_tell_once_they_are_old() {
+    fn old_timestamps_are_used_for_change_detection() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, "old").unwrap();
@@ -292,9 +292,9 @@ mod tests {
         assert_eq!(stamps(&named), None);
     }
 
-    /// Promise: a certificate with wrong dates starts a member, but replaces no valid one; it is taken over once it is valid.
+    /// A certificate outside its validity period allows startup, but replaces a valid one only once it becomes valid.
     #[test]
-    fn dates_decide_when_a_new_certificate_is_used() {
+    fn reload_respects_certificate_validity_period() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         let at = |year| rcgen::date_time_ymd(year, 6, 1).unix_timestamp();
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_there_is_named() {
+    fn error_names_missing_file() {
         let missing = Reloadable::open(vec![Named::new("--cert-file", Path::new("/no/such"))], |_| {
             Ok(((), Validity::default()))
         });

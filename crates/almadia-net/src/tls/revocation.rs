@@ -1,7 +1,7 @@
 //! Reads revocation lists and checks certificates against them.
 //!
-//! A list counts only for certificates of its authority, and only when the authority has signed the list: lists are often fetched over
-//! unprotected connections. As in etcd, an outdated list still counts.
+//! A list applies only to certificates from its CA, and only if that CA signed it, because lists are often fetched over
+//! insecure connections. As in etcd, an expired list still applies.
 
 use super::chain::{Link, Reason};
 use super::pem::{FileError, Named};
@@ -16,11 +16,11 @@ use x509_parser::extensions::{ParsedExtension, X509Extension};
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-/// All lists of a file.
+/// All revocation lists in a file.
 #[derive(Debug, Default)]
 pub(super) struct Revocations(Vec<List>);
 
-/// The revocations of one authority.
+/// The revocations of one CA.
 struct List {
     issuer: Vec<u8>,
     /// The issuer's key that signed the list, if the list names it.
@@ -43,7 +43,7 @@ impl fmt::Debug for List {
 }
 
 impl Revocations {
-    /// The lists in a file.
+    /// Parses the revocation lists in a file.
     pub(super) fn read(
         named: &Named,
         bytes: &[u8],
@@ -69,14 +69,14 @@ impl Revocations {
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<(), Error> {
         let serial = number(certificate.read.raw_serial());
-        // A certificate that is trusted without an authority has no key to check a list with.
+        // A certificate that is trusted without a CA has no key to check a list with.
         let is_known = issuer.subject() == certificate.issuer();
         let (mut is_listed, mut is_signed, mut is_doubtful) = (false, false, false);
         let mut foreign = None;
         for list in self.0.iter().filter(|list| list.issuer == certificate.issuer()) {
             let counts = list.is_signed_by(issuer, algorithms);
             if counts || !is_known || !list.is_of_another_key(issuer) {
-                // A listed certificate is rejected, whichever authority has signed it.
+                // A listed certificate is rejected, whichever CA has signed it.
                 is_listed |= list.serials.contains(serial);
                 is_signed |= counts;
                 is_doubtful |= !counts;
@@ -150,7 +150,7 @@ impl List {
         })
     }
 
-    /// True when another key has signed it: an authority that has changed its key has two lists.
+    /// Returns true if another key has signed it: a CA that has changed its key has two lists.
     fn is_of_another_key(&self, issuer: &Link<'_>) -> bool {
         let theirs =
             issuer
@@ -177,7 +177,7 @@ impl List {
     }
 }
 
-/// True when an extension limits the list to changes, or adds certificates of other authorities.
+/// Returns true if an extension limits the list to changes, or adds certificates of other CAs.
 fn is_in_the_way(extension: &X509Extension<'_>) -> bool {
     match extension.parsed_extension() {
         ParsedExtension::IssuingDistributionPoint(point) => point.indirect_crl,

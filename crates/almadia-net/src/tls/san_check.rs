@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-/// The lookup of a name or an address takes this long at most.
+/// Timeout of a forward or reverse DNS lookup.
 const LOOK_UP_MAX: Duration = Duration::from_secs(2);
 
-/// Names of a certificate that are looked up at most; a member's certificate has fewer.
+/// Maximum number of certificate names to resolve. A member's certificate has fewer.
 const NAMES_MAX: usize = 32;
 
-/// Checks it; the error describes the mismatch.
+/// Checks the peer's address against its certificate. The error describes the mismatch.
 pub(super) async fn check(certificate: &Facts, address: IpAddr, peer_hosts: &[String]) -> Result<(), String> {
     let address = address.to_canonical();
     let (names, addresses) = (&certificate.dns_names, &certificate.addresses);
@@ -56,13 +56,13 @@ fn candidates<'a>(names: &'a [String], peer_hosts: &'a [String]) -> Vec<&'a Stri
     covered.chain(exact.into_iter().take(NAMES_MAX)).collect()
 }
 
-/// The host name that DNS has for an address.
+/// Performs a reverse DNS lookup.
 async fn host_of(address: IpAddr) -> Option<String> {
     let asked = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address).ok());
     timeout(LOOK_UP_MAX, asked).await.ok()?.ok()?
 }
 
-/// As in etcd, a star stands for any number of labels here.
+/// Matches a host against a certificate name. As in etcd, a wildcard matches any number of labels here.
 fn is_name_of(name: &str, host: &str) -> bool {
     let (name, host) = (
         name.to_ascii_lowercase(),
@@ -98,15 +98,15 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_stands_for_the_peers_that_it_covers() {
+    fn wildcard_expands_to_matching_peer_hosts() {
         let names = ["store", "*.peers.svc"].map(str::to_owned);
         let peers = ["a-0.peers.svc", "a-1.elsewhere.svc"].map(str::to_owned);
         assert_eq!(candidates(&names, &peers), ["a-0.peers.svc", "store"]);
     }
 
-    /// Row B12.4: where a peer may come from by its certificate. Only names of this machine are looked up.
+    /// Only names of the local machine are resolved.
     #[tokio::test]
-    async fn a_peer_comes_from_where_its_certificate_says() {
+    async fn peer_address_must_match_certificate() {
         let here: IpAddr = "127.0.0.1".parse().unwrap();
         let elsewhere: IpAddr = "192.0.2.9".parse().unwrap();
         assert_eq!(check(&facts(&[], &[]), elsewhere).await, Ok(()));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn stars_stand_for_the_front_of_a_name() {
+    fn wildcard_matches_leading_labels() {
         assert!(is_name_of("*.etcd.ns.svc", "a-0.etcd.ns.svc"));
         assert!(is_name_of("*.etcd.ns.svc", "A-0.etcd.ns.svc."));
         assert!(!is_name_of("*.etcd.ns.svc", "etcd.ns.svc"));

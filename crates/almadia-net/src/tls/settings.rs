@@ -10,10 +10,10 @@ use std::path::PathBuf;
 /// The connections that a set of files is for; the flags for peers begin with `peer-`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scope {
-    /// Clients.
+    /// Client connections.
     #[default]
     Client,
-    /// Other members.
+    /// Peer connections.
     Peer,
 }
 
@@ -26,20 +26,20 @@ impl fmt::Display for Scope {
     }
 }
 
-/// The files of one set, and the rules for the other side's certificate.
+/// The TLS files of one scope, and the rules for verifying the remote certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The connections that it is for.
+    /// The connections that these files apply to.
     pub scope: Scope,
-    /// `cert-file`: the certificate shown, with the intermediate ones.
+    /// `cert-file`: the certificate to present, with its intermediates.
     pub certificate: Option<PathBuf>,
-    /// `key-file`: its key.
+    /// `key-file`: the private key of the certificate.
     pub key: Option<PathBuf>,
-    /// `client-cert-file`: the certificate shown when dialing, if it is another one.
+    /// `client-cert-file`: a separate certificate to present when dialing.
     pub client_certificate: Option<PathBuf>,
-    /// `client-key-file`: its key.
+    /// `client-key-file`: the private key of the client certificate.
     pub client_key: Option<PathBuf>,
-    /// `trusted-ca-file`: the authorities for the other side's certificate.
+    /// `trusted-ca-file`: the CAs for the other side's certificate.
     pub trusted_ca: Option<PathBuf>,
     /// `client-crl-file`, `peer-crl-file`: the revoked certificates.
     pub revoked: Option<PathBuf>,
@@ -58,9 +58,9 @@ pub struct TlsFiles {
 /// All TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// For clients.
+    /// The settings for client connections.
     pub client: TlsFiles,
-    /// For other members.
+    /// The settings for peer connections.
     pub peer: TlsFiles,
     /// `--tls-min-version`.
     pub version_min: Version,
@@ -97,26 +97,26 @@ pub enum TlsError {
     /// Settings that conflict.
     #[error("{0}")]
     Settings(String),
-    /// A certificate cannot be made.
+    /// A certificate could not be generated.
     #[error("{0}")]
     Issue(#[from] super::issue::IssueError),
-    /// The library's error.
+    /// An error from rustls.
     #[error("cannot configure TLS: {0}")]
     Library(#[from] tokio_rustls::rustls::Error),
 }
 
 impl TlsFiles {
-    /// True when there is a certificate to show, or will be.
+    /// Returns true if a certificate is configured or will be generated.
     pub fn is_configured(&self) -> bool {
         self.is_automatic || self.certificate.is_some()
     }
 
-    /// As in etcd: naming trusted authorities also requests a certificate.
+    /// Returns true if client certificates are requested. As in etcd, setting a trusted CA implies that.
     pub(crate) fn asks_for_certificate(&self) -> bool {
         self.requires_client_certificate || self.trusted_ca.is_some()
     }
 
-    /// The name of a flag of this set, as the operator types it.
+    /// Returns the full flag name for this scope.
     pub(crate) fn flag(&self, name: &str) -> String {
         match (self.scope, name) {
             (Scope::Client, "crl-file") => "--client-crl-file".to_owned(),
@@ -160,7 +160,7 @@ impl TlsFiles {
         Ok(())
     }
 
-    /// True for auto-TLS without a certificate that would replace it.
+    /// Returns true for auto-TLS without a certificate that would replace it.
     pub(crate) fn certificate_is_own_work(&self) -> bool {
         self.is_automatic && self.certificate.is_none()
     }

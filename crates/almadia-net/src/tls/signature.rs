@@ -1,7 +1,7 @@
-//! Checks signatures on certificates, revocation lists and handshakes.
+//! Verifies signatures on certificates, revocation lists and handshakes.
 //!
-//! The algorithms are the library's. Its own functions need a certificate that it can read, and it reads none of version 1; here a public
-//! key is enough.
+//! The algorithms come from rustls. Its own verification functions cannot parse version 1 certificates, so this module
+//! works with public keys instead.
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
@@ -10,10 +10,10 @@ use tokio_rustls::rustls::{CertificateError, Error, PeerMisbehaved, SignatureSch
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-/// Why a signature does not count.
+/// The reason why a signature is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bad {
-    /// Another key made it, or the data were changed.
+    /// The signature is from another key, or the data was modified.
     Forged,
     /// An algorithm that is broken (SHA-1, MD5) or unknown here.
     Algorithm,
@@ -74,7 +74,7 @@ pub(super) fn check(der: &[u8], key: &[u8], algorithms: WebPkiSupportedAlgorithm
     checked.map_err(|_| Bad::Forged)
 }
 
-/// True when the signature of a revocation list or certificate has a supported algorithm.
+/// Returns true if the signature of a revocation list or certificate has a supported algorithm.
 pub(super) fn can_be_checked(der: &[u8], algorithms: WebPkiSupportedAlgorithms) -> bool {
     Signed::read(der).is_some_and(|signed| {
         let mut all = algorithms.all.iter();
@@ -109,7 +109,7 @@ pub(super) fn check_message(
     }
 }
 
-/// True when a private key belongs to a certificate: the certificate's key verifies its signature.
+/// Returns true if a private key belongs to a certificate: the certificate's key verifies its signature.
 pub(super) fn belongs(
     key: &dyn SigningKey,
     certificate: &CertificateDer<'_>,

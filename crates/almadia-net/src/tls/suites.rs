@@ -29,7 +29,7 @@ impl Version {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CipherSuite(rustls::CipherSuite);
 
-/// Go's names, and the library's suites for them.
+/// Maps Go's cipher suite names to rustls suites.
 const KNOWN: &[(&str, rustls::CipherSuite)] = {
     use rustls::CipherSuite as Suite;
     &[
@@ -108,7 +108,7 @@ fn is_weak(name: &str) -> bool {
                 .any(|part| name.contains(part))
 }
 
-/// The library's algorithms that the settings allow.
+/// Returns a crypto provider with the algorithms that the settings allow.
 pub(super) fn provider(settings: &TlsSettings) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     let allowed = &settings.cipher_suites;
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_go_s() {
+    fn parses_go_cipher_suite_names() {
         let (suites, weak) = CipherSuite::parse_list(
             "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_RSA_WITH_AES_128_CBC_SHA,TLS_AES_128_GCM_SHA256",
         )
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(CipherSuite::parse_list("TLS_MAGIC"), Err("TLS_MAGIC".to_owned()));
     }
 
-    /// The library has every suite.
+    /// rustls supports every listed suite.
     #[test]
     fn every_suite_is_offered() {
         let all = aws_lc_rs::default_provider().cipher_suites;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A directory with an authority.
+/// A test CA with a directory for its files.
 pub struct Office {
     pub(super) directory: tempfile::TempDir,
     pub(super) authority: Issued,
@@ -18,7 +18,7 @@ impl Office {
     /// Creates the directory and its CA.
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        // Each authority has its own name: equal names with different keys are tested elsewhere.
+        // Each CA has its own name: equal names with different keys are tested elsewhere.
         let name = directory.path().display().to_string();
         let office = Self {
             directory,
@@ -50,7 +50,7 @@ impl Office {
         self.write(&format!("{name}.key"), &made.key);
     }
 
-    /// A set that shows the certificate with this name and requires one of this office's.
+    /// Returns mutual TLS settings that present the named certificate and trust this CA.
     pub fn mutual(&self, scope: Scope, name: &str) -> TlsFiles {
         TlsFiles {
             scope,

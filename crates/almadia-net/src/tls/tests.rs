@@ -65,9 +65,9 @@ fn refusal(met: Met) -> String {
     }
 }
 
-/// Row B12.1: a client with a valid certificate is accepted, and its name is its user (B6.7).
+/// The certificate's common name becomes the user.
 #[tokio::test]
-async fn a_client_with_a_good_certificate_is_let_in() {
+async fn client_with_valid_certificate_is_accepted() {
     let office = Office::new();
     office.issue("server", &["localhost", "127.0.0.1"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
@@ -80,7 +80,7 @@ async fn a_client_with_a_good_certificate_is_let_in() {
         let facts = shaken.certificate.unwrap();
         assert_eq!(acceptor.user(&facts), Some("ann".to_owned()));
     }
-    // Named authorities request a certificate, but only the switch makes its name a user.
+    // A trusted CA makes a certificate required, but only `--client-cert-auth` makes its name a user.
     let trusting = TlsFiles {
         requires_client_certificate: false,
         ..office.mutual(Scope::Client, "server")
@@ -91,9 +91,8 @@ async fn a_client_with_a_good_certificate_is_let_in() {
     assert!(refusal(meet(&acceptor, &office.client(None), "localhost").await).contains("no certificate"));
 }
 
-/// Row B12.4: which clients are refused, and why.
 #[tokio::test]
-async fn others_are_not_let_in() {
+async fn invalid_client_certificates_are_rejected_with_reason() {
     let (office, stranger) = (Office::new(), Office::new());
     office.issue("server", &["localhost"], Purpose::Server);
     for name in ["ann", "bob"] {
@@ -126,9 +125,8 @@ async fn others_are_not_let_in() {
     );
 }
 
-/// Row B12.4: allowed names and hosts.
 #[tokio::test]
-async fn rules_choose_among_good_certificates() {
+async fn allowed_names_and_hosts_are_enforced() {
     let office = Office::new();
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("m0", &["m0.example"], Purpose::Peer);
@@ -152,9 +150,8 @@ async fn rules_choose_among_good_certificates() {
     }
 }
 
-/// The dialing side trusts only the host that it has dialed.
 #[tokio::test]
-async fn the_answering_member_must_be_the_dialed_one() {
+async fn server_certificate_must_match_dialed_host() {
     let (office, stranger) = (Office::new(), Office::new());
     office.issue("server", &["localhost"], Purpose::Server);
     let files = TlsFiles {
@@ -173,9 +170,9 @@ async fn the_answering_member_must_be_the_dialed_one() {
     assert!(unknown.contains("not signed by a trusted CA"), "{unknown}");
 }
 
-/// Row B12.1: TLS 1.1 and plain text are refused, the latter with a text that Go's clients know.
+/// Plaintext is rejected with a message that Go's clients recognize.
 #[tokio::test]
-async fn what_is_no_tls_of_today_is_refused() {
+async fn tls_1_1_and_plaintext_are_rejected() {
     let office = Office::new();
     office.issue("server", &["localhost"], Purpose::Server);
     let acceptor = open(office.mutual(Scope::Client, "server")).unwrap();
@@ -210,9 +207,9 @@ async fn what_is_no_tls_of_today_is_refused() {
     assert!(matches!(answer[5..], [2, 40 | 70]), "{answer:?}");
 }
 
-/// Row B12.1: TLS 1.2 and 1.3 work, unless a setting excludes them.
+/// TLS 1.2 and 1.3 work, unless a setting excludes them.
 #[tokio::test]
-async fn versions_are_those_of_the_settings() {
+async fn configured_tls_versions_are_enforced() {
     let office = Office::new();
     office.issue("server", &["localhost"], Purpose::Peer);
     let files = office.mutual(Scope::Peer, "server");
@@ -238,9 +235,9 @@ async fn versions_are_those_of_the_settings() {
     }
 }
 
-/// Row B12.2: certificate, authority and revocation list are read again; a broken file leaves the valid ones in use.
+/// The certificate, CA and revocation list are reloaded. An invalid file leaves the previous ones in use.
 #[tokio::test]
-async fn files_are_read_again() {
+async fn changed_files_are_reloaded() {
     let (office, next) = (Office::new(), Office::new());
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
@@ -275,7 +272,7 @@ async fn files_are_read_again() {
     acceptor.look();
     assert_eq!(meet(&acceptor, &ann, "other.example").await.1, Ok(()));
 
-    // Both authorities, then the new one alone.
+    // Both CAs, then the new one alone.
     let both = format!("{}{}", office.authority.certificate, next.authority.certificate);
     office.write("ca.crt", &both);
     acceptor.look();
@@ -299,7 +296,7 @@ async fn files_are_read_again() {
     );
 }
 
-/// The error for files that are changed in this way.
+/// Applies `change` to valid settings and returns the resulting error.
 fn complaint(good: &TlsFiles, change: &dyn Fn(&mut TlsFiles)) -> String {
     let mut files = good.clone();
     change(&mut files);
@@ -313,9 +310,9 @@ fn said(complaint: String, parts: &[&str]) {
     assert!(parts.iter().all(|part| complaint.contains(part)), "{complaint}");
 }
 
-/// Promise: a start fails with one line that names the file and the remedy.
+/// A start fails with one line that names the file and the remedy.
 #[test]
-fn what_is_wrong_with_a_file_is_said() {
+fn file_errors_name_the_file_and_the_fix() {
     let office = Office::new();
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("other", &["localhost"], Purpose::Server);
@@ -370,9 +367,8 @@ fn what_is_wrong_with_a_file_is_said() {
     );
 }
 
-/// Promise: however lists are joined, all of them count.
 #[tokio::test]
-async fn joined_revocation_lists_all_count() {
+async fn concatenated_revocation_lists_are_all_applied() {
     let (office, other) = (Office::new(), Office::new());
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
@@ -403,9 +399,9 @@ async fn joined_revocation_lists_all_count() {
     assert!(complaint.contains("--client-crl-file"), "{complaint}");
 }
 
-/// Promise: one certificate that is marked as an authority may be shown and trusted by both sides, as `openssl req -x509` makes it.
+/// Both sides may present and trust a single CA certificate, as created by `openssl req -x509`.
 #[tokio::test]
-async fn one_certificate_may_be_all() {
+async fn ca_certificate_can_be_used_as_leaf() {
     let office = Office::new();
     let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -432,7 +428,7 @@ async fn one_certificate_may_be_all() {
     }
 }
 
-/// A certificate for localhost that signs itself and has expired.
+/// Returns an expired self-signed certificate for localhost.
 fn expired() -> Issued {
     let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.not_before = rcgen::date_time_ymd(1999, 1, 1);
@@ -445,9 +441,9 @@ fn expired() -> Issued {
     }
 }
 
-/// Promise: a member starts with an expired certificate; the other side rejects it, in both directions.
+/// A member starts with an expired certificate; the other side rejects it, in both directions.
 #[tokio::test]
-async fn an_expired_certificate_opens_and_is_rejected_in_handshakes() {
+async fn expired_certificate_loads_but_fails_handshakes() {
     let office = Office::new();
     office.issue("good", &["localhost"], Purpose::Peer);
     let old = expired();
@@ -476,9 +472,9 @@ async fn an_expired_certificate_opens_and_is_rejected_in_handshakes() {
     );
 }
 
-/// Promise: a member starts with an expired CA, which vouches for no certificate.
+/// A member starts with an expired CA, which vouches for no certificate.
 #[tokio::test]
-async fn an_expired_authority_opens_and_is_not_trusted() {
+async fn expired_ca_loads_but_is_not_trusted() {
     let (office, old) = (Office::new(), expired());
     office.issue("server", &["localhost"], Purpose::Server);
     office.keep(
@@ -494,9 +490,9 @@ async fn an_expired_authority_opens_and_is_not_trusted() {
     said(refusal(met), &["is a CA certificate that expired on"]);
 }
 
-/// Promise: a client names its own expired file instead of failing in the handshake.
+/// A client names its own expired file instead of failing in the handshake.
 #[test]
-fn a_client_refuses_its_expired_files() {
+fn client_rejects_its_own_expired_files() {
     let office = Office::new();
     office.keep("old", &expired());
     for (trusted, shown, flag) in [("old.crt", None, "--cacert "), ("ca.crt", Some("old"), "--cert ")] {
@@ -510,9 +506,9 @@ fn a_client_refuses_its_expired_files() {
     }
 }
 
-/// Row B12.3: auto-TLS makes a certificate once, keeps it, and replaces it when the hosts change.
+/// Auto-TLS generates a certificate once, and replaces it when the hosts change.
 #[test]
-fn a_self_made_certificate_is_kept() {
+fn auto_tls_certificate_is_reused() {
     let directory = tempfile::tempdir().unwrap();
     let automatic = TlsFiles {
         is_automatic: true,
@@ -539,7 +535,7 @@ fn a_self_made_certificate_is_kept() {
 }
 
 #[test]
-fn settings_that_do_not_go_together_are_refused() {
+fn conflicting_settings_are_rejected() {
     let check = |change: &dyn Fn(&mut TlsSettings), part: &str| {
         let mut settings = TlsSettings::default();
         change(&mut settings);
@@ -573,7 +569,7 @@ fn settings_that_do_not_go_together_are_refused() {
 
 /// Settings that etcd accepts silently are accepted with a warning.
 #[test]
-fn settings_without_effect_are_named() {
+fn ineffective_settings_cause_warnings() {
     let check = |change: &dyn Fn(&mut TlsSettings), part: &str| {
         let mut settings = TlsSettings::default();
         settings.client.certificate = Some("c".into());
@@ -601,9 +597,9 @@ fn settings_without_effect_are_named() {
 }
 
 proptest! {
-    /// Promise: for any file contents the reader returns certificates, a key, a list, or one line of error.
+    /// For any file contents the reader returns certificates, a key, a list, or one line of error.
     #[test]
-    fn readers_of_files_take_anything(bytes in anything()) {
+    fn file_parsers_handle_arbitrary_bytes(bytes in anything()) {
         let named = pem::Named::new("--cert-file", Path::new("f"));
         let log_throttle = [
             named.certificates(&bytes).err(),
@@ -617,9 +613,8 @@ proptest! {
         }
     }
 
-    /// Promise: no error repeats a byte of a key, however its file is broken.
     #[test]
-    fn complaints_do_not_show_keys(at in 0usize..300, to in "[ -~\\n]{0,3}", how in 0..4) {
+    fn errors_do_not_leak_key_material(at in 0usize..300, to in "[ -~\\n]{0,3}", how in 0..4) {
         let made = issue::authority("a", DAY).unwrap().key;
         let mut text = match how {
             0 => made.replace('\n', "\\n"),
@@ -639,9 +634,8 @@ proptest! {
         }
     }
 
-    /// A valid certificate with one changed byte is read or rejected, never worse.
     #[test]
-    fn a_changed_certificate_is_read_or_refused(at in 0usize..1000, to in any::<u8>()) {
+    fn modified_certificate_does_not_panic_parser(at in 0usize..1000, to in any::<u8>()) {
         let made = issue::authority("a", DAY).unwrap();
         let named = pem::Named::new("", Path::new("f"));
         let mut der = named.certificates(made.certificate.as_bytes()).unwrap().remove(0).to_vec();
@@ -651,7 +645,7 @@ proptest! {
     }
 }
 
-/// Bytes, and parts of PEM in any order.
+/// Generates arbitrary bytes and PEM fragments in any order.
 fn anything() -> impl Strategy<Value = Vec<u8>> {
     let part = prop_oneof![
         any::<Vec<u8>>(),

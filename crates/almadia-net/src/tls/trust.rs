@@ -1,4 +1,4 @@
-//! Builds the certificate to show and the verifiers for the other side's.
+//! Builds the local TLS identity and the verifiers for remote certificates.
 
 use super::TlsError;
 use super::certificate::Facts;
@@ -41,7 +41,7 @@ pub(super) fn identity(
     Ok(Arc::new(CertifiedKey::new(chain, loaded)))
 }
 
-/// The trusted authorities of a bundle (none without one), with their revocations. The verifiers reject expired ones.
+/// The trusted CAs of a bundle (none without one), with their revocations. The verifiers reject expired ones.
 pub(super) fn authorities(
     bundle: Option<(&Named, &[u8])>,
     revoked: Option<(&Named, &[u8])>,
@@ -116,7 +116,7 @@ impl Rules {
     }
 }
 
-/// Checks that the other side owns the certificate it shows.
+/// Checks that the remote side holds the private key of its certificate.
 fn owns(
     message: &[u8],
     certificate: &CertificateDer<'_>,

@@ -8,12 +8,12 @@ use super::pem::{FileError, Named};
 /// The validity periods of the files that one side of a handshake depends on.
 #[derive(Debug, Default)]
 pub(super) struct Validity {
-    /// A file is usable while any of the certificates beside it is valid.
+    /// Each file with its certificates. A file is usable while any of them is valid.
     files: Vec<(Named, Vec<Facts>)>,
 }
 
 impl Validity {
-    /// Of the chain that is shown, the first certificate counts; of the CA file, any.
+    /// Reads the validity periods of the leaf certificate and of all certificates in the CA file.
     pub(super) fn read(
         shown: Option<(&Named, &[u8])>,
         trusted: Option<(&Named, &[u8])>,

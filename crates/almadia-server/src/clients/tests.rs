@@ -1,6 +1,6 @@
-//! Connects clients by ports and unix sockets, plain and inside TLS.
+//! Tests client connections over TCP and Unix sockets, with and without TLS.
 //!
-//! Clients that are slow or wrong keep no other client out.
+//! Slow or misbehaving clients must not lock out others.
 
 use super::*;
 use almadia_net::tls::issue::Purpose;
@@ -38,10 +38,10 @@ async fn connections_are_bounded() {
     assert_eq!(listener.accept().await.peer(), second.local_addr().ok());
 }
 
-/// Row B9.8: a unix socket serves like a port. One that a killed process has left there is taken over, one that is in use is
-/// not, nor is another file; it is removed when its listener ends.
+/// A stale socket file is replaced, but a socket in use or any other file is not. The file is removed when the listener
+/// is dropped.
 #[tokio::test]
-async fn clients_come_in_by_a_unix_socket() {
+async fn accepts_clients_on_unix_socket() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.sock");
     let urls = [format!("unix://{}", path.display())];
@@ -74,13 +74,13 @@ async fn clients_come_in_by_a_unix_socket() {
 }
 
 #[tokio::test]
-async fn tls_without_a_certificate_is_refused() {
+async fn tls_url_requires_a_certificate() {
     let refused = ClientListener::bind(&["https://127.0.0.1:0".into()], 9, None).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("--cert-file"), "{refused}");
 }
 
-/// A listener that wants certificates of this office, and a client that has one.
+/// Returns a listener that requires certificates from the test CA, and a client that has one.
 async fn secured(office: &Office) -> (ClientListener, Connector) {
     office.issue("server", &["127.0.0.1"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
@@ -98,10 +98,9 @@ async fn secured(office: &Office) -> (ClientListener, Connector) {
     (listener, Connector::for_clients(&files).unwrap())
 }
 
-/// Rows B9.8, B12.1, B6.7: inside TLS, by a port and by a socket; the certificate's name is the user. A silent client
-/// delays no other.
+/// TLS works over TCP and Unix sockets, and the certificate's name is the user. An idle client does not delay others.
 #[tokio::test]
-async fn clients_come_in_inside_tls() {
+async fn accepts_tls_clients() {
     let office = Office::new();
     let (mut listener, connector) = secured(&office).await;
     let address = listener.addresses()[0];
@@ -128,9 +127,9 @@ async fn clients_come_in_inside_tls() {
     assert_eq!((served.peer(), served.user()), (None, Some("ann")));
 }
 
-/// Row B12.5: a handshake that is not finished in time ends, and its place is free again. Time flies while nothing happens.
+/// A stalled handshake times out and frees its slot. The test runs in virtual time.
 #[tokio::test(start_paused = true)]
-async fn a_handshake_that_stalls_is_given_up() {
+async fn stalled_handshake_times_out() {
     let office = Office::new();
     let (listener, _) = secured(&office).await;
     let mut silent = TcpStream::connect(listener.addresses()[0]).await.unwrap();
@@ -140,9 +139,9 @@ async fn a_handshake_that_stalls_is_given_up() {
     assert!(began.elapsed() >= HANDSHAKE_MAX);
 }
 
-/// Each entrance has its own bound, and a connection names its entrance.
+/// Each kind of listener has its own connection limit, and a connection reports which kind accepted it.
 #[tokio::test]
-async fn entrances_are_told_apart() {
+async fn listener_kinds_have_separate_limits() {
     let url = ["http://127.0.0.1:0".to_owned()];
     let mut listener = ClientListener::bind(&url, 1, None).await.unwrap();
     listener.open(Entrance::Metrics, &url, 1, None).await.unwrap();
@@ -163,7 +162,7 @@ async fn entrances_are_told_apart() {
 /// One address with both schemes: a client that begins a TLS handshake gets one, any other is served without TLS, and a silent
 /// client delays no other.
 #[tokio::test]
-async fn one_port_serves_with_tls_and_without() {
+async fn one_port_serves_both_tls_and_plaintext() {
     let office = Office::new();
     office.issue("server", &["127.0.0.1"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
@@ -208,9 +207,9 @@ async fn one_port_serves_with_tls_and_without() {
     }
 }
 
-/// Promise: a client that reconnects right after the listener is dropped is refused, so it knows that nothing was sent.
+/// A client that reconnects right after the listener is dropped is refused, so it knows that nothing was sent.
 #[tokio::test]
-async fn a_dropped_listener_refuses_connections_at_once() {
+async fn dropped_listener_refuses_connections_immediately() {
     // An address of its own, so that no other test can take the port after the drop.
     let urls = ["http://127.0.83.1:0".to_owned()];
     let listener = ClientListener::bind(&urls, 1, None).await.unwrap();
@@ -222,7 +221,7 @@ async fn a_dropped_listener_refuses_connections_at_once() {
 }
 
 #[tokio::test]
-async fn the_kernel_keeps_a_silent_client_for_five_minutes() {
+async fn tcp_keepalive_allows_five_idle_minutes() {
     use rustix::net::sockopt;
     let urls = ["http://127.0.0.1:0".into()];
     let mut listener = ClientListener::bind(&urls, 1, None).await.unwrap();

@@ -1,19 +1,19 @@
-//! Describes a set: how its members are named, and where their number comes from.
+//! Configures member naming and the target size source of a self-managed cluster.
 
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::naming::{MEMBERS_MAX, Naming};
 use std::path::PathBuf;
 
-/// The settings by which the members of a set find each other.
+/// The settings with which members find each other by ordinal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ordinals {
-    /// Names and addresses.
+    /// The pattern of member names and peer URLs.
     pub naming: Naming,
     /// This member's ordinal.
     pub own: u32,
     /// `--cluster-size`: the number of bootstrap members.
     pub size: u32,
-    /// `--target-size`: where the number of members comes from.
+    /// `--target-size`: the source of the desired number of members.
     pub wished: TargetSizeSource,
 }
 
@@ -22,13 +22,13 @@ pub struct Ordinals {
 pub enum TargetSizeSource {
     /// `--cluster-size`, for as long as the process runs.
     Fixed,
-    /// A number in this file, which is looked at again and again.
+    /// A number in this file, which is polled.
     File(PathBuf),
     /// The replicas of this StatefulSet.
     StatefulSet(ApiObject),
 }
 
-/// An object of Kubernetes' API that a pod asks for or changes, and how the API is reached.
+/// A reference to a Kubernetes object, with the settings for reaching the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiObject {
     /// `https://HOST:PORT` of Kubernetes' API.
@@ -37,14 +37,14 @@ pub struct ApiObject {
     pub account: PathBuf,
     /// The object's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
 }
 
-/// A member that is not to be.
+/// An invalid ordinal or cluster size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OrdinalsError {
-    /// The size cannot be.
+    /// The cluster size is out of range.
     #[error("--cluster-size {0}: must be a number from 1 to {MEMBERS_MAX}")]
     Size(u32),
     /// The target size never includes this member.
@@ -53,9 +53,9 @@ pub enum OrdinalsError {
          --target-size to statefulset or file:PATH"
     )]
     Outside {
-        /// The ordinal.
+        /// The member's ordinal.
         own: u32,
-        /// The size.
+        /// The cluster size.
         size: u32,
     },
 }
@@ -76,12 +76,12 @@ impl Ordinals {
         Ok(())
     }
 
-    /// True for a bootstrap member; any other only ever joins.
+    /// Returns true for a bootstrap member; any other only ever joins.
     pub fn is_founder(&self) -> bool {
         self.own < self.size
     }
 
-    /// The founders, and this member besides where it is none of them.
+    /// Returns the initial members, plus this member if it is not one of them.
     pub fn initial_cluster(&self) -> Vec<InitialPeer> {
         let mut peers = self.naming.first(self.size);
         if !self.is_founder() {
@@ -105,7 +105,7 @@ mod tests {
         }
     }
 
-    /// M1.11: a member outside a fixed size is refused. Where the size may grow, it joins and never bootstraps a cluster.
+    /// A member outside a fixed size is rejected. If the size can grow, it joins and never bootstraps a cluster.
     #[test]
     fn members_bootstrap_or_join_by_ordinal() {
         let file = || TargetSizeSource::File("size".into());

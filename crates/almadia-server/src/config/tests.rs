@@ -12,7 +12,7 @@ fn three() -> ServerConfig {
 }
 
 #[test]
-fn the_defaults_and_a_usual_list_are_valid() {
+fn default_and_typical_configs_are_valid() {
     assert_eq!(ServerConfig::default().validate(), Ok(()));
     assert_eq!(three().validate(), Ok(()));
     assert_eq!(ServerConfig::default().settings(), Settings::default());
@@ -97,7 +97,7 @@ fn each_error_names_its_flag() {
 
 /// etcd starts with them, and so do most examples on the web.
 #[test]
-fn addresses_that_nobody_can_use_are_warned_of() {
+fn unusable_advertised_addresses_cause_warnings() {
     let config = ServerConfig {
         advertise_client_urls: vec!["http://[0:0::0]:2379".into()],
         advertise_peer_urls: vec!["http://0.0.0.0:2380".into()],
@@ -114,7 +114,7 @@ fn addresses_that_nobody_can_use_are_warned_of() {
 }
 
 #[test]
-fn the_list_of_members() {
+fn parses_initial_cluster() {
     let peers = parse_initial_cluster("a= http://x:1, b =HTTP://y:1/,a=http://z:1,a=http://x:1").unwrap();
     assert_eq!(peers.len(), 2);
     assert_eq!(peers[0].peer_urls, ["http://x:1", "http://z:1"]);
@@ -133,7 +133,7 @@ fn the_list_of_members() {
 }
 
 #[test]
-fn listening_on_loopback_alone_is_a_warning() {
+fn loopback_only_listener_causes_warning() {
     let check = |listen: &str, told: &str, expected: Option<&str>| {
         let config = ServerConfig {
             listen_peer_urls: vec![listen.to_owned()],

@@ -16,7 +16,7 @@ pub(crate) struct FlagUrls {
     pub(crate) urls: Vec<GivenUrl>,
 }
 
-/// Where a member listens, and what it advertises.
+/// A member's listen and advertise URLs.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnUrls {
     pub(crate) listen_peer: FlagUrls,
@@ -61,13 +61,13 @@ impl OwnUrls {
         [&self.listen_client, &self.listen_http, &self.listen_metrics]
     }
 
-    /// Whether a listener for clients shows a certificate.
+    /// Whether any client listener uses TLS.
     pub(crate) fn has_tls_for_clients(&self) -> bool {
         let mut urls = self.client_listeners().into_iter().flat_map(|list| &list.urls);
         urls.any(GivenUrl::is_tls)
     }
 
-    /// Hosts that clients may know this member by, for a certificate of its own making.
+    /// Returns the host names for an auto-TLS client-facing certificate.
     pub(crate) fn client_hosts(&self) -> Vec<String> {
         let lists = self
             .client_listeners()
@@ -76,7 +76,7 @@ impl OwnUrls {
         hosts(lists.flat_map(|list| &list.urls))
     }
 
-    /// Hosts that peers may know this member by.
+    /// Returns the host names for an auto-TLS peer certificate.
     pub(crate) fn peer_hosts(&self) -> Vec<String> {
         hosts(self.listen_peer.urls.iter().chain(&self.advertise_peer.urls))
     }
@@ -179,7 +179,7 @@ impl FlagUrls {
     }
 }
 
-/// The hosts of all URLs, each once; this machine's own names besides, where one of them stands for all its addresses.
+/// Returns the distinct hosts of the URLs, plus this machine's names if any host is a wildcard.
 pub(super) fn hosts<'a>(urls: impl IntoIterator<Item = &'a GivenUrl>) -> Vec<String> {
     let mut hosts = BTreeSet::new();
     for url in urls {

@@ -1,6 +1,6 @@
-//! Asks recursive name servers for SRV records, which the system's resolver cannot return.
+//! Queries recursive name servers for SRV records, which the system resolver cannot return.
 //!
-//! It asks over UDP, and again over TCP if the response is truncated. Nothing is cached.
+//! Queries use UDP, and fall back to TCP if the response is truncated. Nothing is cached.
 
 use almadia_data_dir::rng::Chance;
 use simple_dns::rdata::RData;
@@ -44,7 +44,7 @@ impl Resolver {
         ))
     }
 
-    /// Reads resolv.conf(5). As in the C library, what cannot be read is skipped.
+    /// Parses resolv.conf(5), skipping invalid lines like the C library.
     pub(super) fn parse(text: &str) -> Self {
         let (mut addresses, mut search, mut ndots) = (Vec::<IpAddr>::new(), Vec::new(), 1);
         for line in text.lines() {

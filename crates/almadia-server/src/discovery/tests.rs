@@ -114,7 +114,7 @@ fn discover(discovery: &SrvDiscovery, advertised: &str) -> Result<String, String
 }
 
 #[test]
-fn all_members_get_one_list_over_udp_or_tcp() {
+fn members_discover_same_list_over_udp_and_tcp() {
     for (missing, udp_bytes_max) in [
         (RCODE::NameError, 512),
         (RCODE::NameError, 70),
@@ -132,7 +132,7 @@ fn all_members_get_one_list_over_udp_or_tcp() {
 }
 
 #[test]
-fn a_member_finds_its_record_by_address_under_the_service_name() {
+fn member_finds_its_record_by_address_under_the_service_name() {
     let discovery = SrvDiscovery {
         service_suffix: Some("blue".to_owned()),
         ..discovery(THREE, RCODE::Refused, 512)
@@ -144,7 +144,7 @@ fn a_member_finds_its_record_by_address_under_the_service_name() {
 }
 
 #[test]
-fn a_joining_member_asks_under_its_record_and_its_own_url() {
+fn joining_member_uses_both_srv_and_advertised_urls() {
     let directory = tempfile::tempdir().unwrap();
     let config = ServerConfig {
         data_dir: directory.path().to_owned(),
@@ -162,7 +162,7 @@ fn a_joining_member_asks_under_its_record_and_its_own_url() {
 }
 
 #[test]
-fn unusable_records_are_refused_with_their_cause() {
+fn invalid_records_are_rejected_with_reason() {
     let cases: [(Zone, RCODE, &str); 6] = [
         (
             &[],
@@ -194,7 +194,7 @@ fn unusable_records_are_refused_with_their_cause() {
 }
 
 #[test]
-fn the_next_server_and_the_search_domains_are_tried() {
+fn next_server_and_the_search_domains_are_tried() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut resolver = Resolver::at(silent.local_addr().unwrap());
     resolver.timeout = Duration::from_millis(20);
@@ -213,7 +213,7 @@ fn the_next_server_and_the_search_domains_are_tried() {
 }
 
 #[test]
-fn resolv_conf_is_read_as_in_a_pod() {
+fn parses_pod_resolv_conf() {
     let resolver = Resolver::parse(
         "# comment\r\nnameserver 10.0.0.10 ; first\r\nnameserver\t::1\nnameserver x\ndomain old\nsearch ns.svc. svc .\noptions edns0 ndots:5\n",
     );
@@ -234,7 +234,7 @@ fn resolv_conf_is_read_as_in_a_pod() {
 
 proptest! {
     #[test]
-    fn a_damaged_response_does_not_panic(changes: Vec<(Index, u8)>, end: Index) {
+    fn corrupt_response_does_not_panic(changes: Vec<(Index, u8)>, end: Index) {
         let mut query = Packet::new_query(7);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         let name = Name::new_unchecked(PLAIN);

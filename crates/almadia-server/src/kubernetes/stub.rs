@@ -1,6 +1,4 @@
-//! Stands in for the Kubernetes API on loopback, with TLS and tokens.
-//!
-//! For the tests of the modules that send requests to it.
+//! Fakes the Kubernetes API on loopback, with TLS and tokens, for tests.
 
 use crate::config::ApiObject;
 use almadia_net::tls::issue::Purpose;
@@ -12,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 
-/// One StatefulSet, a place for patches of any object, and a record of all requests.
+/// A fake API server that serves one StatefulSet, accepts patches, and records all requests.
 pub(crate) struct Api {
     state: Arc<Mutex<State>>,
     changes: broadcast::Sender<String>,
@@ -21,7 +19,7 @@ pub(crate) struct Api {
     _serving: JoinSet<()>,
 }
 
-/// The stand-in's state.
+/// The fake server's state.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) size: String,
@@ -31,7 +29,7 @@ pub(crate) struct State {
     pub(crate) asked: Vec<String>,
     /// The patches that were merged into an object.
     pub(crate) merged: Vec<String>,
-    /// The answer instead of the object.
+    /// An error response to send instead of the object.
     pub(crate) refusal: Option<&'static str>,
     /// Whether watches end after their first event, as behind a proxy that does not stream.
     pub(crate) ends_watches: bool,
@@ -87,7 +85,7 @@ impl Api {
         }
     }
 
-    /// An object, for a pod with an account in the office's directory.
+    /// Returns an object reference whose service account files are in the test CA's directory.
     pub(crate) fn object(&self, name: &str) -> ApiObject {
         let account = self.office.path("account");
         std::fs::create_dir_all(&account).unwrap();
@@ -123,7 +121,7 @@ impl Api {
     }
 }
 
-/// Answers one request like the API: with an object, or with events until the connection or the watch ends.
+/// Serves one request with an object, or with events until the connection or the watch ends.
 async fn answer<IO>(mut stream: IO, state: Arc<Mutex<State>>, changes: broadcast::Sender<String>)
 where
     IO: AsyncRead + AsyncWrite + Unpin,

@@ -1,4 +1,4 @@
-//! Tests the leader's label against a stand-in for the Kubernetes API.
+//! Tests the leader label against a fake Kubernetes API.
 
 use super::*;
 use crate::kubernetes::stub::Api;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const SET: &str = r#"{"metadata":{"labels":{"almadia/leader":"true"}}}"#;
 const TAKEN_AWAY: &str = r#"{"metadata":{"labels":{"almadia/leader":null}}}"#;
 
-/// A member that leads on command, and its pod's label.
+/// Starts the labelling task, and returns a flag that controls whether the member leads.
 fn start(pod: ApiObject) -> (Arc<AtomicBool>, JoinSet<()>) {
     let leads = Arc::new(AtomicBool::new(false));
     let said = leads.clone();
@@ -29,7 +29,7 @@ async fn becomes(api: &Api, merged: &[&str]) {
 
 /// The label of an earlier container is removed before any member leads; only this pod is changed.
 #[tokio::test]
-async fn the_label_follows_the_leader() {
+async fn label_follows_the_leader() {
     let api = Api::new().await;
     let (leads, _task) = start(api.object("almadia-1"));
     becomes(&api, &[TAKEN_AWAY]).await;
@@ -40,9 +40,9 @@ async fn the_label_follows_the_leader() {
     assert_eq!(api.asked(), ["/api/v1/namespaces/stores/pods/almadia-1"; 3]);
 }
 
-/// An API that refuses blocks no task, and is asked again; then the current label is written once.
+/// A rejected request is retried without blocking, and the current label is then written once.
 #[tokio::test]
-async fn a_refusal_is_got_over() {
+async fn rejected_patch_is_retried() {
     let api = Api::new().await;
     let pod = api.object("almadia-1");
     api.state().refusal = Some("403 Forbidden");

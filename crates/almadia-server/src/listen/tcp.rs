@@ -13,7 +13,7 @@ pub(super) const BACKLOG: i32 = i32::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Families {
     Both,
-    /// Only that of the address: another URL names the same port.
+    /// Only the address's own family, because another URL uses the same port.
     Own,
 }
 

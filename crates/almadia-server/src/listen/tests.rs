@@ -41,7 +41,7 @@ async fn bind_to_one_port(hosts: &[&str]) -> Vec<Listening> {
     panic!("cannot bind {hosts:?} to one port");
 }
 
-/// Promise: as in Go, either wildcard accepts both families. Addresses are shown as people know them.
+/// As in Go, either wildcard accepts both families. Addresses are reported in canonical form.
 #[tokio::test]
 async fn wildcards_accept_both_address_families() {
     for host in ["0.0.0.0", "[::]"] {
@@ -54,9 +54,9 @@ async fn wildcards_accept_both_address_families() {
     }
 }
 
-/// Promise: command lines that give each family a URL of its own keep working, in any order.
+/// Command lines that give each family a URL of its own keep working, in any order.
 #[tokio::test]
-async fn a_wildcard_leaves_the_other_family_to_another_url() {
+async fn wildcard_shares_port_with_url_of_other_family() {
     if !has_ipv6() {
         return;
     }
@@ -74,7 +74,7 @@ async fn a_wildcard_leaves_the_other_family_to_another_url() {
 }
 
 #[tokio::test]
-async fn only_the_own_family_of_a_wildcard_must_be_free() {
+async fn wildcard_needs_only_its_own_family_to_be_free() {
     if !has_ipv6() {
         return;
     }
@@ -89,9 +89,9 @@ async fn only_the_own_family_of_a_wildcard_must_be_free() {
     assert_eq!(source_seen(&listener, V4).await, V4);
 }
 
-/// Promise: clients that connect together while the member is busy are queued, beyond the library's default of 128.
+/// Clients that connect together while the member is busy are queued, beyond the library's default of 128.
 #[tokio::test]
-async fn the_backlog_follows_the_system() {
+async fn backlog_uses_system_limit() {
     let system_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
     let listener = bind_hosts(&["127.0.0.1"], 0).await.unwrap().remove(0);
     let mut clients = Vec::new();

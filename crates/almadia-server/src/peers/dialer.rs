@@ -1,6 +1,6 @@
-//! Dials peers: resolves their names, tries every address, shakes hands.
+//! Dials peers: resolves their names, tries every address, and performs the handshake.
 //!
-//! `moved` has the other ways to a peer that does not answer at its URLs.
+//! `moved` has the fallbacks for a peer that is unreachable at its URLs.
 
 mod moved;
 mod verify;
@@ -41,7 +41,7 @@ enum Attempt {
 }
 
 impl PeerDialer {
-    /// A dialer that introduces itself as `who`.
+    /// Creates a dialer with the given local identity.
     pub fn new(who: LocalPeer) -> Self {
         Self {
             who,
@@ -52,21 +52,21 @@ impl PeerDialer {
         }
     }
 
-    /// The same with another resolver.
+    /// Sets the resolver.
     #[must_use]
     pub fn with_resolver(mut self, resolver: Arc<dyn Resolve>) -> Self {
         self.resolver = resolver;
         self
     }
 
-    /// The same with TLS for `https://` URLs.
+    /// Sets the TLS connector for `https://` URLs.
     #[must_use]
     pub fn with_tls(mut self, tls: Option<Arc<Connector>>) -> Self {
         self.tls = tls;
         self
     }
 
-    /// The same with the peers' addresses from this member's settings, for peers that do not answer where the membership has them.
+    /// Sets the configured peer addresses, used as a fallback for peers that are unreachable at their registered URLs.
     #[must_use]
     pub(crate) fn with_listed(mut self, listed: Vec<InitialPeer>) -> Self {
         self.listed = listed.into();
@@ -81,7 +81,7 @@ impl PeerDialer {
         }
     }
 
-    /// Tries all addresses of all URLs in order; the first one that leads to the peer counts.
+    /// Tries all addresses of all URLs in order, and uses the first that reaches the peer.
     async fn connect_to(&self, urls: &[String], hello: &Hello) -> Result<Pipe, DialError> {
         let mut last = (
             String::new(),
@@ -158,7 +158,7 @@ impl PeerDialer {
         ))
     }
 
-    /// Connects and shakes hands; returns the peer's hello too.
+    /// Connects and performs the handshake. Also returns the peer's hello.
     async fn open(
         &self,
         route: &Route,
@@ -229,7 +229,7 @@ impl PeerDialer {
         )
     }
 
-    /// Performs the TLS handshake if the URL asks for one: the answering side needs a certificate for the URL's host.
+    /// Performs the TLS handshake if the URL requires it. The peer's certificate must match the URL's host.
     async fn secure(&self, host: Option<&str>, stream: Socket) -> Result<PeerStream, Attempt> {
         let Some(host) = host else {
             return Ok(PeerStream::Plain(stream));
@@ -259,7 +259,7 @@ fn lane_of(hello: &Hello) -> Lane {
         .expect("a member dials only lanes that it knows")
 }
 
-/// Prefers a refusal to an address that does not answer: it tells more.
+/// Keeps the more informative error, preferring a rejection to an unreachable address.
 fn keep(last: (String, Attempt), next: (String, Attempt)) -> (String, Attempt) {
     match (&last.1, &next.1) {
         (Attempt::Refused(_), Attempt::Unreachable(_)) => last,

@@ -62,7 +62,7 @@ fn process_at(url: &str) -> LocalPeer {
 }
 
 #[tokio::test]
-async fn a_clone_is_rejected_and_stays_out_while_the_original_restarts() {
+async fn clone_stays_rejected_while_original_restarts() {
     let verifier = Verifier::new().await;
     let original = verifier.start_registered().await;
     let pipe = verifier.dialed_by(&original.who).await.unwrap();
@@ -80,7 +80,7 @@ async fn a_clone_is_rejected_and_stays_out_while_the_original_restarts() {
 }
 
 #[tokio::test]
-async fn a_clone_passes_for_a_moved_member_only_until_the_original_returns() {
+async fn clone_is_accepted_only_until_original_returns() {
     let (verifier, clone) = (Verifier::new().await, process_at("clone"));
     let pipe = verifier.dialed_by(&clone).await.unwrap();
     let _original = verifier.start_registered().await;
@@ -89,7 +89,7 @@ async fn a_clone_passes_for_a_moved_member_only_until_the_original_returns() {
 }
 
 #[tokio::test]
-async fn after_a_member_update_the_process_at_the_old_address_is_the_duplicate() {
+async fn old_address_becomes_duplicate_after_member_update() {
     let verifier = Verifier::new().await;
     let old = verifier.start_registered().await;
     let _old_pipe = verifier.dialed_by(&old.who).await.unwrap();
@@ -101,7 +101,7 @@ async fn after_a_member_update_the_process_at_the_old_address_is_the_duplicate()
 
 /// A machine without power does not close its connections, and heartbeats must not wait for them to time out.
 #[tokio::test]
-async fn connections_to_a_silent_process_are_closed_when_its_successor_answers() {
+async fn stale_connections_are_closed_when_successor_responds() {
     let verifier = Verifier::new().await;
     let old = verifier.start_registered().await;
     let to = old.as_peer_at(2, "http://127.0.0.1:PORT");
@@ -114,7 +114,7 @@ async fn connections_to_a_silent_process_are_closed_when_its_successor_answers()
 }
 
 #[test]
-fn the_process_follows_the_bytes_that_earlier_releases_read() {
+fn process_trailer_is_backward_compatible() {
     let hello = process_at("").hello(MemberId(1), "m1", Lane::Control as u8);
     let process = PeerProcess::new(5, &["123456789".to_owned()]);
     let forms = [

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-/// Begins the refusal that makes a duplicate exit. It is part of the peer protocol.
+/// The prefix of the rejection that makes a duplicate exit. It is part of the peer protocol.
 pub(super) const DUPLICATE_PREFIX: &str = "duplicate member: ";
 
 /// A suspicious process's handshake waits this long for the verdict. A later verdict closes its connections.
@@ -20,7 +20,7 @@ const VERDICT_WAIT_MAX: Duration = Duration::from_millis(800);
 /// A process without connections is forgotten this long after its last handshake.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
 
-/// Further processes are not verified, and the oldest location of a duplicate is forgotten.
+/// Maximum number of tracked processes. Further ones are not verified, and the oldest duplicate location is dropped.
 const TRACKED_MAX: usize = 256;
 
 /// A process that claims to be a member.
@@ -34,7 +34,7 @@ pub(super) type VerdictReceiver = watch::Receiver<Verdict>;
 pub(super) enum Verdict {
     Pending,
     Unreachable,
-    /// This process answered.
+    /// This process responded at the registered URL.
     Registered,
     /// Another process answered at this URL. The verdict is final.
     Duplicate(String),
@@ -56,7 +56,7 @@ pub(super) enum DuplicateError {
     Restarted { name: String, member: MemberId },
 }
 
-/// The processes that this member has shaken hands with recently.
+/// The processes that recently completed a handshake with this member.
 #[derive(Debug, Default)]
 pub(super) struct ProcessTable {
     state: Mutex<State>,
@@ -180,7 +180,7 @@ impl State {
     }
 }
 
-/// Returns once the process of a connection has turned out to be a duplicate.
+/// Waits until the process of a connection has turned out to be a duplicate.
 pub(super) async fn exposed(verdict: Option<VerdictReceiver>) {
     let is_duplicate = |verdict: &Verdict| matches!(verdict, Verdict::Duplicate(_));
     if let Some(mut verdict) = verdict

@@ -7,17 +7,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Length and checksum.
+/// The size of the header, which holds the length and checksum.
 pub(super) const HEADER_BYTES: usize = 8;
 
 /// Buffer space for one read, so that many small frames cost one system call.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The buffer for a long frame grows with its received bytes, by this factor at most: a sender that announces much and sends little costs
-/// little, and a long frame is moved three times at most.
+/// Maximum growth factor of the buffer for a long frame. A sender that announces a large frame but sends little uses
+/// little memory, and a frame is copied at most three times.
 const GROWTH: usize = 4;
 
-/// Why no further frame can be read.
+/// An error from reading or writing a frame.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
     /// The connection broke.
@@ -28,19 +28,19 @@ pub(super) enum FrameError {
     TooLong {
         /// The announced length.
         len: usize,
-        /// The limit.
+        /// The maximum frame length.
         max: usize,
     },
-    /// The bytes were damaged.
+    /// The checksum does not match.
     #[error("checksum mismatch in a frame of {len} bytes")]
     Checksum {
-        /// Its length.
+        /// The frame length.
         len: usize,
     },
 }
 
 impl FrameError {
-    /// True when the other side sent bytes that no member sends (or the network damaged them).
+    /// Returns true if the received bytes were invalid or corrupted in transit.
     pub(super) fn is_garbage(&self) -> bool {
         !matches!(self, Self::Io(_))
     }
@@ -61,7 +61,7 @@ pub(super) fn put_header(buffer: &mut impl BufMut, frame: &[u8]) -> Result<(), F
     Ok(())
 }
 
-/// Reads one frame and not a byte more.
+/// Reads exactly one frame, without reading ahead.
 pub(super) async fn read_one(reader: &mut (impl AsyncRead + Unpin), max: usize) -> Result<Bytes, FrameError> {
     let mut header = [0; HEADER_BYTES];
     reader.read_exact(&mut header).await?;
@@ -158,7 +158,7 @@ mod tests {
         (frames, end)
     }
 
-    /// Released bytes keep their meaning: these are the bytes of version 0.1.
+    /// The wire format must stay compatible. These bytes are from version 0.1.
     #[test]
     fn golden_bytes() {
         assert_eq!(
@@ -168,14 +168,14 @@ mod tests {
     }
 
     #[test]
-    fn a_length_over_the_limit_is_refused_before_anything_is_allocated() {
+    fn oversized_frame_is_rejected_before_allocation() {
         let (_, end) = read_all(b"\xff\xff\xff\xff....");
         assert!(matches!(end, Err(FrameError::TooLong { .. })));
     }
 
     /// Announces 8 MiB and sends ten bytes.
     #[test]
-    fn room_is_made_for_what_comes() {
+    fn buffer_grows_only_with_received_bytes() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let whole = encoded(&[vec![7; FRAME_BYTES_MAX]]);
         let begun = &whole[..HEADER_BYTES + 10];
@@ -189,7 +189,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..20)) {
+        fn frames_round_trip(frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..20)) {
             let (read, end) = read_all(&encoded(&frames));
             prop_assert!(end.is_ok());
             prop_assert_eq!(read, frames);
@@ -197,7 +197,7 @@ mod tests {
 
         /// A changed byte never changes a returned frame: frames before it arrive, none after it does.
         #[test]
-        fn damage_is_noticed(
+        fn corruption_is_detected(
             frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..50), 1..8),
             at in any::<usize>(),
             change in 1u8..,
@@ -213,7 +213,6 @@ mod tests {
             }
         }
 
-        /// No bytes make the reader panic.
         #[test]
         fn garbage_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = read_all(&bytes);

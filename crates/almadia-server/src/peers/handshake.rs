@@ -31,24 +31,24 @@ pub(super) enum HandshakeError {
     /// The other side runs on a copy of a member's data directory.
     #[error(transparent)]
     Duplicate(#[from] DuplicateError),
-    /// The other side refused us.
+    /// The peer rejected the connection.
     #[error("{0}")]
     RefusedByPeer(String),
     /// The other side knows that this member was removed from its cluster.
     #[error("this member was removed from the cluster")]
     RemovedByPeer,
-    /// This member is isolated from the other side, as an exercise.
+    /// This member is isolated from the peer by fault injection.
     #[error("{CUT_OFF}")]
     CutOff,
 }
 
 impl HandshakeError {
-    /// True when the other side hung up before it had sent a whole frame.
+    /// Returns true if the other side hung up before it had sent a whole frame.
     pub(super) fn is_hang_up(&self) -> bool {
         matches!(self, Self::Frame(FrameError::Io(_)))
     }
 
-    /// True when one side refused the other; false when the connection failed.
+    /// Returns true if one side refused the other; false when the connection failed.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(
             self,
@@ -64,25 +64,25 @@ impl HandshakeError {
 /// Why a member opens a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// For the lane of its hello.
+    /// To carry the lane named in the hello.
     Lane,
-    /// The same, and it must join the cluster that it finds.
+    /// To carry the lane, and to join the cluster that the peer belongs to.
     Join,
     /// For the listener to keep as a reverse connection.
     Offer,
-    /// Only to learn which process answers.
+    /// To identify the process at an address.
     Probe,
 }
 
 /// The other side of a completed handshake.
 pub(super) struct RemotePeer {
     pub(super) hello: Hello,
-    /// `None` for an earlier release.
+    /// The peer's process, or `None` if it runs an earlier release.
     pub(super) process: Option<PeerProcess>,
     pub(super) verdict: Option<VerdictReceiver>,
 }
 
-/// The dialer's part: sends a hello, and checks and returns the answering one.
+/// Performs the dialer's side of the handshake: sends a hello, then validates and returns the peer's.
 pub(super) async fn introduce<S>(
     stream: &mut S,
     who: &LocalPeer,
@@ -124,7 +124,7 @@ where
     }
 }
 
-/// The listener's part: checks the peer's hello, and answers with a hello or a refusal.
+/// Performs the listener's side of the handshake: validates the peer's hello, and responds with a hello or a rejection.
 pub(super) async fn receive<S>(
     stream: &mut S,
     who: &LocalPeer,

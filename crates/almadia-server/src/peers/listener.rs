@@ -1,7 +1,7 @@
-//! Accepts connections of peers, shakes hands, and hands over the pipes.
+//! Accepts peer connections, performs the handshake, and dispatches the pipes.
 //!
-//! A connection without a finished handshake takes no place of one with it, and delays no other: at the bound the oldest unfinished one
-//! ends.
+//! Pending handshakes do not use the slots of established connections or delay each other. At the limit, the oldest is
+//! aborted.
 
 use super::handshake::{HandshakeError, Purpose, RemotePeer};
 use super::reverse::Offered;
@@ -27,13 +27,13 @@ use tracing::{debug, info, warn};
 /// A pipe that a peer has opened.
 #[derive(Debug)]
 pub struct Accepted {
-    /// Its lane.
+    /// The lane that the pipe carries.
     pub lane: Lane,
-    /// The member that opened it.
+    /// The peer's member ID.
     pub from: MemberId,
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// The pipe.
+    /// The established pipe.
     pub pipe: Pipe,
 }
 
@@ -51,7 +51,7 @@ pub struct PeerListener {
 }
 
 impl PeerListener {
-    /// Binds all addresses of `urls`; `tls` shakes hands if a URL asks for it.
+    /// Binds all addresses of `urls`. `tls` is used for URLs with a TLS scheme.
     ///
     /// # Errors
     /// [`ListenError`], naming the URL.
@@ -93,7 +93,7 @@ impl PeerListener {
         })
     }
 
-    /// The same with another bound for connections.
+    /// Sets the maximum number of connections.
     #[cfg(test)]
     pub(super) fn with_connections_max(mut self, count: usize) -> Self {
         self.connections = Arc::new(Semaphore::new(count));
@@ -123,7 +123,7 @@ impl PeerListener {
     }
 }
 
-/// The parts that one listening socket needs.
+/// The state needed to serve one listening socket.
 struct Host {
     /// Set if connections begin with a TLS handshake.
     tls: Option<Arc<Acceptor>>,
@@ -237,7 +237,7 @@ impl Host {
 
     fn complain(&self, error: &HandshakeError, peer: &Address) {
         if error.is_hang_up() {
-            // Probes of supervisors do nothing else.
+            // This is normal for health probes.
             debug!(%peer, "connection on the peer port was closed before the handshake");
         } else if matches!(error, HandshakeError::Duplicate(_)) {
             if self.log_throttle.is_due(&error.to_string()) {

@@ -1,4 +1,4 @@
-//! Tests that moved peers are reached, and that connections stay as well protected.
+//! Tests that moved peers stay reachable without weakening connection security.
 
 use super::tests::{Listening, identity, listen, listen_with};
 use super::*;
@@ -20,7 +20,7 @@ struct Moved {
 }
 
 impl Moved {
-    /// Returns once `one` holds its offer.
+    /// Waits until `one` holds its offer.
     async fn offering_to(one: &Listening, scheme: &str, files: Option<&TlsFiles>) -> Self {
         let who = LocalPeer::new(&identity(2, 7));
         let tls = files.map(|files| Arc::new(Connector::for_tests(files)));
@@ -56,7 +56,7 @@ fn gone(member: u64, scheme: &str) -> PeerAddress {
 }
 
 #[tokio::test]
-async fn every_lane_reaches_a_moved_peer_over_its_own_connections() {
+async fn moved_peer_is_reachable_on_every_lane() {
     let one = listen(identity(1, 7)).await;
     let mut two = Moved::offering_to(&one, "http", None).await;
     let dialer = PeerDialer::new(one.who.clone());
@@ -86,7 +86,7 @@ async fn every_lane_reaches_a_moved_peer_over_its_own_connections() {
 }
 
 #[tokio::test]
-async fn isolation_holds_in_reverse_too() {
+async fn isolation_applies_to_reverse_connections() {
     let one = listen(identity(1, 7)).await;
     let two = Moved::offering_to(&one, "http", None).await;
     let dialer = PeerDialer::new(one.who.clone());
@@ -98,7 +98,7 @@ async fn isolation_holds_in_reverse_too() {
 }
 
 #[tokio::test]
-async fn only_a_verified_peer_stands_in_for_an_https_url() {
+async fn https_reverse_connection_requires_verified_peer() {
     let office = Office::new();
     for name in ["m1", "m2"] {
         office.issue(name, &["127.0.0.1"], Purpose::Peer);
@@ -121,7 +121,7 @@ async fn only_a_verified_peer_stands_in_for_an_https_url() {
 }
 
 #[tokio::test]
-async fn a_member_with_tls_offers_no_plain_connection() {
+async fn member_with_tls_offers_no_plain_connection() {
     let office = Office::new();
     office.issue("m2", &["127.0.0.1"], Purpose::Peer);
     let tls = Arc::new(Connector::for_tests(&office.mutual(Scope::Peer, "m2")));
@@ -133,7 +133,7 @@ async fn a_member_with_tls_offers_no_plain_connection() {
 }
 
 #[tokio::test]
-async fn the_listed_address_counts_if_the_same_member_answers_there() {
+async fn configured_address_is_used_if_member_id_matches() {
     for (there, scheme, is_reached) in [
         (identity(2, 7), "http", true),
         (identity(2, 7), "https", false),

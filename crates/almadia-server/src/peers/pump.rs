@@ -18,7 +18,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-/// Bytes in one write at most.
+/// Maximum number of bytes per write.
 const WRITE_BYTES_MAX: usize = 256 * 1024;
 
 /// Frames of at least this size are written directly instead of being copied.

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use tokio::net::lookup_host;
 
-/// A resolution under way.
+/// The future of a pending name resolution.
 pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// Resolves host names.
@@ -35,7 +35,7 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// A minimal system has no such line, and its resolver would ask DNS.
+/// Returns true for `localhost` if the hosts file lacks it, as on minimal systems whose resolver would query DNS.
 pub(super) fn is_unlisted_localhost(host: &str, hosts_file: impl FnOnce() -> Vec<u8>) -> bool {
     let is_localhost = |name: &str| name.eq_ignore_ascii_case("localhost");
     let lists_it = |line: &str| {

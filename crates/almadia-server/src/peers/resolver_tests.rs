@@ -1,7 +1,7 @@
-//! Tests that a peer is found by its name at each connection (M1.10).
+//! Tests that a peer's name is resolved for each connection.
 //!
-//! A peer that comes back elsewhere is found without any change; of several addresses, of IPv4 and IPv6, the first one that leads to the
-//! peer is used.
+//! A peer that returns at another address is found automatically. Of several IPv4 and IPv6 addresses, the first that
+//! reaches the peer is used.
 
 use super::tests::{identity, listen, listen_at};
 use super::*;
@@ -9,7 +9,7 @@ use almadia_consensus::{DialError, Lane, PeerAddress, PeerNetwork};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-/// A DNS with entries that the test writes.
+/// A fake resolver whose records the test sets.
 #[derive(Debug, Default)]
 struct Records {
     addresses: Mutex<Vec<SocketAddr>>,
@@ -39,7 +39,7 @@ fn almadia_2() -> PeerAddress {
 }
 
 #[tokio::test]
-async fn a_peer_that_comes_back_at_another_address_is_found() {
+async fn peer_is_found_after_address_change() {
     let records = Arc::new(Records::default());
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7))).with_resolver(records.clone());
     let nowhere = dialer.dial(almadia_2(), Lane::Append).await;
@@ -78,7 +78,7 @@ async fn every_address_of_a_name_is_tried() {
 
 /// Dual stack: a name with an address of each family leads to the peer by the one that answers, whichever comes first.
 #[tokio::test]
-async fn either_family_leads_to_the_peer() {
+async fn dual_stack_name_works_with_either_family() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
         println!("left out: this machine has no [::1]");
         return;
@@ -99,7 +99,7 @@ async fn either_family_leads_to_the_peer() {
 }
 
 #[test]
-fn localhost_needs_no_line_in_the_hosts_file() {
+fn localhost_resolves_without_hosts_file_entry() {
     for (host, file, is_unlisted) in [
         ("localhost", "", true),
         ("LocalHost", "#127.0.0.1 localhost\n::1 ip6-localhost\n", true),

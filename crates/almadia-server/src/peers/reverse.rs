@@ -20,9 +20,9 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct Offered {
     pub stream: PeerStream,
     pub address: Address,
-    /// It may stand in for an `https://` URL: it has TLS, and the peer's certificate was verified unless auto-TLS verifies none anywhere.
+    /// Whether the connection can replace an `https://` URL: it uses TLS with a verified certificate, or auto-TLS.
     pub is_secure: bool,
-    /// Its place among the accepted connections, which bounds the offers too.
+    /// The connection's slot in the limit on accepted connections.
     pub permit: OwnedSemaphorePermit,
 }
 
@@ -35,7 +35,7 @@ impl Offered {
     }
 }
 
-/// Where this member has last reached a peer.
+/// The address at which a peer was last reached.
 #[derive(Clone, Debug)]
 pub(super) struct Route {
     pub address: Address,
@@ -100,7 +100,7 @@ impl ReverseConnections {
         }
     }
 
-    /// Notes that a dial has reached a peer: it gets offers from now on.
+    /// Records a successful dial, after which the peer is offered reverse connections.
     pub(super) fn note_route(&self, peer: MemberId, route: Route) -> RouteUse {
         let mut used = RouteUse::default();
         self.routes.send_modify(|routes| {
@@ -127,7 +127,7 @@ impl ReverseConnections {
         })
     }
 
-    /// The peers that get offers are the keys.
+    /// Subscribes to the routes, keyed by the peers that are offered reverse connections.
     pub(super) fn routes(&self) -> watch::Receiver<BTreeMap<MemberId, (Route, RouteUse)>> {
         self.routes.subscribe()
     }

@@ -1,4 +1,4 @@
-//! Configures connections, and carries those between members, plain or with TLS.
+//! Configures peer sockets, and wraps plaintext and TLS connections in one type.
 
 use crate::transport::Socket;
 use rustix::net::sockopt;
@@ -25,7 +25,7 @@ const KEEPALIVE_PROBES: u32 = 3;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
-/// Sends small frames at once, and detects a dead other side.
+/// Disables Nagle's algorithm and enables dead peer detection.
 pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
@@ -40,9 +40,9 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
 /// The address of the other end of a connection between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Address {
-    /// Over the network.
+    /// A TCP address.
     Net(SocketAddr),
-    /// On this machine, by this socket's file; empty for a peer that dialed us.
+    /// A Unix socket path, which is empty for inbound connections.
     Unix(PathBuf),
 }
 
@@ -81,11 +81,11 @@ impl fmt::Display for Address {
 /// A connection between members.
 #[derive(Debug)]
 pub(super) enum PeerStream {
-    /// Without TLS.
+    /// A plaintext connection.
     Plain(Socket),
-    /// With TLS; the other side has dialed.
+    /// An inbound TLS connection.
     Accepted(Box<server::TlsStream<Socket>>),
-    /// With TLS; we have dialed.
+    /// An outbound TLS connection.
     Dialed(Box<client::TlsStream<Socket>>),
 }
 

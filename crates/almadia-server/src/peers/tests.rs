@@ -37,7 +37,7 @@ pub(super) async fn listen(identity: Identity) -> Listening {
     listen_with(identity, "http", None).await
 }
 
-/// The same with this scheme and these certificates.
+/// Starts a listening member with the given scheme and certificates.
 pub(super) async fn listen_with(
     identity: Identity,
     scheme: &str,
@@ -46,7 +46,7 @@ pub(super) async fn listen_with(
     listen_at(&format!("{scheme}://127.0.0.1:0"), identity, tls).await
 }
 
-/// The same at this URL.
+/// Starts a listening member at the given URL.
 pub(super) async fn listen_at(
     url: &str,
     identity: Identity,
@@ -134,7 +134,7 @@ async fn frames_arrive_in_order_in_both_directions() {
 }
 
 #[tokio::test]
-async fn the_largest_frame_passes() {
+async fn maximum_size_frame_is_delivered() {
     let (ours, mut theirs, _two) = pair().await;
     let frame = numbered(9, FRAME_BYTES_MAX);
     ours.send.send(frame.clone()).await.unwrap();
@@ -148,7 +148,7 @@ async fn the_largest_frame_passes() {
 
 /// A receiver that takes no frame makes the sender wait, with bounded memory; no frame is lost.
 #[tokio::test]
-async fn a_full_pipe_makes_the_sender_wait() {
+async fn full_pipe_applies_backpressure() {
     let (ours, mut theirs, _two) = pair().await;
     let mut sent = 0u32;
     let wait = Duration::from_millis(200);
@@ -170,9 +170,9 @@ async fn a_full_pipe_makes_the_sender_wait() {
     }
 }
 
-/// Promise: a snapshot transfer holds only a few chunks in memory, on both sides, however slow the receiver is.
+/// A snapshot transfer holds only a few chunks in memory, on both sides, however slow the receiver is.
 #[tokio::test]
-async fn a_snapshot_connection_queues_few_frames() {
+async fn snapshot_connection_queues_few_frames() {
     // Both queues, the batch that is being written, and the kernel's socket buffers, which hold up to 38 MiB by default.
     const CHUNKS_MAX: u32 = 120;
     let mut two = listen(identity(2, 7)).await;
@@ -195,7 +195,7 @@ async fn a_snapshot_connection_queues_few_frames() {
 
 /// Frames that were queued before a pipe is dropped still arrive; then the other side learns of the end.
 #[tokio::test]
-async fn dropping_a_pipe_ends_the_connection_after_what_was_said() {
+async fn dropping_a_pipe_flushes_queued_frames() {
     let (ours, mut theirs, _two) = pair().await;
     for number in 0..100 {
         ours.send.send(numbered(number, 4)).await.unwrap();
@@ -208,9 +208,8 @@ async fn dropping_a_pipe_ends_the_connection_after_what_was_said() {
     theirs.pipe.send.closed().await;
 }
 
-/// One side may stop sending and still receive.
 #[tokio::test]
-async fn half_a_pipe_can_be_dropped() {
+async fn pipe_supports_half_close() {
     let (ours, mut theirs, _two) = pair().await;
     let Pipe { send, mut receive } = ours;
     theirs.pipe.send.send(numbered(1, 4)).await.unwrap();
@@ -229,9 +228,8 @@ fn refusal(result: Result<Pipe, DialError>) -> String {
     }
 }
 
-/// Members that do not match do not talk, and the dialer learns the reason.
 #[tokio::test]
-async fn wrong_members_are_refused_with_a_reason() {
+async fn mismatched_members_are_rejected_with_reason() {
     let mut two = listen(identity(2, 7)).await;
     let dial =
         |from: Identity, to: u64, lane| PeerDialer::new(LocalPeer::new(&from)).dial(two.as_peer(to), lane);
@@ -266,7 +264,7 @@ async fn wrong_members_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn unreachable_peers_are_said_to_be_unreachable() {
+async fn unreachable_peer_is_reported() {
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7)));
     let gone = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
@@ -299,9 +297,8 @@ async fn unreachable_peers_are_said_to_be_unreachable() {
     ));
 }
 
-/// All URLs are tried; a dead first one does no harm.
 #[tokio::test]
-async fn the_next_url_is_tried() {
+async fn dial_falls_back_to_next_url() {
     let two = listen(identity(2, 7)).await;
     let mut to = two.as_peer(2);
     let gone = std::net::TcpListener::bind("127.0.0.1:0")
@@ -317,9 +314,9 @@ async fn the_next_url_is_tried() {
     );
 }
 
-/// Invalid bytes end their connection and nothing else; so does silence, and neither connection is handed over.
+/// A connection that sends invalid bytes or nothing is closed without being dispatched, and affects no other.
 #[tokio::test]
-async fn strangers_are_cut_off() {
+async fn invalid_connections_are_closed() {
     let mut two = listen(identity(2, 7)).await;
     for garbage in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
@@ -343,7 +340,7 @@ async fn strangers_are_cut_off() {
 
 /// Garbage after a good handshake ends the pipe; frames before it arrive.
 #[tokio::test]
-async fn garbage_in_the_middle_ends_the_pipe() {
+async fn garbage_after_handshake_closes_the_pipe() {
     let mut two = listen(identity(2, 7)).await;
     let mut raw = TcpStream::connect(two.address).await.unwrap();
     let hello = LocalPeer::new(&identity(1, 7)).hello(MemberId(2), "m2", Lane::Append as u8);
@@ -367,9 +364,9 @@ async fn garbage_in_the_middle_ends_the_pipe() {
     accepted.pipe.send.closed().await;
 }
 
-/// Silent connections hold only their own places, and delay no other: the oldest ends.
+/// Idle connections use only their own handshake slots, and delay no other connection.
 #[tokio::test]
-async fn the_oldest_silent_connection_gives_way() {
+async fn oldest_idle_connection_is_closed_at_limit() {
     let mut two = listen(identity(2, 7)).await;
     let mut silent = Vec::new();
     for _ in 0..HANDSHAKES_MAX {
@@ -396,7 +393,7 @@ const DIAL_MAX: Duration = Duration::from_secs(1);
 
 /// A steady flood of invalid connections, beside as many silent ones as possible: members still connect all the time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_strangers_keeps_no_member_out() {
+async fn connection_flood_does_not_lock_out_members() {
     let mut two = listen(identity(2, 7)).await;
     let mut flood = tokio::task::JoinSet::new();
     for number in 0..FLOODS {
@@ -437,9 +434,9 @@ async fn a_flood_of_strangers_keeps_no_member_out() {
     assert!(strangers.refused.load(Ordering::Relaxed) > most);
 }
 
-/// A connection without a hello in time is closed. The clock of this test jumps while nothing happens.
+/// A connection that sends no hello in time is closed. The test runs in virtual time.
 #[tokio::test(start_paused = true)]
-async fn silence_is_given_up() {
+async fn idle_handshake_times_out() {
     let two = listen(identity(2, 7)).await;
     let mut silent = TcpStream::connect(two.address).await.unwrap();
     let began = tokio::time::Instant::now();
@@ -447,7 +444,7 @@ async fn silence_is_given_up() {
     assert!(began.elapsed() >= HANDSHAKE_MAX);
 }
 
-/// Members' connections have their own bound: one more is closed, and there is room again when one ends.
+/// Established connections have their own limit. Further ones are closed until a slot is freed.
 #[tokio::test]
 async fn connections_of_members_are_bounded() {
     let urls = ["http://127.0.0.1:0".to_owned()];
@@ -475,7 +472,7 @@ async fn connections_of_members_are_bounded() {
 
 /// Isolation ends open connections and refuses new ones, in both directions; when it is over, all connections work again.
 #[tokio::test]
-async fn an_isolated_member_has_no_connections() {
+async fn isolated_member_has_no_connections() {
     let (mut ours, mut theirs, two) = pair().await;
     two.who.cut_off(PeerIsolation::All);
     assert_eq!(two.who.cut(), PeerIsolation::All);
@@ -493,7 +490,7 @@ async fn an_isolated_member_has_no_connections() {
 
 /// An isolation from one peer leaves the connections to others as they are, and works in both directions.
 #[tokio::test]
-async fn a_cut_from_one_peer_leaves_the_others() {
+async fn isolation_from_one_peer_does_not_affect_others() {
     let (mut ours, mut theirs, two) = pair().await;
     let cut_from = |id| PeerIsolation::Peers([MemberId(id)].into());
     two.who.cut_off(cut_from(3));
@@ -513,9 +510,8 @@ async fn a_cut_from_one_peer_leaves_the_others() {
     assert!(third.dial(two.as_peer(2), Lane::Control).await.is_ok());
 }
 
-/// Three members with empty directories on real sockets become one cluster.
 #[tokio::test]
-async fn members_found_a_cluster_over_sockets() {
+async fn members_bootstrap_a_cluster_over_sockets() {
     let mut members = Vec::new();
     for number in 1..=3 {
         members.push(listen(identity(number, 0)).await);

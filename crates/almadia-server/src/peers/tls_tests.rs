@@ -10,7 +10,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// An office with certificates for members on this machine.
+/// Returns a test CA with certificates for local members.
 fn office() -> Office {
     let office = Office::new();
     for name in ["m1", "m2"] {
@@ -30,9 +30,9 @@ async fn dial(two: &Listening, files: &TlsFiles, url: &str) -> Result<Pipe, Dial
     dialer.dial(two.as_peer_at(2, url), Lane::Append).await
 }
 
-/// Row B12.1: members with certificates of one authority talk, in frames of all sizes.
+/// Members with certificates from the same CA exchange frames of all sizes.
 #[tokio::test]
-async fn frames_pass_inside_tls() {
+async fn frames_are_delivered_over_tls() {
     let office = office();
     let mut two = listening(office.mutual(Scope::Peer, "m2")).await;
     let dialed = dial(&two, &office.mutual(Scope::Peer, "m1"), "https://127.0.0.1:PORT").await;
@@ -50,9 +50,9 @@ async fn frames_pass_inside_tls() {
     assert_eq!(theirs.pipe.receive.recv().await, None, "told that it is over");
 }
 
-/// Row B12.4: a member is trusted only if its certificate is for the URL's host, by name or address.
+/// A member is trusted only if its certificate matches the URL's host, by name or address.
 #[tokio::test]
-async fn the_dialer_checks_the_answering_member() {
+async fn dialer_verifies_listener_certificate() {
     let (office, stranger) = (office(), office());
     office.issue("elsewhere", &["192.0.2.9", "m2.example"], Purpose::Peer);
     let ours = office.mutual(Scope::Peer, "m1");
@@ -90,10 +90,10 @@ async fn the_dialer_checks_the_answering_member() {
     refused(dialed, "no peer certificate");
 }
 
-/// Row B12.4: a dialing peer needs a certificate of our authority, with an allowed name, and for the address that it comes from, unless
-/// that check is off. No other peer gets a pipe, and members go on.
+/// A dialing peer needs a certificate from the trusted CA that has an allowed name and, unless that check is disabled,
+/// matches its source address. Other peers are rejected without affecting members.
 #[tokio::test]
-async fn the_listener_checks_the_dialing_member() {
+async fn listener_verifies_dialer_certificate() {
     let office = office();
     office.issue("elsewhere", &["192.0.2.9"], Purpose::Peer);
     let good = office.mutual(Scope::Peer, "m1");
@@ -127,9 +127,9 @@ async fn the_listener_checks_the_dialing_member() {
     assert!(dial(&two, &good, url).await.is_err(), "with another name");
 }
 
-/// Row B12.4: a revoked member gets no pipe, whether it was revoked before the listener started or later; others go on.
+/// A revoked member is rejected, whether it was revoked before or after the listener started. Others are unaffected.
 #[tokio::test]
-async fn a_revoked_member_is_not_let_in() {
+async fn listener_rejects_revoked_member() {
     let office = office();
     office.issue("m3", &["127.0.0.1"], Purpose::Peer);
     office.revoke("m3");
@@ -159,9 +159,9 @@ async fn a_revoked_member_is_not_let_in() {
     assert!(dial(&two, &one, url).await.is_ok(), "the list is empty again");
 }
 
-/// Row B12.4: a revoked member is not trusted when it answers, whether it was revoked before the dialer started or later.
+/// A revoked listener is not trusted, whether it was revoked before or after the dialer started.
 #[tokio::test]
-async fn a_revoked_member_is_not_dialed() {
+async fn dialer_rejects_revoked_member() {
     let office = office();
     office.write_revocations(&[]);
     let two = listening(office.mutual(Scope::Peer, "m2")).await;
@@ -203,7 +203,7 @@ async fn a_revoked_member_is_not_dialed() {
 
 /// Invalid bytes and plain text end the connection and nothing else; a good certificate does not help a member of another cluster.
 #[tokio::test]
-async fn strangers_change_nothing() {
+async fn invalid_connections_do_not_affect_members() {
     let office = office();
     let mut two = listening(office.mutual(Scope::Peer, "m2")).await;
     let place = two.as_peer_at(2, "127.0.0.1:PORT").urls.remove(0);
@@ -234,7 +234,7 @@ async fn strangers_change_nothing() {
 
 /// `unix://` and `unixs://`: members on one machine talk through a socket file as they do over the network.
 #[tokio::test]
-async fn members_talk_by_unix_sockets() {
+async fn members_connect_over_unix_sockets() {
     let office = office();
     for scheme in ["unix", "unixs"] {
         let url = format!("{scheme}://{}", office.path(scheme).display());

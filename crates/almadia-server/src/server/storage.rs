@@ -68,14 +68,14 @@ impl StorageDriver for StorageThreads {
     }
 }
 
-/// Ends the process: after a failed write or sync of the log nothing can be promised any more, and what is
-/// durable is found again at the next start.
+/// Aborts the process, because durability cannot be guaranteed after a failed WAL write or sync. The next start
+/// recovers the durable state.
 fn abort(error: &WalError) {
     error!(%error, "failed to write the WAL; aborting. Check the disk, then restart the member");
     std::process::abort();
 }
 
-/// Says what to do about a data directory that cannot be used, where the system's words leave no doubt.
+/// Adds advice to a data directory error if the cause is unambiguous.
 pub(super) fn with_remedy(error: ServerError, directory: &Path) -> ServerError {
     let Some(failed) = disk_error(&error) else {
         return error;
@@ -127,9 +127,9 @@ fn disk_error(error: &ServerError) -> Option<&DiskError> {
 mod tests {
     use super::*;
 
-    /// Whatever part of the start has met it first, a disk that a person can mend comes with what to do.
+    /// A fixable disk error includes advice, whichever startup step encounters it.
     #[test]
-    fn a_disk_that_can_be_mended_says_how() {
+    fn fixable_disk_errors_include_advice() {
         let check = |kind: ErrorKind, advice: Option<&str>| {
             let failed = || DiskError {
                 action: "create",

@@ -1,4 +1,4 @@
-//! Whole servers on real directories and loopback sockets.
+//! Tests complete servers with real directories and loopback sockets.
 
 use super::*;
 use crate::config::parse_initial_cluster;
@@ -34,7 +34,7 @@ fn configs(directory: &Path, count: usize) -> Vec<ServerConfig> {
     urls.iter().enumerate().map(config).collect()
 }
 
-/// A server with runtimes of its own, as a process has them: dropping those ends everything it had started.
+/// A server with its own runtimes, like a process. Dropping them stops all its tasks.
 struct House {
     server: Server,
     clients: Runtime,
@@ -51,7 +51,7 @@ fn start(config: &ServerConfig) -> Result<House, ServerError> {
     })
 }
 
-/// Starts again after a stop: the directory is free as soon as the last thread of the former life has ended.
+/// Restarts a stopped server, waiting for its previous threads to release the data directory.
 fn start_again(config: &ServerConfig) -> House {
     for _ in 0..1000 {
         match start(config) {
@@ -99,10 +99,9 @@ fn get(house: &House, key: &'static str) -> Option<Vec<u8>> {
     answer.records.first().map(|record| record.value().to_vec())
 }
 
-/// Three servers with empty directories bootstrap one cluster; what is written through one is read through each; and
-/// again after all have been stopped and started.
+/// Three empty servers bootstrap a cluster. A write through one is readable through all, also after a full restart.
 #[test]
-fn three_servers_are_one_cluster() {
+fn three_servers_form_a_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path(), 3);
     let houses = start_all(&configs);
@@ -128,7 +127,7 @@ fn three_servers_are_one_cluster() {
 }
 
 #[test]
-fn a_directory_in_use_and_a_taken_port_are_errors() {
+fn start_fails_if_directory_or_port_is_in_use() {
     let directory = tempfile::tempdir().unwrap();
     let config = &configs(directory.path(), 1)[0];
     let house = start(config).unwrap();
@@ -157,7 +156,7 @@ fn a_directory_in_use_and_a_taken_port_are_errors() {
 
 /// `--leader-label`: the leader's pod is labelled while it serves.
 #[test]
-fn the_leader_s_pod_is_labelled() {
+fn leader_pod_is_labelled() {
     let directory = tempfile::tempdir().unwrap();
     let api_runtime = runtime("api", 1, None).unwrap();
     let api = api_runtime.block_on(crate::kubernetes::stub::Api::new());

@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Between two looks.
+/// Polling interval.
 const TICK: Duration = Duration::from_millis(500);
 
-/// A number of one digit, and blanks around it.
+/// Maximum file size, which is enough for one digit and surrounding whitespace.
 const FILE_BYTES_MAX: usize = 64;
 
-/// Follows a file until it is aborted.
+/// Polls the file until the task is aborted.
 pub(super) async fn follow(path: PathBuf, tell: watch::Sender<Option<u32>>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -32,7 +32,7 @@ pub(super) async fn follow(path: PathBuf, tell: watch::Sender<Option<u32>>) {
     }
 }
 
-/// Reads it once.
+/// Reads the file once and publishes the size.
 pub(super) async fn look(path: &Path, tell: &watch::Sender<Option<u32>>) -> Result<(), String> {
     let own = path.to_owned();
     let size = tokio::task::spawn_blocking(move || read(&own)).await;
@@ -62,7 +62,7 @@ mod tests {
     use crate::config::TargetSizeSource;
 
     #[test]
-    fn a_size_is_a_number() {
+    fn parses_size() {
         assert_eq!(parse("3\n"), Ok(3));
         assert_eq!(parse(" 0 "), Ok(0));
         for wrong in ["", "x", "-1", "3 4", "10", "3.0"] {
@@ -74,9 +74,9 @@ mod tests {
         }
     }
 
-    /// The file is replaced, spoilt, removed and written again: the last number that could be read holds.
+    /// The file is replaced, corrupted, removed and rewritten. The last valid size stays in effect.
     #[tokio::test]
-    async fn changes_are_noticed_and_nonsense_is_not() {
+    async fn valid_changes_apply_and_invalid_contents_are_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("size");
         let target_size = TargetSizeWatch::of(TargetSizeSource::File(path.clone()), 0);

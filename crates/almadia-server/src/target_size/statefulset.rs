@@ -1,7 +1,7 @@
 //! Reads the target size from a StatefulSet's `spec.replicas`.
 //!
-//! It takes one `get` and one `watch` on that one object, with the pod's own token. An unreadable answer changes nothing: the last
-//! known size stays.
+//! It uses one `get` and one `watch` on that object, with the pod's token. After an invalid response, the last known
+//! size stays in effect.
 
 use super::tell_if_new;
 use crate::config::ApiObject as Source;
@@ -19,10 +19,10 @@ const RIGHT: Right = Right {
     kind: "StatefulSet",
 };
 
-/// A watch is asked to end after so many seconds, and begun anew: whatever was missed is seen then.
+/// Server-side timeout of a watch. Restarting the watch picks up any missed change.
 const WATCH_SECONDS: u64 = 30;
 
-/// One that does not end by then is given up.
+/// Client-side timeout of a watch.
 const WATCH_MAX: Duration = Duration::from_secs(40);
 
 /// Pauses between attempts. They grow while attempts fail or watches end early.
@@ -125,7 +125,7 @@ fn replicas(object: &Value) -> Result<u32, String> {
     if !object["metadata"]["resourceVersion"].is_string() {
         return Err("the object has no resourceVersion".to_owned());
     }
-    // Left out it means one.
+    // The default is one replica.
     let size = match &object["spec"]["replicas"] {
         Value::Null => Some(1),
         size => size.as_u64(),

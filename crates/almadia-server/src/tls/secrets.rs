@@ -17,10 +17,10 @@ const RIGHT: Right = Right {
     kind: "Secret",
 };
 
-/// A new authority would lock out every client at once, so it outlasts the cluster.
+/// A new CA would lock out every client at once, so it outlasts the cluster.
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(50 * 365 * 24 * 60 * 60);
 
-/// Returns the authority in this Secret; makes one if the Secret is empty.
+/// Returns the CA in this Secret; makes one if the Secret is empty.
 ///
 /// # Errors
 /// The reason, in one line.
@@ -45,7 +45,8 @@ pub async fn renew(secret: &ApiObject, wish: &Wish, authority: &Issued) -> Resul
     }
 }
 
-/// None while the certificate fits and has a third of the wished validity left.
+/// Issues a new certificate, or returns `None` if the current one matches and has a third of the requested validity
+/// left.
 fn renewal(found: &Value, wish: &Wish, authority: &Issued, now: i64) -> Result<Option<Value>, IssueError> {
     let issued = issue::signed(wish, authority)?;
     let both = field(found, "tls.crt")
@@ -69,7 +70,8 @@ fn field(secret: &Value, name: &str) -> Option<String> {
     String::from_utf8(BASE64_STANDARD.decode(secret["data"][name].as_str()?).ok()?).ok()
 }
 
-/// With the version that was read, so that of two jobs only one makes the authority.
+/// Builds the Secret's patch with the resource version that was read, so that only one of two concurrent jobs creates
+/// the CA.
 fn content(found: &Value, issued: &Issued, authority: &Issued) -> Value {
     let encode = |text| BASE64_STANDARD.encode(text);
     json!({
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_renewed_when_it_is_old_or_names_or_authority_change() {
+    fn certificate_is_renewed_on_age_or_name_or_ca_change() {
         const DAY: i64 = 86_400;
         let [authority, other] = ["a", "b"].map(|name| issue::authority(name, AUTHORITY_VALIDITY).unwrap());
         let wish = |hosts: &str| Wish {

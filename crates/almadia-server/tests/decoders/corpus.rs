@@ -241,7 +241,7 @@ pub fn manifests() -> Vec<Vec<u8>> {
     vec![disk.contents(&manifest).unwrap()]
 }
 
-/// The files on a keeper's disk, with the names of the newest manifest and of a segment in it.
+/// Returns a disk with a checkpoint, and the names of its latest manifest and one of its segments.
 pub fn checkpoint() -> (MemDisk, String, String) {
     let (disk, ..) = checkpointed();
     let names = disk.list("").unwrap();

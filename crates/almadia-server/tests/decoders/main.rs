@@ -26,14 +26,14 @@ use crc32c::crc32c;
 use std::sync::Arc;
 
 #[test]
-fn command() {
+fn command_decoder_does_not_panic() {
     fuzz("command", corpus::commands(), |bytes| {
         Command::decode_bytes(Bytes::copy_from_slice(bytes)).is_ok()
     });
 }
 
 #[test]
-fn proposal() {
+fn proposal_decoder_does_not_panic() {
     fuzz("proposal", corpus::proposals(), |bytes| {
         let proposal = Proposal::from_parts(Bytes::copy_from_slice(bytes), crc32c(bytes));
         proposal.is_ok_and(|proposal| proposal.command().len() <= bytes.len())
@@ -41,21 +41,21 @@ fn proposal() {
 }
 
 #[test]
-fn first_frame_of_a_peer() {
+fn handshake_decoder_does_not_panic() {
     fuzz("first frame", corpus::hellos(), |bytes| {
         hello::decode(bytes).is_ok()
     });
 }
 
 #[test]
-fn founding_frame() {
+fn bootstrap_frame_decoder_does_not_panic() {
     fuzz("founding frame", corpus::founding_frames(), |bytes| {
         Frame::decode(Bytes::copy_from_slice(bytes)).is_ok()
     });
 }
 
 #[test]
-fn identity_file() {
+fn identity_file_decoder_does_not_panic() {
     fuzz("identity file", corpus::identities(), |bytes| {
         let disk = MemDisk::new();
         write(&disk, IDENT_FILE, &with_checksum(bytes));
@@ -64,16 +64,16 @@ fn identity_file() {
 }
 
 #[test]
-fn snapshot_header() {
+fn snapshot_header_decoder_does_not_panic() {
     fuzz("snapshot header", corpus::manifests(), |bytes| {
         SnapshotSink::begin(Arc::new(MemDisk::new()), &with_checksum(bytes)).is_ok()
     });
 }
 
-/// Pieces of files after a valid header, in any order and number, whole or not. An invalid piece is refused and the transfer goes on; in
-/// the end the receiver has the sender's state, or still its own.
+/// Sends arbitrary chunks after a valid header. An invalid chunk is rejected without ending the transfer, and the
+/// receiver ends up with either the sender's state or its own.
 #[test]
-fn snapshot_stream() {
+fn snapshot_stream_is_installed_atomically() {
     let (header, stream, sent) = corpus::snapshot();
     let hash = |view: &View| (view.applied(), view.hash_at(view.revision()).unwrap());
     fuzz("snapshot stream", vec![stream], |bytes| {
@@ -98,7 +98,7 @@ fn snapshot_stream() {
 
 /// The segments of a backup are read completely: every block, every record.
 #[test]
-fn backup() {
+fn backup_reader_does_not_panic() {
     fuzz("backup", corpus::backups(), |bytes| {
         let Ok(archive) = Archive::open(bytes) else {
             return false;
@@ -114,9 +114,9 @@ fn backup() {
     });
 }
 
-/// A file of the log: the result is damage, a torn end, or entries.
+/// Reading a WAL file yields entries, a torn tail or a corruption error.
 #[test]
-fn log_file() {
+fn log_file_reader_does_not_panic() {
     let (disk, name) = corpus::log();
     let valid = vec![disk.contents(&name).unwrap()[..3 * 4096].to_vec()];
     fuzz("log file", valid, |bytes| {
@@ -133,7 +133,7 @@ fn log_file() {
 
 /// A manifest with a correct checksum, beside segments that do not match it.
 #[test]
-fn manifest() {
+fn manifest_reader_does_not_panic() {
     let (disk, manifest, _) = corpus::checkpoint();
     fuzz("manifest", corpus::manifests(), |bytes| {
         let disk = disk.copy();
@@ -144,7 +144,7 @@ fn manifest() {
 
 /// A segment that does not match its manifest.
 #[test]
-fn segment() {
+fn segment_reader_does_not_panic() {
     let (disk, _, segment) = corpus::checkpoint();
     let valid = disk.contents(&segment).unwrap();
     fuzz("segment", vec![valid.clone()], |bytes| {
@@ -158,7 +158,7 @@ fn segment() {
 }
 
 #[test]
-fn url() {
+fn url_parser_does_not_panic() {
     fuzz("url", corpus::urls(), |bytes| {
         std::str::from_utf8(bytes).is_ok_and(|text| ClientUrl::parse(text).is_ok())
     });
@@ -166,7 +166,7 @@ fn url() {
 
 /// A name and a pattern, as flags and the pod's name give them. An accepted pattern has a name for every ordinal, including its own.
 #[test]
-fn names_by_pattern() {
+fn accepted_name_pattern_covers_every_ordinal() {
     fuzz("names by pattern", corpus::patterns(), |bytes| {
         let Some((name, pattern)) = std::str::from_utf8(bytes)
             .ok()
@@ -184,16 +184,16 @@ fn names_by_pattern() {
     });
 }
 
-/// The API's answers to a request for the StatefulSet and to the watch.
+/// Covers the API's responses to the StatefulSet request and to the watch.
 #[test]
-fn statefulset() {
+fn statefulset_parser_does_not_panic() {
     fuzz("statefulset", corpus::statefulsets(), |bytes| {
         size_of(bytes).is_ok_and(|size| size <= MEMBERS_MAX)
     });
 }
 
 #[test]
-fn statefulset_event() {
+fn statefulset_event_parser_does_not_panic() {
     let events = corpus::statefulsets().into_iter().map(|object| {
         let text = String::from_utf8(object).unwrap();
         format!("{{\"type\":\"MODIFIED\",\"object\":{text}}}\n").into_bytes()
@@ -203,7 +203,7 @@ fn statefulset_event() {
     });
 }
 
-/// True when a store opens without falling back to its previous state.
+/// Returns true if a store opens without falling back to its previous state.
 fn is_taken_whole(disk: MemDisk) -> bool {
     let opened = Keeper::open(Arc::new(disk), corpus::store_options());
     opened.is_ok_and(|(keeper, _)| keeper.damages().is_empty())

@@ -73,7 +73,7 @@ pub enum DirectoryError {
          member/snap/db --skip-hash-check\" with a new --data-dir"
     )]
     Mismatch,
-    /// Almadia cannot have these members.
+    /// Almadia does not support this membership.
     #[error(
         "unsupported membership: the cluster must have 1 to {MEMBERS_MAX} members, with distinct IDs and names of at most {NAME_BYTES_MAX} bytes"
     )]

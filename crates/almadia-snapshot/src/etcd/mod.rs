@@ -33,9 +33,9 @@ const AUTH_REVISION: &[u8] = b"authRevision";
 const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 const STORAGE_VERSION: &[u8] = b"storageVersion";
-/// Almadia's own, which etcd ignores: a revision, and the hash of the history up to it.
+/// An Almadia-specific key, ignored by etcd, that holds a revision and the hash of the history up to it.
 const HISTORY_HASH: &[u8] = b"almadiaHash";
-/// Almadia's own too: an encoded `QuotaList`.
+/// An Almadia-specific key that holds an encoded `QuotaList`.
 const QUOTAS: &[u8] = b"almadiaQuotas";
 
 /// The upper half of the member id in a [`cut_over_alarm`].
@@ -50,7 +50,7 @@ pub enum ReadError {
     /// Pages or entries contradict each other.
     #[error("the etcd snapshot is damaged: {0}")]
     Damaged(String),
-    /// The database of another program.
+    /// The file is a bbolt database of another program.
     #[error("the file is a bbolt database but not an etcd snapshot: it has no bucket \"{0}\"")]
     NotEtcd(&'static str),
     /// A version of the format that this release does not know.

@@ -87,7 +87,7 @@ impl<F: Read + Seek> EtcdSnapshot<F> {
         &self.quotas
     }
 
-    /// The number of records at most.
+    /// Returns an upper bound on the number of records.
     pub fn changes(&self) -> u64 {
         self.changes
     }
@@ -126,7 +126,7 @@ impl<F: Read + Seek> EtcdSnapshot<F> {
         })
     }
 
-    /// A whole bucket; an absent one is empty.
+    /// Reads a whole bucket, treating a missing one as empty.
     fn table<T, C: FromIterator<T>>(
         &mut self,
         name: &str,

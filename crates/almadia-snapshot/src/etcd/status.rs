@@ -11,7 +11,7 @@ pub struct FileStatus {
     pub hash: u32,
     /// Bytes up to the last allocated page.
     pub bytes: u64,
-    /// Empty before etcd 3.6.
+    /// The storage version, which is empty before etcd 3.6.
     pub storage_version: String,
 }
 

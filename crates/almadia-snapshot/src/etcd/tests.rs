@@ -1,4 +1,4 @@
-//! Reads what was written, also after damage. `scripts/interop/move.sh` asks a real etcd.
+//! Tests round trips and corrupt files. `scripts/interop/move.sh` tests against a real etcd.
 
 use super::bbolt::{Reader, Tree, Writer};
 use super::*;
@@ -118,7 +118,7 @@ fn with_bucket<'a>(name: &str, entries: impl IntoIterator<Item = (&'a [u8], &'a 
 }
 
 #[test]
-fn an_inspection_reports_the_store() {
+fn inspect_summarizes_the_store() {
     let (mut snapshot, state) = EtcdSnapshot::open(Cursor::new(exported(&SAMPLE))).unwrap();
     let summary = state
         .inspect(Some(Revision(200)), snapshot.records().unwrap())
@@ -137,7 +137,7 @@ fn an_inspection_reports_the_store() {
 }
 
 #[test]
-fn a_store_comes_back_with_its_history_and_hash() {
+fn store_round_trips_with_history_and_hash() {
     for view in [Store::empty().publish(), SAMPLE.clone()] {
         let back = restored(&exported(&view)).unwrap();
         let facts = |view: &View| {
@@ -165,7 +165,7 @@ fn a_store_comes_back_with_its_history_and_hash() {
 }
 
 #[test]
-fn quotas_come_back_with_their_usage_and_cluster_version() {
+fn quotas_round_trip_with_usage_and_cluster_version() {
     let mut quota = Quota::default();
     (quota.prefix, quota.keys) = ("/a/".into(), Some(1));
     let put = Put {
@@ -191,7 +191,7 @@ fn quotas_come_back_with_their_usage_and_cluster_version() {
 
 /// Any client could sign a token with the empty secret.
 #[test]
-fn restored_users_have_their_password_and_no_valid_token() {
+fn restored_users_keep_passwords_but_not_tokens() {
     let back = restored(&exported(&SAMPLE)).unwrap();
     let auth = back.auth();
     assert!(auth.is_enabled() && auth.lacks_secret() && !auth.honours("root", auth.revision()));
@@ -202,7 +202,7 @@ fn restored_users_have_their_password_and_no_valid_token() {
 }
 
 #[test]
-fn a_wrong_file_is_called_what_it_is() {
+fn invalid_files_produce_specific_errors() {
     let whole = exported(&SAMPLE);
     let branch = whole.chunks(4096).position(|page| page[8] == 1).unwrap() * 4096;
     let (mut cycle, mut meta) = (whole.clone(), whole.clone());
@@ -228,7 +228,7 @@ fn a_wrong_file_is_called_what_it_is() {
 proptest! {
     /// Long keys make deep trees.
     #[test]
-    fn entries_of_any_size_come_back(sizes in btree_map((any::<u8>(), 1..2500_usize), prop_oneof![0..9_usize, 0..9000_usize], 0..150)) {
+    fn entries_of_any_size_round_trip(sizes in btree_map((any::<u8>(), 1..2500_usize), prop_oneof![0..9_usize, 0..9000_usize], 0..150)) {
         let entries: Vec<_> = sizes.into_iter().map(|((byte, key), value)| (vec![byte; key], vec![!byte; value])).collect();
         let file = with_bucket(KEYS, entries.iter().map(|(key, value)| (&key[..], &value[..])));
         let mut reader = Reader::open(Cursor::new(&file))?;
@@ -243,7 +243,7 @@ proptest! {
 
     /// A file without a SHA-256 may have any bytes. It is rejected, or gives a store that can be saved again.
     #[test]
-    fn damage_causes_no_panic(files in vec(vec((any::<Index>(), prop_oneof![0..64_usize, 0..4096_usize], any::<u8>()), 1..5), 8)) {
+    fn corrupt_file_does_not_panic(files in vec(vec((any::<Index>(), prop_oneof![0..64_usize, 0..4096_usize], any::<u8>()), 1..5), 8)) {
         let whole = exported(&SAMPLE);
         for changes in files {
             let mut file = whole.clone();

@@ -16,7 +16,8 @@ use std::io::{self, Write};
 
 type Table = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A view as a snapshot of etcd. A file begins with its length, so the view is read twice; that needs no room on the disk.
+/// Exports a view as an etcd snapshot. The file starts with its length, so the view is read twice, which needs no disk
+/// space.
 #[non_exhaustive]
 pub struct Export<'a> {
     view: &'a View,
@@ -24,7 +25,7 @@ pub struct Export<'a> {
 }
 
 impl<'a> Export<'a> {
-    /// The first pass. `discard` receives its pages, and may cancel it with an error. Blocks.
+    /// Computes the file layout in a first, blocking pass. `discard` receives the pages, and can cancel with an error.
     pub fn measure(view: &'a View, discard: &mut dyn Write) -> io::Result<Self> {
         Ok(Self {
             view,
@@ -37,7 +38,7 @@ impl<'a> Export<'a> {
         self.layout.file_bytes()
     }
 
-    /// The second pass. Blocks.
+    /// Writes the file in a second, blocking pass.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.layout.front())?;
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Tests the bootstrap service over in-memory pipes and disks that forget.
+//! Tests the bootstrap service with in-memory pipes and disks that lose unsynced writes.
 
 use super::*;
 use crate::bootstrap::{BootstrapError, BootstrapOptions, BootstrapService, FOUNDING_FILE};
@@ -62,7 +62,7 @@ impl Town {
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_members_found_one_cluster() {
+async fn three_members_bootstrap_one_cluster() {
     let town = Town::default();
     let disks: Vec<MemDisk> = (0..3).map(|_| MemDisk::new()).collect();
     let mut tasks = Vec::new();
@@ -98,15 +98,15 @@ async fn three_members_found_one_cluster() {
             "persisted before it is said"
         );
     }
-    // After a restart of all, each knows its cluster without asking a peer.
+    // After a full restart, each member knows its cluster without querying a peer.
     let town = Town::default();
     let again = town.start(2, 3, &disks[2], 900).establish().await.unwrap();
     assert_eq!(again, identities[2]);
 }
 
-/// The first member dies right after persisting; when it is back, it gives its cluster to the members that it named.
+/// The first member crashes right after persisting the configuration, and sends it to the others after its restart.
 #[tokio::test(start_paused = true)]
-async fn a_founder_that_died_gives_its_configuration_later() {
+async fn crashed_proposer_sends_configuration_after_restart() {
     let town = Town::default();
     let disks: Vec<MemDisk> = (0..2).map(|_| MemDisk::new()).collect();
     let founder = town.start(0, 2, &disks[0], 100);
@@ -119,15 +119,15 @@ async fn a_founder_that_died_gives_its_configuration_later() {
         let second = second.clone();
         async move { second.establish().await }
     });
-    tokio::time::sleep(std::time::Duration::from_secs(60)).await; // virtual: the clock of this test is held
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await; // virtual time
     assert!(!waiting.is_finished(), "founds nothing without the first");
     town.start(0, 2, &disks[0], 300);
     assert_eq!(waiting.await.unwrap().unwrap().cluster, ClusterId(77));
 }
 
-/// A member with a new disk meets its old cluster: it waits, and its answers report that.
+/// A member with a new disk finds its old cluster and waits for admission.
 #[tokio::test(start_paused = true)]
-async fn a_wiped_member_is_not_given_its_old_place() {
+async fn wiped_member_does_not_regain_its_old_id() {
     let town = Town::default();
     let disks: Vec<MemDisk> = (0..2).map(|_| MemDisk::new()).collect();
     let services: Vec<_> = (0..2)
@@ -141,9 +141,9 @@ async fn a_wiped_member_is_not_given_its_old_place() {
     assert!(!wiped.identity().is_founded());
 }
 
-/// A disk that fails ends the attempt with an error, and the member has sent nothing that it did not persist.
+/// A disk failure aborts the bootstrap with an error, and no unpersisted state is exposed.
 #[tokio::test(start_paused = true)]
-async fn a_failing_disk_is_an_error() {
+async fn disk_failure_aborts_bootstrap() {
     let town = Town::default();
     let disk = MemDisk::new();
     let alone = town.start(0, 1, &disk, 100);
@@ -158,7 +158,7 @@ async fn a_failing_disk_is_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_without_the_member_is_refused() {
+async fn initial_cluster_must_include_the_member() {
     let town = Town::default();
     let context = town.context(4, 2, &MemDisk::new(), 1);
     assert!(matches!(
@@ -167,9 +167,8 @@ async fn a_list_without_the_member_is_refused() {
     ));
 }
 
-/// An unexpected message ends that conversation only.
 #[tokio::test(start_paused = true)]
-async fn nonsense_ends_a_conversation() {
+async fn malformed_message_aborts_only_its_exchange() {
     let town = Town::default();
     let service = town.start(0, 1, &MemDisk::new(), 100);
     let (ours, theirs) = Pipe::pair();
@@ -180,14 +179,14 @@ async fn nonsense_ends_a_conversation() {
     service.serve(theirs).await;
     assert!(ours.send.is_closed());
     let (ours, theirs) = Pipe::pair();
-    service.serve(theirs).await; // no message ever comes: the time runs out
+    service.serve(theirs).await; // times out without a message
     drop(ours);
     assert!(service.establish().await.is_ok());
 }
 
-/// Two of three go on without the third, which keeps its place.
+/// Two of three members bootstrap without the third, and reserve an ID for it.
 #[tokio::test(start_paused = true)]
-async fn two_of_three_found_a_cluster() {
+async fn two_of_three_members_bootstrap_a_cluster() {
     let town = Town::default();
     let disks: Vec<MemDisk> = (0..3).map(|_| MemDisk::new()).collect();
     let services = [1, 2].map(|member| {
@@ -207,17 +206,17 @@ async fn two_of_three_found_a_cluster() {
     let awaited: Vec<bool> = second.initial.iter().map(|member| member.is_awaited).collect();
     assert_eq!(awaited, [true, false, false]);
     assert!(second.founders()[0].1.voter_to_be && !second.founders()[1].1.voter_to_be);
-    // The first comes later, and does not make another cluster.
+    // The first member starts later, and does not create another cluster.
     let late = town.start(0, 3, &disks[0], 900);
     late.found_by_majority();
     let wait = tokio::time::timeout(std::time::Duration::from_secs(60), late.establish());
     assert!(wait.await.is_err(), "waits to be let in");
 }
 
-/// The proposer may die at each step: the other two bootstrap a cluster, or go on with the proposer's; and the proposer belongs to the same
-/// cluster or to none when it is back.
+/// Whichever step the proposer crashes at, the other two members bootstrap a cluster or adopt its proposal. After a
+/// restart, the proposer belongs to the same cluster or to none.
 #[tokio::test(start_paused = true)]
-async fn a_founder_may_die_at_each_step() {
+async fn bootstrap_survives_proposer_crash_at_every_step() {
     let mut died_count = 0;
     for step in 0..12 {
         let town = Town::default();

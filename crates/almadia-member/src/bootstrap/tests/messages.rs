@@ -1,4 +1,4 @@
-//! Tests the bytes of the bootstrap messages.
+//! Tests the encoding of the bootstrap messages.
 
 use super::*;
 use crate::bootstrap::{Accepted, Admitted, Ballot, FoundAck, Frame, FrameError, Prepare, Promise};
@@ -79,7 +79,7 @@ fn samples() -> [Frame; 9] {
     ]
 }
 
-/// Released bytes keep their meaning: these are the bytes of version 0.1.
+/// The wire format must stay compatible. These encodings are from version 0.1.
 #[test]
 fn golden_bytes() {
     let golden: [&[u8]; 9] = [
@@ -120,15 +120,13 @@ fn golden_bytes() {
 }
 
 proptest! {
-    /// No bytes make the decoder panic.
     #[test]
-    fn garbage_is_an_error_or_a_message(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = Frame::decode(bytes.into());
     }
 
-    /// Nor do damaged bytes of real messages.
     #[test]
-    fn damage_does_not_panic(which in 0usize..9, at in any::<usize>(), with in any::<u8>()) {
+    fn decoding_corrupt_messages_does_not_panic(which in 0usize..9, at in any::<usize>(), with in any::<u8>()) {
         let mut bytes = samples()[which].encode().to_vec();
         let at = at % bytes.len();
         bytes[at] = with;

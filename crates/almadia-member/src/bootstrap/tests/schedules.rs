@@ -1,11 +1,11 @@
-//! Tests random schedules of the small world, and known rare ones.
+//! Tests the bootstrap model with random schedules and known rare ones.
 
 use super::world::{Event, Manner, Mistake, World};
 use almadia_identity::Identity;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 
-/// The first member makes the cluster, and a question to it may be answered with an offer: both come up more often.
+/// Generates a random event, biased towards the first member because it creates the cluster and sends the offers.
 fn any_event() -> impl Strategy<Value = Event> {
     let member = || prop_oneof![2 => Just(0usize), 3 => 0usize..60];
     let any = any::<usize>();
@@ -29,7 +29,7 @@ fn any_schedule() -> impl Strategy<Value = (usize, Vec<Event>)> {
     (1usize..=5, proptest::collection::vec(any_event(), 0..100))
 }
 
-/// Returns the world after a schedule that began with all members, or with a few.
+/// Starts the first `begins_with` members, applies `events`, and returns the resulting model.
 fn after(manner: Manner, count: usize, events: &[Event], begins_with: usize) -> World {
     let mut world = World::new(count, manner);
     for member in 0..begins_with.min(count) {
@@ -45,15 +45,15 @@ fn all(count: usize) -> Vec<usize> {
     (0..count).collect()
 }
 
-/// A majority, with or without the last member.
+/// Returns a majority of the members, starting at `from` and wrapping around.
 fn some(count: usize, from: usize) -> Vec<usize> {
     (0..count / 2 + 1).map(|member| (from + member) % count).collect()
 }
 
-/// An offer of a third member arrives late, after the first member and the third have been wiped. This is why the first member compares
-/// which instances the others know: without [`super::WaitReason::View`] this makes two clusters.
+/// An offer from the third member arrives after the first and third members have been wiped. Without the comparison of
+/// instance IDs ([`super::WaitReason::View`]), this schedule creates two clusters.
 #[test]
-fn a_late_offer_of_a_third_member_is_harmless() {
+fn delayed_offer_does_not_create_second_cluster() {
     use Event::{Ask, Converse, ConverseAll, Deliver, Found, Renew, Start};
     let mut world = World::new(3, Manner::default());
     let found = [Start(0), Start(1), Start(2), ConverseAll, ConverseAll, Found(0)];
@@ -67,10 +67,10 @@ fn a_late_offer_of_a_third_member_is_harmless() {
     assert!(world.machines[1].disk.as_ref().is_some_and(Identity::is_founded));
 }
 
-/// A majority accepts a cluster with a member that has lost its disk, and its proposer learns that only after a later ballot has given the
-/// cluster up: the proposer must not announce it any more.
+/// A majority accepts a cluster that includes a wiped member, but a later ballot abandons that cluster before its
+/// proposer receives the responses. The proposer must not announce the cluster.
 #[test]
-fn a_cluster_that_was_given_up_stays_so() {
+fn abandoned_proposal_is_not_announced() {
     use Event::{Converse, ConverseAll, Decide, Deliver, Found, Renew};
     let accepted = [
         ConverseAll,
@@ -90,10 +90,11 @@ fn a_cluster_that_was_given_up_stays_so() {
     after(manner, 2, &events, 2).heal(&all(2));
 }
 
-/// The third member accepts a cluster, loses its disk, and forms another with the first. When it is silent and the first has lost its disk,
-/// too, the earlier cluster is taken up again. No member that takes part has known the other one, so this is allowed.
+/// The third member accepts a cluster, loses its disk, and forms another cluster with the first. When the third is down
+/// and the first has also lost its disk, the earlier proposal is revived. This is allowed, because no participant knows
+/// of the other cluster.
 #[test]
-fn a_member_may_have_accepted_another_cluster_on_a_lost_disk() {
+fn earlier_proposal_may_be_revived_after_disk_loss() {
     use Event::{ConverseAll, Crash, Decide, Deliver, Found, Renew, Start};
     let accepted = [
         Crash(0),
@@ -126,17 +127,17 @@ fn a_member_may_have_accepted_another_cluster_on_a_lost_disk() {
 proptest! {
     #![proptest_config(Config { cases: 3000, ..Config::default() })]
 
-    /// Guards "where all members must answer, one list never makes two clusters, whatever disks are lost".
+    /// If all members must respond, they never create two clusters, regardless of disk losses.
     #[test]
-    fn all_found_one_cluster((count, events) in any_schedule()) {
+    fn unanimous_bootstrap_creates_exactly_one_cluster((count, events) in any_schedule()) {
         let mut world = after(Manner::default(), count, &events, count);
         world.heal(&all(count));
         prop_assert_eq!(world.clusters().len(), 1);
     }
 
-    /// Guards "a majority makes a cluster, and as long as no disk is lost there is never a second one"; then any majority serves.
+    /// Any majority can create a cluster, and no second cluster is created unless a disk is lost.
     #[test]
-    fn a_majority_founds_one_cluster((count, events) in any_schedule(), up in 0usize..5, first in 1usize..=5) {
+    fn majority_bootstrap_creates_exactly_one_cluster((count, events) in any_schedule(), up in 0usize..5, first in 1usize..=5) {
         let manner = Manner { by_majority: true, keeps_disks: true, ..Manner::default() };
         let mut world = after(manner, count, &events, first);
         world.heal(&some(count, up));
@@ -144,24 +145,24 @@ proptest! {
         prop_assert_eq!(world.clusters().len(), 1);
     }
 
-    /// Guards "a second cluster beside one that has served needs all members of that one to be silent or without their disks".
+    /// Once a cluster has served, a second one requires all members of the first to be unreachable or wiped.
     #[test]
-    fn a_second_cluster_needs_lost_disks((count, events) in any_schedule(), first in 1usize..=5) {
+    fn second_cluster_requires_disk_loss((count, events) in any_schedule(), first in 1usize..=5) {
         let manner = Manner { by_majority: true, ..Manner::default() };
         after(manner, count, &events, first).heal(&all(count));
     }
 
-    /// Guards "members of an earlier release bootstrap by their rule, and never beside a ballot".
+    /// Members of an earlier release bootstrap without ballots, and never in addition to a successful ballot.
     #[test]
-    fn earlier_releases_take_part((count, events) in any_schedule(), old in 0usize..32) {
+    fn mixed_version_bootstrap_is_safe((count, events) in any_schedule(), old in 0usize..32) {
         let manner = Manner { by_majority: true, keeps_disks: true, old, ..Manner::default() };
         after(manner, count, &events, count);
     }
 }
 
-/// A check that has never found a bug proves nothing.
+/// Verifies that the model's checks are able to detect bugs.
 #[test]
-fn random_schedules_find_what_is_wrong() {
+fn random_schedules_find_planted_bugs() {
     for (mistake, old) in [
         (Mistake::PromisesForgotten, 0),
         (Mistake::AcceptedUntold, 0),

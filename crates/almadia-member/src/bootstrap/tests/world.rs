@@ -6,42 +6,42 @@ use super::*;
 use crate::bootstrap::{Accepted, Acceptor, Asking, Ballot, Choice, Learned, Prepare, Promise, Proposer};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The next event. Numbers are taken modulo the count.
+/// An event in a schedule. Indexes are taken modulo the number of members or frames.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     Start(usize),
     Crash(usize),
     Wipe(usize),
-    /// Crashes, loses its disk and is back at once, before any peer notices.
+    /// The member crashes, loses its disk and restarts before any peer notices.
     Renew(usize),
-    /// A whole conversation without delay.
+    /// A query and its response are delivered immediately.
     Converse(usize, usize),
-    /// Every running member asks every other one, without delay.
+    /// Every running member queries every other one, with immediate delivery.
     ConverseAll,
-    /// A question leaves and stays under way.
+    /// A query is sent and stays in flight.
     Ask(usize, usize),
-    /// A frame under way arrives.
+    /// An in-flight frame is delivered.
     Deliver(usize),
-    /// A conversation breaks.
+    /// An in-flight frame is dropped.
     Break(usize),
-    /// Decides: makes a cluster, or begins an attempt with frames that stay under way.
+    /// The member takes its next step: it creates a cluster, or starts a ballot whose frames stay in flight.
     Decide(usize),
-    /// Bootstraps by a whole attempt without delay.
+    /// The member runs a complete ballot with immediate delivery.
     Found(usize),
-    /// Decides, persists, and crashes before it sends anything.
+    /// The member takes its next step, persists the result and crashes immediately.
     DecideAndCrash(usize),
 }
 
-/// The rules of a world.
+/// The configuration of the model.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Manner {
-    /// A majority bootstraps without the silent ones.
+    /// Whether a majority may bootstrap without the unreachable members.
     pub by_majority: bool,
-    /// No disk is ever lost: a member that would lose it crashes instead.
+    /// Whether disk losses are replaced by plain crashes.
     pub keeps_disks: bool,
-    /// Members of an earlier release, a bit for each.
+    /// Bitmask of the members that run an earlier release.
     pub old: usize,
-    /// A bug that was planted.
+    /// The planted bug, if any.
     pub mistake: Option<Mistake>,
 }
 
@@ -54,13 +54,13 @@ pub(super) enum Mistake {
     AcceptedUntold,
     /// A member accepts although it has promised a higher ballot since.
     AcceptsLate,
-    /// A cluster counts as made when its proposer has accepted it.
+    /// A proposal counts as chosen as soon as its proposer accepts it.
     NotAwaited,
-    /// A member encourages one of an earlier release to bootstrap, and goes on taking part in ballots.
+    /// A member lets a peer of an earlier release bootstrap, but continues to take part in ballots.
     Unbound,
 }
 
-/// A frame under way. Frames to a run that is over are lost; frames *from* one arrive.
+/// An in-flight frame. Frames to a dead process are lost, but frames *from* one are still delivered.
 enum Underway {
     Question {
         ask: Ask,
@@ -77,7 +77,7 @@ enum Underway {
     Ballot(Message, Way),
 }
 
-/// A message in an attempt to bootstrap.
+/// A message in a ballot.
 #[derive(Clone)]
 enum Message {
     Prepare(Prepare),
@@ -87,16 +87,16 @@ enum Message {
     Fact(Accepted),
 }
 
-/// The conversation of an attempt: the proposer and its peer.
+/// The connection between a proposer and an acceptor.
 #[derive(Clone)]
 struct Way {
     proposer: Process,
     acceptor: Process,
-    /// The acceptor's state at the moment of the question.
+    /// The acceptor's state when it received the prepare request.
     asking: Option<Asking>,
 }
 
-/// One run of one member.
+/// One incarnation of a member.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Process {
     member: usize,
@@ -122,15 +122,15 @@ pub(super) struct World {
     pub machines: Vec<Machine>,
     manner: Manner,
     underway: Vec<Underway>,
-    /// All ids ever given, by the number of their owner and its wipes.
+    /// Maps every assigned ID to its owner's member number and wipe count.
     owners: BTreeMap<u64, (usize, u64)>,
     wipes: Vec<u64>,
     next_id: u64,
     /// The members that have accepted in each ballot, with the number of disks that each had lost by then.
     accepts: BTreeMap<Ballot, BTreeMap<usize, u64>>,
-    /// The first cluster that a majority has accepted, and its ballot.
+    /// The first cluster that a majority accepted, and its ballot.
     fact: Option<(Ballot, ClusterId)>,
-    /// The first cluster to which a majority has belonged, so that it may have served; its members, with the same number.
+    /// The first cluster that a majority joined, and that may therefore have served, with each member's wipe count.
     served: Option<(ClusterId, BTreeMap<usize, u64>)>,
 }
 
@@ -198,7 +198,7 @@ impl World {
             bootstrap_state
         });
         if self.is_old(member) {
-            // It reports the members it knows to all others.
+            // An earlier release reports the members that it has seen to every peer.
             self.keep(member, |promises| promises.is_bound = true);
         } else if self.manner.by_majority {
             self.bootstrap_state(member).wait_for_silent(u32::MAX);
@@ -228,7 +228,7 @@ impl World {
         self.machines[member].process.as_mut().unwrap()
     }
 
-    /// Persists promises, then the process knows them.
+    /// Persists a change to the acceptor state, then applies it to the running process.
     fn keep(&mut self, member: usize, change: impl FnOnce(&mut Acceptor)) {
         let machine = &mut self.machines[member];
         change(&mut machine.promises);
@@ -339,7 +339,7 @@ impl World {
         }
     }
 
-    /// Does something and everything that follows from it, without delay.
+    /// Runs `begin` and immediately delivers all resulting frames.
     fn at_once(&mut self, begin: impl FnOnce(&mut Self)) {
         let before = self.underway.len();
         begin(self);
@@ -370,7 +370,7 @@ impl World {
             return;
         }
         match bootstrap_state.decide() {
-            // No member grants ids in this world.
+            // The model does not grant reserved IDs.
             Step::Wait(_) | Step::Join(_) => {}
             Step::Found(members) => {
                 let identity = bootstrap_state.found(&members, cluster);
@@ -459,13 +459,13 @@ impl World {
             attempt.promised_by.push((name.clone(), way));
         }
         attempt.proposer.hear(&name, promise);
-        // It waits for all that it has asked, or for a moment.
+        // The proposer either waits for all responses or times out.
         if is_last || self.next_id.is_multiple_of(2) {
             self.have_accepted(member);
         }
     }
 
-    /// A majority has promised: the proposer accepts its own value and asks the others to.
+    /// Runs the accept phase once a majority has promised, starting with the proposer itself.
     fn have_accepted(&mut self, member: usize) {
         let Some(mut attempt) = self.machines[member].attempt.take() else {
             return;
@@ -495,7 +495,7 @@ impl World {
         }
     }
 
-    /// Where no disk is lost, only a cluster that a majority has accepted is proposed later.
+    /// Asserts that later ballots propose only the chosen cluster, unless disks can be lost.
     fn compare(&self, found: &Found, ballot: Ballot) {
         let other = self
             .fact
@@ -506,8 +506,8 @@ impl World {
         );
     }
 
-    /// A member that belonged to a cluster that may have served, and counts in the ballot for another one, must have lost its disk in
-    /// between, whichever came first.
+    /// Asserts that a member which both belonged to a serving cluster and accepted another one, in either order, lost
+    /// its disk in between.
     fn excuse(&self, accepted: &Accepted) {
         let cluster = accepted.found.cluster;
         let Some((_, belonged)) = self.served.as_ref().filter(|(served, _)| *served != cluster) else {
@@ -628,7 +628,7 @@ impl World {
         }
     }
 
-    /// When the faults end and these members are up, there is a cluster, and a member outside it knows why.
+    /// Stops the faults, runs only the members in `up`, and asserts that each joins a cluster or waits for admission.
     pub fn heal(&mut self, up: &[usize]) {
         self.underway.clear();
         for member in 0..self.machines.len() {

@@ -1,11 +1,11 @@
-//! Tests the history's texts, its memory, and what it takes over.
+//! Tests the descriptions, retention and merging of the membership history.
 
 use super::*;
 use crate::naming::Naming;
 use almadia_consensus::MemberInfo;
 use tokio::sync::watch;
 
-/// A member by id and ordinal; its letters: `n`ot started, `l`earner, added as a vo`t`er, `v`otes by now, joined `u`nattended.
+/// Builds a member from flag letters: `n`ot started, `l`earner, added as a vo`t`er, `v`oting, joined `u`nattended.
 fn one(id: u64, ordinal: u32, marks: &str) -> ClusterMember {
     let has = |mark: char| marks.contains(mark);
     let info = MemberInfo {
@@ -51,7 +51,7 @@ fn check(before: &[ClusterMember], now: &[ClusterMember], expected: &[&str]) {
 }
 
 #[test]
-fn by_itself() {
+fn describes_automatic_changes() {
     let two = [one(1, 0, ""), one(2, 1, "")];
     let with = |more: ClusterMember| [two[0].clone(), two[1].clone(), more];
     check(
@@ -88,7 +88,7 @@ fn by_itself() {
 }
 
 #[test]
-fn by_hand() {
+fn describes_manual_changes() {
     let (a, b) = (one(1, 0, ""), one(2, 1, ""));
     let check_one = |before: Option<&str>, now: &str, expected: &str| {
         let before: Vec<ClusterMember> = before.map(|marks| one(20, 20, marks)).into_iter().collect();
@@ -120,7 +120,7 @@ fn by_hand() {
         &[a.clone(), moved],
         &["m-1 (member 2) changed its peer URLs to http://m:1"],
     );
-    // Only the member that carries the removal out knows that a person asked for it.
+    // Only the member that executes the removal knows that an operator requested it.
     check(
         &[a.clone(), b.clone()],
         std::slice::from_ref(&a),
@@ -139,9 +139,9 @@ fn words(history: &History) -> Vec<String> {
     history.lines().into_iter().map(|line| line.words).collect()
 }
 
-/// A member that starts later, or again, takes the leader's lines over; its own observations stay.
+/// A new or restarted member merges the leader's history and keeps its own events.
 #[test]
-fn a_new_leader_knows_what_was_before() {
+fn history_is_merged_from_the_leader() {
     let [a, b, c] = [0, 1, 2].map(|at| one(u64::from(at) + 1, at, ""));
     let leader = History::default();
     leader.see(at(1, &[a.clone(), b.clone()]), None);
@@ -168,7 +168,7 @@ fn a_new_leader_knows_what_was_before() {
 }
 
 #[test]
-fn a_change_that_the_leader_reported_first_is_recorded_once() {
+fn change_that_the_leader_reported_first_is_recorded_once() {
     let (leader, follower, members) = (History::default(), History::default(), [one(1, 0, "")]);
     leader.see(at(1, &members), None);
     follower.learn(leader.lines());
@@ -176,9 +176,9 @@ fn a_change_that_the_leader_reported_first_is_recorded_once() {
     assert_eq!(words(&follower), ["the cluster was bootstrapped by m-0"]);
 }
 
-/// A refusal is recorded once and displaces no other lines.
+/// A rejection is recorded once and displaces no other events.
 #[test]
-fn refusals_are_few() {
+fn rejections_are_deduplicated_and_bounded() {
     let history = History::default();
     history.see(at(1, &[one(1, 0, "")]), None);
     assert!(history.refuse("x\u{1b}[2J is not a valid member name for this cluster"));

@@ -1,6 +1,6 @@
-//! Reports the cluster's status for people: members, progress, target size, current step.
+//! Reports the cluster status: members, replication progress, target size and current step.
 //!
-//! The leader knows it; without a leader, each member reports what it knows by itself.
+//! The status comes from the leader. Without a leader, each member reports its local state.
 
 use super::eligible::EligibleMembers;
 use super::{Reconciler, ReconcilerState};
@@ -9,17 +9,18 @@ use crate::member::Member;
 use crate::membership::MembershipEvent;
 use prost::Message;
 
-/// The text of a member that knows no leader.
+/// The status message of a member that has no leader.
 const LEADERLESS: &str =
     "waiting for a leader: a majority of the members must be running and connected to elect one";
 
-/// The cluster's status as its leader knows it.
+/// The cluster status as seen by the leader.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ClusterStatus {
-    /// All members, in the order of their ranks; those without one last. Empty without a leader, since their status is unknown then.
+    /// All members sorted by rank, with unranked members last. Empty if there is no leader, because their status is
+    /// then unknown.
     #[prost(message, repeated, tag = "1")]
     pub members: Vec<MemberStatus>,
-    /// Members join and leave automatically.
+    /// Whether members join and leave automatically.
     #[prost(bool, tag = "2")]
     pub is_unattended: bool,
     /// The target size, if known.
@@ -36,33 +37,33 @@ pub struct ClusterStatus {
 /// The status of one member.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member ID.
     #[prost(fixed64, tag = "1")]
     pub member: u64,
-    /// Its name; empty until it has started.
+    /// The member name, which is empty until the member has started.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Its ordinal, or its place in the list.
+    /// The member's ordinal, or its position in the member list.
     #[prost(uint32, optional, tag = "3")]
     pub rank: Option<u32>,
-    /// It counts in majorities.
+    /// Whether the member is a voter.
     #[prost(bool, tag = "4")]
     pub votes: bool,
-    /// Entries of the leader's log that it may lack.
+    /// The number of entries by which the member may lag the leader.
     #[prost(uint64, tag = "5")]
     pub lag: u64,
-    /// It answers the leader.
+    /// Whether the member is reachable from the leader.
     #[prost(bool, tag = "6")]
     pub is_heard: bool,
 }
 
 impl Member {
-    /// Returns the cluster's status; without a leader it returns at once what this member knows.
+    /// Returns the cluster status. Without a leader, returns the local state immediately.
     ///
     /// # Errors
     /// [`LeaderRequestError`].
     pub async fn cluster_status(&self) -> Result<ClusterStatus, LeaderRequestError> {
-        // A leader without a majority still believes that it leads.
+        // A leader that has lost its quorum still considers itself the leader.
         if !self.has_leader() {
             return Ok(self
                 .inner
@@ -73,7 +74,7 @@ impl Member {
         self.leaders_cluster_status().await
     }
 
-    /// Asks the leader for the cluster's status, and waits for a leader.
+    /// Requests the cluster status from the leader, waiting for one if necessary.
     pub(crate) async fn leaders_cluster_status(&self) -> Result<ClusterStatus, LeaderRequestError> {
         match self
             .ask_leader(LeaderRequestKind::ClusterStatus(true).into())
@@ -87,7 +88,7 @@ impl Member {
 }
 
 impl Reconciler {
-    /// The leader's answer.
+    /// Builds the cluster status on the leader.
     pub(crate) fn cluster_status(&self) -> ClusterStatus {
         let membership = self.consensus.membership_view();
         let nobody = EligibleMembers::List(Vec::new());
@@ -118,7 +119,7 @@ impl Reconciler {
 }
 
 impl ReconcilerState {
-    /// Adds what every member knows.
+    /// Completes the status with the fields that are available on every member.
     fn cluster_status(&self, members: Vec<MemberStatus>, doing: String) -> ClusterStatus {
         let reconciling = self.reconciling();
         ClusterStatus {

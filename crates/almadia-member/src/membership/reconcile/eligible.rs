@@ -1,32 +1,32 @@
-//! Ranks the members that may belong, by ordinal or by their place in a list.
+//! Ranks the eligible members by ordinal or by position in a list.
 //!
-//! The members with the lowest ranks stay longest.
+//! A scale-down removes the highest ranks first.
 
 use crate::bootstrap::InitialPeer;
 use crate::naming::Naming;
 use almadia_consensus::ClusterMember;
 use tokio::sync::watch;
 
-/// The target of the membership.
+/// The desired membership.
 #[derive(Debug)]
 pub struct Reconciling {
-    /// The members that may belong.
+    /// The members that are eligible to join.
     pub roll: EligibleMembers,
-    /// The target size: this many of them, from the lowest rank on; `None` while it is unknown.
+    /// The target size, filled from the lowest rank up, or `None` while it is unknown.
     pub wished: watch::Receiver<Option<u32>>,
 }
 
-/// The members that may belong.
+/// The members that are eligible to join the cluster.
 #[derive(Clone, Debug)]
 pub enum EligibleMembers {
-    /// All members with ordinals.
+    /// Every member whose name matches the ordinal pattern.
     Set(Naming),
-    /// The members of this list.
+    /// An explicit list of members.
     List(Vec<InitialPeer>),
 }
 
 impl EligibleMembers {
-    /// The rank of a member, by its name; without a name, by its peer URLs.
+    /// Looks up a member's rank by name, or by peer URL if the name is empty.
     pub(crate) fn rank(&self, name: &str, peer_urls: &[String]) -> Option<u32> {
         if !name.is_empty() {
             return match self {

@@ -1,138 +1,141 @@
-//! Decides the next step towards the target membership, from the leader's observations.
+//! Chooses the next step towards the target membership, based on the leader's observations.
 //!
-//! A pure function. At most one change is under way at a time, no reachable member is replaced, and a vote comes or goes only if the leader
-//! reaches a majority both by the old count and by the new one. Names and instances identify the members; they come in as arguments.
+//! Planning is a pure function. At most one change is in progress at a time, a reachable member is never replaced, and
+//! a voter is added or removed only if the leader can reach a majority of both the old and the new voters. Members are
+//! identified by the names and instance IDs in the input.
 
 use almadia_command::MemberId;
 use almadia_command::planted::{Bug, planted};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The leader's observations.
+/// The cluster state as observed by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// The leader itself.
+    /// The leader's member ID.
     pub own: MemberId,
-    /// All members, by the newest membership.
+    /// All members in the latest membership.
     pub members: Vec<Seen>,
-    /// The newest membership is committed; else a change is under way.
+    /// Whether the latest membership is committed. If not, a change is in progress.
     pub is_committed: bool,
-    /// Two sets of voters decide together: a replacement was begun and not finished.
+    /// Whether the cluster is in joint consensus because a replacement is unfinished.
     pub is_joint: bool,
-    /// The newest membership is so young that a new member need not have answered yet.
+    /// Whether the membership changed so recently that a new member may not have responded yet.
     pub is_fresh: bool,
-    /// The target size; `None` while it is unknown, and then members are only replaced. 0 means that all of them pause: no member leaves
-    /// for good.
+    /// The target size. While it is unknown (`None`), members are only replaced. A size of 0 pauses the cluster without
+    /// removing any member.
     pub target_size: Option<u32>,
-    /// Empty data directories that ask for admission.
+    /// The new members that have requested to join.
     pub pending_members: Vec<PendingMember>,
 }
 
 /// A member, as the leader observes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Its id.
+    /// The member ID.
     pub id: MemberId,
-    /// Its name, also before it has started.
+    /// The member name, which is set even before the member has started.
     pub name: String,
-    /// Its rank; `None` for a member that is no part of the set: it is left alone.
+    /// The rank, or `None` for a member that the reconciler does not manage.
     pub rank: Option<u32>,
-    /// The data directory that has this id; 0 for a first member's, or while no directory has it.
+    /// The instance ID of the member's data directory, or 0 for an initial member or an unclaimed ID.
     pub instance: u64,
-    /// It counts in majorities.
+    /// Whether the member is a voter.
     pub votes: bool,
-    /// It was admitted automatically, and must get a vote.
+    /// Whether the member was admitted automatically and should be promoted.
     pub is_unattended: bool,
-    /// It has reported its name.
+    /// Whether the member has published its name.
     pub is_started: bool,
-    /// It answers the leader.
+    /// Whether the member is reachable from the leader.
     pub is_heard: bool,
-    /// It has reported lately that it is beyond the target size.
+    /// Whether the member has recently reported that it is beyond the target size.
     pub is_leaving: bool,
-    /// Clients have calls under way through it, or may begin some.
+    /// Whether the member has client requests in flight or still accepts new ones.
     pub serves_clients: bool,
-    /// It lacks so little of the log that it acknowledges new entries at once.
+    /// Whether the member's lag is small enough for it to acknowledge new entries promptly.
     pub is_caught_up: bool,
 }
 
-/// An empty data directory that asks for admission.
+/// A new member with an empty data directory that has requested to join.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PendingMember {
-    /// Its name.
+    /// The member name.
     pub name: String,
-    /// Its rank; a read replica has none.
+    /// The rank, or `None` for a read replica.
     pub rank: Option<u32>,
-    /// The number drawn for it.
+    /// The random instance ID of the data directory.
     pub instance: u64,
-    /// It has asked long after the newest change of the membership: so this is no late request of a directory that is gone.
+    /// Whether the request arrived so long after the last membership change that it cannot be a delayed request from a
+    /// lost data directory.
     pub has_asked_since: bool,
 }
 
-/// The next step.
+/// The next reconciliation step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// All members are as they should be.
+    /// No change is needed.
     Rest,
     /// No step is possible now.
     Wait(Reason),
-    /// Finish the replacement that was begun.
+    /// Finish the replacement that is in progress.
     Settle,
-    /// Admit this data directory, without a vote.
+    /// Add the pending member as a learner.
     Admit(PendingMember),
-    /// Give it a vote.
+    /// Promote the learner to voter.
     Promote(MemberId),
-    /// Give a vote to `new` and remove `dead`, in one change.
+    /// Promote `new` and remove `dead` in a single change.
     Swap {
         /// The new member, which has caught up.
         new: MemberId,
-        /// Its predecessor.
+        /// The unreachable member to replace.
         dead: MemberId,
     },
     /// Remove this member.
     Remove(MemberId, Why),
-    /// The leader itself must leave: hand leadership to this member first.
+    /// Transfer leadership to this member, because the leader must be removed.
     HandOver(MemberId),
 }
 
 /// Why a member is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It is beyond this target size.
+    /// The member is beyond the given target size.
     Surplus(u32),
-    /// It never got a vote, and another data directory with its name is there instead: one that asks, or a member.
+    /// The member is a learner that was superseded by a pending or existing member with the same name.
     Superseded,
-    /// It is a read replica that has not responded for a long time.
+    /// The member is a read replica that has been unreachable for a long time.
     Unreachable,
 }
 
-/// Why no step is possible.
+/// The reason why the reconciler is waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The change before this one is not committed.
+    /// The previous change is not committed yet.
     UnderWay,
-    /// A new member receives the log.
+    /// A new member is catching up with the log.
     CatchingUp(String),
-    /// A new member was admitted and has not arrived yet.
+    /// A new member was added but has not connected yet.
     Coming(String),
-    /// The member with that name answers: it is not dead.
+    /// The existing member with the same name is still reachable.
     PredecessorReachable(String),
-    /// The target size excludes it.
+    /// The member's rank is beyond the target size.
     BeyondTargetSize(String, u32),
     /// The target size is unknown.
     SizeUnknown(String),
     /// No member of this cluster can have this name.
     Stranger(String),
-    /// This member, which a read replica cannot replace, has its name or its peer URL.
+    /// The read replica's name or peer URL is used by the given member, which it cannot replace.
     Conflict(String, MemberId),
-    /// The leader would not reach a majority after the change of this member.
+    /// Promoting or removing the member would leave the leader without a reachable majority.
     Unhealthy(String),
-    /// It must leave, runs, and does not know it: this leader's target size may be outdated.
+    /// The member to remove is running but has not seen the target size, so the leader's value may be outdated.
     Unaware(String),
-    /// It is the next to leave, and still serves clients: it must let their calls finish.
+    /// The next member to remove must drain its client requests first.
     Serves(String, MemberId),
 }
 
-/// Decides the next step. The first possible one counts: finish a replacement, give votes, remove superseded members, shrink, admit.
+/// Chooses the next step, in order of priority: finish a replacement, promote, remove superseded members, shrink,
+/// admit.
 pub fn next(observed: &Observed) -> Step {
     if !observed.is_committed {
         return Step::Wait(Reason::UnderWay);
@@ -156,19 +159,19 @@ pub fn next(observed: &Observed) -> Step {
     waits.map_or(Step::Rest, Step::Wait)
 }
 
-/// Why this data directory is not admitted now; `None` when it is, or is about to be.
+/// Returns the reason why a pending member cannot join yet, or `None` if it has joined or is about to.
 pub fn obstacle(observed: &Observed, pending_member: &PendingMember) -> Option<Reason> {
     observed.refusal(pending_member)
 }
 
-/// True when only its clients prevent the removal of this member.
+/// Returns true if the member's removal is only waiting for its clients to drain.
 pub fn awaits_clients_of(observed: &Observed, member: MemberId) -> bool {
     let is_free = observed.is_committed && !observed.is_joint;
     is_free && matches!(observed.shrink(), Some(Step::Wait(Reason::Serves(_, id))) if id == member)
 }
 
 impl Observed {
-    /// A new member that has caught up gets a vote, and with it takes the place of a dead predecessor.
+    /// Promotes a learner that has caught up, replacing its dead predecessor if there is one.
     fn give_vote(&self) -> Option<Step> {
         let ripe = |one: &&Seen| one.is_started && one.is_heard && one.is_caught_up && !self.is_surplus(one);
         let mut ripe: Vec<&Seen> = self.learners().filter(ripe).collect();
@@ -195,11 +198,11 @@ impl Observed {
         })
     }
 
-    /// A new member that never got a vote and is silent makes room for the one that is there instead: an empty data directory that asks
-    /// with its name, or the member that it should have replaced, when that one answers again.
+    /// Removes an unreachable learner if a new data directory with the same name has requested to join, or if the
+    /// member that the learner was meant to replace is reachable again.
     ///
-    /// A request of a data directory that is gone may arrive late, after its successor was admitted: it must not count, or the two would
-    /// replace each other in turn. And a member that was admitted a moment ago may still arrive.
+    /// A request from a lost data directory may arrive after its successor was admitted. Such requests are ignored, or
+    /// the two would keep replacing each other. A recently admitted member is given time to connect.
     fn supersede(&self) -> Option<Step> {
         let replaced = |one: &&Seen| {
             let asks_instead = |pending_member: &PendingMember| {
@@ -217,9 +220,9 @@ impl Observed {
         Some(Step::Remove(replaced.id, Why::Superseded))
     }
 
-    /// Members beyond the target size leave: dead ones first, then from the highest rank. The leader never removes itself, nor a running
-    /// member that does not know that size: members learn of a new size at different times, and a removed member deletes its data. A member
-    /// that serves clients lets their calls finish first, so that no call is cut off.
+    /// Removes members beyond the target size: dead members first, then by descending rank. The leader never removes
+    /// itself, or a running member that has not seen the target size, because members learn of a new size at different
+    /// times and a removed member deletes its data. A member drains its client requests before it is removed.
     fn shrink(&self) -> Option<Step> {
         let target_size = self.target_size?;
         let mut surplus: Vec<&Seen> = self.members.iter().filter(|one| self.is_surplus(one)).collect();
@@ -249,7 +252,7 @@ impl Observed {
         })
     }
 
-    /// Admits empty data directories one at a time, from the lowest rank; dead members are replaced before the cluster grows.
+    /// Admits pending members one at a time by ascending rank. Dead members are replaced before the cluster grows.
     fn admit(&self) -> Option<Step> {
         let mut asking: Vec<&PendingMember> = self.pending_members.iter().collect();
         asking.sort_by_key(|pending_member| {
@@ -266,7 +269,7 @@ impl Observed {
             }
             match self.refusal(pending_member) {
                 None => return Some(Step::Admit(pending_member.clone())),
-                // Only the directory itself gets this answer.
+                // These reasons are reported only to the requester.
                 Some(Reason::Stranger(_) | Reason::BeyondTargetSize(..)) => {}
                 Some(reason) => waits = waits.or(Some(reason)),
             }
@@ -300,7 +303,7 @@ impl Observed {
         self.coming()
     }
 
-    /// The new member that is on its way: other directories wait until it is there.
+    /// Returns a wait reason if a learner is still joining. Other pending members must wait for it.
     fn coming(&self) -> Option<Reason> {
         let fresh = self.learners().find(|one| one.is_heard || self.is_fresh)?;
         Some(if fresh.is_heard {
@@ -311,7 +314,7 @@ impl Observed {
     }
 
     pub(super) fn is_let_in(&self, pending_member: &PendingMember) -> bool {
-        // A directory that has just received its id may ask once more with that id.
+        // A member that has just received its ID may send one more request with that ID.
         let same = |one: &Seen| {
             (one.instance != 0 && one.instance == pending_member.instance)
                 || one.id.0 == pending_member.instance
@@ -324,7 +327,7 @@ impl Observed {
         self.members.iter().any(is_predecessor)
     }
 
-    /// The members that were admitted automatically and have no vote yet.
+    /// Returns the automatically admitted members that have not been promoted yet.
     fn learners(&self) -> impl Iterator<Item = &Seen> {
         self.members
             .iter()
@@ -338,8 +341,8 @@ impl Observed {
         }
     }
 
-    /// A running voter leaves ahead of a higher rank only if a majority remains without that one: it may have just failed,
-    /// and a member beyond the target size is not restarted.
+    /// Returns true if the member can be removed safely. A running voter is removed before a higher rank only if a
+    /// majority remains without that rank, which may have just failed and would not be restarted.
     fn may_go(&self, one: &Seen) -> bool {
         let staying = self
             .members
@@ -350,7 +353,7 @@ impl Observed {
         !one.votes || self.is_healthy_with(None, Some(one.id)) && (!one.is_heard || keeps_majority)
     }
 
-    /// True when the leader reaches a majority of the voters, both now and with these changes.
+    /// Returns true if the leader can reach a majority of the voters both before and after the change.
     fn is_healthy_with(&self, more: Option<MemberId>, less: Option<MemberId>) -> bool {
         let now: BTreeSet<MemberId> = self
             .members

@@ -52,7 +52,7 @@ impl ObservedReplicas<'_> {
     }
 }
 
-/// Why this replica is not admitted now; `None` when it is, or is about to be.
+/// Returns the reason why a replica cannot join yet, or `None` if it has joined or is about to.
 pub(super) fn obstacle(observed: &Observed, new: &PendingMember) -> Option<Reason> {
     let old = predecessor(observed, new).filter(|_| !observed.is_let_in(new))?;
     if old.votes || !old.is_unattended {
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_of_the_voters_come_first() {
+    fn voter_changes_take_priority() {
         let observed = ObservedReplicas {
             observed: &Observed::default(),
             replicas: vec![(MemberId(7), UNREACHABLE_MAX)],
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_voter_nor_the_successor_of_a_late_request_is_replaced() {
+    fn replacement_ignores_voters_and_stale_requests() {
         for (votes, has_asked_since, is_replaced) in
             [(false, true, true), (true, true, false), (false, false, false)]
         {

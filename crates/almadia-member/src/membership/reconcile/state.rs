@@ -1,6 +1,6 @@
-//! Holds the admission requests and the current step of the reconciler.
+//! Holds the reconciler's join requests and current step.
 //!
-//! All of it is lost with the process; the log has everything that counts.
+//! This state is kept only in memory. Everything that must be durable is in the log.
 
 use super::plan::{Observed, PendingMember, Step};
 use super::{Reconciling, Since, is_worth_telling};
@@ -13,26 +13,26 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Names with a pending request at most; a set has fewer members. Others ask again.
+/// Maximum number of pending join requests, which exceeds any cluster size. Further requesters must retry.
 const PENDING_MEMBERS_MAX: usize = 32;
 
-/// After this long without a request, a directory may be gone: it would repeat its request every two seconds. While others keep it waiting
-/// it asks less often, and is admitted at one of those times.
+/// Time after which a join request expires. A live member repeats its request every two seconds. If other peers delay
+/// it, it retries less often and is admitted on one of those retries.
 const JOIN_REQUEST_FRESH: Duration = Duration::from_secs(3);
 
-/// A member beyond the target size reports that twice a second.
+/// Time after which a leave request expires. A leaving member repeats its request twice a second.
 const LEAVING_FRESH: Duration = Duration::from_secs(2);
 
-/// A request is under way no longer than this: the sender gives up before.
+/// Upper bound on the time that a request is in flight. The sender times out earlier.
 const LATE_MAX: Duration = Duration::from_secs(3);
 
-/// After its admission, a member needs this long at most until its first answer.
+/// Maximum time from a member's admission to its first response.
 const COMING_MAX: Duration = Duration::from_secs(10);
 
-/// A reason for waiting is logged when it changes, and again after this time.
+/// Interval at which an unchanged wait reason is logged again.
 const REPEAT_LOG: Duration = Duration::from_secs(30);
 
-/// The planted bug acts on a list of members that is this old.
+/// Age of the member list that the planted bug uses.
 const STALE: Duration = Duration::from_secs(3);
 
 /// The counters of automatic membership changes.
@@ -40,13 +40,13 @@ const STALE: Duration = Duration::from_secs(3);
 pub struct ReconcileCounters {
     /// The target size, if known.
     pub wished: Option<u32>,
-    /// True while the leader must wait before its next step; `None` on other members.
+    /// Whether the leader is waiting before its next step. `None` on other members.
     pub is_waiting: Option<bool>,
-    /// Changes that this member made as a leader.
+    /// The number of changes that this member made as leader.
     pub changes: u64,
 }
 
-/// The reconciler's state, for the tasks that share it.
+/// The reconciler state that is shared between tasks.
 #[derive(Debug, Default)]
 pub(crate) struct ReconcilerState {
     reconciling: OnceLock<Reconciling>,
@@ -59,7 +59,7 @@ struct Notes {
     asking: BTreeMap<String, Asking>,
     /// The members that have reported that they are beyond the target size.
     leaving: BTreeMap<MemberId, Leaving>,
-    /// The index of the newest membership entry, and since when it is the newest.
+    /// The index of the latest membership entry, and the time at which it was first seen.
     membership: Since<LogIndex>,
     leads: Since<Term>,
     logged: Since<String>,
@@ -83,7 +83,7 @@ struct Leaving {
 }
 
 impl ReconcilerState {
-    /// Makes this member reconcile while it leads. Called once.
+    /// Enables reconciliation whenever this member is the leader. Must be called at most once.
     pub(crate) fn open(&self, reconciling: Reconciling) {
         let is_new = self.reconciling.set(reconciling).is_ok();
         assert!(is_new, "a member gets the target of its membership once");
@@ -93,12 +93,12 @@ impl ReconcilerState {
         self.reconciling.get()
     }
 
-    /// The current step, as text; `None` on members that do not lead.
+    /// Returns a description of the current step, or `None` if this member is not the leader.
     pub(crate) fn doing(&self) -> Option<String> {
         self.notes().doing.clone()
     }
 
-    /// The history of the membership, whichever member changed it.
+    /// Returns the membership history, including changes made by other members.
     pub(crate) fn history(&self) -> &History {
         &self.history
     }
@@ -117,7 +117,7 @@ impl ReconcilerState {
         notes.asking.insert(pending_member.name.clone(), asking);
     }
 
-    /// The directories that ask, while the newest membership entry is at `index`.
+    /// Returns the pending members. `index` is the index of the latest membership entry.
     pub(super) fn pending_members(&self, index: LogIndex) -> Vec<PendingMember> {
         let mut notes = self.notes();
         notes.drop_the_gone();
@@ -138,7 +138,7 @@ impl ReconcilerState {
             .retain(|_, asking| !observed.is_let_in(&asking.pending_member));
     }
 
-    /// Notes a member's report that it is beyond the target size.
+    /// Records a member's leave request.
     pub(super) fn leaves(&self, leave: &Leave) {
         let mut notes = self.notes();
         notes.leaving.retain(|_, said| said.at.elapsed() < LEAVING_FRESH);
@@ -149,7 +149,7 @@ impl ReconcilerState {
         notes.leaving.insert(MemberId(leave.member), said);
     }
 
-    /// Whether a member that must leave still serves clients; `None` without a recent report.
+    /// Returns whether a leaving member still serves clients, or `None` if it has not reported recently.
     pub(super) fn leaving(&self, member: MemberId) -> Option<bool> {
         let notes = self.notes();
         let said = notes.leaving.get(&member);
@@ -164,7 +164,7 @@ impl ReconcilerState {
         Some(asking.peer_urls.clone())
     }
 
-    /// True while the membership is so young that a new member may still be on its way.
+    /// Returns true if the membership changed so recently that a new member may still be connecting.
     pub(super) fn is_fresh(&self, index: LogIndex) -> bool {
         self.unchanged_for(index) < COMING_MAX
     }
@@ -179,7 +179,7 @@ impl ReconcilerState {
         since(&mut self.notes().leads, term)
     }
 
-    /// Notes that this member does not lead.
+    /// Records that this member is not the leader.
     pub(super) fn rest(&self) {
         let mut notes = self.notes();
         notes.leads = None;
@@ -187,7 +187,7 @@ impl ReconcilerState {
         notes.is_waiting = None;
     }
 
-    /// Notes the leader's current step; a reason for waiting is logged if it lasts.
+    /// Records the leader's current step, and logs non-transient wait reasons.
     pub(super) fn note(&self, step: &Step, told: &str) {
         let mut notes = self.notes();
         notes.doing = Some(told.to_owned());
@@ -210,7 +210,7 @@ impl ReconcilerState {
         self.notes().changes += 1;
     }
 
-    /// The state as counters.
+    /// Returns the reconciler's counters.
     pub(crate) fn numbers(&self) -> ReconcileCounters {
         let wished = self
             .reconciling()
@@ -223,7 +223,7 @@ impl ReconcilerState {
         }
     }
 
-    /// The planted bug: returns what was observed a while ago.
+    /// Returns a stale membership view, for the planted bug.
     pub(super) fn remembered(&self, now: MembershipView) -> MembershipView {
         let mut notes = self.notes();
         match &notes.remembered {
@@ -247,7 +247,7 @@ impl Notes {
     }
 }
 
-/// For how long this value has been the same.
+/// Returns how long the value has been unchanged.
 fn since<T: PartialEq>(noted: &mut Since<T>, now: T) -> Duration {
     match noted {
         Some((before, at)) if *before == now => at.elapsed(),

@@ -1,9 +1,9 @@
-//! Tests the rules, case by case: B4.1, B4.2, B4.3 and B4.5.
+//! Tests the rules for adding, removing, updating and promoting members.
 
 use super::*;
 use almadia_consensus::ClusterMember;
 
-/// A member: its id, and letters: `u`nstarted, `l`earner, voter-`t`o-be, `d`own, `b`ehind.
+/// Builds a member from flag letters: `u`nstarted, `l`earner, voter-`t`o-be, `d`own, `b`ehind.
 fn one(id: u64, marks: &str) -> MemberProgress {
     let has = |mark: char| marks.contains(mark);
     let info = MemberInfo {
@@ -32,7 +32,7 @@ fn one(id: u64, marks: &str) -> MemberProgress {
     }
 }
 
-/// Members 1, 2, 3 and so on, with these letters. The first leads; member 99 was removed before.
+/// Checks the decision for members 1, 2, 3, ... with the given flags. Member 1 is the leader, and 99 was removed.
 #[track_caller]
 fn check(marks: &[&str], change: &Change, expected: &Decision) {
     check_with(ChangeRules::default(), marks, change, expected);
@@ -85,7 +85,7 @@ fn removed(id: u64) -> Decision {
 }
 
 #[test]
-fn b4_1_adding() {
+fn add_member_is_validated() {
     use MembershipRefusal::{IdTaken, NotEnoughStarted, PeerUrlTaken, TooManyLearners, Unhealthy};
     check(&["", "", ""], &add(7, true), &added(7, false));
     check(&["", "", ""], &add(7, false), &added(7, true));
@@ -111,7 +111,7 @@ fn b4_1_adding() {
     check(&["", "", "l"], &add(7, false), &added(7, true));
     check(&["", ""], &add(99, false), &refuse(IdTaken));
     check(&["", ""], &add(0, false), &refuse(IdTaken));
-    // A repetition: the member is there already.
+    // A duplicate request: the member already exists.
     check(&["", "ut"], &add(2, false), &Decision::Already(MemberId(2)));
     let elsewhere = Change::Add(Add {
         member: 2,
@@ -128,12 +128,12 @@ fn b4_1_adding() {
 }
 
 #[test]
-fn b4_2_removing() {
+fn remove_member_is_validated() {
     use MembershipRefusal::{MemberNotFound, NotEnoughStarted, Unhealthy};
     let remove = Change::Remove;
     check(&["", "", ""], &remove(2), &removed(2));
     check(&["", "", ""], &remove(8), &refuse(MemberNotFound));
-    // A repetition: the asking member has seen it in the membership.
+    // A duplicate request: the requester saw the member before its removal.
     check(&["", "", ""], &remove(99), &Decision::Already(MemberId(99)));
     check(&["", "", ""], &remove(1), &Decision::HandOver);
     check(&[""], &remove(1), &refuse(NotEnoughStarted));
@@ -150,7 +150,7 @@ fn b4_2_removing() {
 }
 
 #[test]
-fn b4_3_moving_keeps_everything_else() {
+fn update_changes_only_peer_urls() {
     let urls = vec!["http://new:1".to_owned()];
     let update = |member| {
         Change::Update(Update {
@@ -178,7 +178,7 @@ fn b4_3_moving_keeps_everything_else() {
 }
 
 #[test]
-fn b4_5_promoting() {
+fn promote_requires_a_caught_up_learner() {
     use MembershipRefusal::{LearnerNotReady, MemberNotFound, NotEnoughStarted};
     let promote = Change::Promote;
     let gets_it = Decision::Write(MemberChange::GiveVote(MemberId(2)), MemberId(2));
@@ -197,10 +197,10 @@ fn b4_5_promoting() {
     assert_eq!(nine_tenths(8_999), refuse(LearnerNotReady));
 }
 
-/// `--strict-reconfig-check=false` leaves out what etcd leaves out: the checks for started and reachable members. Impossible changes and
-/// plain mistakes stay refused.
+/// As in etcd, `--strict-reconfig-check=false` skips the checks for started and reachable members. Impossible and
+/// invalid changes are still rejected.
 #[test]
-fn b4_6_without_the_strict_check() {
+fn non_strict_mode_skips_only_quorum_checks() {
     use MembershipRefusal::{LearnerNotReady, NotEnoughStarted, PeerUrlTaken, TooManyLearners};
     let reckless = ChangeRules {
         is_strict: false,
@@ -230,7 +230,7 @@ fn b4_6_without_the_strict_check() {
 }
 
 #[test]
-fn a_future_voter_gets_its_vote_when_it_has_caught_up() {
+fn pending_voter_is_promoted_after_catching_up() {
     let ripe = |marks: &str| situation(&[one(1, ""), one(2, marks)]).ripe();
     assert_eq!(ripe("t"), Some(MemberId(2)));
     for unripe in ["tb", "td", "tu", "l", ""] {
@@ -238,9 +238,9 @@ fn a_future_voter_gets_its_vote_when_it_has_caught_up() {
     }
 }
 
-/// An id belongs to one data directory for ever; etcd once had zombie members.
+/// An ID belongs to one data directory permanently, which prevents the zombie members that etcd once had.
 #[test]
-fn an_id_is_claimed_once() {
+fn id_is_claimed_once() {
     let claim = |instance: u64, url: &str| {
         Change::IdClaim(IdClaim {
             instance,
@@ -275,7 +275,7 @@ fn an_id_is_claimed_once() {
 }
 
 #[test]
-fn numbers_on_the_wire_are_what_they_were() {
+fn rejection_wire_codes_are_stable() {
     for (number, refusal) in (1..).zip(MembershipRefusal::ALL) {
         assert_eq!(refusal as u32, number);
         assert_eq!(MembershipRefusal::from_number(number), Some(refusal));

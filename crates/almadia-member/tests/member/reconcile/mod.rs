@@ -1,6 +1,6 @@
-//! Runs sets of pods without Kubernetes, on disks and networks that the test breaks.
+//! Tests self-managed clusters of simulated pods under disk and network faults.
 //!
-//! The sets bootstrap, join, grow, shrink and heal by themselves (C1, C2, C3, C14, C16, C17, C30).
+//! The clusters bootstrap, scale and recover automatically.
 
 mod replicas;
 
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Longer than any silence that is taken for death, and than all pauses between two questions.
+/// A delay that exceeds every failure detection timeout and retry interval.
 const A_WHILE: Duration = Duration::from_secs(20);
 
-/// Founders start in any order, with pauses; some that are no founders are there first. One cluster, of the founders.
+/// The initial members form one cluster in any start order, even if other members start first.
 #[tokio::test(start_paused = true)]
 async fn members_start_in_any_order() {
     for order in [[0, 1, 2, 3], [3, 2, 1, 0], [2, 3, 0, 1], [1, 0, 3, 2]] {
@@ -33,9 +33,9 @@ async fn members_start_in_any_order() {
     }
 }
 
-/// M5.6, C3, C16: the set grows and shrinks by the target size alone, one member at a time. The leader leaves too, and no write is lost.
+/// The cluster follows the target size one member at a time. No write is lost, even if the leader is removed.
 #[tokio::test(start_paused = true)]
-async fn it_grows_and_shrinks_as_wished() {
+async fn cluster_scales_to_target_size() {
     let mut pods = Pods::of(1).await;
     pods.put("k", "1").await;
     let mut runs = BTreeMap::new();
@@ -64,19 +64,19 @@ async fn it_grows_and_shrinks_as_wished() {
     }
 }
 
-/// A target size of 0 stops all pods for a while: no member is removed, and none joins.
+/// A target size of 0 only pauses the pods, so no member is removed or added.
 #[tokio::test(start_paused = true)]
-async fn a_size_of_none_changes_nothing() {
+async fn target_size_zero_keeps_membership() {
     let pods = Pods::of(3).await;
     pods.set_target_size(0);
     sleep(A_WHILE).await;
     pods.size_is(3).await;
 }
 
-/// B4.1 and B4.3 beside the target size. A member that was added by hand under an address of its own is never surplus, whether the
-/// set grows or shrinks; it is removed by hand. A pod within the target size that is removed by hand joins again as a new member.
+/// Scaling never removes a member that was added manually with its own address. A pod within the target size that is
+/// removed manually rejoins as a new member.
 #[tokio::test(start_paused = true)]
-async fn changes_by_hand_go_on_beside_it() {
+async fn manual_changes_coexist_with_reconciler() {
     let mut pods = Pods::of(3).await;
     let url = vec!["http://by-hand:2380".to_owned()];
     let added = pods.leader().unwrap().add_member(url, true).await.unwrap().member;
@@ -109,9 +109,9 @@ async fn changes_by_hand_go_on_beside_it() {
     assert_ne!(pods.member(removed).unwrap().id(), old);
 }
 
-/// C2: each in turn loses its disk, the leader too: the old identity leaves, a new one votes, nothing is lost.
+/// Each member, including the leader, loses its disk in turn and is replaced by a new voter without data loss.
 #[tokio::test(start_paused = true)]
-async fn a_lost_disk_heals() {
+async fn member_is_replaced_after_disk_loss() {
     let mut pods = Pods::of(3).await;
     for round in 0..3 {
         pods.put("k", &round.to_string()).await;
@@ -131,9 +131,9 @@ async fn a_lost_disk_heals() {
     assert_eq!(pods.clusters().len(), 1);
 }
 
-/// The new pod dies half-way, again and again, with its disk or without it.
+/// The new pod crashes repeatedly while joining, and sometimes loses its disk.
 #[tokio::test(start_paused = true)]
-async fn a_joining_member_may_die_half_way() {
+async fn join_survives_repeated_crashes() {
     let mut pods = Pods::of(3).await;
     pods.put("k", "v").await;
     for (pause_ms, wipes) in [
@@ -162,9 +162,9 @@ async fn a_joining_member_may_die_half_way() {
     assert_eq!(pods.clusters().len(), 1);
 }
 
-/// The leader dies at every stage of a replacement: the next leader goes on with it, a joint configuration included.
+/// The leader crashes at each stage of a replacement, including joint consensus, and the next leader completes it.
 #[tokio::test(start_paused = true)]
-async fn the_leader_dies_while_a_member_is_replaced() {
+async fn replacement_survives_leader_crash() {
     for pause_ms in [0, 100, 200, 400, 800, 1200, 1300, 1400, 1600, 2000] {
         let mut pods = Pods::of(5).await;
         pods.put("k", "v").await;
@@ -187,10 +187,10 @@ async fn the_leader_dies_while_a_member_is_replaced() {
     }
 }
 
-/// A machine is cut off, its pod runs on, and the node controller lets a predecessor start elsewhere with an empty volume. The
-/// cluster replaces the one that it does not hear; when the old one can be heard again, it learns that it was removed.
+/// A pod keeps running on a partitioned node, while the node controller starts a replacement with an empty volume. The
+/// cluster replaces the unreachable member, which learns of its removal when the partition heals.
 #[tokio::test(start_paused = true)]
-async fn an_old_pod_runs_on_while_its_namesake_starts() {
+async fn partitioned_pod_is_replaced_and_learns_of_removal() {
     let mut pods = Pods::of(3).await;
     pods.put("k", "v").await;
     let old = pods.member(1).unwrap();
@@ -207,9 +207,9 @@ async fn an_old_pod_runs_on_while_its_namesake_starts() {
     assert_eq!(pods.clusters().len(), 1);
 }
 
-/// As long as the old one is heard of it is the member, and an empty one of its name waits; when it is gone, the new one joins.
+/// A new pod with the same name waits while the old member is reachable, and joins after that member stops.
 #[tokio::test(start_paused = true)]
-async fn a_namesake_that_is_heard_of_stays() {
+async fn reachable_member_is_not_replaced() {
     let mut pods = Pods::of(3).await;
     let old = pods.member(1).unwrap().id();
     let kept = pods.disks[&1].clone();
@@ -223,15 +223,14 @@ async fn a_namesake_that_is_heard_of_stays() {
     pods.end(2).await;
     pods.size_is(3).await;
     pods.end(new).await;
-    // The old volume turns up again: its member has left, and says so instead of taking part.
+    // A pod that starts on the old volume reports that its member was removed, and does not rejoin.
     let run = pods.start_on(1, kept).unwrap();
     assert_eq!(pods.end_of(run).await, Ending::Removed);
 }
 
-/// C30: an empty member waits while there is no majority, and never bootstraps a second cluster. It joins when the majority is
-/// back.
+/// A member without data waits for the quorum to return and then joins. It never bootstraps a second cluster.
 #[tokio::test(start_paused = true)]
-async fn an_empty_member_waits_while_quorum_is_lost() {
+async fn empty_member_waits_while_quorum_is_lost() {
     let mut pods = Pods::of(3).await;
     pods.put("k", "v").await;
     for ordinal in 0..3 {
@@ -252,10 +251,10 @@ async fn an_empty_member_waits_while_quorum_is_lost() {
     assert_eq!(pods.clusters().len(), 1);
 }
 
-/// The same pod loses its disk again and again, also while there is no leader: questions of the data directories that are gone
-/// arrive late and change nothing for those that came after.
+/// One pod loses its disk repeatedly, even while there is no leader. Delayed requests from the lost data directories
+/// must not affect their successors.
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_is_lost_again_and_again_heals() {
+async fn member_recovers_from_repeated_disk_loss() {
     for pause_ms in [200, 900, 2100, 4000, 9000] {
         let mut pods = Pods::of(3).await;
         pods.put("k", "v").await;
@@ -286,10 +285,9 @@ async fn a_disk_that_is_lost_again_and_again_heals() {
     }
 }
 
-/// Two volumes are bound to each other's pods: both pods refuse them, so no member runs under a wrong name. Bound as before, both
-/// members go on.
+/// Two pods reject each other's volumes, so no member runs under the wrong name. Both recover with their own volumes.
 #[tokio::test(start_paused = true)]
-async fn swapped_volumes_are_refused() {
+async fn swapped_volumes_are_rejected() {
     let mut pods = Pods::of(3).await;
     pods.put("k", "v").await;
     let (one, two) = (pods.disks[&1].clone(), pods.disks[&2].clone());
@@ -310,9 +308,8 @@ async fn swapped_volumes_are_refused() {
     pods.put("k", "after").await;
 }
 
-/// All pods are killed at once and come back: the same members, the same data.
 #[tokio::test(start_paused = true)]
-async fn all_are_killed_at_once() {
+async fn full_restart_preserves_members_and_data() {
     let mut pods = Pods::of(3).await;
     for round in 0..5 {
         pods.put("k", &round.to_string()).await;
@@ -333,10 +330,10 @@ async fn all_are_killed_at_once() {
     }
 }
 
-/// No call is cut off by a removal: a member that a scale-down removes serves its clients until the leader waits for nothing else, and
-/// belongs until their calls have finished.
+/// A scale-down interrupts no request. The leaving member serves clients until only they block its removal, and remains
+/// a member until their requests have finished.
 #[tokio::test(start_paused = true)]
-async fn a_leaving_member_finishes_its_clients_calls() {
+async fn leaving_member_drains_client_requests() {
     let pods = Pods::of(3).await;
     pods.have_clients(true);
     let (leaves, closing) = pods.serving(2).unwrap();
@@ -373,9 +370,9 @@ async fn a_leaving_member_finishes_its_clients_calls() {
     }
 }
 
-/// Clients that do not go keep no member for ever.
+/// Clients that never disconnect cannot block a removal indefinitely.
 #[tokio::test(start_paused = true)]
-async fn a_leaving_member_waits_for_its_clients_for_a_while() {
+async fn client_drain_times_out() {
     let pods = Pods::of(3).await;
     pods.have_clients(true);
     pods.set_target_size(1);
@@ -385,10 +382,10 @@ async fn a_leaving_member_waits_for_its_clients_for_a_while() {
     assert!(took < 2 * A_WHILE, "{took:?}");
 }
 
-/// The size grows again while clients finish: the member that was the next to leave stays, and its process ends, since it serves no
-/// clients any more. Started again it is the same member.
+/// The target size grows again during the drain. The member is not removed, but its process exits because it no longer
+/// serves clients. It keeps its ID after a restart.
 #[tokio::test(start_paused = true)]
-async fn a_leaving_member_may_be_wanted_again() {
+async fn scale_down_can_be_cancelled_during_drain() {
     let mut pods = Pods::of(3).await;
     pods.have_clients(true);
     let (member, mut closing) = pods.serving(2).unwrap();
@@ -402,10 +399,10 @@ async fn a_leaving_member_may_be_wanted_again() {
     assert_eq!(pods.member(2).unwrap().id(), member.id(), "it is the same member");
 }
 
-/// The target size changes back: a pod joins and is removed before it has any of the log. It knows no member, and no member
-/// connects to it. It asks by itself, learns of its removal, and does not wait for ever.
+/// A pod joins and is removed before it receives any log entry, so it knows no members and none connects to it. It must
+/// query its peers to learn of the removal instead of waiting forever.
 #[tokio::test(start_paused = true)]
-async fn who_was_taken_out_before_it_had_anything_is_told() {
+async fn member_with_empty_log_learns_of_its_removal() {
     let mut pods = Pods::of(1).await;
     pods.put("k", "v").await;
     pods.set_target_size(2);

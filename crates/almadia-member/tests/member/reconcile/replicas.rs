@@ -27,7 +27,7 @@ fn learners(pods: &Pods) -> Vec<MemberId> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_joins_serves_and_is_never_promoted() {
+async fn replica_joins_serves_and_is_never_promoted() {
     let mut pods = Pods::new(3);
     for pod in [REPLICA, 0, 1, 2] {
         pods.start(pod);
@@ -45,7 +45,7 @@ async fn a_replica_joins_serves_and_is_never_promoted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_disk_replaces_a_replica_only_when_that_is_unreachable() {
+async fn replica_is_replaced_only_when_unreachable() {
     let mut pods = Pods::of(3).await;
     pods.put("k", "v").await;
     let (run, old) = start(&mut pods, REPLICA).await;
@@ -90,7 +90,7 @@ async fn replicas_drain_and_leave_when_scaled_down_and_return_when_scaled_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_replica_is_removed_after_ten_minutes_and_can_join_again() {
+async fn dead_replica_is_removed_after_ten_minutes_and_can_join_again() {
     for has_new_leader in [false, true] {
         let mut pods = Pods::of(1).await;
         let (run, dead) = start(&mut pods, REPLICA).await;
@@ -111,7 +111,7 @@ async fn a_dead_replica_is_removed_after_ten_minutes_and_can_join_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn voters_are_replaced_and_scaled_beside_a_dead_and_a_running_replica() {
+async fn replicas_do_not_block_voter_replacement_or_scaling() {
     let mut pods = Pods::of(3).await;
     start(&mut pods, REPLICA).await;
     let (_, replica) = start(&mut pods, REPLICA + 1).await;
@@ -130,7 +130,7 @@ async fn voters_are_replaced_and_scaled_beside_a_dead_and_a_running_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_of_another_set_or_with_a_used_peer_url_is_rejected() {
+async fn replica_with_invalid_name_or_duplicate_url_is_rejected() {
     let pods = Pods::of(1).await;
     sleep(A_WHILE).await;
     for (name, url, words) in [

@@ -21,7 +21,7 @@ use tracing::warn;
 const OFFER_PAUSE: Duration = Duration::from_secs(1);
 
 impl PeerDialer {
-    /// Tries the other ways to a peer whose `urls` in the membership have failed with `error`.
+    /// Tries the fallback routes to a peer whose registered `urls` have failed with `error`.
     pub(super) async fn reach_moved(
         &self,
         urls: &[String],

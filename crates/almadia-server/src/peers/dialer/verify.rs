@@ -17,7 +17,7 @@ const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) type RegisteredUrls = Arc<dyn Fn(MemberId) -> Vec<String> + Send + Sync>;
 
 impl PeerDialer {
-    /// Verifies each process that this member shakes hands with. Runs until dropped.
+    /// Verifies each process that completes a handshake with this member. Runs until dropped.
     pub(crate) async fn detect_duplicates(self, registered: RegisteredUrls) {
         let mut tasks = JoinSet::new();
         loop {

@@ -1,6 +1,6 @@
-//! Follows a StatefulSet in a small stand-in for Kubernetes' API.
+//! Tests the StatefulSet watch against a fake Kubernetes API.
 //!
-//! Tokens change, watches end, and answers are invalid.
+//! The tests cover token rotation, ended watches and invalid responses.
 
 use super::*;
 use crate::config::TargetSizeSource;
@@ -17,9 +17,9 @@ fn followed(source: Source) -> TargetSizeWatch {
     TargetSizeWatch::of(TargetSizeSource::StatefulSet(source), 0)
 }
 
-/// C3: one `get` and one `watch` on this one object; each change is heard of at once.
+/// One `get` and one `watch` on the object deliver each change immediately.
 #[tokio::test]
-async fn the_size_is_followed() {
+async fn target_size_follows_replica_count() {
     let api = Api::new().await;
     let target_size = followed(api.object("almadia"));
     let mut size = target_size.size();
@@ -41,7 +41,7 @@ async fn the_size_is_followed() {
 }
 
 #[tokio::test]
-async fn watches_that_end_early_are_reopened_after_growing_pauses() {
+async fn short_lived_watches_are_reopened_with_backoff() {
     let api = Api::new().await;
     api.state().ends_watches = true;
     let started_at = std::time::Instant::now();
@@ -55,10 +55,10 @@ async fn watches_that_end_early_are_reopened_after_growing_pauses() {
     becomes(&mut target_size.size(), 5).await;
 }
 
-/// A watch that ends with an error, a token that is replaced, an API that refuses for a while: the last size stays, and the next
-/// is found.
+/// After a watch error, a token rotation or temporary rejections, the last size stays in effect and the next is still
+/// found.
 #[tokio::test]
-async fn what_goes_wrong_changes_nothing() {
+async fn api_errors_keep_last_known_size() {
     let api = Api::new().await;
     let source = api.object("almadia");
     let target_size = followed(source.clone());
@@ -88,9 +88,9 @@ async fn what_goes_wrong_changes_nothing() {
     );
 }
 
-/// Each refusal is one line that says what to do.
+/// Each rejection produces a one-line message with advice.
 #[tokio::test]
-async fn refusals_are_told_in_words() {
+async fn api_rejections_produce_actionable_errors() {
     let api = Api::new().await;
     let source = api.object("almadia");
     let (tell, size) = watch::channel(None);
@@ -126,7 +126,7 @@ async fn refusals_are_told_in_words() {
 }
 
 #[test]
-fn a_size_left_out_is_one() {
+fn missing_replicas_field_defaults_to_one() {
     let object = br#"{"metadata":{"resourceVersion":"7"},"spec":{}}"#;
     assert_eq!(size_of(object), Ok(1));
     assert!(size_of(b"[]").is_err() && size_of(b"").is_err());

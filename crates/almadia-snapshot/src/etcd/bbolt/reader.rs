@@ -10,11 +10,12 @@ use crate::etcd::{ReadError, damaged};
 use bytes::{Buf, Bytes};
 use std::io::{Read, Seek, SeekFrom};
 
-/// A path from root to leaf with more bytes counts as damage. A leaf holds a few values at most once they exceed a page.
+/// Maximum size of a root-to-leaf path, beyond which the file is corrupt. A leaf holds only a few values larger than a
+/// page.
 const PATH_BYTES_MAX: u64 = 256 << 20;
 const DEPTH_MAX: usize = 64;
 
-/// More top-level buckets count as damage: etcd has ten, and each walk may read the whole file.
+/// Maximum number of top-level buckets. etcd has ten, and each walk may read the whole file.
 const BUCKETS_MAX: usize = 64;
 
 pub(crate) struct Reader<F> {

@@ -12,14 +12,14 @@ const PAGE_BYTES: usize = 4096;
 /// The empty freelist follows the two meta pages; the trees follow it.
 const FREELIST_ID: u64 = 2;
 
-/// Writes all pages after the front.
+/// Writes all pages after the meta pages and the freelist.
 pub(crate) struct Writer<'a> {
     out: &'a mut dyn Write,
     next_id: u64,
     page: Vec<u8>,
 }
 
-/// The facts for the front of a file, which are known only when its last page is.
+/// The values for the meta pages, which are known only after the last page is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     root: u64,
@@ -57,7 +57,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Keys must ascend.
+    /// Appends an entry. Keys must be in ascending order.
     pub(crate) fn put(&mut self, tree: &mut Tree, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.add(
             tree,
@@ -71,7 +71,7 @@ impl<'a> Writer<'a> {
         )
     }
 
-    /// Names must ascend.
+    /// Appends a nested bucket. Names must be in ascending order.
     pub(crate) fn put_bucket(&mut self, parent: &mut Tree, name: &str, bucket: Tree) -> io::Result<()> {
         let value = [self.close(bucket)?, 0].map(u64::to_le_bytes).concat();
         self.add(

@@ -61,7 +61,7 @@ impl Wal {
         Self::bootstrapped(count).numbers(3, 1, 1).numbers(5, count, 1)
     }
 
-    /// After an election, with one request.
+    /// Returns a WAL with an election and one request.
     fn used(count: u64) -> Self {
         Self::restored(count)
             .entry(0, 2, count + 1, "")
@@ -111,7 +111,7 @@ fn read(wal: &Wal, applied: u64, member_ids: &[u64]) -> Result<Vec<u64>, Directo
 }
 
 #[test]
-fn a_restored_directory_has_the_members_of_its_wal() {
+fn restored_directory_takes_members_from_wal() {
     assert_eq!(read(&Wal::restored(3), 3, &[8, 9]).unwrap(), [1, 2, 3]);
     assert!(matches!(
         read(&Wal::restored(10), 10, &[]),
@@ -120,7 +120,7 @@ fn a_restored_directory_has_the_members_of_its_wal() {
 }
 
 #[test]
-fn an_interrupted_restore_is_refused() {
+fn interrupted_restore_is_rejected() {
     for (wal, applied) in [
         (Wal::new(0), 0),
         (Wal::bootstrapped(3), 3),
@@ -134,7 +134,7 @@ fn an_interrupted_restore_is_refused() {
 }
 
 #[test]
-fn a_used_directory_must_be_of_one_member_and_fully_applied() {
+fn used_directory_must_be_single_member_and_fully_applied() {
     let wal = Wal::used(1);
     assert_eq!(read(&wal, 3, &[1]).unwrap(), [1]);
     assert_eq!(read(&wal.clone().entry(0, 3, 4, ""), 3, &[1]).unwrap(), [1]);
@@ -154,7 +154,7 @@ fn a_used_directory_must_be_of_one_member_and_fully_applied() {
 }
 
 #[test]
-fn a_new_file_without_entries_continues_the_one_before() {
+fn empty_wal_file_continues_previous_one() {
     let wal = Wal::new(0xfeed).numbers(3, 2, 1);
     let read = |applied| {
         EtcdMembership::read(
@@ -168,9 +168,9 @@ fn a_new_file_without_entries_continues_the_one_before() {
 }
 
 proptest! {
-    /// Damage never hides the request that the database lacks. Only a length that becomes 0 could: it ends the file for etcd too.
+    /// Corruption never hides an unapplied request, unless a length becomes 0, which ends the file for etcd too.
     #[test]
-    fn a_damaged_wal_is_refused(at: Index, flipped in 1..=u8::MAX) {
+    fn corrupt_wal_is_rejected(at: Index, flipped in 1..=u8::MAX) {
         let mut wal = Wal::used(1);
         let at = at.index(wal.bytes.len());
         wal.bytes[at] ^= flipped;

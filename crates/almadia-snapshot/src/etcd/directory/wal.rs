@@ -34,7 +34,7 @@ pub(super) struct WalTail {
     pub(super) member_id: u64,
     pub(super) cluster_id: u64,
     pub(super) last_index: u64,
-    /// No later entry has data. A new leader logs an empty one.
+    /// An index after which no entry has data. A new leader appends an empty entry.
     pub(super) last_request_index: u64,
     pub(super) snapshot_index: u64,
     /// The members that were added in the first term, as JSON.
@@ -80,7 +80,7 @@ pub(super) struct ConfigurationChange {
 }
 
 impl WalTail {
-    /// The error says what is wrong, and where.
+    /// Reads a WAL file. The error describes the problem and its location.
     pub(super) fn read(name: &str, file: impl Read) -> Result<Self, String> {
         let index = name.strip_suffix(".wal").and_then(|stem| stem.split_once('-'));
         let first_index = index.and_then(|(_, index)| u64::from_str_radix(index, 16).ok());
@@ -154,7 +154,7 @@ fn read_record(file: &mut impl BufRead) -> Result<Option<Record>, Box<dyn std::e
     }
     let record_bytes = length & ((1 << 56) - 1);
     let frame_bytes = record_bytes + if length >> 63 == 1 { length >> 56 & 7 } else { 0 };
-    // The length may be damaged, so memory grows only with what the file has.
+    // The length may be corrupt, so memory grows only with what the file has.
     let mut frame = Vec::with_capacity(frame_bytes.min(BUFFER_BYTES as u64) as usize);
     if (file.take(frame_bytes).read_to_end(&mut frame)? as u64) < frame_bytes {
         return Err("the record is truncated".into());

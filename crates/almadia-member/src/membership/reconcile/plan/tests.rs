@@ -1,9 +1,10 @@
-//! Tests the plan, case by case, and its invariants: C2, C3, C16, C17.
+//! Tests individual cases and the invariants of the reconciliation plan.
 
 use super::*;
 use proptest::prelude::*;
 
-/// A member by its letters: `v`otes, admitted `l`earner, `u`nstarted, `d`own, `b`ehind, un`a`ware of the target size, `s`erves clients.
+/// Builds a member from flag letters: `v`oter, admitted `l`earner, `u`nstarted, `d`own, `b`ehind, un`a`ware of the
+/// target size, `s`erves clients.
 fn seen(id: u64, rank: u32, marks: &str) -> Seen {
     let has = |mark: char| marks.contains(mark);
     Seen {
@@ -30,7 +31,7 @@ fn pending_member(rank: u32, instance: u64) -> PendingMember {
     }
 }
 
-/// Ids are 1, 2, 3 and so on; 1 leads.
+/// Builds an observation with member IDs starting at 1. Member 1 is the leader.
 fn observed(members: &[(u32, &str)], target_size: Option<u32>, pending_members: &[(u32, u64)]) -> Observed {
     let members = (1..)
         .zip(members)
@@ -61,7 +62,7 @@ fn check(members: &[(u32, &str)], target_size: Option<u32>, pending_members: &[(
 const THREE: [(u32, &str); 3] = [(0, "v"), (1, "v"), (2, "v")];
 
 #[test]
-fn nothing_is_done_when_all_is_as_it_should_be() {
+fn no_new_change_at_target_size_or_during_another_change() {
     check(&THREE, Some(3), &[], &Step::Rest);
     check(&THREE, None, &[], &Step::Rest);
     check(&[(0, "v"), (1, "v"), (2, "vd")], Some(3), &[], &Step::Rest);
@@ -76,7 +77,7 @@ fn nothing_is_done_when_all_is_as_it_should_be() {
 }
 
 #[test]
-fn it_grows_by_one_learner_after_the_other() {
+fn scale_up_adds_one_learner_at_a_time() {
     let five = Some(5);
     check(&THREE, five, &[], &Step::Rest);
     check(
@@ -101,7 +102,7 @@ fn it_grows_by_one_learner_after_the_other() {
     );
     let ready = [(0, "v"), (1, "v"), (2, "v"), (3, "l")];
     check(&ready, five, &[(4, 8)], &Step::Promote(MemberId(4)));
-    // Two of four would be no majority.
+    // Two of four voters would not be a majority.
     let unhealthy = [(0, "v"), (1, "vd"), (2, "vd"), (3, "l")];
     check(
         &unhealthy,
@@ -113,7 +114,7 @@ fn it_grows_by_one_learner_after_the_other() {
 }
 
 #[test]
-fn an_unwanted_member_is_not_admitted() {
+fn ineligible_member_is_not_admitted() {
     check(&THREE, Some(3), &[(3, 9)], &Step::Rest);
     check(
         &THREE,
@@ -136,9 +137,9 @@ fn an_unwanted_member_is_not_admitted() {
     assert_eq!(refused, Some(Reason::BeyondTargetSize("m-3".into(), 3)));
 }
 
-/// C2: a lost disk. The old identity leaves in the same change in which the new one gets its vote.
+/// After a disk loss, a single change removes the old member and promotes the new one.
 #[test]
-fn a_dead_namesake_is_replaced() {
+fn dead_member_with_same_name_is_replaced() {
     let lost = [(0, "v"), (1, "vd"), (2, "v")];
     check(&lost, Some(3), &[(1, 9)], &Step::Admit(pending_member(1, 9)));
     check(&lost, None, &[(1, 9)], &Step::Admit(pending_member(1, 9)));
@@ -164,16 +165,16 @@ fn a_dead_namesake_is_replaced() {
     );
 }
 
-/// The old pod still runs, on a machine that the node controller has given up: as long as it answers, it is the member.
+/// The old pod still runs on a node that the node controller considers lost. It remains the member while it responds.
 #[test]
-fn a_namesake_that_lives_is_not_replaced() {
+fn reachable_member_with_same_name_is_not_replaced() {
     let lives = Step::Wait(Reason::PredecessorReachable("m-1".into()));
     check(&THREE, Some(3), &[(1, 9)], &lives);
     check(&[(0, "v"), (1, "v"), (2, "v"), (1, "l")], Some(3), &[], &lives);
 }
 
 #[test]
-fn a_learner_that_lost_its_disk_makes_room() {
+fn learner_that_lost_its_disk_is_superseded() {
     let lost = [(0, "v"), (1, "v"), (2, "v"), (3, "lud")];
     check(&lost, Some(4), &[(3, 1004)], &Step::Rest);
     check(
@@ -207,9 +208,8 @@ fn a_learner_that_lost_its_disk_makes_room() {
     );
 }
 
-/// Two disks with one name: the member that was admitted for a dead predecessor is given up when the predecessor comes back.
 #[test]
-fn a_replacement_makes_room_when_its_namesake_is_back() {
+fn replacement_is_removed_when_predecessor_returns() {
     let back = [(0, "v"), (1, "v"), (2, "v"), (1, "ld")];
     let goes = Step::Remove(MemberId(4), Why::Superseded);
     check(&back, Some(3), &[], &goes);
@@ -219,7 +219,7 @@ fn a_replacement_makes_room_when_its_namesake_is_back() {
         ..observed(&back, Some(3), &[])
     };
     assert_eq!(next(&may_come), Step::Wait(Reason::Coming("m-1".into())));
-    // As long as both are away, either of them may come back.
+    // While both are unreachable, either of them may return.
     check(
         &[(0, "v"), (1, "vd"), (2, "v"), (1, "ld")],
         Some(3),
@@ -230,9 +230,9 @@ fn a_replacement_makes_room_when_its_namesake_is_back() {
     check(&[(0, "v"), (1, "v"), (2, "v"), (1, "l")], Some(3), &[], &lives);
 }
 
-/// C3: down from the highest rank, one at a time, never below a reachable majority; the leader hands over first.
+/// Members are removed one at a time while a majority stays reachable. The leader transfers leadership first.
 #[test]
-fn it_shrinks_from_the_highest() {
+fn scale_down_removes_highest_rank_first() {
     let five = [(0, "v"), (1, "v"), (2, "v"), (3, "v"), (4, "v")];
     let goes = |id| Step::Remove(MemberId(id), Why::Surplus(3));
     check(&five, Some(3), &[], &goes(5));
@@ -249,7 +249,7 @@ fn it_shrinks_from_the_highest() {
     );
     let leader_goes = [(4, "v"), (1, "vb"), (2, "v"), (3, "v")];
     check(&leader_goes, Some(3), &[], &Step::HandOver(MemberId(3)));
-    // A running member that does not know the size stays, and others go meanwhile; a dead member cannot know it.
+    // A running member that has not seen the target size is skipped. A dead member is removed regardless.
     let unaware = Step::Wait(Reason::Unaware("m-4".into()));
     let newest = [(0, "v"), (1, "v"), (2, "v"), (4, "va")];
     check(&newest, Some(3), &[], &unaware);
@@ -265,13 +265,13 @@ fn it_shrinks_from_the_highest() {
         &[],
         &goes(4),
     );
-    // An unwanted learner goes, caught up or not.
+    // A learner beyond the target size is removed even if it has caught up.
     let learner = [(0, "v"), (1, "v"), (2, "v"), (3, "l")];
     check(&learner, Some(3), &[], &goes(4));
 }
 
-/// The next member to go lets its clients' calls finish first; others without clients go meanwhile, and no step waits for the clients of
-/// dead members, of the leader or of members that stay.
+/// The next member to remove drains its clients first, and members without clients are removed in the meantime. No step
+/// waits for the clients of dead members, of the leader or of remaining members.
 #[test]
 fn no_member_is_removed_while_it_serves_clients() {
     let awaited = |members: &[(u32, &str)]| {
@@ -305,7 +305,7 @@ fn no_member_is_removed_while_it_serves_clients() {
 }
 
 #[test]
-fn the_quorum_never_depends_on_a_member_that_was_passed_over() {
+fn quorum_never_depends_on_a_skipped_member() {
     for (last, expected) in [
         ("va", Step::Wait(Reason::Unaware("m-2".into()))),
         ("vs", Step::Wait(Reason::Serves("m-2".into(), MemberId(3)))),
@@ -315,9 +315,9 @@ fn the_quorum_never_depends_on_a_member_that_was_passed_over() {
     }
 }
 
-/// Members that a person has added, with other names, are never surplus.
+/// Manually added members whose names do not match the pattern are never removed.
 #[test]
-fn members_of_other_names_are_left_alone() {
+fn unranked_members_are_ignored() {
     let mut with = observed(&[(0, "v"), (1, "v"), (2, "v"), (3, "v")], Some(3), &[]);
     with.members[3].rank = None;
     assert_eq!(next(&with), Step::Rest);
@@ -371,7 +371,7 @@ fn situations() -> impl Strategy<Value = Observed> {
         )
 }
 
-/// True when the leader reaches a majority of the voters after this change.
+/// Returns true if the leader reaches a majority of the voters after this change.
 fn is_healthy(observed: &Observed, more: Option<MemberId>, less: Option<MemberId>) -> bool {
     let counts = |one: &&Seen| (one.votes || Some(one.id) == more) && Some(one.id) != less;
     let voters: Vec<&Seen> = observed.members.iter().filter(counts).collect();
@@ -381,8 +381,8 @@ fn is_healthy(observed: &Observed, more: Option<MemberId>, less: Option<MemberId
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4000))]
 
-    /// In every situation: no change on top of another, no vote without majorities before and after, no running member replaced, no wanted
-    /// member removed, no directory admitted twice, the leader never removed.
+    /// Changes never overlap, and voter changes require a majority before and after. No running member is replaced, no
+    /// required member is removed, no data directory is admitted twice, and the leader is never removed.
     #[test]
     fn every_step_is_safe(observed in situations()) {
         let find = |id: MemberId| observed.members.iter().find(|one| one.id == id).unwrap();
@@ -437,10 +437,9 @@ proptest! {
         }
     }
 
-    /// Step by step, among members that answer, the plan reaches the target size with one living member for each rank, and then rests; with
-    /// any member as leader.
+    /// If the members respond, the plan converges to one live member per rank under any leader, and then stays idle.
     #[test]
-    fn it_arrives(from in 1..7u32, target_size in 1..7u32, lost in proptest::option::of(0..7u32)) {
+    fn plan_converges_to_target_size(from in 1..7u32, target_size in 1..7u32, lost in proptest::option::of(0..7u32)) {
         let marks = vec![(0, "vs"); from as usize];
         let members: Vec<(u32, &str)> = (0..).zip(&marks).map(|(rank, (_, marks))| (rank, *marks)).collect();
         let mut now = observed(&members, Some(target_size), &[]);
