@@ -25,13 +25,13 @@ use crate::cannot_use;
 
 const PART_BYTES_MIN: u64 = 16 << 20;
 
-/// S3's limit for one upload.
+/// S3's maximum number of parts per upload.
 const PARTS_MAX: u64 = 10_000;
 
-/// In lower case, the words by which a store demands a checksum, as it does for a bucket with Object Lock.
+/// Lowercase error substrings which indicate that a checksum is required, as for a bucket with Object Lock.
 const CHECKSUM_DEMANDS: [&str; 3] = ["content-md5", "contentmd5", "x-amz-checksum"];
 
-/// In lower case, the words by which a store or the library rejects a conditional write.
+/// Lowercase error substrings which indicate that the store or the library rejects conditional writes.
 const CONDITION_REFUSALS: [&str; 4] = [
     "notimplemented",
     "not implemented",
@@ -39,7 +39,7 @@ const CONDITION_REFUSALS: [&str; 4] = [
     "if-none-match",
 ];
 
-/// In lower case, the words by which a store refuses to delete a locked object.
+/// Lowercase error substrings which indicate that an object is locked against deletion.
 const LOCK_REFUSALS: [&str; 6] = [
     "object lock",
     "objectlock",
@@ -53,7 +53,7 @@ const LOCK_REFUSALS: [&str; 6] = [
 pub enum Deletion {
     /// The object is gone.
     Deleted,
-    /// The bucket retains it for now; the text is the store's reason.
+    /// The object is under retention. Contains the store's reason.
     Locked(String),
 }
 
@@ -63,7 +63,7 @@ pub struct Bucket {
     settings: Box<AmazonS3Builder>,
     name: String,
     folder: Key,
-    /// How the store has accepted [`Bucket::put`] so far.
+    /// The request style for [`Bucket::put`] that the store has accepted so far.
     put_style: RefCell<PutStyle>,
 }
 
@@ -207,7 +207,7 @@ impl Bucket {
         }
         .await;
         if outcome.is_err() {
-            // Parts take room until then. Only the first error matters.
+            // Uploaded parts use space until the upload is aborted. Only the first error matters.
             let _ = upload.abort().await;
         }
         outcome
@@ -236,7 +236,7 @@ impl Bucket {
         Ok(Some(path))
     }
 
-    /// Downloads a file into one without a name, which disappears with the process however that ends.
+    /// Downloads an object to an anonymous file, which disappears however the process exits.
     pub(crate) async fn download_unnamed(
         &self,
         name: &str,
@@ -251,12 +251,12 @@ impl Bucket {
         Ok(Some(file))
     }
 
-    /// `None` if there is no such file.
+    /// Reads a byte range of an object, or returns `None` if it does not exist.
     pub(crate) async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, CommandError> {
         self.if_found(self.store.get_range(&self.key(name), range).await)
     }
 
-    /// `path` is for errors.
+    /// Streams an object into `file`. `path` is used in error messages.
     async fn copy(&self, object: GetResult, file: &mut File, path: &Path) -> Result<(), CommandError> {
         let mut pieces = object.into_stream();
         while let Some(piece) = pieces.try_next().await.map_err(self.cannot("read"))? {
@@ -310,7 +310,8 @@ fn mentions(message: &str, words: &[&str]) -> bool {
     words.iter().any(|word| message.contains(word))
 }
 
-/// The store's code and message, or the root cause. The rest of its answer may repeat the request's token.
+/// Returns the store's error code and message, or the root cause. The rest of the response may echo the request's
+/// token.
 fn reason(error: &(dyn Error + 'static)) -> String {
     let text = std::iter::successors(Some(error), |&error| error.source())
         .last()

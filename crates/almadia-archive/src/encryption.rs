@@ -15,16 +15,16 @@ use bytes::Bytes;
 
 use crate::cannot_use;
 
-/// The end of an encrypted file's name.
+/// The file name suffix of encrypted files.
 pub const SUFFIX: &str = ".age";
 
 const MAGIC: &[u8] = b"age-encryption.org/";
 const PRIVATE_KEY_PREFIX: &str = "AGE-SECRET-KEY-";
 
-/// With more, the age header might not fit into the first request for a chunk.
+/// Maximum number of recipients, so that the age header fits into the first request for a chunk.
 const RECIPIENTS_MAX: usize = 50;
 
-/// The rest of a longer key file is ignored.
+/// Maximum number of bytes read from a key file. The rest is ignored.
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 type Recipient = Box<dyn age::Recipient + Send + Sync>;
@@ -52,7 +52,7 @@ pub struct IdentityArguments {
     loaded: std::sync::OnceLock<Identities>,
 }
 
-/// Public keys, by their text. Without any, nothing is encrypted.
+/// Public keys, indexed by their text form. If empty, encryption is disabled.
 #[derive(Default)]
 pub struct Recipients(BTreeMap<String, Recipient>);
 
@@ -367,9 +367,9 @@ pub(crate) mod tests {
         assert_eq!(std::fs::read(decrypt(&private).unwrap()).unwrap(), b"a secret");
     }
 
-    /// Promise: a wrong key never switches the encryption off, and a private key is never printed.
+    /// An invalid key never disables encryption, and a private key is never printed.
     #[test]
-    fn misplaced_keys_are_named_but_not_shown() {
+    fn misplaced_keys_are_reported_without_being_printed() {
         let root = tempfile::tempdir().unwrap();
         let (_, private) = key_pair(root.path());
         let secret = read_keys(&private.identity[0]).unwrap();
@@ -395,7 +395,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_identity_file_is_read_only_once() {
+    fn identity_file_is_read_only_once() {
         let directory = tempfile::tempdir().unwrap();
         let (_, identity) = key_pair(directory.path());
         identity.load().unwrap();

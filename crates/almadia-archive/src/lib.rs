@@ -20,7 +20,7 @@ pub fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
     move |error| CommandError::failed(format!("cannot access {}: {error}", path.display()))
 }
 
-/// Makes a rename in it survive a power loss.
+/// Syncs a directory, so that a rename in it survives a power loss.
 pub fn sync_directory(path: &Path) -> Result<(), CommandError> {
     std::fs::File::open(path)
         .and_then(|directory| directory.sync_all())

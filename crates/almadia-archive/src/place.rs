@@ -17,10 +17,10 @@ use crate::bucket::{Bucket, Deletion};
 use crate::encryption::SUFFIX;
 use crate::{cannot_use, sync_directory};
 
-/// Names sort by time.
+/// The format of backup file names, which sort chronologically.
 const NAME: &str = "almadia-%Y%m%dT%H%M%S%.3fZ.db";
 
-/// The beginning of every name.
+/// The prefix of every backup file name.
 const NAME_PREFIX: &str = "almadia-";
 
 const UNFINISHED: &str = ".almadia-unfinished-";
@@ -75,14 +75,14 @@ impl Place {
         }
     }
 
-    /// The backups with their bytes, the oldest first.
+    /// Lists the backups with their sizes, oldest first.
     pub async fn list(&self) -> Result<BTreeMap<String, u64>, CommandError> {
         let mut files = self.files(NAME_PREFIX).await?;
         files.retain(|name, _| time_ms(name).is_some());
         Ok(files)
     }
 
-    /// The files whose names begin with `prefix`, with their bytes.
+    /// Lists the files whose names begin with `prefix`, with their sizes.
     pub async fn files(&self, prefix: &str) -> Result<BTreeMap<String, u64>, CommandError> {
         match self {
             Self::Directory(path) => {
@@ -112,7 +112,7 @@ impl Place {
         NamedTempFile::with_prefix_in(UNFINISHED, &directory).map_err(cannot)
     }
 
-    /// The name appears only when all bytes are stored.
+    /// Stores a staged file atomically.
     pub async fn store(&self, file: NamedTempFile, name: &str) -> Result<(), CommandError> {
         match self {
             Self::Directory(path) => persist(file, path.clone(), name.to_owned()).await,
@@ -155,7 +155,8 @@ impl Place {
         }
     }
 
-    /// Opens a file; one in a bucket as a copy without a name, in `scratch`. `None` if there is no such file.
+    /// Opens a file, copying it to an anonymous file in `scratch` if it is in a bucket. Returns `None` if it does not
+    /// exist.
     pub(crate) async fn open_file(
         &self,
         name: &str,
@@ -167,7 +168,7 @@ impl Place {
         }
     }
 
-    /// Also succeeds if the file does not exist.
+    /// Deletes a file. Succeeds if it does not exist.
     pub async fn delete(&self, name: &str) -> Result<Deletion, CommandError> {
         match self {
             Self::Directory(path) => {
@@ -177,7 +178,8 @@ impl Place {
         }
     }
 
-    /// The newest backup here, else the file that this place itself names. It is downloaded to `scratch` if need be.
+    /// Returns the newest backup, or else the file that the location itself refers to, downloading it to `scratch` if
+    /// needed.
     pub async fn fetch(&self, scratch: &Path) -> Result<PathBuf, CommandError> {
         let newest = self.list().await?.into_keys().next_back();
         if let Some(name) = &newest {
@@ -249,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_whole_backups_are_listed_and_the_newest_is_fetched() {
+    async fn lists_only_complete_backups_and_fetches_newest() {
         let root = tempfile::tempdir().unwrap();
         let place = open(root.path()).unwrap();
         let (old, new) = ("almadia-20200101T000000.000Z.db", new_name());
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_a_killed_command_goes_and_that_of_a_running_one_stays() {
+    fn abandoned_temp_file_is_removed_and_active_one_is_kept() {
         let root = tempfile::tempdir().unwrap();
         let place = open(root.path()).unwrap();
         let (killed, running) = (place.stage().unwrap(), place.stage().unwrap());
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_never_taken_for_a_directory() {
+    fn url_is_never_treated_as_directory() {
         for place in [
             "https://user:hidden@store/bucket",
             "gs://bucket",

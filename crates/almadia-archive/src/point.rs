@@ -34,7 +34,7 @@ pub enum Target {
     Age(u64),
 }
 
-/// A text that does not name one time.
+/// An invalid or ambiguous time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadTime {
     cause: String,
@@ -53,7 +53,7 @@ impl PointArguments {
 }
 
 impl Target {
-    /// The time that it names, or `None` for a revision.
+    /// Returns the target's absolute time, or `None` for a revision.
     pub fn time_ms(self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Revision(_) => None,
@@ -143,7 +143,7 @@ pub fn parse_time(flag: &str, given: &str) -> Result<Target, BadTime> {
     })
 }
 
-/// Why an age has a second meaning.
+/// Returns the reason if an age is ambiguous.
 fn ambiguity(age: &str) -> Option<&'static str> {
     let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
     let words = Vec::from_iter(age.split_whitespace());
@@ -262,7 +262,7 @@ mod tests {
     const HALF_PAST_NINE: u64 = 1_772_357_400_000;
 
     #[test]
-    fn timestamps_are_read_in_their_usual_forms() {
+    fn parses_common_timestamp_formats() {
         for (text, extra_ms) in [
             ("2026-03-01T09:30:00Z", 0),
             ("2026-03-01t09:30:00z", 0),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_are_read_in_their_usual_forms() {
+    fn parses_common_age_formats() {
         for (text, seconds) in [
             ("10m", 600),
             ("10m ago", 600),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ambiguous_time_is_refused_with_its_cause() {
+    fn ambiguous_time_is_rejected_with_reason() {
         for (text, cause) in [
             ("2026-03-01T09:30:00", "has no time zone"),
             ("2026-03-01 09:30", "has no time zone"),

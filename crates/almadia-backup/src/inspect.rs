@@ -22,7 +22,7 @@ const INTERVAL_TITLES: [&str; 8] = [
     "NOTE",
 ];
 
-/// Reads only names, so it needs no key.
+/// Lists a location. This reads only names, so it needs no private key.
 pub(crate) async fn list(place: &Place) -> Result<Report, CommandError> {
     let backups = place.list().await?;
     let row = |(name, bytes): (&String, &u64)| vec![name.clone(), size(bytes.cast_signed())];
@@ -118,7 +118,7 @@ fn intervals_table(intervals: &[Interval]) -> String {
     )
 }
 
-/// Like a backup, it has a name and a size.
+/// Formats an interval as JSON, with a name and a size like a backup.
 fn interval_json(&Interval { first, last, bytes }: &Interval) -> Value {
     json!({
         "name": format!("timeline {}", first.timeline.number),

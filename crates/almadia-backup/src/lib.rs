@@ -1,6 +1,6 @@
-//! Keeps snapshots and a continuous archive in a directory or an S3 bucket: `almadia backup`.
+//! Stores snapshots and a continuous archive in a directory or an S3 bucket: `almadia backup`.
 //!
-//! It deletes an old backup only after a new one is stored whole, and never a file that it has not named.
+//! An old backup is deleted only after a new one is completely stored. Files with foreign names are never deleted.
 
 mod create;
 mod download;
@@ -171,7 +171,7 @@ async fn reported(
     outcome
 }
 
-/// A lost report fails no backup: the alert about old backups covers it.
+/// Reports the result to the cluster. Errors do not fail the backup, because the stale backup alert covers them.
 async fn report(cluster: &Cluster, task: Task, has_failed: bool) {
     let result = ReportBackupRequest {
         is_drill: task == Task::Verify,

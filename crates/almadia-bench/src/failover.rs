@@ -27,9 +27,9 @@ use almadia_testbed::writers::longest_silence;
 
 /// Connections to each remaining member.
 const CONNECTIONS_EACH: usize = 2;
-/// The most calls under way: more than are due until the end of the longest run.
+/// Maximum number of calls in flight, which exceeds the number due in the longest run.
 const CLIENTS_MAX: usize = 16_384;
-/// The longest wait for a leader before a run.
+/// Timeout for finding a leader before a run.
 const LEADER_MAX: Duration = Duration::from_secs(30);
 
 /// The arguments of `almadia bench failover`.
@@ -65,7 +65,7 @@ pub struct FailoverArguments {
 /// The effect of one kill.
 #[derive(Clone, Debug, PartialEq)]
 struct Gap {
-    /// From the kill to the first acknowledgement of a write sent after it; `None`: there was none.
+    /// Time from the kill to the first acknowledgement of a write sent after it, or `None` if there was none.
     to_first_write_ms: Option<f64>,
     /// The longest time without any acknowledgement.
     longest_silence_ms: f64,
@@ -292,9 +292,9 @@ fn failures(gaps: &[Gap]) -> String {
 mod tests {
     use super::*;
 
-    /// Promise: a write sent before the kill and answered after it does not end the gap.
+    /// A write sent before the kill and acknowledged after it does not end the gap.
     #[test]
-    fn the_gap_ends_with_a_write_sent_after_the_kill() {
+    fn gap_ends_with_first_write_sent_after_kill() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut load = Load::empty();
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn no_write_after_the_kill_is_a_failure() {
+    fn run_fails_without_write_after_kill() {
         let gap = gap(&Load::empty(), Instant::now());
         assert_eq!(
             (gap.to_first_write_ms, render(&[gap]).exit_code),

@@ -1,4 +1,4 @@
-//! Defines the words and flags for loads and disturbances.
+//! Defines the command-line arguments for workloads and disturbances.
 
 use std::time::Duration;
 
@@ -9,19 +9,19 @@ use super::disturbance::Disturbance;
 use super::workload::kind::Kind;
 use almadia_client::global::duration;
 
-/// The longest wait for a disturbance: all writes are kept in memory until then.
+/// Maximum timeout for a disturbance, because all writes are kept in memory until it ends.
 const DONE_MAX: Duration = Duration::from_secs(600);
 
-/// A word on the command line: one load, all of them, or one disturbance.
+/// A positional argument, which selects one workload, all workloads, or one disturbance.
 #[derive(Clone, Debug)]
 pub enum Word {
-    /// Loads.
+    /// One or more workloads.
     Loads(Vec<Kind>),
     /// A disturbance of writes.
     Disturbance(Disturbance),
 }
 
-/// Parses a word.
+/// Returns the parser for workload and disturbance names.
 pub fn words() -> impl TypedValueParser<Value = Word> {
     let kinds = possible_values::<Kind>();
     let all = PossibleValue::new("all").help("All of the workloads above, in sequence");
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_name_loads_and_disturbances() {
+    fn parses_workload_and_disturbance_names() {
         let read = |word: &str| {
             let command = clap::Command::new("x").arg(clap::Arg::new("word").value_parser(words()));
             let mut matches = command.try_get_matches_from(["x", word]).ok()?;

@@ -1,7 +1,8 @@
-//! Measures any etcd v3 cluster, or two side by side: `almadia bench`.
+//! Benchmarks any etcd v3 cluster, or compares two: `almadia bench`.
 //!
-//! A `Kind` of load becomes a `Slice` on a `Target`; slices become a `Summary`, summaries a table. A `Disturbance` becomes a
-//! `Course`: writes before it and during it. `engine` generates the load itself. It reports figures and does not judge them.
+//! Each workload `Kind` runs as a `Slice` against a `Target`. Slices are aggregated into a `Summary`, and summaries
+//! into a table. A `Disturbance` runs as a `Course`, which measures writes before and during it. `engine` generates the
+//! load. The benchmark reports measurements without applying thresholds.
 
 mod command;
 mod disturbance;

@@ -5,15 +5,15 @@
 
 use super::engine::method::Method;
 
-/// Put.
+/// The `KV.Put` method.
 pub const PUT: Method = Method::unary("/etcdserverpb.KV/Put");
-/// Range.
+/// The `KV.Range` method.
 pub const RANGE: Method = Method::unary("/etcdserverpb.KV/Range");
-/// Transactions.
+/// The `KV.Txn` method.
 pub const TXN: Method = Method::unary("/etcdserverpb.KV/Txn");
-/// Compaction.
+/// The `KV.Compact` method.
 pub const COMPACT: Method = Method::unary("/etcdserverpb.KV/Compact");
-/// Watches.
+/// The `Watch.Watch` method.
 pub const WATCH: Method = Method::subscription("/etcdserverpb.Watch/Watch");
 /// Grants a lease.
 pub const LEASE_GRANT: Method = Method::unary("/etcdserverpb.Lease/LeaseGrant");
@@ -32,11 +32,11 @@ pub struct Range<'a> {
     pub key: &'a [u8],
     /// End of the range; empty for one key.
     pub end: &'a [u8],
-    /// The most keys; 0 is no limit.
+    /// Maximum number of keys, or 0 for no limit.
     pub limit: u64,
-    /// Accept this member's data, old or not.
+    /// Whether the member may serve stale local data.
     pub serializable: bool,
-    /// Only the number of keys.
+    /// Whether to return only the number of keys.
     pub count_only: bool,
 }
 
@@ -168,7 +168,7 @@ pub fn watch(out: &mut Vec<u8>, watch: &Watch<'_>) {
 /// A `WatchResponse` without its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WatchAnswer<'a> {
-    /// The ID of its watch.
+    /// The watch ID.
     pub watch_id: u64,
     /// The watch was created.
     pub is_created: bool,
@@ -176,7 +176,7 @@ pub struct WatchAnswer<'a> {
     pub is_canceled: bool,
     /// The revision up to which history was compacted, if that ended the watch.
     pub compact_revision: u64,
-    /// The reason for the end.
+    /// The reason for the cancellation.
     pub cancel_reason: &'a [u8],
 }
 
@@ -264,12 +264,12 @@ pub fn changes(answer: &[u8]) -> impl Iterator<Item = Change<'_>> {
     })
 }
 
-/// The pair that a guarded transaction has read in its other branch; empty when there was none.
+/// Returns the pair read by a guarded transaction's failure branch, or an empty pair.
 pub fn found_pair(answer: &[u8]) -> Pair<'_> {
     Pair::read(find_bytes(find_bytes(find_bytes(answer, 3), 1), 2))
 }
 
-/// The mod revision of the pair that a guarded transaction has read in its other branch; 0 when there was none.
+/// Returns the mod revision of the pair read by a guarded transaction's failure branch, or 0.
 pub fn found_revision(answer: &[u8]) -> u64 {
     found_pair(answer).mod_revision
 }
@@ -279,7 +279,7 @@ pub fn revision(answer: &[u8]) -> u64 {
     find_number(find_bytes(answer, 1), 3)
 }
 
-/// The first field of this number with bytes; empty when it is missing.
+/// Returns the first length-delimited field with this number, or an empty slice.
 fn find_bytes(message: &[u8], number: u64) -> &[u8] {
     all_bytes(message, number).next().unwrap_or_default()
 }
@@ -291,7 +291,7 @@ fn all_bytes(message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The number in a field; 0 when it is missing, as on the wire.
+/// Returns the value of a numeric field, which defaults to 0 as in protobuf.
 pub fn find_number(message: &[u8], number: u64) -> u64 {
     fields(message)
         .find_map(|field| match field {
@@ -301,7 +301,7 @@ pub fn find_number(message: &[u8], number: u64) -> u64 {
         .unwrap_or(0)
 }
 
-/// Counts the occurrences of a field with bytes.
+/// Counts the occurrences of a length-delimited field.
 pub fn count_of(message: &[u8], number: u64) -> usize {
     all_bytes(message, number).count()
 }

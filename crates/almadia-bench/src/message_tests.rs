@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use prost::Message;
 
 #[test]
-fn requests_are_what_the_generated_types_read() {
+fn requests_match_generated_types() {
     let value = vec![7; 300];
     let mut out = Vec::new();
     put(&mut out, b"k", &value);
@@ -57,7 +57,7 @@ fn requests_are_what_the_generated_types_read() {
 }
 
 #[test]
-fn guarded_deletes_are_what_the_generated_types_read() {
+fn guarded_deletes_match_generated_types() {
     let mut out = Vec::new();
     guarded_delete(&mut out, b"k", 0);
     let read = TxnRequest::decode(&out[..]).expect("valid");
@@ -70,7 +70,7 @@ fn guarded_deletes_are_what_the_generated_types_read() {
 }
 
 #[test]
-fn lease_and_watch_requests_are_what_the_generated_types_read() {
+fn lease_and_watch_requests_match_generated_types() {
     let mut out = Vec::new();
     lease_grant(&mut out, 5, 60);
     let read = LeaseGrantRequest::decode(&out[..]).expect("valid");
@@ -115,7 +115,7 @@ fn pair(revision: i64, value: &[u8]) -> KeyValue {
 }
 
 #[test]
-fn watch_answers_are_read() {
+fn parses_watch_responses() {
     let event = |revision, value| WireEvent {
         kv: Some(pair(revision, value)),
         prev_kv: Some(pair(1, b"before")),
@@ -151,7 +151,7 @@ fn watch_answers_are_read() {
 }
 
 #[test]
-fn a_lost_transaction_tells_the_revision_it_found() {
+fn parses_revision_from_failed_txn() {
     let read = RangeResponse {
         kvs: vec![pair(42, b"v")],
         ..RangeResponse::default()
@@ -167,7 +167,7 @@ fn a_lost_transaction_tells_the_revision_it_found() {
 }
 
 #[test]
-fn answers_are_read() {
+fn parses_responses() {
     let header = Some(ResponseHeader {
         revision: 300,
         member_id: 5,
@@ -201,9 +201,8 @@ fn answers_are_read() {
 }
 
 proptest! {
-    /// Promise: no response makes the generator panic.
     #[test]
-    fn garbage_is_survived(answer in proptest::collection::vec(any::<u8>(), 0..64)) {
+    fn parsing_does_not_panic_on_arbitrary_bytes(answer in proptest::collection::vec(any::<u8>(), 0..64)) {
         let _ = (revision(&answer), count_of(&answer, 2), find_number(&answer, 4));
         let _ = (watch_answer(&answer), events(&answer).count(), found_revision(&answer));
     }

@@ -17,9 +17,9 @@ pub struct Usage {
     pub cpu: Duration,
     /// Current memory (VmRSS).
     pub memory_bytes: u64,
-    /// The largest memory so far (VmHWM).
+    /// Peak memory (VmHWM).
     pub memory_bytes_max: u64,
-    /// Bytes written on its behalf, as the kernel counts them; `None` when the kernel does not report them.
+    /// Bytes written by the process according to the kernel, or `None` if unavailable.
     pub written_bytes: Option<u64>,
 }
 
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proc_files_are_read() {
+    fn parses_proc_files() {
         let stat = "7 (a (b) c) S 1 7 7 0 -1 4194560 1000 0 0 0 250 50 0 0 20 0 1 0 100 0 0";
         assert_eq!(ticks_of(stat), Some(300));
         assert_eq!(ticks_of("7 (a"), None);
@@ -125,14 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_were_taken_back_are_not_counted() {
+    fn cancelled_writes_are_not_counted() {
         let io = "wchar: 9000\nread_bytes: 1\nwrite_bytes: 8192\ncancelled_write_bytes: 4096\n";
         assert_eq!(written_by(io), Some(4096));
         assert_eq!(written_by("write_bytes: 8192\n"), None);
     }
 
     #[test]
-    fn disks_are_added_up_without_their_parts() {
+    fn disk_totals_exclude_partitions() {
         let line = |name: &str, sectors: u64| format!(" 254 0 {name} 10 0 20 30 40 0 {sectors} 50 0 60 70\n");
         let text = line("vda", 100) + &line("vda1", 90) + &line("vdb", 11) + "broken";
         assert_eq!(
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_figures() {
+    fn reads_usage_of_current_process() {
         let usage = Usage::of(std::process::id()).expect("on Linux");
         assert!(usage.memory_bytes > 0 && usage.memory_bytes_max >= usage.memory_bytes);
         assert!(Usage::of(u32::MAX).is_err());

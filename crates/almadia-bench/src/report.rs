@@ -14,17 +14,17 @@ pub struct Cell {
     pub clients: usize,
     /// The number of connections.
     pub connections: usize,
-    /// Each side's name and figures.
+    /// The name and summary of each cluster.
     pub sides: Vec<(String, Summary)>,
-    /// The first side's figures divided by the second's, if there are two sides.
+    /// The first cluster's metrics divided by the second's, if two are compared.
     pub ratios: Option<Figures>,
 }
 
-/// The memory of a side's processes at the end.
+/// The memory usage of a cluster's processes at the end of the run.
 pub struct Memory {
-    /// The side's name.
+    /// The cluster's name.
     pub name: String,
-    /// The usage of all its processes.
+    /// The combined usage of the cluster's processes.
     pub usage: Usage,
 }
 
@@ -45,7 +45,7 @@ const HEADER: [&str; 14] = [
     "failed",
 ];
 
-/// All loads as one table.
+/// Formats all workloads as one table.
 pub fn table(cells: &[Cell]) -> String {
     let mut rows = Vec::new();
     for cell in cells {
@@ -81,7 +81,7 @@ pub fn failures(cells: &[Cell]) -> String {
     text
 }
 
-/// The memory of each side; empty without processes.
+/// Formats each cluster's memory usage. Returns an empty string if no PIDs are known.
 pub fn memory(sides: &[Memory]) -> String {
     if sides.is_empty() {
         return String::new();
@@ -114,7 +114,7 @@ pub fn memory(sides: &[Memory]) -> String {
     markdown(&["all members", "memory now", "memory at most"], &rows)
 }
 
-/// The JSON of all results.
+/// Formats all results as JSON.
 pub fn json(cells: &[Cell], sides: &[Memory]) -> Value {
     let cells: Vec<Value> = cells
         .iter()
@@ -197,7 +197,7 @@ fn figures(figures: &Figures, is_ratio: bool) -> Vec<String> {
         .to_vec()
 }
 
-/// Three significant digits; ratios have a mark.
+/// Formats a number with three significant digits, marking ratios.
 pub fn number(value: f64, is_ratio: bool) -> String {
     let text = match value.abs() {
         large if large >= 99.95 => format!("{value:.0}"),
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_three_digits() {
+    fn numbers_have_three_significant_digits() {
         let cases = [
             (41_234.0, "41234"),
             (99.96, "100"),
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn output() {
+    fn formats_results() {
         let side = |per_second| Summary {
             figures: Figures {
                 per_second: Some(per_second),

@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_does_not_matter_and_the_revisions_do() {
+    fn digest_depends_on_revisions_but_not_order() {
         assert_eq!(digest(&[5, 9, 7]), digest(&[7, 5, 9]));
         assert_ne!(digest(&[5, 9, 7]), digest(&[5, 8, 8]));
         assert_ne!(digest(&[5, 9]), digest(&[5, 9, 9]));

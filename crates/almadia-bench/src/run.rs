@@ -22,10 +22,10 @@ use almadia_client::global::{Address, Global};
 use almadia_client::login::LoginArguments;
 use almadia_client::output::{Report, tell};
 
-/// Clients that write the keys first.
+/// Number of clients that preload the keys.
 const PRELOAD_CLIENTS: usize = 8;
 
-/// Runs everything.
+/// Runs all selected benchmarks.
 pub fn run(
     arguments: &BenchArguments,
     arrivals: Arrivals,
@@ -83,7 +83,7 @@ fn render(cells: &[Cell], disturbed: &[disturbance::table::Cell], memory: &[Memo
     let mut json = report::json(cells, memory);
     json["disturbances"] = disturbance::table::json(disturbed);
     let mut report = Report::new(parts.join("\n"), json);
-    // A run without measurements or with wrong events is a failure; single failed calls are figures.
+    // A run fails if it has no measurements or incorrect events. Individual failed calls are only reported.
     let has_failed = |cell: &Cell| {
         let mut sides = cell.sides.iter().map(|(_, side)| side);
         sides.any(|side| side.operations == 0 || side.is_wrong)
@@ -122,7 +122,7 @@ struct Bench<'a> {
     /// One or two clusters.
     targets: Vec<Target>,
     foreground: Foreground,
-    /// The seed of random numbers; it increases with each measurement.
+    /// The RNG seed, which is incremented for each measurement.
     seed: u64,
 }
 
@@ -308,7 +308,7 @@ impl Bench<'_> {
     }
 }
 
-/// The counted operations: calls, or events if the load is watching.
+/// Selects the operations to report: events for the watch workload, otherwise calls.
 fn shown(kind: Kind, mut result: SliceResult) -> SliceResult {
     if kind == Kind::Watch
         && let Some(events) = &result.events
@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rounds_alternate() {
+    fn target_order_alternates_between_rounds() {
         assert_eq!(
             (order(2, 0), order(2, 1), order(2, 2)),
             (vec![0, 1], vec![1, 0], vec![0, 1])

@@ -1,4 +1,4 @@
-//! Reads the loads and their numbers from the command line.
+//! Derives the workloads and their parameters from the command line.
 
 use std::time::Instant;
 
@@ -12,21 +12,21 @@ use super::workload::values::Values;
 use super::workload::{KEY_PREFIX, KEY_PREFIX_END, STAMP_BYTES, Spec, kube};
 use almadia_client::error::CommandError;
 
-/// One row of the table: a load and its numbers.
+/// A workload with its parameters, reported as one table row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// The load.
+    /// The workload type.
     pub kind: Kind,
     /// Size of written values.
     pub value_bytes: usize,
-    /// Clients that call.
+    /// Number of concurrent clients.
     pub clients: usize,
-    /// Watchers; 0 for loads without them.
+    /// Number of watchers, or 0 if the workload has none.
     pub watchers: usize,
 }
 
 impl BenchArguments {
-    /// All loads with all their numbers.
+    /// Returns every selected combination of workload and parameters.
     pub fn shapes(&self) -> Result<Vec<Shape>, CommandError> {
         let mut shapes = Vec::new();
         for kind in self.kinds() {
@@ -56,7 +56,7 @@ impl BenchArguments {
         }
     }
 
-    /// All disturbances.
+    /// Returns the selected disturbances.
     pub fn disturbances(&self) -> Vec<Disturbance> {
         let named = self.words.iter().filter_map(|word| match word {
             Word::Disturbance(disturbance) => Some(*disturbance),
@@ -73,12 +73,12 @@ impl BenchArguments {
         }
     }
 
-    /// Connections for this many clients.
+    /// Returns the number of connections for `clients` clients.
     pub fn connections_of(&self, clients: usize) -> usize {
         connections(self.connections, clients)
     }
 
-    /// The same, but with `--target any` the default is rounded up, so that all members get the same share of the clients.
+    /// Returns the number of connections. With `--target any`, the default is rounded up to balance the members.
     pub(crate) fn even_connections_of(&self, clients: usize, members_count: usize) -> usize {
         let count = self.connections_of(clients);
         match (self.target, self.connections) {
@@ -87,7 +87,7 @@ impl BenchArguments {
         }
     }
 
-    /// Connections for this many watchers.
+    /// Returns the number of connections for `watchers` watchers.
     pub fn watch_connections_of(&self, watchers: usize) -> usize {
         connections(self.single.watch_connections, watchers)
     }
@@ -97,7 +97,7 @@ impl BenchArguments {
         self.rate.or(shape.kind.rate_default(shape.watchers))
     }
 
-    /// The load with its sizes.
+    /// Builds the workload specification.
     pub fn spec(&self, kind: Kind, value_bytes: usize) -> Spec {
         let values = match self.single.compressible {
             true => Values::compressible(value_bytes),
@@ -127,7 +127,7 @@ impl BenchArguments {
         }
     }
 
-    /// Its name in tables.
+    /// Returns the name shown in tables.
     pub fn name_of(&self, shape: Shape) -> String {
         let name = shape.kind.name();
         match (shape.kind, self.rate_of(shape)) {
@@ -177,7 +177,7 @@ impl BenchArguments {
     }
 }
 
-/// The number of watchers in words.
+/// Formats a watcher count for display.
 pub fn counted(watchers: usize) -> String {
     match watchers {
         1 => "1 watcher".to_owned(),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_have_their_own_numbers() {
+    fn each_workload_has_its_own_defaults() {
         assert_eq!(arguments(&[]).shapes().expect("possible").len(), 4);
         assert_eq!(
             names(&["watch", "--watchers", "1,2000", "--value-bytes", "1"]),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn kube_wants_keys_of_its_own_for_each_client() {
+    fn kube_requires_enough_keys_for_each_client() {
         assert!(arguments(&["kube", "--keys", "1023"]).shapes().is_err());
         assert!(arguments(&["kube", "--keys", "1024"]).shapes().is_ok());
     }

@@ -1,7 +1,7 @@
-//! Runs one load on one cluster for a few seconds and measures its cost.
+//! Runs one workload on one cluster for a few seconds and measures its cost.
 //!
-//! Processor time is read at the beginning and at the end of the counted period. With watchers, the load begins when all of them
-//! watch, and ends when they have received everything.
+//! CPU time is sampled at the start and end of the measurement window. With watchers, the load starts once all watches
+//! are created, and ends once they have received every event.
 
 use std::time::{Duration, Instant};
 
@@ -14,25 +14,25 @@ use super::workload::{self, Spec};
 use almadia_client::error::CommandError;
 use almadia_client::global::Address;
 
-/// The longest wait until all watchers watch.
+/// Timeout for creating all watches.
 const WATCHING_MAX: Duration = Duration::from_secs(30);
 
 /// The settings of a slice.
 #[derive(Clone, Debug)]
 pub struct Slice {
-    /// The load.
+    /// The workload.
     pub spec: Spec,
-    /// Clients, over all threads.
+    /// Total number of clients across all threads.
     pub clients: usize,
     /// Operations per second; `None` is the closed loop.
     pub rate: Option<f64>,
     /// The distribution of a fixed rate.
     pub arrivals: Arrivals,
-    /// Threads of the generator.
+    /// Number of load generator threads.
     pub threads: usize,
-    /// Time before counting begins.
+    /// Warm-up time before the measurement.
     pub warm_up: Duration,
-    /// The counted time.
+    /// Duration of the measurement.
     pub duration: Duration,
     /// The watchers of the load's writes, and their connections.
     pub watching: Option<(Watching, Vec<Address>)>,
@@ -42,17 +42,17 @@ pub struct Slice {
 pub struct SliceResult {
     /// Operations, latencies, failures.
     pub load: Load,
-    /// With watchers: their events. Their failures are also among those of `load`.
+    /// The watchers' events, if any. Their failures are also included in `load`.
     pub events: Option<Load>,
-    /// The counted time.
+    /// Duration of the measurement.
     pub seconds: f64,
-    /// Processor time of the members, if their processes are known.
+    /// CPU time of the members, if their PIDs are known.
     pub server_cpu: Option<Duration>,
-    /// Bytes the side's disk wrote, or all disks of this machine.
+    /// Bytes written to the cluster's disk, or to all disks of this machine.
     pub disk_bytes: Option<u64>,
     /// Bytes the members wrote, if their processes are known.
     pub written_bytes: Option<u64>,
-    /// Processor time of the generator, if only this load used it.
+    /// CPU time of the load generator, if only this workload used it.
     pub generator_cpu: Option<Duration>,
 }
 
@@ -196,9 +196,9 @@ pub fn complete(
     load::run_as(target.token(), &plan, workload)
 }
 
-/// The resources used up to a moment.
+/// A sample of cumulative resource usage.
 pub struct Sample {
-    /// The moment.
+    /// The time of the sample.
     pub at: Instant,
     /// The members' usage, if their processes are known.
     pub servers: Option<Usage>,
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_add_up() {
+    fn shares_sum_to_whole() {
         for (whole, parts) in [(10, 3), (1, 2), (64, 4), (0, 2)] {
             let shares: Vec<usize> = (0..parts).map(|part| share(whole, part, parts)).collect();
             assert_eq!(shares.iter().sum::<usize>(), whole);

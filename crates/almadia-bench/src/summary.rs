@@ -1,4 +1,4 @@
-//! Combines slices of one load into medians and ratios between the sides.
+//! Aggregates the slices of one workload into medians and ratios between clusters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,37 +7,37 @@ use super::engine::load::Load;
 use super::slice::SliceResult;
 use super::statistics::{median, ratio};
 
-/// The figures of one side, or of the ratio between two.
+/// The metrics of one cluster, or the ratios between two.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Figures {
     /// Operations per second.
     pub per_second: Option<f64>,
-    /// Processor time of all members per operation, in microseconds.
+    /// CPU time of all members per operation, in microseconds.
     pub server_cpu_us: Option<f64>,
-    /// Latencies in milliseconds.
+    /// Median latency in milliseconds.
     pub p50_ms: Option<f64>,
-    /// 90 of 100 are faster.
+    /// 90th percentile latency.
     pub p90_ms: Option<f64>,
-    /// 99 of 100 are faster.
+    /// 99th percentile latency.
     pub p99_ms: Option<f64>,
-    /// 999 of 1000 are faster.
+    /// 99.9th percentile latency.
     pub p99_9_ms: Option<f64>,
-    /// The slowest (not a median).
+    /// Maximum latency across all slices.
     pub max_ms: Option<f64>,
-    /// Bytes written by the side's disk, or by all disks of this machine, per operation.
+    /// Bytes written per operation to the cluster's disk, or to all disks of this machine.
     pub disk_bytes: Option<f64>,
     /// Bytes written by all members per operation, as the kernel counts them.
     pub written_bytes: Option<f64>,
-    /// Processor time of the generator per operation, in microseconds.
+    /// CPU time of the load generator per operation, in microseconds.
     pub generator_cpu_us: Option<f64>,
 }
 
-/// One side of one load.
+/// The results of one workload on one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// The medians over all slices.
     pub figures: Figures,
-    /// All operations counted.
+    /// Total number of measured operations.
     pub operations: u64,
     /// All failures by reason.
     pub failures: BTreeMap<String, u64>,
@@ -66,7 +66,7 @@ impl Summary {
 }
 
 impl Figures {
-    /// The figures of one slice.
+    /// Computes the metrics of one slice.
     pub fn of(slice: &SliceResult) -> Self {
         if slice.load.operations == 0 {
             return Self {
@@ -92,7 +92,7 @@ impl Figures {
         }
     }
 
-    /// The median of each figure.
+    /// Computes the median of each metric.
     pub fn combine(each: &[Self]) -> Self {
         let of = |figure: fn(&Self) -> Option<f64>| median(each.iter().filter_map(figure));
         Self {
@@ -109,7 +109,7 @@ impl Figures {
         }
     }
 
-    /// `self / other`, figure by figure.
+    /// Divides each metric by that of `other`.
     pub fn over(&self, other: &Self) -> Self {
         Self {
             per_second: ratio(self.per_second, other.per_second),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_per_operation() {
+    fn computes_per_operation_metrics() {
         let figures = Figures::of(&slice(1_000, 4, 20));
         assert_eq!(figures.per_second, Some(500.0));
         assert_eq!(figures.server_cpu_us, Some(20.0));
@@ -172,9 +172,9 @@ mod tests {
         assert_eq!(Figures::of(&slice(0, 1, 1)).p50_ms, None);
     }
 
-    /// Promise: when other work on the machine slows down both sides of a round, the ratio stays right.
+    /// The ratio is unaffected when background load slows down both clusters in a round.
     #[test]
-    fn ratios_are_taken_pair_by_pair() {
+    fn ratios_are_computed_per_round() {
         let subject = [slice(1_000, 1, 10), slice(100, 10, 10), slice(1_000, 1, 10)];
         let reference = [slice(500, 2, 10), slice(50, 20, 10), slice(500, 2, 10)];
         let ratios = ratios(&subject, &reference);

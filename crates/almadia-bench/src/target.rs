@@ -27,15 +27,15 @@ pub enum Receiver {
     Follower,
 }
 
-/// A measured cluster.
+/// A cluster under test.
 pub struct Target {
-    /// Its name in tables.
+    /// The name shown in tables.
     pub name: String,
     /// Client addresses.
     pub addresses: Vec<Address>,
-    /// The processes of its members; empty: their usage is not measured.
+    /// The members' PIDs. If empty, their resource usage is not measured.
     pub pids: Vec<u32>,
-    /// The device with its data; `None`: all disks of this machine count.
+    /// The device that holds the cluster's data. With `None`, all disks of this machine are counted.
     pub disk: Option<String>,
     client: Cluster,
     /// The token for the load, since the last `log_in`.
@@ -43,7 +43,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// A cluster by its addresses; `flags` has the client's other settings.
+    /// Creates a target from its addresses. `flags` provides the other client settings.
     pub fn new(
         name: &str,
         endpoints: &[String],
@@ -81,10 +81,10 @@ impl Target {
         self.token.as_deref()
     }
 
-    /// The same, with its data on a dedicated device.
+    /// Sets the dedicated device that holds the cluster's data.
     ///
     /// # Errors
-    /// This machine has no such device.
+    /// Fails if the device does not exist.
     pub fn on_disk(self, disk: Option<&str>) -> Result<Self, CommandError> {
         if let Some(name) = disk
             && disks_written_bytes(Some(name)).is_none()
@@ -103,7 +103,7 @@ impl Target {
         self.client.again()
     }
 
-    /// The position of the leader among the addresses; asks again for at most `limit` while there is none.
+    /// Returns the index of the leader's address, retrying for up to `limit` while there is no leader.
     pub async fn leader(&self, limit: Duration) -> Result<usize, CommandError> {
         let named = |address: &Address| (address.authority.clone(), address.clone());
         let cluster = RemoteCluster::new(self.addresses.iter().map(named).collect(), None);

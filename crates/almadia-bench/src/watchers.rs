@@ -16,10 +16,10 @@ use almadia_client::global::Address;
 
 /// Events may arrive for this long after the last write was acknowledged.
 const LATE_MAX: Duration = Duration::from_secs(10);
-/// The time to wait for surplus events when all have arrived.
+/// Time to wait for unexpected events after all expected ones have arrived.
 const SURPLUS: Duration = Duration::from_millis(50);
 
-/// A range of keys: the first, and the first after the last.
+/// A half-open key range.
 pub type KeyRange = (&'static [u8], &'static [u8]);
 
 /// The watchers and their keys.
@@ -44,14 +44,14 @@ pub enum Expected {
     Written(Vec<RevisionDigest>, u64),
     /// All events up to this revision.
     UpTo(u64),
-    /// Not checked any more.
+    /// No further events are checked.
     Nothing,
 }
 
 /// The state shared by watchers and writers.
 #[derive(Debug, Default)]
 pub struct Board {
-    /// The counted time.
+    /// The measurement window.
     pub window: OnceLock<Window>,
     /// Set when all writes have ended.
     pub expected: OnceLock<Expected>,
@@ -77,8 +77,9 @@ impl Board {
     }
 }
 
-/// Watches over `connections` until `board` says which events to expect and they have arrived. The operations in the result are
-/// events within the window; the times in values count from `stamps_from`. The failures are missing and wrong events.
+/// Watches over `connections` until the events that `board` expects have arrived. The result counts events within the
+/// window as operations, and missing or incorrect events as failures. Timestamps in values are relative to
+/// `stamps_from`.
 pub fn run(
     watching: &Watching,
     token: Option<&str>,
@@ -213,7 +214,7 @@ impl<'a> Watchers<'a> {
     }
 }
 
-/// The errors in a watcher's events, with their number.
+/// Returns the kind and number of errors in a watcher's events.
 fn compare(told: RevisionDigest, written: RevisionDigest, uncertain: u64) -> (&'static str, u64) {
     if told.count < written.count {
         ("events are missing", written.count - told.count)

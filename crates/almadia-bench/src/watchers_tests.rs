@@ -69,10 +69,10 @@ fn complaints(messages: &[&[i64]], uncertain: u64) -> Vec<(String, u64)> {
     watchers.verdict().failures.into_iter().collect()
 }
 
-/// Promise: a complete sequence, in order and without repetition, passes, and every difference from it is found. (The planted bugs
-/// of the check.)
+/// A complete, ordered sequence without duplicates passes, and every deviation is detected. These are the planted bugs
+/// of the check.
 #[test]
-fn every_event_once_and_in_order() {
+fn check_requires_each_event_once_and_in_order() {
     let says = |messages: &[&[i64]]| complaints(messages, 0);
     let one = |text: &str, count| vec![(text.to_owned(), count)];
     assert_eq!(says(&[&[5, 7], &[8]]), []);
@@ -95,9 +95,9 @@ fn every_event_once_and_in_order() {
     assert_eq!(complaints(&[&[5, 7, 8, 9, 10]], 1).len(), 1);
 }
 
-/// Promise: from a start revision on no event may be missing, not even the first.
+/// With a start revision, no event may be missing, not even the first.
 #[test]
-fn history_is_told_without_gaps() {
+fn check_detects_gaps_after_start_revision() {
     for (revisions, missing) in [(&[3, 4, 5][..], 0), (&[4, 5], 1), (&[3, 5], 1), (&[3, 4], 1)] {
         let (watching, board) = (watching(1, 1, 3), Board::default());
         let mut watchers = Watchers::new(&watching, Instant::now(), &board);
@@ -109,7 +109,7 @@ fn history_is_told_without_gaps() {
     }
 }
 
-/// Promise: IDs separate the watches on one stream, and the end of one is reported.
+/// Watches on one stream are distinguished by ID, and a cancellation is reported.
 #[test]
 fn watches_share_streams() {
     let (watching, board) = (watching(5, 2, 0), Board::default());
@@ -148,7 +148,7 @@ fn watches_share_streams() {
     );
 }
 
-/// Promise: events count within the window, and their latency from the time when their puts were due.
+/// Latency is measured from the time at which the put was due.
 #[test]
 fn events_are_counted_within_the_window() {
     let (watching, board) = (watching(1, 1, 0), Board::default());
@@ -172,9 +172,8 @@ fn events_are_counted_within_the_window() {
     assert!(watchers.load.latencies_ns.min().abs_diff(50_000) < 100);
 }
 
-/// Promise: the watchers stop when all events have arrived, or when it is too late for the rest.
 #[test]
-fn waiting_has_an_end() {
+fn watchers_stop_when_complete_or_timed_out() {
     let (watching, board) = (watching(1, 1, 0), Board::default());
     let mut watchers = Watchers::new(&watching, Instant::now(), &board);
     let now = Instant::now();

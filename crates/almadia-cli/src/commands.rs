@@ -95,7 +95,7 @@ pub fn run(command: &ClientCommand, global: &Global, login: &LoginArguments) -> 
     run_as(command, global, || Login::new(login))
 }
 
-/// The same for the user that `login` returns; it may ask for a password.
+/// Runs a command as the user that `login` returns, which may prompt for a password.
 pub fn run_as(
     command: &ClientCommand,
     global: &Global,

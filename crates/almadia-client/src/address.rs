@@ -7,9 +7,9 @@ use super::security::Security;
 /// A member's client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// As the user wrote it.
+    /// The endpoint as the user specified it.
     pub given: String,
-    /// With scheme: `http://host:port`, `unix://path`, or either with TLS.
+    /// The URL with its scheme: `http://host:port`, `unix://path`, or their TLS variants.
     pub url: String,
     /// `host:port`, or the URL of a unix socket.
     pub authority: String,
@@ -20,7 +20,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// The name or address that its certificate must have: `localhost` for a unix socket.
+    /// Returns the host that the server's certificate must match, which is `localhost` for a Unix socket.
     pub fn host(&self) -> &str {
         if self.socket_path().is_some() {
             return "localhost";
@@ -32,7 +32,7 @@ impl Address {
         host.trim_start_matches('[').trim_end_matches(']')
     }
 
-    /// The file of a unix socket.
+    /// Returns the path if the address is a Unix socket.
     pub(crate) fn socket_path(&self) -> Option<&str> {
         self.url
             .strip_prefix("unix://")
@@ -40,7 +40,7 @@ impl Address {
     }
 }
 
-/// Reads a list of addresses.
+/// Parses a list of endpoints.
 pub fn addresses(endpoints: &[String], security: &Security) -> Result<Vec<Address>, CommandError> {
     let addresses = endpoints
         .iter()
@@ -56,7 +56,7 @@ pub fn addresses(endpoints: &[String], security: &Security) -> Result<Vec<Addres
     Ok(addresses)
 }
 
-/// Reads one address; without a scheme it is `http://`, or `https://` if certificates are set.
+/// Parses an endpoint. The scheme defaults to `http://`, or to `https://` if certificates are set.
 pub fn address(endpoint: &str, security: &Security) -> Result<Address, CommandError> {
     let endpoint = &super::login::without_user(endpoint);
     let bad = |why: &dyn std::fmt::Display| {
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unix_socket_has_a_path_and_may_use_tls() {
+    fn parses_unix_socket_with_optional_tls() {
         for (endpoint, path, is_tls) in [
             ("unix:///run/kine.sock", "/run/kine.sock", false),
             ("unixs:///run/kine.sock", "/run/kine.sock", true),

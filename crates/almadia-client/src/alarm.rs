@@ -44,7 +44,7 @@ pub async fn run(command: &AlarmCommand, cluster: &Cluster) -> Result<Report, Co
     Ok(report.answering(Answer::Alarms(answer)))
 }
 
-/// A member lists its own alarm for as long as the cause persists, so only a second look shows what was cleared.
+/// Clears the alarms and lists them again, because a member reports its alarm for as long as the cause persists.
 async fn disarm(
     cluster: &Cluster,
     alarms: &[AlarmMember],
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output() {
+    fn formats_alarms() {
         let alarm = AlarmMember {
             member_id: 0xab,
             alarm: AlarmType::Nospace.into(),

@@ -1,4 +1,4 @@
-//! Switches access control on and off: `almadia auth`.
+//! Enables and disables authentication: `almadia auth`.
 
 use almadia_proto::etcdserverpb::auth_client::AuthClient;
 use almadia_proto::etcdserverpb::{

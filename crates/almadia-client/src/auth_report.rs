@@ -21,7 +21,7 @@ pub fn named(field: &'static str, names: &[String], header: Option<ResponseHeade
     }
 }
 
-/// Names, one on each line.
+/// Builds a report with one name per line.
 pub fn names(names: &[String], json: Value) -> Report {
     let text: String = names.iter().map(|name| format!("{name}\n")).collect();
     Report::new(text, json)

@@ -1,6 +1,6 @@
-//! Makes certificates for tests and small set-ups, and shows them: `almadia cert`.
+//! Creates and inspects certificates for tests and small deployments: `almadia cert`.
 //!
-//! It calls no cluster and keeps no list of issued certificates: operators of many machines have an authority already.
+//! It contacts no cluster and does not track issued certificates, because larger deployments have their own CA.
 
 use crate::error::{CommandError, EXIT_OK};
 use crate::global::Output;
@@ -223,7 +223,7 @@ fn failed(error: IssueError) -> CommandError {
     CommandError::failed(error)
 }
 
-/// Reads the authority's own files.
+/// Loads the CA's certificate and key.
 fn authority(directory: &Path) -> Result<Issued, CommandError> {
     let text = |name: &str| {
         let path = directory.join(name);

@@ -1,7 +1,7 @@
-//! Checks the cluster by writing and reading a few keys: `almadia check` (M3).
+//! Checks the cluster by writing and reading a few keys: `almadia check`.
 //!
-//! It repeats a write without a response: the key and the value are the same, so that a second write does no harm. The output lines
-//! are fixed, since scripts search for them.
+//! A write that gets no response is retried, which is safe because the key and value are the same. The output lines are
+//! fixed, because scripts match on them.
 
 use std::time::{Duration, Instant};
 
@@ -22,9 +22,9 @@ use super::position::Position;
 const KEY_PREFIX: &str = "almadia-check/";
 /// The number of keys written and read in turn.
 const KEYS: usize = 3;
-/// The longest wait for one member's response: a member that hangs must leave time for the others.
+/// Timeout per member, so that a hung member leaves time to try the others.
 const ATTEMPT_MAX: Duration = Duration::from_millis(1000);
-/// The time limit of the whole check.
+/// Timeout for the whole check.
 const CHECK_MAX: Duration = Duration::from_millis(4700);
 
 /// The arguments of `almadia check`.
@@ -68,7 +68,7 @@ struct Written {
     leader: u64,
 }
 
-/// Runs the command; prints each line once it is true.
+/// Runs the command, printing results as they become known.
 pub async fn run(
     arguments: &CheckArguments,
     output: Output,
@@ -254,9 +254,9 @@ pub fn ordinal_in(members: &[Member], id: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Promise: these exact lines, which scripts search for (M3).
+    /// Scripts match on these exact lines.
     #[test]
-    fn the_lines() {
+    fn output_lines_are_stable() {
         let written = Written {
             index: 17,
             term: 94,
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinals() {
+    fn ordinal_comes_from_name_or_sorted_position() {
         assert_eq!(ordinal_of("almadia-12"), Some(12));
         assert_eq!((ordinal_of("almadia"), ordinal_of("a-b")), (None, None));
         let member = |id, name: &str| Member {

@@ -1,7 +1,7 @@
-//! Sends calls to a cluster: tries its members in turn, repeats no uncertain write.
+//! Sends calls to a cluster with failover, never retrying writes whose outcome is unknown.
 //!
-//! A call goes on to the next member when a member is unreachable or has no leader. A write does so only if it was certainly not
-//! carried out. It never prints, and never interprets responses.
+//! A call fails over to the next member if one is unreachable or has no leader. A write fails over only if it was
+//! definitely not applied. This module neither prints nor interprets responses.
 
 use std::error::Error;
 use std::future::Future;
@@ -32,23 +32,23 @@ use super::login::{self, Connection, Login};
 use super::output::tell_line;
 use super::tls::{Dialer, Security, SocketDialer, speaks_tls, told_later};
 
-/// The longest wait until a member accepts a connection.
+/// Timeout for connecting to a member.
 const CONNECT_MAX: Duration = Duration::from_millis(1000);
-/// The interval of keepalive probes during a call, and the time limit of their answer: they detect a member that vanished silently.
-/// etcd's members treat more than one probe in 5 s as an attack.
+/// Interval and timeout of the keepalive pings that detect a silently failed member during a call. etcd treats more
+/// than one ping in 5 s as abuse.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_ANSWER_MAX: Duration = Duration::from_secs(5);
-/// A new password waits for the hashing of other passwords, which is slow on purpose. etcdctl waits without a limit.
+/// Timeout for setting a password, which queues behind deliberately slow password hashing. etcdctl has no timeout.
 const PASSWORD_MAX: Duration = Duration::from_secs(60);
-/// No time limit; tokio cannot wait longer.
+/// An effectively infinite timeout, the longest that tokio supports.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
-/// The pause after all members were tried without success: the first and the longest.
+/// Initial and maximum backoff after all members have failed.
 const BACK_OFF_MIN: Duration = Duration::from_millis(25);
 const BACK_OFF_MAX: Duration = Duration::from_millis(400);
 /// An outage is reported after this time, which is longer than an election.
 const OUTAGE_REPORT_DELAY: Duration = Duration::from_secs(3);
-/// The part of a write's time that is reserved for its response: a rejected write is not sent again just before the time limit,
-/// when its outcome could no longer arrive.
+/// Fraction of a write's timeout that is reserved for the response, so that a rejected write is not retried when its
+/// outcome could no longer arrive.
 const ANSWER_SHARE: u32 = 4;
 /// Responses may be larger than gRPC's default of 4 MiB: a range has no limit.
 pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
@@ -56,20 +56,20 @@ pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 /// The retry policy for a call without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
-    /// The call changes nothing, or may be carried out twice: try the next member.
+    /// The call is read-only or idempotent, and may be retried on the next member.
     Freely,
-    /// A write: only if it was certainly not carried out.
+    /// The call is a write, and is retried only if it was definitely not applied.
     OnlyIfNotCarriedOut,
 }
 
-/// The time limit for a member's response.
+/// The timeout policy for a member's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Patience {
-    /// Until the command's time limit.
+    /// Use the command's timeout.
     Timeout,
-    /// Until other passwords are hashed.
+    /// Allow extra time for password hashing.
     Password,
-    /// Without a limit.
+    /// Wait indefinitely.
     Forever,
 }
 
@@ -77,7 +77,7 @@ enum Patience {
 pub struct Cluster {
     addresses: Vec<Address>,
     timeout: Duration,
-    /// The longest wait for one member; `None`: half of the remaining time while other members are left to try.
+    /// Timeout per member. The default is half of the remaining time while other members are left to try.
     attempt_max: Option<Duration>,
     reports_outages: bool,
     /// The member that responded last, and the connection to it.
@@ -99,14 +99,14 @@ impl Cluster {
         })
     }
 
-    /// The same client with a user for all calls.
+    /// Sets the credentials for all calls.
     #[must_use]
     pub fn with_login(mut self, login: Option<Login>) -> Self {
         self.login = login.map(Arc::new);
         self
     }
 
-    /// The user, for calls to one member.
+    /// Returns the credentials, for direct calls to a member.
     pub fn login(&self) -> Option<Arc<Login>> {
         self.login.clone()
     }
@@ -124,7 +124,7 @@ impl Cluster {
         }
     }
 
-    /// The same client with a limit for the wait for one member.
+    /// Sets the per-member and overall timeouts.
     #[must_use]
     pub fn with_attempt_max(mut self, attempt_max: Duration, timeout: Duration) -> Self {
         self.attempt_max = Some(attempt_max);
@@ -132,7 +132,7 @@ impl Cluster {
         self
     }
 
-    /// The same client, but a call that keeps retrying says so once on standard error.
+    /// Makes a call that keeps retrying report the outage once on standard error.
     pub(crate) fn reporting_outages(mut self) -> Self {
         self.reports_outages = true;
         self
@@ -153,17 +153,17 @@ impl Cluster {
         &self.addresses
     }
 
-    /// The settings of TLS.
+    /// Returns the TLS settings.
     pub fn security(&self) -> &Security {
         &self.addresses[0].security
     }
 
-    /// The time limit of one command.
+    /// Returns the command timeout.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// Calls one member after the other until one serves the call or the time limit passes.
+    /// Tries each member in turn until one serves the call or the timeout expires.
     pub async fn call<R, F, Done>(&self, repeat: Repeat, call: F) -> Result<Response<R>, CommandError>
     where
         F: FnMut(Connection) -> Done,
@@ -188,8 +188,8 @@ impl Cluster {
         self.call(repeat, call).await
     }
 
-    /// The same for a call with a response only after an event: time does not count while a member makes the client wait. The call
-    /// may be carried out twice.
+    /// Makes a call that blocks until an event occurs. Time spent blocked does not count towards the timeout. The call
+    /// may be executed twice.
     pub async fn wait<R, F, Done>(&self, call: F) -> Result<Response<R>, CommandError>
     where
         F: FnMut(Connection) -> Done,
@@ -198,7 +198,7 @@ impl Cluster {
         self.serve(Repeat::Freely, Patience::Forever, call).await
     }
 
-    /// The same for a write that sets a password: a member that is busy hashing other passwords gets more time.
+    /// Sends a write that sets a password, allowing extra time for a member that is busy hashing other passwords.
     pub async fn set_password<R, F, Done>(&self, call: F) -> Result<Response<R>, CommandError>
     where
         F: FnMut(Connection) -> Done,
@@ -354,8 +354,8 @@ impl Cluster {
         now + attempt
     }
 
-    /// The connection of the last response if it belongs to this member, else a new one. When a new connection fails, the call was
-    /// certainly not carried out.
+    /// Returns the cached connection to this member, or opens a new one. If connecting fails, the call was definitely
+    /// not executed.
     async fn connect(&self, member: usize, deadline: Instant) -> Result<Channel, String> {
         {
             let last = self.last.lock().expect("no panic holds it");
@@ -416,7 +416,7 @@ enum Attempt {
     Next(String),
     /// Log in again, at most once.
     TokenOutdated(CommandError),
-    /// Nothing more to try.
+    /// Fail without further retries.
     Over(CommandError),
 }
 
@@ -451,14 +451,15 @@ pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, Stri
     }
 }
 
-/// Detects the two usual mistakes with TLS that appear only during a call: nothing was carried out, and nothing will be.
+/// Detects the two common TLS misconfigurations that only surface during a call. The call was not executed, and retries
+/// cannot succeed.
 async fn wrong_transport(address: &Address, status: &Status, repeat: Repeat) -> Option<CommandError> {
     if classify(status) != ErrorClass::Unknown {
         return None;
     }
     let reason = if address.is_tls {
         match told_later(status, address) {
-            // Another connection's fate does not prove that a write on this one was not carried out.
+            // A failure on another connection does not prove that a write on this one was not applied.
             None if status.source().is_some() && matches!(repeat, Repeat::Freely) => {
                 crate::tls::rejection(address).await?
             }
@@ -486,7 +487,8 @@ pub fn request<T>(message: T) -> Request<T> {
     request
 }
 
-/// The same for any state of the member: without a leader it answers what it can, and the rest waits for a leader.
+/// Builds a request that does not require a leader. A leaderless member serves it if possible, and otherwise waits for
+/// a leader.
 pub fn patient_request<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request

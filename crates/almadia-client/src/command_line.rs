@@ -76,7 +76,7 @@ fn paths(command: &Command) -> Vec<Vec<&Command>> {
 
 /// The command line as one command reads it.
 struct Reading<'a> {
-    /// From the program to the command.
+    /// The chain of commands from the program to the subcommand.
     path: &'a [&'a Command],
     /// For each command of the path, the items that follow its name.
     items: Vec<Vec<Item<'a>>>,
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_go_behind_their_command_and_switches_lose_their_values() {
+    fn normalize_moves_flags_after_command_and_strips_switch_values() {
         for (line, expected) in [
             ("--rev 5 get a", Some("get --rev 5 a")),
             ("--rev get get a", Some("get --rev get a")),
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dialects_differ() {
+    fn normalize_depends_on_dialect() {
         for (line, almadia, etcd) in [
             ("lock a run --ttl 3", true, "lock --ttl 3 a run"),
             ("lock a run -- --ttl 3", true, "lock a run --ttl 3"),
@@ -328,9 +328,8 @@ mod tests {
     }
 
     proptest! {
-        /// Promise: no line makes it panic or lose its last operand.
         #[test]
-        fn any_line_is_survived(line in "((get|lock|member|list|a|-|-é|-o|--rev|--prefix|--prefix=0|--ttl) ){0,6}-- --prefix=0 é") {
+        fn normalize_never_panics_or_drops_last_operand(line in "((get|lock|member|list|a|-|-é|-o|--rev|--prefix|--prefix=0|--ttl) ){0,6}-- --prefix=0 é") {
             let words = normalized(&line, Dialect::Etcd);
             prop_assert!(words.is_none_or(|words| words.ends_with('é')));
         }

@@ -76,7 +76,7 @@ fn render(asked: &[Asked<DefragmentResponse>]) -> Report {
     report
 }
 
-/// A short duration for people.
+/// Formats a short duration for display.
 pub fn took(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1000.0)
 }
@@ -87,7 +87,7 @@ mod tests {
     use crate::global::address;
 
     #[test]
-    fn one_that_fails_is_an_exit_code() {
+    fn member_failure_sets_exit_code() {
         let asked = |answer| Asked {
             address: address("h:1", &crate::tls::Security::default()).expect("valid"),
             answer,

@@ -90,7 +90,7 @@ pub fn lines(answer: &DeleteRangeResponse) -> String {
     answer.prev_kvs.iter().map(|pair| pair_line(pair, true)).collect()
 }
 
-/// The JSON for programs.
+/// Formats the response as JSON.
 pub fn json(answer: &DeleteRangeResponse) -> Value {
     let prev: Vec<Value> = answer.prev_kvs.iter().map(|pair| pair_json(pair, true)).collect();
     json!({
@@ -119,9 +119,9 @@ mod tests {
             .to_request()
     }
 
-    /// Promise: a mistake never deletes all keys.
+    /// A mistyped command must never delete all keys.
     #[test]
-    fn deleting_everything_needs_its_flag() {
+    fn deleting_all_keys_requires_flag() {
         for words in [&["--prefix", ""][..], &["", "--from-key"], &["--prefix"], &[]] {
             assert!(matches!(request(words), Err(CommandError::Usage(_))), "{words:?}");
         }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn output() {
+    fn formats_deleted_keys() {
         let answer = DeleteRangeResponse {
             deleted: 2,
             ..DeleteRangeResponse::default()

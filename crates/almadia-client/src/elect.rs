@@ -78,7 +78,7 @@ pub async fn run(
     outcome.and(resigned).map(|()| Report::printed())
 }
 
-/// Campaigns and then leads for ever; `leading` is set as soon as the election is won.
+/// Campaigns, then holds leadership indefinitely. `leading` is set as soon as the election is won.
 async fn lead(
     message: CampaignRequest,
     output: Output,
@@ -120,12 +120,12 @@ pub async fn key_itself(pair: &KeyValue, cluster: &Cluster) -> Result<RangeRespo
     get::range(&message, cluster).await
 }
 
-/// Resigns; the end of the lease removes what may be left, such as a place in the queue.
+/// Resigns. Revoking the lease removes any leftovers, such as a queued candidacy.
 async fn resign(cluster: &Cluster, lease: i64, leading: Option<LeaderKey>) -> Result<(), CommandError> {
     if let Some(leader) = leading {
         let message = ResignRequest { leader: Some(leader) };
         let resigned = cluster.ask(Repeat::Freely, message, ElectionClient::resign);
-        // The end of the lease has the same effect: only that must succeed.
+        // Revoking the lease has the same effect, so only that must succeed.
         let _ = resigned.await;
     }
     match lease_keeper::revoke(cluster, lease).await {

@@ -1,6 +1,6 @@
-//! Describes each failure of a command in one line, with an exit code.
+//! Defines command errors, each with a one-line message and an exit code.
 //!
-//! The line says what to do. This module never prints.
+//! Messages include the remedy. This module never prints.
 
 use std::fmt::Display;
 
@@ -41,7 +41,7 @@ pub enum CommandError {
     Unreachable {
         /// The addresses that were tried.
         endpoints: String,
-        /// The last reason.
+        /// The last error.
         reason: String,
     },
     /// Members responded, but none could serve.
@@ -52,10 +52,10 @@ pub enum CommandError {
     NotServed {
         /// The addresses that were tried.
         endpoints: String,
-        /// The last reason.
+        /// The last error.
         reason: String,
     },
-    /// A write was sent, and no response tells its outcome.
+    /// A write was sent, but its outcome is unknown.
     #[error(
         "unknown outcome: the write may or may not have been applied ({reason}); check the current state \
          before you retry"
@@ -112,12 +112,12 @@ fn advice(message: &str) -> &'static str {
 }
 
 impl CommandError {
-    /// The command line or the input is wrong.
+    /// Creates an error for an invalid command line or input.
     pub fn usage(text: impl Display) -> Self {
         Self::Usage(text.to_string())
     }
 
-    /// Another failure.
+    /// Creates a generic error.
     pub fn failed(text: impl Display) -> Self {
         Self::Failed(text.to_string())
     }

@@ -1,6 +1,6 @@
-//! Classifies a member's error: not carried out, unknown, refused, or an outdated token.
+//! Classifies a member's error: not executed, unknown outcome, rejected, or expired token.
 //!
-//! It uses only etcd's codes and texts, and calls no member.
+//! The classification uses only etcd's status codes and messages.
 
 use std::error::Error;
 
@@ -9,7 +9,7 @@ use tonic::{Code, ConnectError, Status};
 use super::error::CommandError;
 use super::login;
 
-/// Temporary errors of one member: nothing was carried out, and another member, or the same one later, may serve the call.
+/// Transient errors. The call was not executed, and may be retried on another member or later.
 const NOT_NOW: [&str; 7] = [
     "no leader",
     "too many requests",
@@ -33,24 +33,24 @@ const UNDECIDED: [&str; 8] = [
     "grpc-status",
 ];
 
-/// HTTP/2's error for a call that the server had not begun when it closed the connection in good order (RFC 9113, 6.8): only the
-/// text is left of it.
+/// The HTTP/2 error for a call that the server had not started when it shut down gracefully (RFC 9113, 6.8). Only its
+/// text is available.
 const NOT_BEGUN: &str = "connection error received: not a result of an error";
 
 /// The meaning of a member's error for the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorClass {
-    /// The user's token is no longer valid; the call was not carried out.
+    /// The token is no longer valid. The call was not executed.
     TokenOutdated,
-    /// Another member, or the same one later, may serve the call; it was not carried out.
+    /// The call was not executed, and may be retried on another member or later.
     NotCarriedOut,
-    /// The call may have been carried out.
+    /// The call may have been executed.
     Unknown,
     /// Every member would return the same error.
     Refused,
 }
 
-/// The cluster's error in its own words.
+/// Converts a status into an error that carries the server's message.
 pub fn refused(status: &Status) -> CommandError {
     CommandError::Refused {
         code: status.code(),
@@ -58,7 +58,7 @@ pub fn refused(status: &Status) -> CommandError {
     }
 }
 
-/// Removes the name of etcd's program from the beginning of its texts: it means nothing to a user.
+/// Strips etcd's component prefix from a message, because it means nothing to users.
 pub fn without_origin(message: &str) -> &str {
     message.strip_prefix("etcdserver: ").unwrap_or(message)
 }
@@ -93,8 +93,8 @@ pub fn classify(status: &Status) -> ErrorClass {
     }
 }
 
-/// Whether no member has begun the call: the connection had ended and no new one was possible, or it was closed in good order at
-/// that moment, as by a member that stops.
+/// Returns true if no member started the call: reconnecting failed, or the connection was shut down gracefully, as by a
+/// stopping member.
 fn was_never_begun(status: &Status) -> bool {
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -124,9 +124,9 @@ mod tests {
     use tokio::net::TcpListener;
     use tonic::transport::Endpoint;
 
-    /// Promise: only a call that was certainly not carried out counts as such.
+    /// A call is classified as not executed only if that is certain.
     #[test]
-    fn what_errors_mean() {
+    fn classifies_errors() {
         let cases = [
             (
                 Code::Unavailable,
@@ -215,10 +215,10 @@ mod tests {
         [first, second].map(|status| classify(&status))
     }
 
-    /// Promise: a call that a stopping member had not begun, or that had no connection, counts as not carried out. A call that it
-    /// had begun does not.
+    /// This covers calls without a connection, and calls that a stopping member had not started, but not those that it
+    /// had.
     #[tokio::test]
-    async fn what_was_never_begun_was_not_carried_out() {
+    async fn unstarted_call_is_classified_as_not_executed() {
         let goes_away = |last_call: u8| [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_call, 0, 0, 0, 0];
         let told = call_twice(goes_away(0)).await;
         assert_eq!(told, [ErrorClass::NotCarriedOut, ErrorClass::NotCarriedOut]);

@@ -1,6 +1,6 @@
-//! Sends the same request to several members at once.
+//! Sends the same request to several members concurrently.
 //!
-//! Each member responds for itself or not at all: no request goes on to another member.
+//! Requests never fail over, so each response comes from the member that was addressed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ pub struct EachArguments {
 /// The response of one address.
 #[derive(Debug)]
 pub struct Asked<T> {
-    /// The address.
+    /// The member's address.
     pub address: Address,
     /// The response, or the reason why there is none.
     pub answer: Result<T, String>,
@@ -81,7 +81,7 @@ where
     asked.into_iter().map(|(_, asked)| asked).collect()
 }
 
-/// [`ask`] with the time limit and the user of this client.
+/// Like [`ask`], with this client's timeout and credentials.
 pub(crate) async fn ask_as<T, F, Done>(
     cluster: &Cluster,
     addresses: Vec<Address>,

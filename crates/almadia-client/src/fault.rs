@@ -1,6 +1,6 @@
-//! Isolates, heals and kills members for exercises: `almadia fault`.
+//! Isolates, heals and kills members for fault injection: `almadia fault`.
 //!
-//! Each member gets its request directly: a member that is isolated from its peers still answers clients.
+//! Requests go directly to each member, because a member that is isolated from its peers still serves clients.
 
 use std::time::Duration;
 
@@ -84,16 +84,16 @@ pub struct CrashArguments {
     pub members: Vec<String>,
 }
 
-/// A request to one member.
+/// A fault injection request to one member.
 #[derive(Clone, Debug)]
 pub enum Exercise {
-    /// Isolate it.
+    /// Isolate the member.
     Isolate(IsolateRequest),
     /// End the isolation.
     Heal,
-    /// Return its state.
+    /// Return the member's fault injection status.
     Status,
-    /// Kill its process.
+    /// Kill the member's process.
     Crash,
 }
 
@@ -217,7 +217,7 @@ fn render(chosen: &[&Member], asked: &[Asked<FaultsResponse>], all: &[Member]) -
     report
 }
 
-/// A server without this call is not an Almadia member.
+/// Explains the error from a server that lacks this RPC, and is therefore not an Almadia member.
 pub fn explained(reason: &str) -> String {
     if reason.contains("unknown service") || reason.contains("unknown method") {
         return "this server does not support fault injection: it is not Almadia, or it is an older release"
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_named_in_four_ways() {
+    fn finds_member_by_name_ordinal_id_or_address() {
         let members = [
             member(0xab, "almadia-0"),
             member(1, "almadia-1"),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn output() {
+    fn formats_fault_status() {
         let members = [member(0xa, "almadia-0"), member(0xb, "almadia-1")];
         let asked = |answer| Asked {
             address: crate::global::address("h:1", &Default::default()).expect("valid"),

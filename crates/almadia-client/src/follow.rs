@@ -12,18 +12,18 @@ use super::error::CommandError;
 use super::interrupt::Interrupt;
 use super::output::tell_line;
 
-/// The pause between attempts to open a stream again: the first and the longest.
+/// Initial and maximum backoff between attempts to reopen a stream.
 const BACK_OFF_MIN: Duration = Duration::from_millis(50);
 const BACK_OFF_MAX: Duration = Duration::from_secs(2);
 
 /// The next step after a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Wait for the next one.
+    /// Wait for the next message.
     GoOn,
-    /// The same; this message only confirmed that the stream is open.
+    /// Wait for the next message. This one only confirmed that the stream is open.
     Opened,
-    /// Open the stream again, with another login.
+    /// Log in again and reopen the stream.
     Again,
     /// Stop: all requested messages have arrived.
     End,
@@ -34,7 +34,7 @@ pub trait Followed {
     /// The message of the stream.
     type Message;
 
-    /// Opens the stream; after the first time, where it stopped.
+    /// Opens the stream, or resumes it where it stopped.
     fn open(
         &mut self,
         cluster: &Cluster,
@@ -44,8 +44,8 @@ pub trait Followed {
     fn take(&mut self, message: Self::Message, cluster: &Cluster) -> Result<Next, CommandError>;
 }
 
-/// Follows until the end, Ctrl-C (both are successes) or an error of the cluster. The first attempt to open must succeed within the
-/// command's time limit; later ones repeat for ever, and an outage is reported on standard error.
+/// Follows the stream until it ends, Ctrl-C (both succeed) or a cluster error. The stream must first open within the
+/// command timeout. Later attempts retry indefinitely, and report an outage on standard error.
 pub async fn follow<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
     let mut interrupt = Interrupt::new()?;
     tokio::select! {
@@ -87,13 +87,13 @@ async fn follow_on<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(
 enum Read {
     /// No more messages are needed.
     End,
-    /// It must be opened again, with another login.
+    /// The stream must be reopened after a new login.
     Again,
-    /// It must be opened again, perhaps at another member.
+    /// The stream must be reopened, possibly on another member.
     Broken {
         /// The number of messages with content.
         messages: usize,
-        /// Why it ended.
+        /// The reason why the stream ended.
         reason: String,
     },
 }

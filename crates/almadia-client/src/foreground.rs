@@ -13,18 +13,18 @@ use super::error::CommandError;
 pub struct Foreground(Runtime);
 
 impl Foreground {
-    /// Creates a runtime without threads of its own.
+    /// Creates a single-threaded runtime.
     ///
     /// # Errors
-    /// The system provides no timer or no poll.
+    /// Fails if the timer or I/O driver cannot be created.
     pub fn new() -> Result<Self, CommandError> {
         Self::on(&mut Builder::new_current_thread())
     }
 
-    /// Creates a runtime with `threads_count` threads for spawned tasks.
+    /// Creates a runtime with `threads_count` worker threads.
     ///
     /// # Errors
-    /// The system provides no threads, no timer or no poll.
+    /// Fails if the threads, the timer or the I/O driver cannot be created.
     pub fn with_threads(threads_count: usize) -> Result<Self, CommandError> {
         Self::on(Builder::new_multi_thread().worker_threads(threads_count))
     }

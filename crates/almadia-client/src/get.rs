@@ -71,7 +71,7 @@ pub fn lines(answer: &RangeResponse, with_value: bool) -> String {
         .collect()
 }
 
-/// The JSON for programs.
+/// Formats the response as JSON.
 pub fn json(answer: &RangeResponse, with_value: bool) -> Value {
     let pairs: Vec<Value> = answer
         .kvs
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_become_a_request() {
+    fn builds_request_from_flags() {
         let request = parse("get app/ --prefix --sort modified --reverse --limit 3 --rev 9 --keys-only")
             .to_request()
             .expect("valid");
@@ -127,9 +127,8 @@ mod tests {
         assert_eq!((nothing.revision, nothing.limit), (0, 0));
     }
 
-    /// Promise: etcdctl's flags have the same meaning here.
     #[test]
-    fn flags_of_etcdctl() {
+    fn accepts_etcdctl_flags() {
         let line =
             "get a --sort-by MODIFY --order DESCEND --count-only --consistency s --limit 0 --min-mod-rev 3";
         let request = parse(line).to_request().expect("valid");
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn output() {
+    fn formats_range_response() {
         let pair = |key: &'static str, value: &'static str| KeyValue {
             key: key.into(),
             value: value.into(),

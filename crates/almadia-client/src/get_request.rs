@@ -116,7 +116,7 @@ pub enum Consistency {
 }
 
 impl GetArguments {
-    /// The request.
+    /// Builds the range request.
     pub fn to_request(&self) -> Result<RangeRequest, CommandError> {
         let range = self.keys.range()?;
         let sort_target = match self.sort.unwrap_or(SortBy::Key) {
@@ -157,7 +157,7 @@ pub async fn range(message: &RangeRequest, cluster: &Cluster) -> Result<RangeRes
     Ok(cluster.call(Repeat::Freely, call).await?.into_inner())
 }
 
-/// The request with its metadata: a serializable one is answered without a leader too.
+/// Adds the request metadata. A serializable read does not require a leader.
 pub fn ask(message: &RangeRequest) -> tonic::Request<RangeRequest> {
     if message.serializable {
         patient_request(message.clone())

@@ -1,6 +1,4 @@
-//! Defines the flags of all client commands.
-//!
-//! It never connects.
+//! Defines the flags that all client commands share.
 
 use std::time::Duration;
 
@@ -10,7 +8,7 @@ use super::etcdctl::{EtcdctlFlags, Form};
 use super::security::{Security, TlsArguments};
 use crate::read;
 
-/// The shortest and the longest time limit of a command; clocks cannot count much further.
+/// Minimum and maximum command timeout. Much larger values would overflow the clock.
 const TIME_MIN: Duration = Duration::from_millis(1);
 const TIME_MAX: Duration = Duration::from_secs(1_000_000_000);
 
@@ -60,7 +58,7 @@ pub struct Global {
 }
 
 impl Global {
-    /// The flags of a command line with only these.
+    /// Creates flags with the given values and defaults for the rest.
     pub fn of(endpoints: Vec<String>, timeout: Duration, tls: TlsArguments) -> Self {
         Self {
             endpoints,
@@ -150,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_addresses_say_why() {
+    fn invalid_addresses_report_reason() {
         for (endpoint, why) in [
             ("localhost", "the port is missing"),
             ("localhost:http", "not a number from 0 to 65535"),
@@ -170,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn durations() {
+    fn parses_durations() {
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));

@@ -150,9 +150,8 @@ mod tests {
         (last, report.exit_code)
     }
 
-    /// Promise: only hashes over the same history are compared.
     #[test]
-    fn hashes_are_compared() {
+    fn only_hashes_of_same_history_are_compared() {
         assert_eq!(verdict(&[(7, 9, 2), (7, 9, 2)]), ("SAME".to_owned(), 0));
         assert_eq!(verdict(&[(7, 9, 2), (8, 9, 2)]), ("DIFFERENT".to_owned(), 1));
         assert_eq!(verdict(&[(7, 9, 2), (8, 9, 3)]).1, 0);

@@ -18,7 +18,7 @@ use super::global::Output;
 use super::login::Connection;
 use super::output::{Report, table};
 
-/// The key that it reads; it need not exist.
+/// The key that the health check reads. It need not exist.
 const KEY: &str = "health";
 
 /// The arguments of `almadia health`.
@@ -82,7 +82,7 @@ async fn read_key(connection: Connection) -> Result<Response<RangeResponse>, Sta
     }
 }
 
-/// The alarms, from one of the members that have just served. For etcdctl's report a failure makes those members unhealthy.
+/// Fetches the alarms from a healthy member. In etcdctl's report, a failure marks those members as unhealthy.
 async fn alarms(
     asked: &mut [Asked<RangeResponse>],
     cluster: &Cluster,
@@ -167,7 +167,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn output() {
+    fn formats_health_report() {
         let asked = |answer| Asked {
             address: address("h:1", &crate::tls::Security::default()).expect("valid"),
             answer,

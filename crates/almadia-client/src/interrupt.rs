@@ -1,6 +1,6 @@
-//! Waits for Ctrl-C, a supervisor's signal or a closed terminal.
+//! Waits for SIGINT, SIGTERM or SIGHUP.
 //!
-//! Once it listens, none of them ends the process by itself: the command cleans up first.
+//! Once the handlers are installed, these signals no longer terminate the process, so the command can clean up.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -9,15 +9,15 @@ use super::error::CommandError;
 /// The signal that arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// Ctrl-C: the terminal sends it to all its processes, also to those that this one has started.
+    /// SIGINT (Ctrl-C), which the terminal also sends to child processes.
     Interrupt,
-    /// A supervisor's signal, sent only to this process.
+    /// SIGTERM, which a supervisor sends only to this process.
     Terminate,
     /// The terminal was closed.
     Hangup,
 }
 
-/// Listens for all of them.
+/// Listens for termination signals.
 pub struct Interrupt {
     interrupt: Signal,
     terminate: Signal,
@@ -26,7 +26,7 @@ pub struct Interrupt {
 }
 
 impl Interrupt {
-    /// Starts to listen.
+    /// Installs the signal handlers.
     pub fn new() -> Result<Self, CommandError> {
         let listen = |kind| {
             signal(kind)
@@ -58,7 +58,7 @@ async fn next(signal: Option<&mut Signal>) {
     }
 }
 
-/// Whether the parent process has switched this signal off. Listening would switch it on again.
+/// Returns true if the parent process set SIGHUP to be ignored. Installing a handler would override that.
 fn ignores_hangup() -> bool {
     let Ok(status) = std::fs::read_to_string("/proc/self/status") else {
         // Other systems do not tell, but `nohup` also redirects the output.

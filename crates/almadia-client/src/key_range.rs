@@ -1,6 +1,4 @@
-//! Parses which keys a command means: one, a range, a prefix, or all.
-//!
-//! It sends nothing.
+//! Parses a command's key selection: one key, a range, a prefix, or all keys.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -30,12 +28,12 @@ pub struct KeyArguments {
     pub from_key: bool,
 }
 
-/// Keys in the form of the protocol.
+/// A key range as encoded in requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     /// First key.
     pub key: Bytes,
-    /// Empty: only that key. `\0`: no end. Otherwise the first key after the range.
+    /// The exclusive end of the range. Empty selects a single key, and `\0` means unbounded.
     pub end: Bytes,
 }
 
@@ -89,7 +87,7 @@ impl KeyArguments {
     }
 }
 
-/// A key may have any bytes, valid text or not.
+/// Converts an argument to bytes. Keys need not be valid UTF-8.
 fn bytes(argument: Option<&OsString>) -> Bytes {
     argument.map_or_else(Bytes::new, |argument| Bytes::copy_from_slice(argument.as_bytes()))
 }
@@ -123,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_arguments_mean() {
+    fn builds_range_from_arguments() {
         let pair = |range: Result<KeyRange, CommandError>| {
             let range = range.expect("valid");
             (range.key.to_vec(), range.end.to_vec())
@@ -144,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_ranges_are_refused() {
+    fn invalid_ranges_are_rejected() {
         for bad in [
             range("", None, false, false),
             range("-", None, false, false),
@@ -159,9 +157,8 @@ mod tests {
     }
 
     proptest! {
-        /// Promise: a key is between a prefix and its end exactly when it has the prefix.
         #[test]
-        fn prefix_end_is_right(prefix in proptest::collection::vec(any::<u8>(), 1..4), key in proptest::collection::vec(any::<u8>(), 0..5)) {
+        fn prefix_range_contains_exactly_the_prefixed_keys(prefix in proptest::collection::vec(any::<u8>(), 1..4), key in proptest::collection::vec(any::<u8>(), 0..5)) {
             let end = prefix_end(&prefix);
             let is_inside = key >= prefix && (end == NO_END || key[..] < end[..]);
             prop_assert_eq!(is_inside, key.starts_with(&prefix));

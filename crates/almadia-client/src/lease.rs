@@ -102,7 +102,7 @@ Examples:
   almadia lease list | xargs -n1 almadia lease ttl")]
 pub struct ListArguments {}
 
-/// Parses a lifetime in whole seconds; a fraction of a second is rounded up.
+/// Parses a TTL, rounding up to whole seconds.
 pub fn lifetime(text: &str) -> Result<i64, String> {
     if let Ok(seconds) = text.parse::<i64>() {
         return Ok(seconds);
@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lifetimes() {
+    fn parses_ttl() {
         assert_eq!(lifetime("60"), Ok(60));
         assert_eq!(lifetime("-1"), Ok(-1));
         assert_eq!(lifetime("1500ms"), Ok(2));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn output() {
+    fn formats_lease_responses() {
         let answer = LeaseTimeToLiveResponse {
             id: 0x5b,
             ttl: 42,

@@ -18,9 +18,9 @@ use tonic::{Response, Streaming};
 use super::cluster::{Cluster, Repeat, request};
 use super::error::CommandError;
 
-/// Renewals per lifetime: two may be lost.
+/// Number of renewals per TTL, so that two may be lost.
 const RENEWALS_PER_LIFETIME: u32 = 3;
-/// Pause after a stream of renewals broke.
+/// Backoff after a keep-alive stream fails.
 const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// A stream of renewals.
@@ -47,7 +47,7 @@ pub async fn grant(cluster: &Cluster, ttl: i64, id: i64) -> Result<LeaseGrantRes
     }
 }
 
-/// Revokes a lease. May be carried out twice: the cluster never chooses an ID again.
+/// Revokes a lease. Retrying is safe, because the cluster never reassigns an ID.
 pub async fn revoke(cluster: &Cluster, id: i64) -> Result<LeaseRevokeResponse, CommandError> {
     let message = LeaseRevokeRequest { id };
     cluster
@@ -56,7 +56,7 @@ pub async fn revoke(cluster: &Cluster, id: i64) -> Result<LeaseRevokeResponse, C
         .map(Response::into_inner)
 }
 
-/// Renews a lease once; the new lifetime is 0 if the lease does not exist.
+/// Renews a lease once. The returned TTL is 0 if the lease does not exist.
 pub async fn renew(cluster: &Cluster, id: i64) -> Result<LeaseKeepAliveResponse, CommandError> {
     let mut renewals = open(cluster, id).await?;
     let late = || CommandError::NotServed {
@@ -70,8 +70,8 @@ pub async fn renew(cluster: &Cluster, id: i64) -> Result<LeaseKeepAliveResponse,
     }
 }
 
-/// Renews a lease for ever, although members stop; returns only the reason why the lease is lost. `granted` is the lifetime in
-/// seconds if the lease is new. `renewed` gets each renewal, and its error also ends the loop.
+/// Keeps a lease alive across member failures, and returns only when the lease is lost. `granted` is the TTL in seconds
+/// of a new lease. `renewed` is called for each renewal, and its error also ends the loop.
 pub async fn keep(
     cluster: &Cluster,
     id: i64,

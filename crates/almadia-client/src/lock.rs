@@ -126,7 +126,7 @@ async fn lock_and_hold(
     }
 }
 
-/// Ctrl-C before the lock was free: a success, unless there is a command, which did not run.
+/// Handles Ctrl-C while waiting for the lock. This is a failure only if a command was supposed to run.
 fn given_up(arguments: &LockArguments) -> Result<u8, CommandError> {
     if arguments.command.is_empty() {
         return Ok(EXIT_OK);
@@ -163,12 +163,12 @@ async fn lock(
     }
 }
 
-/// Releases the lock. The end of the lease removes what may be left: the queue entry of a lock that was never acquired.
+/// Releases the lock. Revoking the lease also removes the queue entry of a lock that was never acquired.
 async fn release(cluster: &Cluster, lease: i64, key: Option<Bytes>) -> Result<(), CommandError> {
     if let Some(key) = key {
         let message = UnlockRequest { key };
         let unlocked = cluster.ask(Repeat::Freely, message, LockClient::unlock);
-        // The end of the lease frees the lock too: only that must succeed.
+        // Revoking the lease also releases the lock, so only that must succeed.
         let _ = unlocked.await;
     }
     match lease_keeper::revoke(cluster, lease).await {

@@ -19,12 +19,12 @@ const EXIT_SIGNAL: i32 = 128;
 pub struct Running {
     id: Pid,
     ended: oneshot::Receiver<std::io::Result<ExitStatus>>,
-    /// Waits for the command's end; `None` once it has ended.
+    /// The task that waits for the command to exit, or `None` once it has exited.
     waiting: Option<JoinHandle<()>>,
 }
 
 impl Running {
-    /// Starts it, with some additional environment variables.
+    /// Spawns the command with additional environment variables.
     pub fn start(words: &[OsString], environment: &[(&str, String)]) -> Result<Self, CommandError> {
         let (program, arguments) = words
             .split_first()
@@ -53,7 +53,7 @@ impl Running {
         })
     }
 
-    /// Its exit code after the end; like shells, 128 plus the number of a signal that ended it.
+    /// Waits for the exit code. As in shells, it is 128 plus the signal number if a signal killed the command.
     pub async fn ended(&mut self) -> Result<u8, CommandError> {
         let failed =
             |why: String| CommandError::failed(format!("cannot determine the command's exit status: {why}"));
@@ -68,7 +68,7 @@ impl Running {
         Ok(u8::try_from(code).unwrap_or(u8::MAX))
     }
 
-    /// Sends it the signal to stop.
+    /// Sends SIGTERM to the command.
     pub fn terminate(&self) {
         if self.waiting.is_some() {
             // Fails only when the command has just ended by itself.
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn exit_codes_are_passed_on() {
+    async fn exit_code_is_propagated() {
         assert_eq!(shell("exit 7").ended().await.expect("ended"), 7);
         assert_eq!(shell("kill -TERM $$").ended().await.expect("ended"), 143);
         assert_eq!(
@@ -114,9 +114,9 @@ mod tests {
         assert!(missing.is_some_and(|error| error.to_string().contains("/no/such/program")));
     }
 
-    /// Promise: a command does not run longer than the lock is held.
+    /// A command must not outlive the lock.
     #[tokio::test]
-    async fn it_ends_when_it_is_dropped() {
+    async fn drop_terminates_command() {
         let running = shell("exec sleep 600");
         let id = running.id;
         drop(running);

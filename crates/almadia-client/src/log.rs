@@ -1,6 +1,7 @@
-//! Prints a member's log, or compares the logs of all members: `almadia log` (M1.9).
+//! Prints a member's log, or compares the logs of all members: `almadia log`.
 //!
-//! Entries above the commit index may differ and are not compared. It works only with Almadia's members: etcd has no such call.
+//! Entries above the commit index may differ and are not compared. The command requires Almadia members, because etcd
+//! has no such RPC.
 
 use std::time::Duration;
 
@@ -180,7 +181,7 @@ async fn whole_log(
     }
 }
 
-/// A member that has never started has no client address.
+/// Returns a placeholder for a member that has never started, and so has no client address.
 fn not_asked(member: &Member) -> MemberLog {
     let failure = Some("no client URL: the member has not started yet".to_owned());
     MemberLog {
@@ -336,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_of_one_log() {
+    fn formats_single_log() {
         let entry = LogEntry {
             index: 7,
             term: 2,
@@ -362,7 +363,7 @@ INDEX  TERM  KIND     CHECKSUM  BYTES  COMMITTED  DESCRIPTION
     }
 
     #[test]
-    fn output_of_a_comparison() {
+    fn formats_log_comparison() {
         let place = |checksum| Place {
             index: 1,
             term: 1,

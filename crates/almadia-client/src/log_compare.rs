@@ -1,6 +1,4 @@
 //! Compares the members' logs entry by entry, up to the lowest commit index.
-//!
-//! It calls no member.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +7,9 @@ use std::collections::BTreeSet;
 pub struct Place {
     /// Log index.
     pub index: u64,
-    /// Term.
+    /// The entry's term.
     pub term: u64,
-    /// Kind, as on the wire.
+    /// The entry type, as encoded on the wire.
     pub kind: i32,
     /// Checksum of the data.
     pub checksum: u32,
@@ -24,13 +22,13 @@ pub struct Place {
 pub struct MemberLog {
     /// The member's name, or its address when it did not respond.
     pub name: String,
-    /// The oldest log index it has.
+    /// The member's oldest log index.
     pub first: u64,
-    /// The highest log index that it knows to be committed.
+    /// The member's commit index.
     pub committed: u64,
-    /// Its committed entries, in order and without gaps.
+    /// The committed entries, in order and without gaps.
     pub places: Vec<Place>,
-    /// Why it could not be asked.
+    /// The error, if the log could not be fetched.
     pub failure: Option<String>,
 }
 
@@ -46,11 +44,11 @@ pub enum Verdict {
     },
     /// No log index is stored and known to be committed on all members.
     NothingInCommon,
-    /// They differ.
+    /// The logs differ.
     Different {
         /// The lowest log index with a difference.
         index: u64,
-        /// The entry of each member there.
+        /// Each member's entry at that index.
         places: Vec<(String, Option<Place>)>,
     },
 }
@@ -115,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_all_have_is_compared() {
+    fn only_common_range_is_compared() {
         let logs = [
             log("a", 1, &[1, 1, 2, 2]),
             log("b", 2, &[1, 2]),
@@ -125,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_difference_is_told() {
+    fn reports_first_difference() {
         let logs = [log("a", 1, &[1, 1, 2]), log("b", 1, &[1, 3, 3])];
         let Verdict::Different { index, places } = compare(&logs) else {
             panic!("they differ")
@@ -134,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_a_difference() {
+    fn gap_counts_as_difference() {
         let mut gap = log("b", 1, &[1, 1, 1]);
         gap.places.remove(1);
         assert!(matches!(
@@ -144,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_in_common() {
+    fn disjoint_logs_have_no_common_range() {
         assert_eq!(
             compare(&[log("a", 1, &[1]), log("b", 5, &[1])]),
             Verdict::NothingInCommon

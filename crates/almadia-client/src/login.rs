@@ -46,7 +46,7 @@ pub struct LoginArguments {
     pub password: Option<String>,
 }
 
-/// Written by hand, so that no password is logged.
+/// Implemented manually to keep the password out of logs.
 impl std::fmt::Debug for LoginArguments {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("LoginArguments").finish_non_exhaustive()
@@ -84,7 +84,7 @@ impl Interceptor for ShowToken {
 /// A command that took the function as a type parameter would be compiled in its caller's crate.
 pub type LoginSource<'a> = Box<dyn FnOnce() -> Result<Option<Login>, CommandError> + 'a>;
 
-/// A user that logs in when needed.
+/// Credentials that are used to log in on demand.
 pub struct Login {
     user: String,
     password: String,
@@ -143,7 +143,7 @@ impl Login {
         }))
     }
 
-    /// The user of a token that was issued elsewhere: etcdctl's `--auth-jwt-token`.
+    /// Creates credentials from an externally issued token, as with etcdctl's `--auth-jwt-token`.
     pub fn with_token(token: &str) -> Result<Self, CommandError> {
         let given = ShowToken::of(token.trim()).ok_or_else(|| {
             CommandError::usage("invalid --auth-jwt-token: the token contains control characters")
@@ -156,7 +156,7 @@ impl Login {
         })
     }
 
-    /// The same user for another cluster.
+    /// Copies the credentials without the cached token, for use with another cluster.
     pub(crate) fn without_token(&self) -> Self {
         Self {
             user: self.user.clone(),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn users_and_passwords() {
+    fn parses_user_and_password() {
         let pair = |user: &str, password: &str| Some((user.to_owned(), password.to_owned()));
         assert_eq!(login(None, None).expect("no user"), None);
         assert_eq!(login(Some(""), Some("")).expect("no user"), None);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_have_no_passwords() {
+    fn credentials_are_stripped_from_endpoints() {
         let all = [
             ("http://ann:a@b@host:1", "http://host:1"),
             ("ann:secret@[::1]:1/", "[::1]:1/"),
@@ -287,9 +287,8 @@ mod tests {
         }
     }
 
-    /// Promise: printed arguments never contain a password.
     #[test]
-    fn passwords_are_not_shown() {
+    fn debug_output_omits_password() {
         let arguments = LoginArguments {
             user: Some("ann:secret".to_owned()),
             password: Some("secret".to_owned()),

@@ -35,7 +35,7 @@ use super::watch;
 const PAGE_KEYS: i64 = 1000;
 /// The size at which a new transaction begins: members accept 1.5 MiB.
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024;
-/// Watch responses that may wait for the other cluster; beyond this the watch pauses.
+/// Maximum number of watch responses queued for the destination before the watch pauses.
 const WAITING_MAX: usize = 64;
 /// The interval of reports about copied changes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -89,7 +89,7 @@ pub struct MakeMirrorArguments {
     pub dest_password: Option<String>,
 }
 
-/// Written by hand, so that no password is logged.
+/// Implemented manually to keep the password out of logs.
 impl std::fmt::Debug for MakeMirrorArguments {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
@@ -99,7 +99,7 @@ impl std::fmt::Debug for MakeMirrorArguments {
     }
 }
 
-/// The other cluster.
+/// Writes to the destination cluster.
 struct Copy {
     cluster: Cluster,
     prefix: Bytes,
@@ -283,7 +283,7 @@ impl Copy {
     }
 }
 
-/// The followed changes of this cluster.
+/// The watch on the source cluster.
 struct Watched {
     request: WatchCreateRequest,
     changes: mpsc::Sender<Vec<Event>>,

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_meant_by_name_or_id() {
+    fn finds_member_by_name_or_id() {
         let members = [
             member(0xab, "east"),
             member(0xcd, "ab"),

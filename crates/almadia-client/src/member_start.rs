@@ -57,7 +57,7 @@ pub fn initial_cluster(members: &[Member], new: &Member, name: &str) -> String {
     entries.join(",")
 }
 
-/// One for each host in the peer URLs, with a port that no other member uses there.
+/// Returns a client URL for each peer host, with a port that no other member uses on that host.
 fn client_urls(peers: &[Url], others: &[&Member], is_tls: bool) -> Vec<Url> {
     let urls = others
         .iter()
@@ -113,7 +113,7 @@ fn is_local(host: &str) -> bool {
         || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// One text for all names that mean this machine.
+/// Normalizes all names of the local machine to one string.
 fn place(host: &str) -> String {
     if is_local(host) {
         "localhost".to_owned()
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_member_listens_where_it_is_reached() {
+    fn listen_urls_are_derived_from_peer_urls() {
         let far = ("http://10.0.0.1:2380", "http://10.0.0.1:2379");
         check(
             "http://10.0.0.4:2380",
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_member_is_told_of_all() {
+    fn initial_cluster_lists_all_members() {
         let new = member(3, "", "http://c:1 http://c:2", "");
         let members = [
             member(1, "a", "http://a:2380", ""),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn words_for_a_shell() {
+    fn quotes_shell_words() {
         assert_eq!(shell_word("a=http://h:1,b"), "a=http://h:1,b");
         assert_eq!(shell_word("it's $HOME"), r"'it'\''s $HOME'");
         assert_eq!(shell_word(""), "''");

@@ -70,7 +70,7 @@ pub fn client_addresses(members: &[Member], security: &Security) -> Vec<Address>
         .collect()
 }
 
-/// A member that has never started has no name.
+/// Returns true if the member has started, which is when it gets a name.
 pub fn is_started(member: &Member) -> bool {
     !member.name.is_empty()
 }
@@ -108,7 +108,7 @@ fn row(member: &Member) -> Vec<String> {
     ]
 }
 
-/// The JSON of a member.
+/// Formats a member as JSON.
 pub fn member_json(member: &Member) -> Value {
     json!({
         "id": format!("{:x}", member.id),
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output() {
+    fn formats_member_list() {
         let member = |id, name: &str, client: &[&str]| Member {
             id,
             name: name.to_owned(),

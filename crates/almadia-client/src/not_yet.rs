@@ -1,6 +1,6 @@
-//! Asks a silent member over HTTP/1 why it does not serve yet.
+//! Probes an unresponsive member over HTTP/1 to find out why it is not ready.
 //!
-//! A starting member leaves HTTP/2 unanswered, so that gRPC clients use the others; `/readyz` has the reason.
+//! A starting member does not respond to HTTP/2, so that gRPC clients use other members. `/readyz` reports the reason.
 
 use std::io;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use tokio::time::sleep;
 
 use super::global::Address;
 
-/// A serving member responds before this.
+/// Delay before probing, within which a ready member would have responded.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// At most this much of a response is read: a reason is one line.
+/// Maximum response size to read. The reason is a single line.
 const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 
-/// The reason. It waits a moment first, in which a serving member would respond to other requests. `None` from a member that serves
-/// or is unreachable.
+/// Returns why a member is not ready, or `None` if it is ready or unreachable. Waits briefly first, so that a ready
+/// member can respond to other requests.
 pub async fn why(address: &Address) -> Option<String> {
     sleep(SILENCE).await;
     let stream = TcpStream::connect(&address.authority).await.ok()?;
@@ -34,7 +34,7 @@ pub async fn why(address: &Address) -> Option<String> {
     reason(&answer.ok()?)
 }
 
-/// Returns when none of these members serves yet; never if one of them does or is unreachable.
+/// Completes if all of these members are still starting. Never completes if one is ready or unreachable.
 pub async fn none_serves(addresses: Vec<Address>) {
     let mut asking = JoinSet::new();
     for address in addresses {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_starting_member_has_a_reason() {
+    fn only_starting_member_reports_reason() {
         let head = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 9\r\n\r\n";
         let told = reason(&format!("{head}{NOT_YET}a is silent\n"));
         assert_eq!(told, Some(format!("{NOT_YET}a is silent")));

@@ -17,11 +17,11 @@ pub use almadia_metrics::format_size as size;
 /// The result of a finished command.
 #[derive(Debug, PartialEq)]
 pub struct Report {
-    /// The text for people.
+    /// The human-readable output.
     pub text: Vec<u8>,
-    /// The JSON for programs.
+    /// The JSON output.
     pub json: Value,
-    /// For scripts that read etcdctl's output, if it has such a response.
+    /// The response for etcdctl's formats, if etcdctl has an equivalent.
     pub answer: Option<Box<Answer>>,
     /// etcdctl's messages on standard error.
     pub complaints: Vec<String>,
@@ -30,7 +30,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// A success.
+    /// Creates a successful report.
     pub fn new(text: impl Into<Vec<u8>>, json: Value) -> Self {
         Self {
             text: text.into(),
@@ -41,7 +41,7 @@ impl Report {
         }
     }
 
-    /// The same with the response that etcdctl prints.
+    /// Sets the response for etcdctl's formats.
     #[must_use]
     pub fn answering(self, answer: Answer) -> Self {
         Self {
@@ -55,7 +55,7 @@ impl Report {
         Self::new("", Value::Null)
     }
 
-    /// Prints it. A closed pipe (`| head`) is no error.
+    /// Prints the report. A closed pipe (`| head`) is not an error.
     pub fn print(&self, output: Output) -> Result<(), CommandError> {
         match output {
             Output::Text => print(&self.text),
@@ -71,21 +71,21 @@ impl Report {
     }
 }
 
-/// Whether the reader of standard output is still there.
+/// Whether standard output is still being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
-    /// As far as this process can know.
+    /// The pipe appears to be open.
     There,
-    /// It has closed the pipe (`| head`): the command can stop.
+    /// The pipe was closed (`| head`), so the command can stop.
     Gone,
 }
 
-/// Writes to standard output. A closed pipe is no error.
+/// Writes to standard output. A closed pipe is not an error.
 pub fn print(bytes: &[u8]) -> Result<(), CommandError> {
     print_now(bytes).map(|_| ())
 }
 
-/// Writes one of many messages at once: as text, or as a JSON object on its own line.
+/// Prints one message of a stream immediately, as text or as a line of JSON.
 pub fn print_on(output: Output, text: &str, json: &Value) -> Result<Reader, CommandError> {
     match output {
         Output::Text => print_now(text.as_bytes()),
@@ -94,7 +94,7 @@ pub fn print_on(output: Output, text: &str, json: &Value) -> Result<Reader, Comm
     }
 }
 
-/// Writes one of many responses at once, in etcdctl's format.
+/// Prints one response of a stream immediately, in etcdctl's format.
 pub fn print_answer(form: etcdctl::Form, answer: &Answer) -> Result<Reader, CommandError> {
     print_now(&etcdctl::render(form, Some(answer), b"", &Value::Null)?)
 }
@@ -136,7 +136,7 @@ fn print_now(bytes: &[u8]) -> Result<Reader, CommandError> {
     }
 }
 
-/// The same without a line end: for progress that overwrites itself.
+/// Prints to standard error without a newline, for progress output that overwrites itself.
 pub fn tell_part(text: impl std::fmt::Display) {
     let _ = write!(std::io::stderr(), "{text}");
 }
@@ -149,7 +149,7 @@ pub fn insert_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     };
 }
 
-/// The JSON of a key and its value.
+/// Formats a key-value pair as JSON.
 pub fn pair_json(pair: &KeyValue, with_value: bool) -> Value {
     let mut object = Map::new();
     insert_bytes(&mut object, "key", &pair.key);
@@ -180,7 +180,7 @@ mod tests {
 
     /// RFC 4648, section 10.
     #[test]
-    fn base64_of_the_rfc() {
+    fn base64_matches_rfc_vectors() {
         let cases = [
             ("", ""),
             ("f", "Zg=="),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn every_pair_is_one_line() {
+    fn pair_is_formatted_on_one_line() {
         let pair = KeyValue {
             key: "a\tb".into(),
             value: b"1\n\\\xff\x01\xc3\xa9"[..].into(),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn strange_bytes_are_base64_in_json() {
+    fn non_utf8_bytes_are_base64_in_json() {
         let pair = KeyValue {
             key: "k".into(),
             value: b"\xff"[..].into(),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_and_sizes() {
+    fn formats_tables_and_sizes() {
         let rows = [
             vec!["almadia-0".to_owned(), "1".to_owned()],
             vec!["b".to_owned(), String::new()],

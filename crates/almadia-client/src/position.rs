@@ -10,7 +10,7 @@ use tonic::metadata::MetadataMap;
 pub struct Position {
     /// Log index.
     pub log_index: Option<u64>,
-    /// Term.
+    /// The entry's term.
     pub term: Option<u64>,
     /// The leader's member ID.
     pub leader: Option<u64>,
@@ -19,7 +19,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Reads it from the response's metadata; the term also from its header.
+    /// Reads the position from the response metadata, falling back to the header for the term.
     pub fn read(metadata: &MetadataMap, header: Option<&ResponseHeader>) -> Self {
         let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
         let header_term = header.map(|header| header.raft_term).filter(|term| *term != 0);
@@ -33,7 +33,7 @@ impl Position {
         }
     }
 
-    /// The text: `, log index 17, term 94, leader almadia-1`; empty when only the term is known.
+    /// Formats the position as `, log index 17, term 94, leader almadia-1`, or as nothing if only the term is known.
     pub fn text(&self) -> String {
         let mut text = String::new();
         if let Some(index) = self.log_index {
@@ -50,7 +50,7 @@ impl Position {
         text
     }
 
-    /// The JSON.
+    /// Formats the position as JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::json!({
             "log_index": self.log_index,
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metadata_comes_before_the_header() {
+    fn metadata_takes_precedence_over_header() {
         let mut metadata = MetadataMap::new();
         let header = ResponseHeader {
             raft_term: 3,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::output::{tell, tell_part};
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// On a terminal each line overwrites the one before.
+/// Update interval on a terminal, where each line overwrites the previous one.
 const INTERVAL_TERMINAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Progress {
@@ -37,7 +37,7 @@ impl Progress {
         }
     }
 
-    /// The same with the time left, at the pace so far.
+    /// Shows the line if one is due, with an estimate of the remaining time.
     pub(crate) fn show_share(&mut self, done: u64, total: u64, line: impl FnOnce() -> String) {
         let begun = self.begun;
         self.show(|| {

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn output() {
+    fn formats_put_response() {
         let answer = PutResponse {
             header: Some(ResponseHeader {
                 revision: 7,

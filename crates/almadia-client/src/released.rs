@@ -1,6 +1,6 @@
 //! Names of earlier releases, kept for programs written against them.
 
-/// The old place of [`almadia_snapshot::etcd_directory`].
+/// The former path of [`almadia_snapshot::etcd_directory`].
 pub mod etcd_directory {
     use crate::error::CommandError;
     use crate::snapshot::unpack_progress;

@@ -213,7 +213,7 @@ async fn revoke(arguments: &RoleRevokeArguments, cluster: &Cluster) -> Result<Re
     ))
 }
 
-/// etcdctl's text.
+/// Returns etcdctl's message for a revoked permission.
 fn revoked_words(permission: &Permission, role: &str) -> String {
     let text = String::from_utf8_lossy;
     let key = text(&permission.key);
@@ -246,7 +246,7 @@ fn access_name(access: i32) -> &'static str {
     }
 }
 
-/// Formats a range of keys for people.
+/// Formats a key range for display.
 fn keys(permission: &Permission) -> String {
     let (key, end) = (&permission.key[..], &permission.range_end[..]);
     match (key, end) {
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output() {
+    fn formats_role_permissions() {
         let permission = |access: Type, key: &'static str, end: &'static str| Permission {
             perm_type: access.into(),
             key: key.into(),

@@ -158,9 +158,9 @@ impl Security {
 mod tests {
     use super::*;
 
-    /// Promise: etcdctl's variables have the same meaning here; our variables and the flags win over them.
+    /// etcdctl's variables are honored, but Almadia's variables and the flags take precedence.
     #[test]
-    fn flags_go_before_variables() {
+    fn flags_take_precedence_over_environment() {
         let variables = |name: &str| match name {
             "ETCDCTL_CACERT" => Some("/ca".to_owned()),
             "ETCDCTL_CERT" => Some("/cert".to_owned()),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_checked_unless_it_is_said_otherwise() {
+    fn certificates_are_verified_by_default() {
         assert_eq!(Security::default().files.trust, Trust::System);
         assert!(!Security::default().is_default(), "http:// as ever");
         let skipping = TlsArguments {

@@ -11,7 +11,7 @@ use super::fan_out;
 use super::global::Address;
 use super::output::Report;
 
-/// Asks these members and appends their results to the report.
+/// Queries these members and appends their results to the report.
 pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
     let asked = fan_out::ask_as(cluster, addresses, |channel| async move {
         AdminClient::new(channel).slow(SlowRequest {}).await
@@ -30,7 +30,7 @@ pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>
     }
 }
 
-/// No line when no request was slow.
+/// Formats a member's slow requests, or returns `None` if there were none.
 fn line(endpoint: &str, answer: &SlowResponse) -> Option<String> {
     let total: u64 = answer.counts.iter().map(|count| count.count).sum();
     let most = answer.counts.iter().max_by_key(|count| count.count)?;
@@ -93,7 +93,7 @@ mod tests {
     use almadia_proto::almadia_v1::{SlowCall, SlowCount, SlowPart};
 
     #[test]
-    fn what_was_slow_is_said_in_words() {
+    fn describes_slow_requests() {
         let count = |part: &str, words: &str, count| SlowCount {
             part: part.to_owned(),
             words: words.to_owned(),

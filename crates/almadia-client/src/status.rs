@@ -126,7 +126,7 @@ pub async fn ask(addresses: Vec<Address>, timeout: Duration) -> Vec<MemberStatus
     ask_as(addresses, timeout, None).await
 }
 
-/// The same with a login.
+/// Requests the status of all addresses concurrently, with credentials.
 pub async fn ask_as(
     addresses: Vec<Address>,
     timeout: Duration,
@@ -274,7 +274,7 @@ mod tests {
     use almadia_proto::etcdserverpb::ResponseHeader;
 
     #[test]
-    fn output() {
+    fn formats_member_statuses() {
         let address = |authority: &str| Address {
             given: String::new(),
             url: String::new(),

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, Repeat};
 
-/// The longest wait for the cluster's status: without a leader it may never arrive, and the members' own statuses must not wait for
-/// it.
+/// Timeout for the cluster status, which may never arrive without a leader and must not delay the members' own
+/// statuses.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Asks any member, which asks its leader; none from other servers than Almadia's.
+/// Fetches the cluster status from the leader through any member. Returns `None` for non-Almadia servers.
 pub async fn ask(cluster: &Cluster) -> Option<ClusterResponse> {
     let answer = cluster.call(Repeat::Freely, |channel| async move {
         AdminClient::new(channel).cluster(ClusterRequest {}).await
@@ -81,7 +81,7 @@ fn trouble(member: &ClusterMember) -> String {
     )
 }
 
-/// The JSON.
+/// Formats the cluster status as JSON.
 pub fn json(told: Option<&ClusterResponse>) -> Value {
     let Some(told) = told else { return Value::Null };
     let member = |member: &ClusterMember| {
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_in_words() {
+    fn formats_cluster_status() {
         let member = |id, votes, heard| ClusterMember {
             member_id: id,
             name: format!("almadia-{id}"),
@@ -147,7 +147,7 @@ recent event: almadia-2 joined
     }
 
     #[test]
-    fn a_cluster_without_a_leader() {
+    fn formats_cluster_without_leader() {
         let told = ClusterResponse {
             doing: "waiting for a leader".to_owned(),
             events: vec!["the cluster was formed by almadia-0".to_owned()],

@@ -11,10 +11,10 @@ use super::fan_out;
 use super::global::Address;
 use super::output::{Report, escaped};
 
-/// Syncs of this duration are worth a line even when all members have them.
+/// Sync latency from which a disk is reported as slow, even if all members are equally slow.
 const SLOW_SYNC_MS_MIN: u64 = 1000;
 
-/// Asks these members and appends their health to the report.
+/// Queries these members and appends their health to the report.
 pub(crate) async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
     let asked = fan_out::ask_as(cluster, addresses, |channel| async move {
         MemberHealthClient::new(channel)
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_version_has_one_line_with_the_reason_for_a_hold() {
+    fn version_line_includes_hold_reason() {
         let [old, follower, mut leader, raised] = [0, 2, 2, 3].map(|version| {
             let mut health = MemberHealthResponse::default();
             health.cluster_version = version;
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_problem_or_a_slow_disk_gets_a_line() {
+    fn summary_reports_only_problems_and_slow_disks() {
         let mut health = MemberHealthResponse::default();
         health.sync_latency_ms = 999;
         assert_eq!(summary(&health), None);

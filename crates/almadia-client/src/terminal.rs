@@ -1,6 +1,6 @@
-//! Asks a person at the terminal for a secret.
+//! Prompts for a secret on the terminal.
 //!
-//! It never reads standard input: that may be a value or a script.
+//! It never reads standard input, which may contain a value or a script.
 
 use std::fs::File;
 use std::io::{IsTerminal, Read, Write};
@@ -16,14 +16,14 @@ const CONTROL_D: u8 = 4;
 const CONTROL_U: u8 = 21;
 const BACKSPACE: [u8; 2] = [8, 127];
 
-/// A terminal that does not show typed text; dropping this restores it.
+/// Disables terminal echo until dropped.
 struct Quiet<'a> {
     terminal: &'a File,
     before: Termios,
 }
 
 impl<'a> Quiet<'a> {
-    /// Signals are switched off too: Ctrl-C must not leave the terminal in this mode.
+    /// Disables echo and signal keys, so that Ctrl-C cannot leave the terminal in this mode.
     fn new(terminal: &'a File) -> rustix::io::Result<Self> {
         let before = tcgetattr(terminal)?;
         let mut quiet = before.clone();
@@ -42,7 +42,7 @@ impl Drop for Quiet<'_> {
     }
 }
 
-/// Asks for a hidden line; `None` without a terminal.
+/// Prompts for a line without echo. Returns `None` without a terminal.
 pub fn ask_secret(prompt: &str) -> Result<Option<String>, CommandError> {
     let opened = File::options().read(true).write(true).open("/dev/tty");
     let Some(terminal) = opened.ok().filter(File::is_terminal) else {
@@ -58,7 +58,7 @@ pub fn ask_secret(prompt: &str) -> Result<Option<String>, CommandError> {
     line.map(Some)
 }
 
-/// Asks twice; `None` without a terminal.
+/// Prompts for a new secret and its confirmation. Returns `None` without a terminal.
 pub fn ask_new_secret(name: &str) -> Result<Option<String>, CommandError> {
     let Some(first) = ask_secret(&format!("New password for {name}: "))? else {
         return Ok(None);
@@ -72,7 +72,7 @@ pub fn ask_new_secret(name: &str) -> Result<Option<String>, CommandError> {
     Ok(Some(first))
 }
 
-/// Reads a typed line, with the few keys that edit it.
+/// Reads a line, handling basic editing keys.
 fn secret_line(mut terminal: impl Read) -> Result<String, CommandError> {
     let given_up = || CommandError::failed("no password was entered; nothing was changed");
     let mut line = Vec::new();
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_typed_becomes_a_line() {
+    fn secret_line_handles_editing_keys() {
         let line = |typed: &str| secret_line(typed.as_bytes()).ok();
         assert_eq!(line("red\nrest").as_deref(), Some("red"));
         assert_eq!(line("re\u{7f}é\u{8}x\r").as_deref(), Some("rx"));

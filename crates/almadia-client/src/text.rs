@@ -54,7 +54,7 @@ pub fn column_widths(header: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
     widths
 }
 
-/// RFC 4648, section 4, with padding.
+/// Encodes bytes as padded base64 (RFC 4648, section 4).
 pub fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }

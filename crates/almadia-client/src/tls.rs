@@ -23,7 +23,7 @@ pub use super::security::{Security, TlsArguments};
 /// gRPC's protocol, by its ALPN name.
 pub const ALPN: [&[u8]; 1] = [b"h2"];
 
-/// The time limit of the check whether a member speaks TLS, for an error message.
+/// Timeout for probing whether a member uses TLS, which improves an error message.
 const PROBE_MAX: Duration = Duration::from_millis(500);
 
 /// Connects to one member for a channel: TCP, then the TLS handshake.
@@ -35,7 +35,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// For one address with `https://`.
+    /// Creates a dialer for an `https://` address.
     pub fn new(address: &Address) -> Result<Self, CommandError> {
         Ok(Self {
             authority: address.authority.clone(),
@@ -70,7 +70,7 @@ impl Service<Uri> for Dialer {
     }
 }
 
-/// The same for an address with `unixs://`.
+/// Connects to one member at a `unixs://` address.
 #[derive(Clone)]
 pub(crate) struct SocketDialer {
     path: String,

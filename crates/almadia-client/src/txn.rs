@@ -1,4 +1,4 @@
-//! Runs several operations in one transaction, on conditions: `almadia txn`.
+//! Runs several operations in one conditional transaction: `almadia txn`.
 
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -101,7 +101,8 @@ fn script(arguments: &TxnArguments) -> Result<String, CommandError> {
     Ok(script)
 }
 
-/// Reads a script, and tells whether a blank line ended each of its parts: only that shows that its writer did not fail half-way.
+/// Reads a script, and reports whether each part ended with a blank line, the only sign that the input is not
+/// truncated.
 fn read_parts(
     mut input: impl BufRead,
     stops_early: bool,
@@ -183,7 +184,7 @@ mod tests {
     use almadia_proto::mvccpb::KeyValue;
 
     #[test]
-    fn output() {
+    fn formats_txn_response() {
         let pair = KeyValue {
             key: "a".into(),
             value: "1".into(),
@@ -220,9 +221,9 @@ mod tests {
         assert_eq!(report.json["responses"][1]["get"]["kvs"][0]["value"], "1");
     }
 
-    /// Promise: a script that is cut off at any byte is noticed.
+    /// Truncation is detected at any byte.
     #[test]
-    fn only_a_whole_script_is_complete() {
+    fn truncated_script_is_detected() {
         let read = |text: &str, stops_early| read_parts(text.as_bytes(), stops_early, |_| {}).expect("text");
         for script in ["mod(\"a\") = \"0\"\n\nput a 5000\n\nget a\n \n", "\r\n\r\n\r\n"] {
             for len in 0..=script.len() {
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_may_be_repeated() {
+    fn read_only_txn_is_retryable() {
         assert!(!writes(&txn_script::parse("\nget a\n\nget b\n").expect("valid")));
         assert!(writes(&txn_script::parse("\nget a\n\ndel b\n").expect("valid")));
     }

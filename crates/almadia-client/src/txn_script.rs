@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_script() {
+    fn parses_complete_script() {
         let script = "mod(\"color\") > \"0\"\nvalue(color) = 'red'\nlease(\"k\") != \"5b\"\n\n\
                       put color \"dark blue\" --lease 5b\nget color\n\ndel color\nput log \"say \\\"hi\\\"\"\n";
         let txn = parse(script).expect("valid");
@@ -217,9 +217,9 @@ mod tests {
         assert_eq!(&put.value[..], b"say \"hi\"");
     }
 
-    /// Promise: a compare has the same meaning with all kinds of quotes.
+    /// A compare means the same with every kind of quote.
     #[test]
-    fn quotes_are_not_part_of_what_is_compared() {
+    fn quotes_are_stripped_from_compares() {
         let plain = parse("value(\"color\") = \"red\"").expect("valid");
         for script in [
             "value('color') = 'red'",
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_have_the_forms_of_the_command_line() {
+    fn operations_accept_command_line_flag_syntax() {
         let plain = parse("\ndel a --prefix\nget a b --limit 2\n").expect("valid");
         let other = parse("\n--prefix=true del a\nget a b --prefix=false --limit 1 --limit=2\n");
         assert_eq!(other.expect("valid"), plain);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_with_their_line() {
+    fn errors_include_line_number() {
         assert!(error("mod(\"a\") ~ \"1\"").contains("line 1"));
         assert!(error("mod(\"a\") >= \"1\"").contains("invalid operator"));
         assert!(error("value('it's') = 1").contains("'s' after the closing quote"));
@@ -279,9 +279,8 @@ mod tests {
     }
 
     proptest! {
-        /// Promise: no script makes the reader panic.
         #[test]
-        fn garbage_is_survived(script in "[a-z()\"'\\\\=<>! \n-]{0,80}") {
+        fn parse_does_not_panic_on_arbitrary_input(script in "[a-z()\"'\\\\=<>! \n-]{0,80}") {
             let _ = parse(&script);
         }
     }

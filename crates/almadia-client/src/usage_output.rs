@@ -14,7 +14,7 @@ pub(crate) fn name(bytes: &[u8]) -> String {
     }
 }
 
-/// A size for people.
+/// Formats a size for display.
 pub(crate) fn bytes(count: u64) -> String {
     size(i64::try_from(count).unwrap_or(i64::MAX))
 }
@@ -48,7 +48,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn names_stay_text() {
+    fn names_are_printable() {
         assert_eq!(name(b"\x1b[2J\n\xff\xe2\x80\xae"), r"\u{1b}[2J\n\xff\u{202e}");
         let object = named("prefix", b"\xff", json!({ "keys": 1 }));
         assert_eq!(object, json!({ "prefix_base64": "/w==", "keys": 1 }));

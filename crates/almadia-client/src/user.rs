@@ -76,7 +76,7 @@ pub struct UserAddArguments {
     pub interactive: Option<bool>,
 }
 
-/// Written by hand, so that no password is logged.
+/// Implemented manually to keep the password out of logs.
 impl std::fmt::Debug for UserAddArguments {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("UserAddArguments").finish_non_exhaustive()

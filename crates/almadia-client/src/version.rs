@@ -10,7 +10,7 @@ pub fn run() -> Report {
     report("etcdctl")
 }
 
-/// The versions; etcd's output forms name them those of `program`.
+/// Builds the version report. In etcd's output formats, the versions are labeled with `program`.
 pub(crate) fn report(program: &str) -> Report {
     let (own, api) = (env!("CARGO_PKG_VERSION"), almadia_proto::API_VERSION);
     let short = api.rsplit_once('.').map_or(api, |(short, _)| short);

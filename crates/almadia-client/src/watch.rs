@@ -89,7 +89,7 @@ struct Watched {
     output: Output,
     /// Remaining changes; `None`: no limit.
     left: Option<u64>,
-    /// Runs for each change; empty: none.
+    /// The command to run for each event, or empty for none.
     command: Vec<OsString>,
     /// Keeps the request half of the stream open: the watches end with it.
     asking: Option<Asking>,
@@ -345,7 +345,7 @@ mod tests {
     use almadia_proto::mvccpb::KeyValue;
 
     #[test]
-    fn reasons_for_an_end() {
+    fn cancel_reason_is_converted_to_error() {
         let text = |reason| refused(reason).to_string();
         let denied = text("rpc error: code = PermissionDenied desc = etcdserver: permission denied");
         assert!(
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn output() {
+    fn formats_events() {
         let pair = |value: &'static str| KeyValue {
             key: "a\tb".into(),
             value: value.into(),

@@ -1,11 +1,11 @@
-//! Splits a line into words, with all usual kinds of quotes.
+//! Splits a line into words, supporting all common kinds of quotes.
 //!
-//! An ambiguous line is an error that says how to write it. It does not know the meaning of the words.
+//! An ambiguous line causes an error that explains how to fix it. The words are not interpreted.
 
 /// A kind of quote.
 struct Quote {
     opens: char,
-    /// Any of these characters closes it.
+    /// The characters that close the quote.
     closes: &'static str,
     /// Whether a backslash begins an escape, as in Go's and etcdctl's double quotes.
     has_escapes: bool,
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_of_every_kind() {
+    fn parses_every_kind_of_quote() {
         for line in [
             "put 'dark blue'",
             "put \"dark blue\"",
@@ -222,9 +222,9 @@ mod tests {
         assert_eq!(read(r"'C:\new' “it's”"), [r"C:\new", "it's"]);
     }
 
-    /// Promise: under the name etcdctl a value is stored as etcdctl 3.7.1 stores it.
+    /// When run as etcdctl, values must be parsed as in etcdctl 3.7.1.
     #[test]
-    fn etcdctl_has_two_kinds_of_quotes() {
+    fn etcdctl_mode_accepts_only_single_and_double_quotes() {
         for value in [
             "`x`",
             "«x»",
@@ -244,7 +244,7 @@ mod tests {
 
     /// As Go's strconv.Unquote, which etcdctl uses.
     #[test]
-    fn escapes() {
+    fn parses_escapes() {
         let read = |text: &str| words(text).unwrap().concat();
         assert_eq!(read(r#""\a\b\f\n\r\t\v\\\"""#), b"\x07\x08\x0c\n\r\t\x0b\\\"");
         assert_eq!(
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_clear_is_asked_back() {
+    fn ambiguous_input_is_rejected() {
         for (line, why) in [
             ("put 'dark blue", "unclosed quote in 'dark blue"),
             ("put “red\"", "unclosed quote"),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_before_a_bracket() {
+    fn word_ends_at_closing_bracket() {
         let read = |text| word(text, Some(')')).map(|(word, rest)| (String::from_utf8(word).unwrap(), rest));
         for text in ["color) = 1", " 'color') = 1", "“color”) = 1", "color ) = 1"] {
             assert_eq!(read(text), Ok(("color".to_owned(), ") = 1")), "{text}");
@@ -279,9 +279,8 @@ mod tests {
     }
 
     proptest! {
-        /// Promise: no line makes the reader panic.
         #[test]
-        fn garbage_is_survived(line in "[a-z0-9“”‘’„«»é()\"'`\\\\=xuU -]{0,40}") {
+        fn split_does_not_panic_on_arbitrary_input(line in "[a-z0-9“”‘’„«»é()\"'`\\\\=xuU -]{0,40}") {
             let _ = words(&line);
             let _ = word(&line, Some(')'));
         }

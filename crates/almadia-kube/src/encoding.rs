@@ -9,9 +9,9 @@ use crate::served;
 const ENCRYPTED_MAGIC: &[u8] = b"k8s:enc:";
 /// The tag "self-described CBOR" of RFC 8949.
 const CBOR_MAGIC: &[u8] = b"\xd9\xd9\xf7";
-/// A value with more levels counts as damaged.
+/// Maximum nesting depth. Deeper values are treated as corrupt.
 const DEPTH_MAX: usize = 128;
-/// A longer name of an encryption provider and its key is cut off.
+/// Maximum length of an encryption provider and key name. Longer ones are truncated.
 const PROVIDER_BYTES_MAX: usize = 256;
 
 /// The reason why a value cannot be read. The message never quotes the object's content.
@@ -69,7 +69,7 @@ pub fn edit(value: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>>
     }
 }
 
-/// Whether a value of unknown origin is a Kubernetes object, even if it is encrypted or damaged.
+/// Returns true if an arbitrary value is a Kubernetes object, even an encrypted or corrupt one.
 pub fn is_object(value: &[u8]) -> bool {
     let is_typed = |head: Value| head["apiVersion"].is_string() && head["kind"].is_string();
     value.starts_with(protobuf::MAGIC)

@@ -72,11 +72,11 @@ static BUILT_IN: LazyLock<Vec<Kind>> = LazyLock::new(|| {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Kind {
-    /// Empty for the core group.
+    /// The API group, which is empty for the core group.
     pub group: String,
-    /// As in an object: `NetworkPolicy`.
+    /// The kind name, such as `NetworkPolicy`.
     pub kind: String,
-    /// As in a URL: `networkpolicies`.
+    /// The plural name used in URLs, such as `networkpolicies`.
     pub plural: String,
     /// The directory of its keys.
     pub resource: String,
@@ -88,7 +88,7 @@ pub struct Kind {
     aliases: Vec<String>,
 }
 
-/// A text that does not name one kind.
+/// An unknown or ambiguous kind name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KindError {
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_are_found_as_by_kubectl() {
+    fn kind_lookup_matches_kubectl() {
         let custom = [
             ("Widget", "a.io"),
             ("Widget", "a.io.example"),

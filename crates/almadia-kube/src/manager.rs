@@ -64,7 +64,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_the_writer_is_named() {
+    fn reports_only_manager_that_made_change() {
         let image = json!({"f:containers": {r#"k:{"name":"web"}"#: {"f:image": {}}}});
         let entry =
             |manager, time, fields: &Value| json!({"manager": manager, "time": time, "fieldsV1": fields});

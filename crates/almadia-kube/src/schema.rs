@@ -42,13 +42,13 @@ pub(crate) enum Shape {
 /// The condition under which a field appears in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// Unless it has its zero value, which the API server stores for a field that is not set.
+    /// Present unless it has its zero value, which the API server stores for unset fields.
     NonZero,
-    /// If it is stored: `replicas: 0` differs from a missing `replicas`.
+    /// Present if stored: `replicas: 0` differs from a missing `replicas`.
     Stored,
-    /// As `null` if it is not stored.
+    /// Always present, as `null` if not stored.
     Always,
-    /// Never: its own fields appear in its place.
+    /// Flattened into its parent.
     Inline,
 }
 
@@ -135,7 +135,7 @@ mod tests {
 
     /// Fails if k8s-pb is updated without the rules.
     #[test]
-    fn the_json_rules_belong_to_the_schema() {
+    fn json_rules_match_schema() {
         assert!(include_str!("../../../Cargo.toml").contains(r#"k8s-pb = "=0.9.0""#));
         assert!(include_str!("../build/json-rules.txt").contains(" v0.35.0."));
     }

@@ -15,7 +15,7 @@ const SHARED_FIELDS: [(&str, &str); 4] = [
 /// A definition with more versions stays as it is stored, because each version gets a copy of the schema.
 const VERSIONS_MAX: usize = 64;
 
-/// Most kinds are served as they are stored.
+/// Converts an object to its served form, which for most kinds equals the stored form.
 pub(crate) fn convert(object: &mut Value) {
     match (object["apiVersion"].as_str(), object["kind"].as_str()) {
         _ if !object["spec"].is_object() => {}

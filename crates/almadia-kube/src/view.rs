@@ -35,8 +35,8 @@ pub fn hide_bookkeeping(object: &mut Value) {
     remove_entries(object, "/metadata/annotations", &BOOKKEEPING_ANNOTATIONS);
 }
 
-/// Replaces the values in two versions of a Secret by texts that tell only whether they differ. A missing version is
-/// `null`. Annotations are hidden too, because kubectl and other tools copy the whole Secret into one.
+/// Replaces the values in two versions of a Secret with placeholders that reveal only whether they differ. A missing
+/// version is `null`. Annotations are hidden too, because kubectl and other tools copy the whole Secret into one.
 pub fn hide_secrets(old: &mut Value, new: &mut Value) {
     hide_values(new, old);
     hide_values(old, &Value::Null);

@@ -54,7 +54,7 @@ pub(crate) fn string(payload: Option<Payload<'_>>) -> Result<String> {
     Ok(String::from_utf8_lossy(bytes(payload)?).into_owned())
 }
 
-/// 0 if the field is missing.
+/// Decodes an integer field, which defaults to 0.
 pub(crate) fn integer(payload: Option<Payload<'_>>) -> Result<i64> {
     match payload {
         None => Ok(0),

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_layout_is_that_of_kubectl() {
+    fn layout_matches_kubectl() {
         let value = serde_json::json!({"a": [{"b": "x\n\nz\n", "c": {}}, [1, null]], "d": {"e": []}});
         assert_eq!(
             to_yaml(&value),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_stay_strings_in_yaml_1_1() {
+    fn ambiguous_strings_are_quoted_for_yaml_1_1() {
         for text in [
             "No",
             "on",

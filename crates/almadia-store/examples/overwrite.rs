@@ -1,10 +1,10 @@
-//! Measures what it costs to overwrite random keys in batches.
+//! Measures the cost of overwriting random keys in batches.
 //!
-//! It does what the state machine does: it publishes a view after each batch and drops the view before. First without compaction, then with
-//! a slice of compaction after each batch.
+//! Like the state machine, it publishes a view after each batch and drops the previous view. It runs first without
+//! compaction, then with a compaction slice after each batch.
 //!
-//! `cargo run --release -p almadia-store --example overwrite [keys] [puts] [batch]`. CPU time is this thread's, from Linux' `/proc`. Not a
-//! test: the result depends on the machine.
+//! `cargo run --release -p almadia-store --example overwrite [keys] [puts] [batch]`. CPU time is read from `/proc` for
+//! the current thread. This is not a test, because the result depends on the machine.
 
 mod common;
 
@@ -17,9 +17,9 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 const VALUE_BYTES: usize = 256;
-/// Puts that are prepared at a time, so that neither their time nor much of their memory is counted.
+/// Number of puts to prepare at a time, so that preparing them barely affects the measurements.
 const MADE: usize = 8192;
-/// How many revisions compaction leaves readable, and after how many it runs.
+/// Number of revisions that compaction retains, and the number between compactions.
 const READABLE: i64 = 10_000;
 /// Revisions in one slice of compaction; one slice follows each batch.
 const SLICE: usize = 500;

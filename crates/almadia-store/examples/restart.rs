@@ -88,7 +88,7 @@ fn put_some(store: &mut Store, index: u64, first: u64, count: u64, value_bytes: 
     let _ = store.apply(LogIndex(index), Term(1), &command);
 }
 
-/// Neighbours in time are far apart in the key space, and so in the index.
+/// Generates keys such that consecutive writes are far apart in the index.
 fn key_of(key: u64) -> Bytes {
     let spread = key.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     format!("/registry/pods/namespace-{:03}/pod-{spread:016x}", spread % 100).into()

@@ -12,9 +12,9 @@ use std::sync::Arc;
 /// One raised alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// Which alarm, by etcd's numbers.
+    /// The alarm type, numbered as in etcd.
     pub kind: i32,
-    /// The member it is about.
+    /// The affected member.
     pub member: MemberId,
 }
 
@@ -25,7 +25,7 @@ pub struct AlarmTable {
 }
 
 impl AlarmTable {
-    /// All of them, by kind and member.
+    /// Returns all raised alarms, ordered by type and member.
     pub fn raised(&self) -> impl Iterator<Item = Alarm> + '_ {
         self.raised.iter().copied()
     }
@@ -109,7 +109,7 @@ mod tests {
 
     /// As in etcd: raising an alarm again returns it, clearing one that is not raised returns nothing.
     #[test]
-    fn raising_and_clearing() {
+    fn change_returns_raised_and_cleared_alarms() {
         let mut alarms = AlarmTable::default();
         assert!(alarms.change(&change(true, AlarmKind::None, 1)).is_empty());
         for _ in 0..2 {

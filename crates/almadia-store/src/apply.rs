@@ -22,7 +22,7 @@ use almadia_command::{
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Whether a client waits for the command's answer.
+/// Whether a client is waiting for the command's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
     Yes,
@@ -41,7 +41,7 @@ pub(crate) fn apply(
 }
 
 /// Applies a command from an entry of `term` to the state, and journals it. Its revision or event gets the stored
-/// `provenance`. `heard` changes only what the answer holds, never the state.
+/// `provenance`. `heard` affects only the response, never the state.
 pub(crate) fn apply_command(
     state: &mut View,
     term: Term,
@@ -85,7 +85,8 @@ fn execute(
     }
 }
 
-/// Rejects what raised alarms forbid: NOSPACE forbids storing data, CORRUPT forbids every change except of alarms. As in etcd.
+/// Rejects commands that an active alarm forbids. As in etcd, NOSPACE forbids storing data, and CORRUPT forbids all
+/// changes except to alarms.
 fn check_alarms(state: &View, kind: &Kind) -> Result<(), Refusal> {
     if state.alarms.is_raised(AlarmKind::Corrupt) && !matches!(kind, Kind::Alarm(_) | Kind::Auth(_)) {
         return Err(Refusal::Corrupt);
@@ -180,7 +181,7 @@ fn apply_compact(state: &mut View, revision: Revision) -> Result<Answer, Refusal
     Ok(Answer::Compact)
 }
 
-/// Keeps the state as it is now, so that members can compare it. Constant cost, however many keys there are.
+/// Captures the current state in constant time, for comparison between members.
 fn seal(state: &View, compacted_before: Revision) -> Sealed {
     Sealed {
         index: state.applied.0,
@@ -221,7 +222,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Ends the command: its changes become a revision.
+    /// Commits the command's changes as a revision.
     fn finish(self) {
         if self.changes > 0 {
             self.state.revision = self.main;
@@ -245,7 +246,7 @@ impl<'a> Writer<'a> {
         self.state.log(record);
     }
 
-    /// The tombstone of `key`, as the next change.
+    /// Creates a tombstone for `key` at the next sub-revision.
     fn tombstone(&self, key: &[u8]) -> Record {
         let parts = RecordParts {
             main: self.main,
@@ -338,7 +339,7 @@ impl Executor for Writer<'_> {
     }
 }
 
-/// The record that a put writes over the current one.
+/// Builds the record that a put replaces the current one with.
 fn put_over(live: Option<&Record>, put: &Put, (main, sub): Position, provenance: &[u8]) -> Record {
     let value = if put.ignore_value {
         live.map_or(&[][..], Record::value)

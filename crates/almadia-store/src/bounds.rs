@@ -7,12 +7,12 @@ pub(crate) struct Bounds<'a> {
     pub(crate) end: End<'a>,
 }
 
-/// Where the keys end.
+/// The upper bound of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End<'a> {
-    /// Only the start itself.
+    /// The range contains only the start key.
     Only,
-    /// Before this key; no keys if it is at or below the start.
+    /// An exclusive bound. The range is empty unless the bound is above the start.
     Before(&'a [u8]),
     /// Unbounded: every key from the start on.
     Open,

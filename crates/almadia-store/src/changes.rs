@@ -15,10 +15,10 @@ use bytes::Bytes;
 /// The default of [`ChangeQuery::bytes_max`].
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// What a change counts towards a page in addition to its records.
+/// Per-change overhead that counts towards the page size.
 const CHANGE_BYTES: u64 = 128;
 
-/// A page ends with the current revision after this many bytes were scanned, and at once after twice as many.
+/// A page ends at the next revision boundary after scanning this many bytes, or immediately after twice as many.
 const SCANNED_BYTES_MAX: u64 = 8 << 20;
 
 /// A range with more keys is scanned: each page would visit all of them in the index.
@@ -37,7 +37,7 @@ const INDEXED_VERSIONS_MAX: usize = 4096;
 pub struct ChangeQuery {
     /// The first key. If it and `range_end` are empty, all keys are selected.
     pub key: Bytes,
-    /// As in a range request.
+    /// End of the range, as in a range request.
     pub range_end: Bytes,
     /// The position of the first change.
     pub from: Position,
@@ -45,7 +45,7 @@ pub struct ChangeQuery {
     pub last: Revision,
     /// Includes the previous version of each key.
     pub previous: bool,
-    /// A page ends at this size, which its last change may exceed. From half of it on, a page ends between revisions.
+    /// Page size limit, which the last change may exceed. A page that is half full ends at the next revision boundary.
     pub bytes_max: u64,
 }
 
@@ -89,9 +89,9 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChangePage {
-    /// In order. May be empty although there are further pages.
+    /// The changes in order. May be empty even if more pages follow.
     pub changes: Vec<Change>,
-    /// Where the next page begins. This and the earlier pages have every selected change before it.
+    /// Start of the next page. All matching changes before this position have been returned.
     pub next: Position,
 }
 
@@ -156,7 +156,7 @@ impl View {
 struct PageBuilder<'a> {
     view: &'a View,
     query: &'a ChangeQuery,
-    /// Until the page is finished, they may hold stubs and have no provenance.
+    /// The collected changes, which may contain stubs and lack provenance until the page is finished.
     changes: Vec<Change>,
     bytes: u64,
 }
@@ -217,7 +217,7 @@ impl PageBuilder<'_> {
         end_of(last)
     }
 
-    /// Where the next page begins, if this one has no room for the change at `position`.
+    /// Returns the start of the next page if the change at `position` does not fit into this one.
     fn end_before(&self, position: Position) -> Option<Position> {
         if self.changes.last()?.record.mod_revision() < position.0 {
             (self.bytes >= self.query.bytes_max / 2).then_some((position.0, 0))

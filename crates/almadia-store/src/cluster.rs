@@ -18,7 +18,7 @@ use prost::Message;
 /// The replicated state that concerns the cluster as a whole.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct ClusterTable {
-    /// 0 until it is raised.
+    /// The cluster version, or 0 if it was never raised.
     #[prost(uint32, tag = "1")]
     version: u32,
     /// The log time: the highest time of any applied entry.

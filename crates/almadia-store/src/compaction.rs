@@ -1,7 +1,7 @@
-//! Frees memory in slices: drops compacted versions, and evicts records that a checkpoint holds.
+//! Frees memory incrementally by dropping compacted versions and evicting checkpointed records.
 //!
-//! The `Compact` command moves the compacted revision at once. Reads depend on that alone, never on how far the slices are. A record
-//! leaves the revision log first, then a sweep takes it out of the index.
+//! The `Compact` command advances the compacted revision immediately. Reads depend only on that revision, never on the
+//! progress of the slices. A record is removed from the revision log first, then swept from the index.
 
 use crate::index::{Holds, Trim};
 use crate::view::View;
@@ -10,32 +10,32 @@ use almadia_command::planted::{Bug, planted};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Records that each publication drops from the front of the revision log at most, once a checkpoint holds them. Without it, records that
-/// waited for a checkpoint would stay until the next compaction.
+/// Maximum number of checkpointed records that each publication drops from the front of the revision log. Otherwise
+/// records that were waiting for a checkpoint would remain until the next compaction.
 const RELEASED_PER_PUBLICATION_MAX: usize = 256;
 
-/// The effort of a sweep for each revision of a slice. A put causes less, so slices keep pace with writes.
+/// Sweep effort per revision of a slice. It exceeds the work that a put creates, so slices keep up with writes.
 const EFFORT_PER_REVISION: u64 = 12;
 
-/// A sweep over histories drops many versions from each leaf, and the more the later it comes. This lower effort therefore
-/// keeps pace too, and spreads the sweep that follows a checkpoint over more writes.
+/// History sweep effort per write. A later sweep drops more versions per leaf, so this lower effort still keeps up, and
+/// spreads the sweep that follows a checkpoint over more writes.
 const HISTORY_EFFORT_PER_WRITE: u64 = 3;
 
-/// An eviction leaves the newest records in the revision log, for watchers and lists that are a little behind: a quarter of what the log
-/// may hold, and no more than this many.
+/// Maximum number of recent records that an eviction leaves in the revision log for slightly lagging watchers and
+/// lists. They are also limited to a quarter of the log's capacity.
 const KEPT_RECORDS_MAX: usize = 4096;
 
-/// A sweep over values spares this fraction of the revisions that still have values in memory: the newest ones.
+/// Fraction of the revisions with resident values, counted from the newest, that a value sweep skips.
 const SPARED_FRACTION: i64 = 4;
 
-/// It spares at most one revision for this many bytes that are available for their values.
+/// Bytes of available value memory required for each revision that a value sweep skips.
 const BYTES_PER_SPARED_REVISION: u64 = 1024;
 
-/// The sweeps in progress. Not part of the state: readers see no difference, and another state begins again.
+/// The sweeps in progress. They are invisible to readers, and restart when the state is replaced.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
     history: Option<Sweep>,
-    /// Pauses while the store is within its budget, so all keys take turns.
+    /// The value sweep. It pauses while the store is within budget, so keys are evicted round-robin.
     values: Option<Sweep>,
     /// Evicts all values, whatever the budget.
     all_values: Option<Sweep>,
@@ -52,18 +52,18 @@ pub(crate) struct Swept {
 #[derive(Debug)]
 struct Sweep {
     began: Trim,
-    /// The key to continue with.
+    /// The key at which the sweep resumes.
     from: Vec<u8>,
 }
 
 impl Compaction {
-    /// Does about the work that `revisions_max` puts cause. Returns true when there is more to do.
+    /// Performs roughly the cleanup that `revisions_max` puts require. Returns true if more work remains.
     pub(crate) fn slice(&mut self, state: &mut View, revisions_max: usize) -> bool {
         self.work(state, revisions_max, EFFORT_PER_REVISION);
         has_leftovers(state)
     }
 
-    /// Does the least work that keeps pace with this many writes.
+    /// Performs the minimum work needed to keep up with `writes` writes.
     pub(crate) fn keep_pace(&mut self, state: &mut View, writes: usize) {
         self.work(state, writes, HISTORY_EFFORT_PER_WRITE);
     }
@@ -90,7 +90,8 @@ impl Compaction {
         }
     }
 
-    /// Continues to evict every value that is on disk, or begins if they take much of the budget. Returns true when there is more to do.
+    /// Advances the sweep that evicts all persisted values, starting it if values use much of the budget. Returns true
+    /// if more work remains.
     pub(crate) fn evict_all_values(&mut self, state: &mut View, effort: u64) -> bool {
         if self.all_values.is_none() && !state.has_many_values() {
             return false;
@@ -147,7 +148,7 @@ fn value_horizon(state: &View) -> Revision {
     Revision(state.released.0 - spared.clamp(0, spared_max))
 }
 
-/// Does a piece of a sweep; at its end, returns how it began.
+/// Advances a sweep by one step. Returns its initial parameters once it completes.
 fn advance(
     sweep: &mut Option<Sweep>,
     state: &mut View,
@@ -182,7 +183,7 @@ fn advance(
     sweep.is_none().then_some(began)
 }
 
-/// Takes the keeper's newest segments, and decides how much of the revision log to evict.
+/// Adopts the disk store's latest segments, and decides how much of the revision log to evict.
 pub(crate) fn adopt_segments(state: &mut View) {
     let is_new = has_new_segments(state);
     let Some(paged) = state.paged.as_mut().filter(|_| is_new) else {
@@ -208,12 +209,12 @@ pub(crate) fn adopt_segments(state: &mut View) {
     }
 }
 
-/// Drops a few records that compaction kept for a checkpoint and that are in one now.
+/// Drops a few compacted records that were waiting for a checkpoint and are now persisted.
 pub(crate) fn release_some(state: &mut View) {
     release(state, RELEASED_PER_PUBLICATION_MAX);
 }
 
-/// Whether there is anything that a slice would do now.
+/// Returns true if a slice would have work to do.
 pub(crate) fn has_leftovers(state: &View) -> bool {
     state.compaction_pending()
         || can_release(state)
@@ -239,7 +240,7 @@ fn has_new_segments(state: &View) -> bool {
         .is_some_and(|paged| !Arc::ptr_eq(&paged.segments, &paged.pager.newest.load()))
 }
 
-/// Only once the revision log has released all it can: one sweep then evicts all of it.
+/// Returns false until the revision log has released all it can, so that one sweep evicts everything.
 fn has_superseded(state: &View) -> bool {
     state.paged.as_ref().is_some_and(|paged| {
         state.swept.superseded < paged.evict_to.min(state.released) && !can_release(state)
@@ -250,8 +251,8 @@ fn has_surplus(state: &View) -> bool {
     state.swept.values < state.released && state.is_over_budget()
 }
 
-/// Whether the first record of the revision log can go: in a checkpoint, not needed by live watchers, and compacted or evicted. The
-/// changes of the compacted revision itself do not count as compacted: a watch may start there.
+/// Returns true if the oldest record of the revision log is checkpointed, not needed by live watchers, and compacted or
+/// evicted. Changes at the compacted revision do not count as compacted, because a watch may start there.
 fn can_release(state: &View) -> bool {
     let (checkpointed, evict_to) = match &state.paged {
         Some(paged) => (paged.segments.revision, paged.evict_to),

@@ -7,13 +7,13 @@ use crate::read;
 use crate::view::View;
 use almadia_command::{Command, CompareTarget, Kind, LeaseId, OperationKind, Put, Txn};
 
-/// Reading a value from disk, or sorting by a value of unknown size.
+/// Cost of reading a value from disk, or of sorting by a value of unknown size.
 const VALUE_COST: u64 = 512;
 
-/// A rare command that rebuilds or drops a table of unknown size.
+/// Cost of a rare command that rebuilds or drops a table of unknown size.
 const ADMINISTRATIVE_COST: u64 = 1024;
 
-/// An upper estimate, of at least 1. The ranges of a transaction are read only if a client awaits its outcome.
+/// Returns an upper estimate of the cost, at least 1. A transaction's ranges count only if a client is waiting.
 pub(crate) fn of(state: &View, command: &Command, is_awaited: bool) -> u64 {
     match &command.kind {
         Some(Kind::Put(put)) => of_put(state, put),
@@ -79,7 +79,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn the_cost_follows_the_visited_keys_and_not_the_size_of_the_command() {
+    fn cost_depends_on_visited_keys_not_command_size() {
         const KEYS: u64 = 1000;
         let put = |number: u64| {
             Kind::Put(Put {

@@ -1,4 +1,4 @@
-//! Stores to which version a downgrade is prepared. Only for display.
+//! Stores the target version of a pending downgrade, for display only.
 
 use crate::outcome::{Answer, Refusal};
 use crate::table::{Table, TableError};
@@ -6,14 +6,14 @@ use almadia_command::DowngradeChange;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The version a downgrade is prepared to. Cheap to clone.
+/// The target version of a pending downgrade. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Downgrade {
     target: Option<Arc<str>>,
 }
 
 impl Downgrade {
-    /// The version; empty when none is prepared.
+    /// Returns the target version, or an empty string if no downgrade is pending.
     pub fn target(&self) -> &str {
         self.target.as_deref().unwrap_or("")
     }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn b5_7_one_at_a_time() {
+    fn only_one_downgrade_can_be_pending() {
         let change = |target: &str| DowngradeChange {
             target: target.to_owned(),
         };

@@ -16,12 +16,12 @@ const OF_NOTHING: u32 = 1_084_519_789;
 pub struct HistoryHash(pub(crate) u64);
 
 impl HistoryHash {
-    /// The plain number.
+    /// Returns the raw value.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// Folded to 32 bits, as etcd's API needs it. Never 0, which etcd's clients read as no answer.
+    /// Folds the hash to 32 bits for the etcd API. Never returns 0, which etcd clients treat as a missing response.
     pub const fn folded(self) -> u32 {
         match (self.0 ^ self.0 >> 32) as u32 {
             0 => OF_NOTHING,
@@ -46,7 +46,7 @@ fn hash_of(record: &Record) -> u64 {
     scatter(place.wrapping_add(scatter(content)))
 }
 
-/// Spreads every bit over all others (the finaliser of SplitMix64).
+/// Mixes the bits with the SplitMix64 finalizer.
 const fn scatter(number: u64) -> u64 {
     let mixed = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -74,11 +74,11 @@ impl Table for HistoryHash {
 /// same hash there.
 #[derive(Clone, Debug)]
 pub struct Sealed {
-    /// The compaction's entry.
+    /// The log index of the compaction.
     pub index: LogIndex,
-    /// The store's revision there.
+    /// The store's revision at that index.
     pub revision: Revision,
-    /// The compacted revision before it; 0 for none.
+    /// The previous compacted revision, or 0 if there is none.
     pub compacted_before: Revision,
     pub(crate) history: HistoryHash,
     pub(crate) tables: SealedTables,
@@ -97,7 +97,8 @@ pub(crate) struct SealedTables {
 }
 
 impl Sealed {
-    /// The hash of everything. Encodes the small tables, so it costs time in proportion to them: do not call it on the apply thread.
+    /// Hashes the whole state. This encodes the small tables and takes time proportional to their size, so do not call
+    /// it on the apply thread.
     pub fn hash(&self) -> u64 {
         let tables = &self.tables;
         let parts = [

@@ -11,10 +11,10 @@ use almadia_command::{AuthChangeKind, Import, ImportBatch, Kind, Revision};
 use bytes::Bytes;
 use prost::Message;
 
-/// A larger batch is rejected: its parts wait in memory and in the manifest.
+/// Maximum batch size. Larger batches are rejected, because their parts are buffered in memory and in the manifest.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
-/// Revisions and versions from outside stay below this, so counting on never overflows.
+/// Upper bound for imported revisions and versions, so that incrementing them never overflows.
 pub(crate) const NUMBER_MAX: i64 = i64::MAX / 2;
 
 /// The progress of an import; empty if there never was one. No `Debug`: parts may contain password hashes.
@@ -27,7 +27,7 @@ pub(crate) struct ImportTable {
     importer: u64,
     #[prost(uint64, tag = "3")]
     next_step: u64,
-    /// The beginning of the next batch.
+    /// The parts of the next batch received so far.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     parts: Vec<Bytes>,
     #[prost(bool, tag = "5")]
@@ -126,7 +126,7 @@ fn add_part(state: &mut View, import: &Import, provenance: &[u8]) -> Result<(), 
         .ok_or(ImportRefusal::Inconsistent)
 }
 
-/// `None` for a batch that would leave a state which the next start rejects.
+/// Applies a batch. Returns `None` if the resulting state would fail to load at the next startup.
 fn add_batch(state: &mut View, batch: &ImportBatch, provenance: &[u8]) -> Option<()> {
     (state.revision.0..NUMBER_MAX)
         .contains(&batch.revision)

@@ -9,21 +9,21 @@ use almadia_command::{LeaseId, Revision};
 pub struct Outcome {
     /// The store's revision after the command.
     pub revision: Revision,
-    /// The answer for the client.
+    /// The response for the client.
     pub result: Result<Answer, Refusal>,
 }
 
-/// The answer to a command or to one step of a transaction.
+/// The response to a command or to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// A value was stored.
     Put {
-        /// The record it replaced, if there was one and the request asked for it.
+        /// The previous record, if it existed and was requested.
         prev: Option<Record>,
     },
     /// The keys of a range were deleted.
     DeleteRange {
-        /// How many.
+        /// The number of deleted keys.
         deleted: i64,
         /// The deleted records in key order, if the request asked for them.
         prev: Vec<Record>,
@@ -36,9 +36,9 @@ pub enum Answer {
     Range(RangeAnswer),
     /// A lease was granted.
     LeaseGrant {
-        /// Its id.
+        /// The lease ID.
         id: LeaseId,
-        /// Its TTL in seconds.
+        /// The granted TTL in seconds.
         ttl: i64,
     },
     /// A lease was revoked and its keys deleted.
@@ -50,44 +50,44 @@ pub enum Answer {
         /// The auth revision after the change.
         auth_revision: u64,
     },
-    /// Alarms were raised or cleared: these.
+    /// The alarms that were raised or cleared.
     Alarm(Vec<Alarm>),
     /// A downgrade was prepared or cancelled.
     Downgrade,
     /// A step of an import was applied, now or earlier.
     Import {
-        /// The store takes writes.
+        /// Whether the import is complete and the store accepts writes.
         is_finished: bool,
     },
 }
 
-/// The answer to a transaction.
+/// The response to a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnAnswer {
     /// Whether all compares succeeded.
     pub succeeded: bool,
-    /// One answer for each operation of the branch that was taken.
+    /// One response for each operation of the executed branch.
     pub responses: Vec<OpAnswer>,
 }
 
-/// The answer to one step of a transaction.
+/// The response to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpAnswer {
-    /// The revision in this answer's header: the one before the transaction until an operation writes, then the transaction's own; 0 for a
-    /// nested transaction, which has an empty header.
+    /// The revision in the response header: the one before the transaction until an operation writes, then the
+    /// transaction's own. It is 0 for a nested transaction, which has an empty header.
     pub revision: Revision,
-    /// The answer itself.
+    /// The operation's response.
     pub answer: Answer,
 }
 
-/// The answer to a range.
+/// The response to a range request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeAnswer {
     /// The records in the requested order. They may contain values even if the request asked only for keys: the encoder leaves them out.
     pub records: Vec<Record>,
     /// The number of keys in the range at that revision, before limit and filters.
     pub count: i64,
-    /// Whether the limit left records out.
+    /// Whether the limit truncated the result.
     pub more: bool,
 }
 
@@ -142,25 +142,25 @@ pub enum Refusal {
     /// No downgrade is prepared.
     #[error("no downgrade is in progress")]
     NoDowngrade,
-    /// Users, roles or permissions forbid it.
+    /// An auth check failed.
     #[error(transparent)]
     Auth(#[from] AuthRefusal),
-    /// An import forbids it, or a step does not fit the import.
+    /// An import forbids the command, or an import step is invalid.
     #[error(transparent)]
     Import(#[from] ImportRefusal),
 }
 
-/// Errors around an import.
+/// Errors related to an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.text())]
 pub enum ImportRefusal {
     /// A write before the final batch.
     InProgress,
-    /// The store has data of its own.
+    /// The store is not empty.
     NotEmpty,
-    /// The store has data of a third cluster.
+    /// The store contains data imported from a different cluster.
     OtherSource,
-    /// The step is not the next one of the newest importer.
+    /// The step is out of sequence, or a newer importer has taken over.
     Superseded,
     /// A batch is over its limit.
     TooLarge,
@@ -169,7 +169,7 @@ pub enum ImportRefusal {
 }
 
 impl ImportRefusal {
-    /// For clients: what happened, and what to do.
+    /// Returns the error message for clients, including the remedy.
     pub const fn text(self) -> &'static str {
         match self {
             Self::InProgress => {
@@ -199,7 +199,7 @@ pub enum AuthRefusal {
     /// The user was authenticated before the last change of users and roles.
     #[error("users or roles have changed since the user was authenticated; authenticate again")]
     OldRevision,
-    /// The user may not do this.
+    /// The user lacks the required permission.
     #[error("permission denied")]
     PermissionDenied,
     /// The user `root` does not exist.

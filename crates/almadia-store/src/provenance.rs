@@ -7,10 +7,11 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint};
 
-/// A longer author is shortened: it is stored with every revision, and a user name can be as long as a request.
+/// Maximum author size before truncation. It is stored with every revision, and a user name can be as long as a
+/// request.
 const AUTHOR_BYTES_MAX: usize = 1024;
 
-/// The length to which each name of such an author is cut.
+/// Length to which each name in an oversized author is truncated.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The time and the author of a revision or a journal event.
@@ -24,7 +25,7 @@ pub struct Provenance {
 }
 
 impl Provenance {
-    /// Either part may be unknown.
+    /// Creates a provenance. Both the time and the author may be unknown.
     pub fn new(time_ms: u64, author: Bytes) -> Self {
         Self { time_ms, author }
     }

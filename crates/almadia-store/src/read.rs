@@ -1,7 +1,7 @@
 //! Reads a range of keys: selects, counts and sorts.
 //!
-//! It visits no more keys than the answer needs. The count comes from the index; for an old revision it comes from the range or from the
-//! changes since, whichever is cheaper.
+//! Only the keys that the response needs are visited. The count comes from the index. For an old revision, it is
+//! computed from the range or from the later changes, whichever is cheaper.
 
 use crate::bounds::{Bounds, End};
 use crate::index::{EntryRef, Span, Version};
@@ -59,7 +59,7 @@ pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<At, Refusal> 
     Ok(Some(Revision(revision)))
 }
 
-/// Executes a range that has been checked. The answer may hold stubs; only an order by value loads records, and can fail.
+/// Executes a validated range. The response may contain stubs. Only sorting by value loads records and can fail.
 pub(crate) fn range(view: &View, range: &Range, at: At) -> Result<RangeAnswer, Refusal> {
     let bounds = Bounds::new(&range.key, &range.range_end);
     if bounds.end == End::Only {
@@ -76,7 +76,7 @@ pub(crate) fn range(view: &View, range: &Range, at: At) -> Result<RangeAnswer, R
     Ok(RangeAnswer { records, count, more })
 }
 
-/// The same without counting the keys.
+/// Executes a validated range without counting the keys.
 pub(crate) fn range_uncounted(view: &View, range: &Range, at: At) -> Result<RangeAnswer, Refusal> {
     let bounds = Bounds::new(&range.key, &range.range_end);
     if bounds.end == End::Only {
@@ -143,7 +143,7 @@ pub(crate) fn is_by_value(range: &Range) -> bool {
     range.sort_target == SortTarget::Value as i32
 }
 
-/// A record as the answer holds it. A read of keys only needs nothing from disk.
+/// Converts a record for the response. A keys-only read needs no disk access.
 fn answered(range: &Range, record: Cow<'_, Record>) -> Record {
     match range.keys_only && record.is_stub() {
         true => Record::from_parts(record.parts()),
@@ -164,7 +164,7 @@ fn one(view: &View, range: &Range, at: At) -> RangeAnswer {
     }
 }
 
-/// The records of the answer, and whether there are more.
+/// Returns the records for the response, and whether there are more.
 fn select<'a>(view: &'a View, range: &Range, span: Span, at: At) -> Result<(Vec<Record>, bool), Refusal> {
     let limit = limit_of(range);
     let see = |entry: EntryRef<'a>| entry.at(at).filter(|record| passes(range, record));
@@ -215,7 +215,7 @@ fn take(mut records: impl Iterator<Item = Record>, limit: usize) -> (Vec<Record>
     (taken, more)
 }
 
-/// Applies the four filters by revision, inclusive; 0 is off.
+/// Applies the four inclusive revision filters. A value of 0 disables a filter.
 fn passes(range: &Range, record: &Record) -> bool {
     let within =
         |revision: i64, min: i64, max: i64| (min == 0 || revision >= min) && (max == 0 || revision <= max);
@@ -235,7 +235,7 @@ enum Order {
     Key,
     KeyDescending,
     By {
-        /// Total: equal records are in key order, as in etcd for up to 12 records.
+        /// A total order. Ties are broken by key, as in etcd for up to 12 records.
         compare: fn(&Record, &Record) -> Ordering,
         /// etcd applies the limit before sorting when the request has no order and no filter: it sorts the first `limit + 1` keys, then
         /// cuts. Seen on 3.5.30.

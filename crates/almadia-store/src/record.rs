@@ -1,7 +1,8 @@
 //! Stores one version of a key in one allocation, encoded as `mvccpb.KeyValue`.
 //!
-//! A range or watch answer copies these bytes instead of encoding them again. All fields except the position in the store's history are
-//! read from these bytes, so nothing is stored twice and the overhead is 32 bytes. A record never changes.
+//! Range and watch responses copy these bytes instead of re-encoding them. All fields except the position in the
+//! store's history are read from these bytes, so nothing is stored twice and the overhead is 32 bytes. Records are
+//! immutable.
 //!
 //! The first record of a revision may also hold the revision's [`Provenance`], after the encoded bytes.
 
@@ -21,7 +22,7 @@ const VERSION: u8 = 0x20;
 const VALUE: u8 = 0x2a;
 const LEASE: u8 = 0x30;
 
-/// In place of [`KEY`] in a stub. No field has this tag, so no decoder can take a stub for a key-value pair.
+/// Replaces [`KEY`] in a stub. No field has this tag, so a decoder cannot mistake a stub for a key-value pair.
 const STUB: u8 = 0;
 
 /// Flags in [`Header::key_len_and_flags`].
@@ -32,7 +33,7 @@ const FLAG_BITS: u32 = 2;
 /// Reference count, length and header.
 const OVERHEAD_BYTES: u64 = 32;
 
-/// The place of a record in the store's history: its revision, and its number among the changes of that revision.
+/// The position of a record in the store's history: its revision and sub-revision.
 pub type Position = (Revision, u32);
 
 /// The position after all records up to `revision`.
@@ -70,23 +71,23 @@ struct Header {
 pub struct RecordParts<'a> {
     /// The revision that made this version.
     pub main: Revision,
-    /// Its position among the changes of that revision, from 0.
+    /// The zero-based sub-revision.
     pub sub: u32,
     /// The revision that created the key; ignored for a tombstone.
     pub create_revision: Revision,
-    /// Puts since the creation, from 1; ignored for a tombstone.
+    /// Number of puts since the key was created, starting at 1. Ignored for a tombstone.
     pub version: i64,
     /// The lease, 0 for none; ignored for a tombstone.
     pub lease: LeaseId,
     /// Whether this is a tombstone.
     pub tombstone: bool,
-    /// Not empty.
+    /// The key, which must not be empty.
     pub key: &'a [u8],
-    /// May be empty; ignored for a tombstone.
+    /// The value, which may be empty. Ignored for a tombstone.
     pub value: &'a [u8],
 }
 
-/// Why bytes are not a record.
+/// An error from decoding a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The bytes are not the canonical encoding of a key-value pair with a key.
@@ -97,7 +98,7 @@ pub enum RecordError {
     Disagrees(Revision),
 }
 
-/// Positions of the parts of an encoding, and its numbers.
+/// The field offsets and numeric fields of an encoded record.
 struct Fields {
     key: Range<usize>,
     create_revision: i64,
@@ -231,7 +232,7 @@ impl Record {
         self.renumbered(self.sub(), provenance)
     }
 
-    /// A copy with another number within its revision. With the number 0 it keeps the stored `provenance`.
+    /// Returns a copy with a different sub-revision. Only sub-revision 0 keeps the stored `provenance`.
     pub(crate) fn renumbered(&self, sub: u32, provenance: &[u8]) -> Self {
         let provenance = if sub == 0 { provenance } else { &[] };
         let bytes = [self.encoded(), provenance].concat();
@@ -242,7 +243,7 @@ impl Record {
         self.inner.slice[0] == STUB
     }
 
-    /// Whether `record` has the fields and the length that this stub has noted.
+    /// Returns true if the fields and length of `record` match this stub.
     pub(crate) fn is_stub_of(&self, record: &Self) -> bool {
         self.parts() == record.parts() && self.encoded_len() == record.encoded_len()
     }
@@ -324,7 +325,7 @@ impl Record {
             .expect("a record's bytes were made or checked by its constructor")
     }
 
-    /// The key.
+    /// Returns the key.
     pub fn key(&self) -> &[u8] {
         let key_len = self.key_len();
         let start = 1 + encoded_len_varint(key_len as u64);
@@ -366,7 +367,7 @@ impl Record {
         Revision(self.header().mod_revision)
     }
 
-    /// Its position among the changes of its revision, from 0.
+    /// Returns the zero-based sub-revision.
     pub fn sub(&self) -> u32 {
         match self.header().key_len_and_flags & HAS_PROVENANCE {
             0 => self.header().sub_or_provenance_len,
@@ -384,7 +385,7 @@ impl Record {
         Revision(self.fields().create_revision)
     }
 
-    /// Puts since the creation, from 1; 0 for a tombstone.
+    /// Returns the number of puts since the key was created, or 0 for a tombstone.
     pub fn version(&self) -> i64 {
         self.fields().version
     }
@@ -490,7 +491,7 @@ fn put_number(tag: u8, number: i64, into: &mut Vec<u8>) {
 fn with_encoded(parts: &RecordParts<'_>, finish: impl FnOnce(&mut Vec<u8>) -> Record) -> Record {
     /// A larger buffer is freed after its use.
     const KEPT_BYTES_MAX: usize = 64 * 1024;
-    /// Room for a usual provenance.
+    /// Spare capacity for a typical provenance.
     const SPARE_BYTES: usize = 256;
     thread_local!(static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) });
 
@@ -624,12 +625,12 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_one_pointer() {
+    fn record_is_pointer_sized() {
         assert_eq!(size_of::<Option<Record>>(), size_of::<usize>());
     }
 
     #[test]
-    fn fields_that_disagree_are_refused() {
+    fn mismatched_fields_are_rejected() {
         let record = Record::from_parts(sample());
         let with = |version, create, lease, tombstone| {
             let lease = LeaseId(lease);
@@ -655,7 +656,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encoding_that_is_not_canonical_is_refused() {
+    fn non_canonical_encoding_is_rejected() {
         let record = Record::from_parts(RecordParts {
             lease: LeaseId(0),
             ..sample()
@@ -676,7 +677,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_goes_in_comes_out(
+        fn record_round_trips(
             numbers in (1i64.., any::<u32>(), 1i64.., 1i64.., any::<i64>()),
             tombstone in any::<bool>(),
             key in proptest::collection::vec(any::<u8>(), 1..200),
@@ -699,9 +700,9 @@ mod tests {
             prop_assert_eq!(read_back(&record, record.encoded()), Ok(record));
         }
 
-        /// No bytes make the decoder panic, and it returns accepted bytes unchanged.
+        /// The decoder never panics, and preserves the bytes that it accepts.
         #[test]
-        fn damage_is_an_error_or_a_record(at in 0usize..30, with in any::<u8>(), cut in 0usize..31) {
+        fn decode_does_not_panic_on_corrupt_record(at in 0usize..30, with in any::<u8>(), cut in 0usize..31) {
             let record = Record::from_parts(sample());
             let mut encoded = record.encoded().to_vec();
             encoded[at] = with;
@@ -712,7 +713,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_is_an_error(encoded in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn decode_does_not_panic_on_arbitrary_bytes(encoded in proptest::collection::vec(any::<u8>(), 0..100)) {
             let (zero, lease) = (Revision(0), LeaseId(0));
             let _ = Record::from_encoded(zero, 0, zero, 0, lease, false, &encoded);
         }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The effort of evicting values between two looks at the budget.
+/// Eviction effort between budget checks.
 const EVICTION_EFFORT: u64 = 1024;
 
 /// The contents of a checkpoint or snapshot.
@@ -32,7 +32,7 @@ pub struct RestoredState {
     pub records: Vec<Record>,
 }
 
-/// Why contents cannot be a state of the store.
+/// An error from restoring a store from invalid contents.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// A record does not come after the one before it.
@@ -86,7 +86,7 @@ pub(crate) struct Restorer {
 }
 
 impl Restorer {
-    /// Begins with everything but the records.
+    /// Initializes the state without its records.
     pub(crate) fn new(restored: &RestoredState) -> Result<Self, RestoreError> {
         let RestoredState {
             revision,

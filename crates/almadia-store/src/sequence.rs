@@ -13,7 +13,7 @@ const FAN_OUT: usize = 1 << BITS;
 #[derive(Clone, Default)]
 pub(crate) struct Sequence {
     root: Option<Node>,
-    /// A position, shifted right by this, is its child's index in the root.
+    /// The right shift that maps a position to a child index in the root.
     shift: u32,
     start: u64,
     end: u64,
@@ -230,7 +230,7 @@ mod tests {
     proptest! {
         /// Appends and drops in any order agree with a deque, clones keep their content, and every way to read gives the same result.
         #[test]
-        fn agrees_with_a_deque(steps in proptest::collection::vec((1usize..2200, 0usize..2200, any::<bool>()), 1..8)) {
+        fn sequence_matches_deque(steps in proptest::collection::vec((1usize..2200, 0usize..2200, any::<bool>()), 1..8)) {
             let (mut sequence, mut model) = (Sequence::default(), VecDeque::new());
             let mut kept: Vec<(Sequence, Vec<i64>)> = Vec::new();
             let mut next = 1;
@@ -263,7 +263,7 @@ mod tests {
 
     /// A record dropped from the front is freed at once, not with its whole chunk.
     #[test]
-    fn a_dropped_record_is_released() {
+    fn pop_front_frees_record() {
         let mut sequence = Sequence::default();
         for number in 1..40 {
             sequence.push(record(number));

@@ -101,8 +101,8 @@ impl Store {
         }
     }
 
-    /// Replaces the state by that of a snapshot which a follower has received. Existing [`Views`] and watches continue with the new state;
-    /// the next [`Views::load`] returns it.
+    /// Replaces the state with that of a snapshot received by a follower. Existing [`Views`] and watches continue with
+    /// the new state, which the next [`Views::load`] returns.
     pub fn replace(&mut self, other: Self) -> Arc<View> {
         self.state = other.state;
         self.compaction = Compaction::default();
@@ -127,11 +127,11 @@ impl Store {
             .expect("evicted values can be read")
     }
 
-    /// The same when no client waits for the answer: it skips reads, which change nothing. That is so on every member but one, and when a
-    /// log is replayed. Returns false if the command was rejected.
+    /// Applies a command that no client is waiting for, skipping its reads. This is the case on all members but one,
+    /// and during log replay. Returns false if the command was rejected.
     ///
     /// # Panics
-    /// As [`Store::apply`].
+    /// See [`Store::apply`].
     pub fn apply_unheard(&mut self, index: LogIndex, term: Term, command: &Command) -> bool {
         self.try_apply(index, term, command, false)
             .expect("evicted values can be read")
@@ -270,7 +270,7 @@ impl Store {
         keys >= LARGE_LEASE_KEYS_MIN && keys * REVOKED_KEY_BYTES > budget_bytes / 4
     }
 
-    /// Notes a log entry without a command for the store.
+    /// Marks a log entry that contains no store command as applied.
     ///
     /// # Panics
     /// When `index` is not above the last applied one.
@@ -352,7 +352,7 @@ impl Store {
         self.views.clone()
     }
 
-    /// Gives access to watches. It follows this store as long as it lives, also after [`Store::replace`].
+    /// Returns the watch hub, which remains valid for the store's lifetime, even after [`Store::replace`].
     pub fn watches(&self) -> WatchHub {
         self.publisher.hub()
     }
@@ -368,7 +368,7 @@ impl Store {
         self.compaction.slice(&mut self.state, revisions_max)
     }
 
-    /// Does only as much of that work as keeps memory bounded after this many writes.
+    /// Performs just enough compaction work to keep memory bounded after `writes` writes.
     pub fn compact_after_writes(&mut self, writes: usize) {
         self.compaction.keep_pace(&mut self.state, writes);
     }

@@ -13,11 +13,11 @@ pub(crate) trait Table: Default {
     /// Encodes the table; empty for an empty table.
     fn encode(&self) -> Bytes;
 
-    /// Decodes the table; never panics, whatever the bytes.
+    /// Decodes the table. Never panics on any input.
     fn decode(bytes: Bytes) -> Result<Self, TableError>;
 }
 
-/// Why bytes are not a table.
+/// An error from decoding a table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the {section} table is corrupt: {why}")]
 pub struct TableError {

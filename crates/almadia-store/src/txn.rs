@@ -18,7 +18,7 @@ use std::cmp::Ordering;
 /// How deeply transactions may be nested. etcd's rule on the length of lists allows 128; the decoder of requests allows about 50.
 pub const NESTING_MAX: usize = 128;
 
-/// Whether no branch writes, nested ones included: then [`View::read_txn`] answers without the log.
+/// Returns true if no branch writes at any depth, in which case [`View::read_txn`] can bypass the log.
 pub fn is_read_only(txn: &Txn) -> bool {
     let reads = |operation: &Operation| match &operation.kind {
         Some(OperationKind::Put(_) | OperationKind::DeleteRange(_)) => false,
@@ -28,9 +28,9 @@ pub fn is_read_only(txn: &Txn) -> bool {
     txn.success.iter().all(reads) && txn.failure.iter().all(reads)
 }
 
-/// Executes the single operations.
+/// Executes individual operations.
 pub(crate) trait Executor {
-    /// The revision in the header of the next answer.
+    /// Returns the revision for the next response header.
     fn revision(&self) -> Revision;
     fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal>;
     fn put(&mut self, put: &Put) -> Result<Answer, Refusal>;
@@ -135,7 +135,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Refusal> {
     }
 }
 
-/// The key must exist when the put keeps its value or its lease.
+/// Checks that the key exists if the put reuses its value or lease.
 pub(crate) fn check_kept(view: &View, put: &Put) -> Result<(), Refusal> {
     let keeps = put.ignore_value || put.ignore_lease;
     if keeps && view.newest(&put.key).is_none() {
@@ -145,7 +145,7 @@ pub(crate) fn check_kept(view: &View, put: &Put) -> Result<(), Refusal> {
     }
 }
 
-/// The lease must exist when the put names one.
+/// Checks that the put's lease, if any, exists.
 pub(crate) fn check_lease(view: &View, put: &Put) -> Result<(), Refusal> {
     if put.lease == 0 || view.leases.contains(LeaseId(put.lease)) {
         Ok(())

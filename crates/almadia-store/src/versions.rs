@@ -1,6 +1,6 @@
-//! Lists the versions of one key, newest first, as far as compaction has left them.
+//! Lists the uncompacted versions of one key, newest first.
 //!
-//! Serves the console and operators; no command reads this.
+//! This serves the console and operators. No command depends on it.
 
 use crate::outcome::Refusal;
 use crate::record::{Record, end_of};
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_deleted_and_comes_again() {
+    fn history_includes_delete_and_recreate() {
         let mut script = Script::new();
         script.check(None, &[]);
         script.put("a");
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_leaves_what_a_read_there_sees() {
+    fn compaction_keeps_version_visible_at_compacted_revision() {
         let mut script = Script::new();
         for value in ["a", "b", "c"] {
             script.put(value);
@@ -148,9 +148,8 @@ mod tests {
         script.check(None, &[]);
     }
 
-    /// Both changes of a key in one transaction are listed, in their order.
     #[test]
-    fn deleted_and_put_in_one_transaction() {
+    fn history_lists_delete_and_put_in_same_txn() {
         let mut script = Script::new();
         script.put("a");
         let operations = [OperationKind::DeleteRange(delete()), OperationKind::Put(put("b"))];
@@ -164,7 +163,7 @@ mod tests {
 
     /// Long histories are stored in another way than short ones.
     #[test]
-    fn a_key_that_is_put_often() {
+    fn history_lists_versions_of_frequently_written_key() {
         let mut script = Script::new();
         for number in 0..300 {
             if number % 7 == 6 {

@@ -35,12 +35,12 @@ pub struct View {
     pub(crate) applied: (LogIndex, Term),
     pub(crate) membership: Bytes,
     pub(crate) revision: Revision,
-    /// 0 for none. Not above `revision`.
+    /// The compacted revision, or 0 if there is none. Never above `revision`.
     pub(crate) compacted: Revision,
     pub(crate) index: Index,
     /// The revision log: the records that are neither compacted nor evicted, and those that a checkpoint or a live watcher still needs.
     pub(crate) revlog: Sequence,
-    /// The memory of its records.
+    /// Memory used by the records in the revision log.
     pub(crate) revlog_bytes: u64,
     /// The revision log has every record after this revision. The others are compacted, or in the segments of `paged`.
     pub(crate) released: Revision,
@@ -137,12 +137,12 @@ impl View {
         &self.membership
     }
 
-    /// The leases.
+    /// Returns the lease table.
     pub fn leases(&self) -> &LeaseTable {
         &self.leases
     }
 
-    /// Users, roles, permissions.
+    /// Returns the users, roles and permissions.
     pub fn auth(&self) -> &AuthTable {
         &self.auth
     }
@@ -157,10 +157,10 @@ impl View {
         &self.downgrade
     }
 
-    /// The hash of all changes up to `revision`. The cost follows the changes since then.
+    /// Returns the hash of all changes up to `revision`. The cost is proportional to the number of later changes.
     ///
     /// # Errors
-    /// As a read there.
+    /// Fails if a read at `revision` would fail.
     pub fn hash_at(&self, revision: Revision) -> Result<HistoryHash, Refusal> {
         if revision < self.compacted {
             return Err(Refusal::Compacted);
@@ -223,10 +223,10 @@ impl View {
         Ok(answer)
     }
 
-    /// The same without counting: at an old revision, counting may cost more than the answer. For a page of a longer read.
+    /// Reads a page of a longer range without counting keys, which at an old revision may cost more than the read.
     ///
     /// # Errors
-    /// As [`View::range`].
+    /// See [`View::range`].
     pub fn range_uncounted(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
         read::check(range)?;
         let at = read::standing_alone(self, range.revision)?;
@@ -252,8 +252,8 @@ impl View {
             .is_some_and(|paged| paged.evicts_values || (1..self.released.0).contains(&revision))
     }
 
-    /// The memory that [`View::range`] needs at most for evicted records. Visits the same keys, but reads no file. May stop
-    /// counting once it is above `bytes_max`.
+    /// Returns an upper bound of the memory that [`View::range`] needs for evicted records. Visits the same keys, but
+    /// reads no files. May stop counting above `bytes_max`.
     pub fn evicted_bytes(&self, range: &Range, bytes_max: u64) -> u64 {
         if !self.may_load(range.revision) {
             return 0;
@@ -317,8 +317,9 @@ impl View {
         revision > self.released
     }
 
-    /// Notes that a checkpoint holds everything up to `revision`, so that compaction need not keep it for the next one. Until the first
-    /// call compaction keeps nothing back: the code that writes checkpoints must call this once before the first command is applied.
+    /// Records that everything up to `revision` is checkpointed, so that compaction need not retain it. Compaction
+    /// retains nothing until the first call, so the checkpoint writer must call this once before the first command is
+    /// applied.
     pub fn note_checkpointed(&self, revision: Revision) {
         self.checkpointed.store(revision.0, Ordering::Relaxed);
     }

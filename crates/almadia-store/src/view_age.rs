@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Shared by consecutive views and their clones. The flag says that it was sampled.
+/// Shared by consecutive views and their clones. The flag is set once the generation has been sampled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Generation(Arc<AtomicBool>);
 
 impl Generation {
-    /// Call it before a view is published.
+    /// Must be called before a view is published.
     pub(crate) fn advance(&mut self) {
         if self.0.load(Ordering::Relaxed) {
             *self = Self::default();
@@ -46,7 +46,7 @@ mod tests {
     use crate::Store;
 
     #[test]
-    fn only_an_outdated_view_that_is_held_has_an_age() {
+    fn age_counts_only_outdated_views_still_held() {
         let (mut store, mut ages) = (Store::empty(), ViewAges::default());
         let mut age = |view: &View, now| ages.sample(view, Duration::from_secs(now)).as_secs();
         let held = View::clone(&store.publish());

@@ -18,13 +18,13 @@ use tonic::{Response, Status};
 /// Keys per page: enough to be fast, few enough for every message limit.
 const PAGE_KEYS: i64 = 1000;
 
-/// The longest wait for a connection, and for a login on it.
+/// Timeout for connecting, and for logging in.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// A connection to one member.
 #[derive(Clone)]
 pub struct MemberClient {
-    /// Its name in errors.
+    /// The member's name in error messages.
     name: String,
     channel: Channel,
     connection: Connection,
@@ -35,7 +35,7 @@ pub struct MemberClient {
 pub struct Contents {
     /// The revision of all pages.
     pub revision: i64,
-    /// In key order.
+    /// The pairs, in key order.
     pub pairs: Vec<KeyValue>,
 }
 
@@ -43,16 +43,16 @@ impl MemberClient {
     /// Connects to the member at this URL.
     ///
     /// # Errors
-    /// It cannot be reached.
+    /// Fails if the member is unreachable.
     pub async fn connect(url: &str) -> Result<Self, String> {
         let address = address(url, &Security::default()).map_err(|error| error.to_string())?;
         Self::connect_as(&address.authority, &address, None).await
     }
 
-    /// Connects as a user; errors use this name for the member.
+    /// Connects as a user. `name` identifies the member in errors.
     ///
     /// # Errors
-    /// It cannot be reached, or the login fails.
+    /// Fails if the member is unreachable or the login fails.
     pub async fn connect_as(name: &str, address: &Address, login: Option<&Login>) -> Result<Self, String> {
         let named = |reason: &str| format!("{name}: {reason}");
         let channel = connect(address, CONNECT_MAX).await;
@@ -66,7 +66,7 @@ impl MemberClient {
         })
     }
 
-    /// The connection, for other calls.
+    /// Returns the underlying channel.
     pub fn channel(&self) -> Channel {
         self.channel.clone()
     }
@@ -86,10 +86,10 @@ impl MemberClient {
             .map_err(|status| format!("{}: {}", self.name, status.message()))
     }
 
-    /// Writes one key; returns the revision.
+    /// Writes one key and returns the revision.
     ///
     /// # Errors
-    /// The member's message.
+    /// Returns the member's error message.
     pub async fn put(&self, key: &str, value: &str) -> Result<i64, String> {
         let put = PutRequest {
             key: key.to_owned().into(),
@@ -100,10 +100,10 @@ impl MemberClient {
         Ok(answer.header.map_or(0, |header| header.revision))
     }
 
-    /// Reads one key, linearizably.
+    /// Reads one key with a linearizable read.
     ///
     /// # Errors
-    /// The member's message.
+    /// Returns the member's error message.
     pub async fn get(&self, key: &str) -> Result<Option<KeyValue>, String> {
         let range = RangeRequest {
             key: key.to_owned().into(),
@@ -113,18 +113,18 @@ impl MemberClient {
         Ok(answer.kvs.into_iter().next())
     }
 
-    /// Reads all pairs under a prefix at one revision, page by page. The first page is linearizable and fixes the revision.
+    /// Reads all pairs under a prefix in pages. The first page is linearizable and fixes the revision.
     ///
     /// # Errors
-    /// The member's message.
+    /// Returns the member's error message.
     pub async fn contents(&self, prefix: &str) -> Result<Contents, String> {
         self.contents_at(prefix, 0).await
     }
 
-    /// The same at a given revision; 0 is the current one.
+    /// Reads all pairs under a prefix at `revision`, where 0 is the current one.
     ///
     /// # Errors
-    /// The member's message.
+    /// Returns the member's error message.
     pub async fn contents_at(&self, prefix: &str, revision: i64) -> Result<Contents, String> {
         let mut contents = Contents {
             revision,
@@ -153,10 +153,10 @@ impl MemberClient {
         }
     }
 
-    /// The members of the cluster, confirmed by a majority.
+    /// Returns the member list, confirmed by a quorum.
     ///
     /// # Errors
-    /// The member's message.
+    /// Returns the member's error message.
     pub async fn members(&self) -> Result<Vec<Member>, String> {
         let mut client = ClusterClient::new(self.connection());
         let request = MemberListRequest { linearizable: true };
@@ -164,10 +164,10 @@ impl MemberClient {
         Ok(answer.members)
     }
 
-    /// The member's status.
+    /// Returns the member's status.
     ///
     /// # Errors
-    /// The member's message.
+    /// Returns the member's error message.
     pub async fn status(&self) -> Result<StatusResponse, String> {
         let mut client = MaintenanceClient::new(self.connection());
         self.answer(client.status(StatusRequest {}).await)

@@ -1,6 +1,6 @@
-//! Runs and watches clusters of processes.
+//! Runs and monitors clusters of member processes.
 //!
-//! `demo` shows one, `verify` tests one, the benchmark finds its leader, and the program's own tests break theirs.
+//! It is used by `demo`, `verify`, the benchmark's leader detection, and the binary's fault tests.
 
 pub mod client;
 pub mod demo;

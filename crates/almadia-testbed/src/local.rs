@@ -1,6 +1,6 @@
 //! Runs members as processes on this machine: starts, stops and kills them.
 //!
-//! It knows processes, ports and directories; it never calls a member.
+//! This module manages processes, ports and directories, and never sends requests to a member.
 
 use std::fs::File;
 use std::io;
@@ -12,20 +12,20 @@ use std::time::{Duration, Instant};
 
 use almadia_client::member_start::is_free;
 
-/// Ports are chosen from here on: below the range that systems use for outgoing connections (from 32768 on Linux). Otherwise an
-/// outgoing connection could take a port while its member is down, even the connection of a peer that tries to reach this port.
+/// The lowest port to allocate. Ports stay below the ephemeral range (from 32768 on Linux). Otherwise an outgoing
+/// connection, even that of a peer dialing this port, could take the port while its member is down.
 const PORT_MIN: u16 = 10_000;
 const PORTS: u16 = 20_000;
-/// Ports that differ only in the last digit: in a set that digit is the ordinal.
+/// Size of a block of ports that differ only in the last digit, which is the ordinal in a self-managed cluster.
 const BLOCK: u16 = 10;
 
-/// The interval of checks whether a stopping process has ended.
+/// Polling interval while waiting for a process to exit.
 const POLL: Duration = Duration::from_millis(5);
 
 /// The settings of a cluster.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The almadia program.
+    /// Path of the `almadia` binary.
     pub program: PathBuf,
     /// The directory for data and logs; it must exist.
     pub directory: PathBuf,
@@ -38,15 +38,15 @@ pub struct Plan {
 /// One member as a process.
 #[derive(Debug)]
 pub struct LocalMember {
-    /// `almadia-0`, `almadia-1` and so on.
+    /// The member's name, such as `almadia-0`.
     pub name: String,
-    /// Its client URL.
+    /// The client URL.
     pub client_url: String,
-    /// Its peer URL.
+    /// The peer URL.
     pub peer_url: String,
-    /// Its data directory.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// Its output, of all starts one after the other.
+    /// The log file, which is appended to across restarts.
     pub log_file: PathBuf,
     process: Option<Child>,
 }
@@ -56,7 +56,7 @@ pub struct LocalMember {
 pub struct LocalCluster {
     plan: Plan,
     members: Vec<LocalMember>,
-    /// `None`: every member gets a list of all members.
+    /// The settings of a self-managed cluster. With `None`, every member gets a static member list.
     set: Option<PodSet>,
 }
 
@@ -64,27 +64,27 @@ pub struct LocalCluster {
 #[derive(Debug)]
 struct PodSet {
     founders: usize,
-    /// Their peer URLs, with `%d` for the ordinal.
+    /// The peer URL pattern, with `%d` for the ordinal.
     pattern: String,
     /// The file with the target size.
     size_file: PathBuf,
 }
 
 impl LocalCluster {
-    /// Chooses names, ports and directories; starts nothing.
+    /// Allocates names, ports and directories without starting any member.
     ///
     /// # Errors
-    /// No ports are free.
+    /// Fails if no ports are free.
     pub fn new(plan: Plan) -> io::Result<Self> {
         let ports = free_ports(plan.members)?;
         let peer_url = |ordinal: usize| format!("http://127.0.0.1:{}", ports[ordinal]);
         Self::with_peers(plan, peer_url, None)
     }
 
-    /// The same for a set: the first `founders` form the cluster, and [`LocalCluster::set_size`] changes the target size.
+    /// Prepares a self-managed cluster of initially `founders` members. See [`LocalCluster::set_size`].
     ///
     /// # Errors
-    /// No ports are free, or the size cannot be written.
+    /// Fails if no ports are free or the size file cannot be written.
     pub fn of_set(plan: Plan, founders: usize) -> io::Result<Self> {
         assert!(plan.members <= usize::from(BLOCK), "an ordinal has one digit");
         let pattern = format!("http://127.0.0.1:{}%d", free_block()? / BLOCK);
@@ -116,10 +116,10 @@ impl LocalCluster {
         Ok(Self { plan, members, set })
     }
 
-    /// Sets the target size of the set. The file is replaced in one step, so that a member never reads half a number.
+    /// Sets the target size. The file is replaced atomically, so that a member never reads a partial number.
     ///
     /// # Errors
-    /// The system's error.
+    /// Returns any I/O error.
     pub fn set_size(&self, size: usize) -> io::Result<()> {
         let set = self.set.as_ref().expect("members of a list have no size");
         let next = set.size_file.with_extension("next");
@@ -179,7 +179,7 @@ impl LocalCluster {
         command
     }
 
-    /// Starts a member that does not run.
+    /// Starts a stopped member.
     ///
     /// # Errors
     /// The process cannot be started.
@@ -210,7 +210,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Starts all members that do not run.
+    /// Starts all stopped members.
     ///
     /// # Errors
     /// A process cannot be started.
@@ -222,7 +222,7 @@ impl LocalCluster {
             .try_for_each(|ordinal| self.start(ordinal))
     }
 
-    /// Whether the member's process runs.
+    /// Returns true if the member's process is running.
     pub fn is_running(&mut self, ordinal: usize) -> bool {
         let process = &mut self.members[ordinal].process;
         process
@@ -267,16 +267,16 @@ impl LocalCluster {
     /// Kills a member and removes its data.
     ///
     /// # Errors
-    /// The system's error.
+    /// Returns any I/O error.
     pub fn wipe(&mut self, ordinal: usize) -> io::Result<()> {
         self.kill(&[ordinal]);
         std::fs::remove_dir_all(&self.members[ordinal].data_dir)
     }
 
-    /// Sends a member the signal to stop (SIGTERM).
+    /// Sends SIGTERM to a member.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the member is not running.
     pub fn ask_to_stop(&self, ordinal: usize) -> io::Result<()> {
         let member = &self.members[ordinal];
         let Some(process) = &member.process else {
@@ -289,10 +289,10 @@ impl LocalCluster {
         Ok(rustix::process::kill_process(id, rustix::process::Signal::TERM)?)
     }
 
-    /// Sends SIGTERM and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// It does not run, or does not end in time; then it still runs.
+    /// Fails if the member is not running, or does not exit in time, in which case it keeps running.
     pub fn stop(&mut self, ordinal: usize, limit: Duration) -> io::Result<ExitStatus> {
         self.ask_to_stop(ordinal)?;
         let member = &mut self.members[ordinal];
@@ -313,10 +313,10 @@ impl LocalCluster {
         }
     }
 
-    /// Waits until a member has ended; clients continue meanwhile.
+    /// Waits asynchronously for a member to exit.
     ///
     /// # Errors
-    /// It does not end in time.
+    /// Fails on a timeout.
     pub async fn end_of(&mut self, ordinal: usize, limit: Duration) -> Result<ExitStatus, String> {
         let deadline = Instant::now() + limit;
         loop {
@@ -333,10 +333,10 @@ impl LocalCluster {
         }
     }
 
-    /// Sends SIGTERM to these members at the same time, as Kubernetes does, and waits until each has exited with success.
+    /// Sends SIGTERM to these members simultaneously, as Kubernetes does, and waits for them to exit.
     ///
     /// # Errors
-    /// One does not end in time, or fails.
+    /// Fails if a member does not exit successfully in time.
     pub async fn stop_well(&mut self, ordinals: &[usize], limit: Duration) -> Result<(), String> {
         let running: Vec<usize> = ordinals
             .iter()
@@ -385,10 +385,10 @@ fn last_lines(path: &Path, count: usize) -> Vec<String> {
         .collect()
 }
 
-/// Finds free ports. They are not reserved: the next process must take them.
+/// Finds free ports without reserving them.
 ///
 /// # Errors
-/// Too few are free.
+/// Fails if not enough ports are free.
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let free = (0..PORTS).map(|_| next_port(1)).filter(|port| is_free(*port));
     let ports: Vec<u16> = free.take(count).collect();
@@ -417,7 +417,7 @@ fn next_port(count: u16) -> u16 {
 /// Creates a temporary directory for this process.
 ///
 /// # Errors
-/// The system's error.
+/// Returns any I/O error.
 pub fn new_directory(name: &str) -> io::Result<PathBuf> {
     let base = std::env::temp_dir();
     for attempt in 0..100 {
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_s_ports_differ_in_the_last_digit() {
+    fn self_managed_cluster_ports_differ_in_last_digit() {
         let directory = tempfile::tempdir().expect("a directory");
         let plan = Plan {
             program: "almadia".into(),
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_names_every_member() {
+    fn command_line_lists_every_member() {
         let plan = Plan {
             program: "almadia".into(),
             directory: "/nowhere".into(),
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ended_is_seen() {
+    fn detects_exited_process() {
         let directory = tempfile::tempdir().expect("a directory");
         let plan = Plan {
             program: "/bin/false".into(),

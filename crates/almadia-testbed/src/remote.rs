@@ -10,10 +10,10 @@ use almadia_proto::etcdserverpb::StatusResponse;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The time limit of one request, and the pause between two rounds.
+/// The request timeout and the polling interval.
 const ASK_MAX: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(20);
-/// The longest time until a member returns all its data.
+/// Timeout for reading all of a member's data.
 const READ_MAX: Duration = Duration::from_secs(30);
 
 /// The members' statuses, in their order.
@@ -22,11 +22,11 @@ pub type Statuses = Vec<Result<StatusResponse, String>>;
 /// The leader, according to the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leader {
-    /// Its position among the members.
+    /// The leader's index in the member list.
     pub ordinal: usize,
-    /// Its ID.
+    /// The leader's member ID.
     pub member: u64,
-    /// Its term.
+    /// The leader's term.
     pub term: u64,
 }
 
@@ -40,7 +40,7 @@ pub struct RemoteCluster {
 }
 
 impl RemoteCluster {
-    /// These members, called as this user.
+    /// Creates a handle that calls these members as the given user.
     pub fn new(members: Vec<(String, Address)>, login: Option<Arc<Login>>) -> Self {
         Self {
             members,
@@ -49,16 +49,16 @@ impl RemoteCluster {
         }
     }
 
-    /// The same with another time limit for a member's status.
+    /// Sets the timeout for status requests.
     #[must_use]
     pub fn with_ask_max(self, ask_max: Duration) -> Self {
         Self { ask_max, ..self }
     }
 
-    /// The members almadia-0, almadia-1 and so on at these URLs.
+    /// Creates a handle for the members at these URLs, named `almadia-0`, `almadia-1` and so on.
     ///
     /// # Errors
-    /// The invalid URL.
+    /// Fails on an invalid URL.
     pub fn at(urls: &[String]) -> Result<Self, String> {
         let named = |(ordinal, url): (usize, &String)| {
             let address = address(url, &Security::default()).map_err(|error| error.to_string())?;
@@ -82,7 +82,7 @@ impl RemoteCluster {
     /// Polls the members' statuses until `found` returns a value.
     ///
     /// # Errors
-    /// The last statuses, after the time limit.
+    /// Describes the last statuses on a timeout.
     pub async fn wait_for<T>(
         &self,
         limit: Duration,
@@ -91,10 +91,10 @@ impl RemoteCluster {
         self.poll(limit, found).await.map_err(|last| self.describe(&last))
     }
 
-    /// The same for a caller that describes the statuses itself. It asks at least once.
+    /// Polls the statuses at least once, until `found` returns a value.
     ///
     /// # Errors
-    /// The last statuses, after the time limit.
+    /// Returns the last statuses, unformatted, on a timeout.
     pub async fn poll<T>(
         &self,
         limit: Duration,
@@ -133,17 +133,17 @@ impl RemoteCluster {
     /// Connects to one member.
     ///
     /// # Errors
-    /// It cannot be reached.
+    /// Fails if the member is unreachable.
     pub async fn client(&self, ordinal: usize) -> Result<MemberClient, String> {
         let (name, address) = &self.members[ordinal];
         MemberClient::connect_as(name, address, self.login.as_deref()).await
     }
 
-    /// Compares the acknowledged writes under a prefix with the data of every member. A member may need a moment before it serves
-    /// again; its data must then be right.
+    /// Compares the acknowledged writes under a prefix with every member's data. A member may be briefly unavailable,
+    /// but its data must be correct once it responds.
     ///
     /// # Errors
-    /// The first wrong member and its errors, or why it cannot be read.
+    /// Describes the first member that has incorrect data or cannot be read.
     pub async fn holds(&self, history: &WriteHistory, prefix: &str) -> Result<(), String> {
         for (ordinal, (name, _)) in self.members.iter().enumerate() {
             let read = || async {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_one_that_a_majority_follows() {
+    fn agreed_leader_requires_majority() {
         let leader = Some(Leader {
             ordinal: 1,
             member: 11,
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn caught_up_means_the_same_revision_and_everything_applied() {
+    fn same_revision_requires_all_members_fully_applied() {
         assert_eq!(
             same_revision(&vec![status(1, 1, 1, 5, 10), status(2, 1, 1, 5, 10)]),
             Some(5)

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The longest wait for one member before a write's outcome counts as unknown, and for a write altogether.
+/// Timeouts for one attempt, after which the outcome is unknown, and for the whole write.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 const WRITE_MAX: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ const WRITE_MAX: Duration = Duration::from_secs(10);
 pub struct Acknowledged {
     /// The written value.
     pub value: String,
-    /// Its revision.
+    /// The revision of the write.
     pub revision: i64,
     /// When the response arrived.
     pub at: Instant,
@@ -34,11 +34,11 @@ pub struct Acknowledged {
 pub struct WriteHistory {
     /// The acknowledged writes, by key.
     pub acknowledged: BTreeMap<String, Acknowledged>,
-    /// Keys and values of writes that may or may not have been carried out.
+    /// Keys and values of writes whose outcome is unknown.
     pub unknown: BTreeMap<String, String>,
-    /// Writes that were never carried out, by reason.
+    /// Number of rejected writes, by reason.
     pub refused: BTreeMap<String, usize>,
-    /// Broken promises seen while writing.
+    /// Invariant violations observed while writing.
     pub violations: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ impl Writers {
         Self::start_with(urls, &TlsArguments::default(), prefix, count)
     }
 
-    /// The same with certificates, for members with `https://` URLs.
+    /// Starts writers that use certificates, for members with `https://` URLs.
     ///
     /// # Errors
     /// The URLs are invalid, or a certificate cannot be used.
@@ -78,7 +78,7 @@ impl Writers {
         Ok(Self::start_on(clusters, prefix))
     }
 
-    /// The same with one client per writer.
+    /// Starts one writer per client.
     pub fn start_on(clusters: Vec<Cluster>, prefix: &str) -> Self {
         let (stop, stopped) = watch::channel(false);
         let mut tasks = JoinSet::new();
@@ -208,7 +208,7 @@ impl WriteHistory {
     }
 }
 
-/// The longest time between two of these moments, given in any order; `None` for fewer than two.
+/// Returns the longest gap between the unordered `times`, or `None` if there are fewer than two.
 pub fn longest_silence(times: impl IntoIterator<Item = Instant>) -> Option<Duration> {
     let mut times = Vec::from_iter(times);
     times.sort_unstable();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_measured_from_the_disturbance() {
+    fn longest_gap_is_measured_from_disturbance() {
         let start = Instant::now();
         let history = history(start);
         let from = start + Duration::from_millis(15);
@@ -264,9 +264,9 @@ mod tests {
         );
     }
 
-    /// The check must work: it finds each kind of loss, and accepts what is allowed.
+    /// The check detects each kind of loss, and accepts the permitted outcomes.
     #[test]
-    fn losses_are_found() {
+    fn compare_detects_lost_writes() {
         let history = history(Instant::now());
         assert_eq!(history.compare(&held()), Vec::<String>::new());
         let mut with_unknown = held();

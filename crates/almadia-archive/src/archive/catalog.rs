@@ -22,7 +22,7 @@ pub struct Catalog {
     pub chunks: Vec<Chunk>,
 }
 
-/// A state of a cluster: after a revision and a journal event.
+/// A cluster state, identified by its last revision and journal event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
     /// The timeline that contains the point.
@@ -35,7 +35,7 @@ pub struct Point {
     pub time_ms: u64,
 }
 
-/// Every point from `first` to `last` can be restored.
+/// A range in which every point from `first` to `last` can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
     /// The oldest restorable point.
@@ -46,7 +46,7 @@ pub struct Interval {
     pub bytes: u64,
 }
 
-/// Changes of a timeline that no chunk has. Displays as the cause of an error.
+/// A gap in a timeline that no chunk covers. Displays as the cause of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Hole {
@@ -62,7 +62,7 @@ impl Catalog {
         Ok(Self::of(folder.files(NAME_PREFIX).await?))
     }
 
-    /// From names and sizes. Other names are ignored.
+    /// Builds a catalog from object names and sizes, ignoring unrecognized names.
     pub fn of(files: impl IntoIterator<Item = (String, u64)>) -> Self {
         let mut catalog = Self::default();
         for (name, bytes) in files {
@@ -75,7 +75,7 @@ impl Catalog {
         catalog
     }
 
-    /// Forgets the objects with these names.
+    /// Removes the matching objects from the catalog.
     pub(super) fn remove(&mut self, is_removed: impl Fn(&str) -> bool) {
         self.snapshots.retain(|snapshot| !is_removed(&snapshot.name()));
         self.chunks.retain(|chunk| !is_removed(&chunk.name()));
@@ -130,7 +130,7 @@ impl Catalog {
         (clocks.chain(of_snapshots).max().unwrap_or(0), timeline.number)
     }
 
-    /// The fewest chunks that lead from `from` as far as possible, in order.
+    /// Returns the shortest sequence of chunks that extends as far as possible from `from`.
     pub fn chain(&self, timeline: Timeline, from: Mark) -> Vec<Chunk> {
         let mut chunks = self.chunks_of(timeline).iter().peekable();
         let (mut chain, mut reached) = (Vec::new(), from);

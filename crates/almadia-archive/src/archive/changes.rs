@@ -17,7 +17,7 @@ use super::object::ReadError;
 /// The number of chunks whose indexes are fetched at the same time.
 const PREFETCH_CHUNKS_MAX: usize = 32;
 
-/// The blocks of a chunk are prefetched with its index if they are no larger; otherwise only when they are needed.
+/// Maximum size of the blocks that are prefetched with a chunk's index. Larger ones are fetched on demand.
 const PREFETCH_BYTES_MAX: u64 = 256 << 10;
 
 /// A revision with more changes is returned in parts.

@@ -9,7 +9,7 @@ use super::format::{Block, Content, Index, PRELUDE_BYTES, Query};
 use super::name::Chunk;
 use super::object::{Object, ReadError};
 
-/// Blocks that are closer to each other are fetched in one request.
+/// Maximum gap between blocks that are fetched in one request.
 const SKIPPED_BYTES_MAX: u64 = 128 << 10;
 
 /// A chunk whose index has been read and verified.
@@ -82,7 +82,7 @@ impl<'a> ChunkReader<'a> {
         selected.map(|(block, at)| (block.clone(), at)).collect()
     }
 
-    /// Checks that the records are those that the name promises.
+    /// Checks that the records match the chunk's name.
     fn check(&self, content: &Content, query: &Query) -> Result<(), ReadError> {
         let (start, end) = (self.chunk.start.position, self.chunk.end.position);
         let mut changes = content

@@ -20,25 +20,25 @@ use prost::encoding::{decode_varint, encode_varint};
 const MAGIC: &[u8; 8] = b"ALMA-chg";
 const FORMAT_VERSION: u32 = 1;
 
-/// The bytes before the index.
+/// Size of the header that precedes the index.
 pub(super) const PRELUDE_BYTES: u64 = 20;
 
 /// A block is closed once its records exceed this size.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The index has only this much of a block's first and last key. Longer keys make queries read more blocks.
+/// Maximum length of a block's first and last key in the index. Longer keys make queries read more blocks.
 const INDEX_KEY_BYTES_MAX: usize = 256;
 
 /// The memory that sorting a record takes.
 const SORT_BYTES_PER_RECORD: usize = 48;
 
-/// LZ4 cannot compress more, so a larger declared size is damage, and is not allocated.
+/// Maximum compression ratio of LZ4. A larger declared size indicates corruption, and is not allocated.
 const COMPRESSION_RATIO_MAX: usize = 256;
 
-/// The changes and events that a reader wants.
+/// Selects the changes and events to read.
 #[derive(Clone, Debug, Default)]
 pub struct Query {
-    /// The keys. Without a range, no key is selected.
+    /// The key ranges. If empty, no keys are selected.
     pub ranges: Vec<KeyRange>,
     /// Whether to include journal events.
     pub events: bool,
@@ -65,7 +65,7 @@ pub(super) struct Change {
     pub author: Bytes,
     #[prost(int64, tag = "5")]
     create_revision: i64,
-    /// 0 for a deletion.
+    /// The key's version, or 0 for a deletion.
     #[prost(int64, tag = "6")]
     version: i64,
     #[prost(int64, tag = "7")]
@@ -84,7 +84,8 @@ pub(super) struct Index {
     pub excluded: Vec<Bytes>,
     #[prost(message, repeated, tag = "3")]
     blocks: Vec<Block>,
-    /// No snapshot led to the chunk when it was stored. This tells a snapshot that was never taken from a lost one.
+    /// Whether the chunk had no base snapshot when it was stored. Distinguishes a snapshot that was never taken from a
+    /// lost one.
     #[prost(bool, tag = "4")]
     pub awaits_snapshot: bool,
 }
@@ -107,13 +108,13 @@ pub(super) struct Block {
 /// The selected records of a chunk.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Content {
-    /// With their keys.
+    /// The changes, with their keys.
     pub changes: Vec<(Bytes, Change)>,
     pub events: Vec<JournalEvent>,
 }
 
 impl Query {
-    /// All keys and all events.
+    /// Selects all keys and events.
     pub(crate) fn everything() -> Self {
         Self {
             ranges: vec![prefix_range(b"")],
@@ -121,7 +122,7 @@ impl Query {
         }
     }
 
-    /// All events and no key.
+    /// Selects only events.
     pub fn events() -> Self {
         Self {
             ranges: Vec::new(),
@@ -137,7 +138,7 @@ impl Query {
         self.ranges.iter().any(contains)
     }
 
-    /// Truncation keeps the order of keys, so this never misses a block.
+    /// Returns true if the block may contain selected records. Key truncation preserves order, so no block is missed.
     pub(super) fn overlaps(&self, block: &Block) -> bool {
         let overlaps = |range: &KeyRange| {
             *truncated(&range.key) <= block.last_key[..] && is_before_end(&block.first_key, range)
@@ -263,7 +264,7 @@ impl Index {
         Self::decode(decompress(rest, crc)?).map_err(|error| error.to_string())
     }
 
-    /// Each block with its place in the chunk. `start` is the end of the index.
+    /// Returns each block with its byte range in the chunk. `start` is the end of the index.
     pub(super) fn blocks(&self, start: u64) -> impl Iterator<Item = (&Block, Range<u64>)> {
         self.blocks.iter().scan(start, |offset, block| {
             let start = *offset;
@@ -380,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_has_golden_bytes() {
+    fn chunk_matches_golden_bytes() {
         let parts = encode("n", &["x".into()], false, &[one_put()]);
         let block = b"\x0c\0\0\0\xc0\x01k\x09\x08\x07\x18\x09\x30\x01\x42\x01v";
         assert_eq!(parts[1], block[..]);
@@ -396,9 +397,9 @@ mod tests {
     }
 
     proptest! {
-        /// Promise: bytes with a valid checksum, which a faulty writer could produce, never cause a panic.
+        /// This includes bytes with a valid checksum, which a faulty writer could produce.
         #[test]
-        fn any_bytes_are_decoded_or_rejected(
+        fn decode_does_not_panic_on_arbitrary_bytes(
             noise in prop::collection::vec(any::<u8>(), 0..40),
             kept in 0..=12_usize,
             is_compressed: bool,

@@ -38,7 +38,7 @@ struct LeasePayload {
     revoke: Option<i64>,
 }
 
-/// Stands for a dropped event. It has no payload, so an earlier release refuses to replay it.
+/// Creates a placeholder for a dropped event. It has no payload, so earlier releases reject it during replay.
 pub fn placeholder(sequence: u64, revision: i64, time_ms: u64) -> JournalEvent {
     message!(JournalEvent {
         sequence,
@@ -55,7 +55,7 @@ pub fn is_placeholder(event: &JournalEvent) -> bool {
 }
 
 impl LeaseRepair {
-    /// Continues the tables of a snapshot.
+    /// Starts from the tables of a snapshot.
     pub(super) fn after(tables: &View) -> Self {
         Self {
             sequence: tables.journal().last_sequence(),

@@ -1,7 +1,7 @@
 //! Reads the archive that `almadia backup follow` writes: snapshots, and chunks of changes between them.
 //!
-//! The archive may change while it is read. An object that has vanished or is damaged is replaced by others that have
-//! the same changes; if there are none, the error names the cause and the nearest restorable point.
+//! The archive may change while it is read. A missing or corrupt object is replaced by others that have the same
+//! changes. If there are none, the error reports the cause and the nearest restorable point.
 
 mod catalog;
 mod changes;
@@ -54,9 +54,9 @@ pub struct Archive {
     location: String,
     folder: Place,
     identities: Identities,
-    /// Without the objects in `unusable`.
+    /// The catalog, excluding the objects in `unusable`.
     catalog: RefCell<Rc<Catalog>>,
-    /// The objects that could not be read, by name; for a damaged one, the description of its damage.
+    /// The unreadable objects by name, with a description of the corruption, if any.
     unusable: RefCell<BTreeMap<String, Option<String>>>,
 }
 
@@ -71,7 +71,7 @@ impl Archive {
         Self::find(&place, identity).await?.ok_or_else(|| absent(&place))
     }
 
-    /// The same; `None` if the location has no archive.
+    /// Opens the archive of a backup location, or returns `None` if it has none.
     pub async fn find(place: &Place, identity: &IdentityArguments) -> Result<Option<Self>, CommandError> {
         let (folder, identities) = (place.subfolder(FOLDER), identity.load()?);
         let mut catalog = Catalog::load(&folder).await?;
@@ -163,7 +163,7 @@ impl Archive {
         }
     }
 
-    /// The descriptions of the damaged objects that were found so far.
+    /// Describes the corrupt objects found so far.
     pub fn damages(&self) -> Vec<String> {
         self.unusable.borrow().values().flatten().cloned().collect()
     }
@@ -205,7 +205,7 @@ impl Archive {
             .unwrap_or_else(|| self.lost(point))
     }
 
-    /// Whether an object was discarded since then.
+    /// Returns true if an object was discarded since `catalog` was obtained.
     fn has_changed_since(&self, catalog: &Rc<Catalog>) -> bool {
         !Rc::ptr_eq(catalog, &self.catalog())
     }

@@ -1,4 +1,4 @@
-//! Encodes in each object's name which part of which history the object holds.
+//! Encodes each object's timeline and position range in its name.
 //!
 //! Resuming, pruning and listing read only names, so they need no private key. A name never reveals a key or a value.
 //!
@@ -11,7 +11,7 @@ use std::fmt;
 
 use crate::encryption::SUFFIX;
 
-/// The beginning of every name.
+/// The prefix of every object name.
 pub(crate) const NAME_PREFIX: &str = "t";
 
 /// Revisions, sequences and times in a name are below this, so that arithmetic on them cannot overflow.
@@ -22,11 +22,11 @@ const NUMBER_LIMIT: u64 = 1 << 62;
 /// Jobs that start at the same time derive the same timeline, so they need no coordination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timeline {
-    /// Counts the timelines of an archive from 1.
+    /// The timeline's number within the archive, starting at 1.
     pub number: u32,
     /// The archived cluster.
     pub cluster_id: u64,
-    /// The same for a cluster and for all clusters that were restored from it.
+    /// An identifier shared by a cluster and all clusters restored from it.
     pub lineage: u64,
     /// A checksum of the excluded prefixes and the recipients.
     pub settings: u32,
@@ -34,7 +34,7 @@ pub struct Timeline {
     pub is_encrypted: bool,
 }
 
-/// A place between two changes. Along a timeline, later positions compare as greater.
+/// A position between two changes. Within a timeline, later positions compare as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// The last complete revision.
@@ -87,7 +87,8 @@ pub struct Snapshot {
     pub timeline: Timeline,
     /// The position and time of its state.
     pub mark: Mark,
-    /// When its revision was written; 0 if unknown. It tells equal revision numbers of two timelines apart.
+    /// The time of the snapshot's revision, or 0 if unknown. Distinguishes equal revision numbers in different
+    /// timelines.
     pub written_ms: u64,
     /// As [`Chunk::clock_ms`].
     pub clock_ms: u64,
@@ -106,7 +107,7 @@ impl Chunk {
         self.timeline.name(&fields, "chunk")
     }
 
-    /// `None` unless [`Chunk::name`] gives exactly this name.
+    /// Parses a name in exactly the form that [`Chunk::name`] produces.
     pub fn parse(name: &str, bytes: u64) -> Option<Self> {
         let (timeline, mut fields) = Fields::after_timeline(name)?;
         let chunk = Self {
@@ -131,7 +132,7 @@ impl Snapshot {
         self.timeline.name(&fields, "db")
     }
 
-    /// `None` unless [`Snapshot::name`] gives exactly this name.
+    /// Parses a name in exactly the form that [`Snapshot::name`] produces.
     pub fn parse(name: &str, bytes: u64) -> Option<Self> {
         let (timeline, mut fields) = Fields::after_timeline(name)?;
         let snapshot = Self {
@@ -146,7 +147,7 @@ impl Snapshot {
 }
 
 impl Timeline {
-    /// Whether it is of this cluster, or of one that shares its origin through a restore.
+    /// Returns true if the timeline belongs to this cluster, or to one related to it by a restore.
     pub fn is_related(self, cluster_id: u64, lineage: u64) -> bool {
         self.cluster_id == cluster_id || (lineage != 0 && self.lineage == lineage)
     }
@@ -192,7 +193,7 @@ impl fmt::Display for Mark {
     }
 }
 
-/// The numbers of a name.
+/// A parser for the numeric fields of a name.
 struct Fields<'a>(std::str::Split<'a, [char; 3]>);
 
 impl<'a> Fields<'a> {

@@ -20,12 +20,12 @@ const ENCRYPTED_FRONT_BYTES: u64 = 96 << 10;
 /// Why an object cannot be read.
 #[derive(Debug)]
 pub(crate) enum ReadError {
-    /// It was deleted after the listing, usually because a larger chunk replaced it.
+    /// The object was deleted after the listing, usually because a larger chunk replaced it.
     Missing,
     Damaged(String),
     /// The key is missing or wrong.
     Locked(UnlockError),
-    /// The failure says nothing about the object.
+    /// A failure that is unrelated to the object itself.
     Failed(CommandError),
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Object<'a> {
 /// The fetched parts of an object, readable like a file.
 struct Fetched {
     bytes: u64,
-    /// With their offsets. The first one is the front.
+    /// The fetched parts with their offsets. The first is the start of the object.
     parts: Vec<(u64, Bytes)>,
     offset: u64,
 }

@@ -29,13 +29,13 @@ use crate::cannot_use;
 /// Changes are passed to the store's thread in batches of this size. The task waits while one batch is queued.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The values that the store keeps in memory.
+/// Maximum size of the values that the store keeps in memory.
 const VALUES_BYTES_MAX: u64 = 8 << 20;
 
 /// Changes for the store; `None` after the last ones.
 type Batch = Option<Vec<Replayed>>;
 
-/// What a restored state lacks.
+/// Describes the data that is missing from a restored state.
 #[non_exhaustive]
 pub struct Restored {
     /// The prefixes that were not archived.
@@ -122,7 +122,7 @@ impl Archive {
         sent.map_err(ReadError::Failed).and(written)
     }
 
-    /// Also succeeds if the store has stopped receiving: it reports its own error.
+    /// Sends the changes to the store. Succeeds if the store stops receiving, because it reports its own error.
     async fn send_changes(
         &self,
         route: &Route,
@@ -154,8 +154,8 @@ impl Archive {
     }
 }
 
-/// What the IDs derive from, besides the revision and the flags. Members compare hashes of their states, so the name
-/// includes the snapshot exactly where that leaves a trace in the state.
+/// Returns the name from which the IDs are derived, along with the revision and the flags. Members compare state
+/// hashes, so the name includes the snapshot exactly when that affects the state.
 fn state_name(point: Point, base: Snapshot, tables: &View, restored: &Restored) -> String {
     let (timeline, start) = (point.timeline, base.mark.position);
     let mut name = format!(
@@ -177,7 +177,7 @@ fn state_name(point: Point, base: Snapshot, tables: &View, restored: &Restored) 
     name
 }
 
-/// Returns the size of the item.
+/// Adds an item to the batch and returns its size.
 fn add_item(
     batch: &mut Vec<Replayed>,
     item: Item,

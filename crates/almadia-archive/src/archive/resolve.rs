@@ -1,4 +1,4 @@
-//! Finds the point of an archive that a time or a revision names.
+//! Resolves a time or a revision to a point in an archive.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -32,7 +32,7 @@ pub enum Target {
 /// Chooses among timelines.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scope {
-    /// Only the timeline with this number.
+    /// Restricts the search to the timeline with this number.
     pub timeline: Option<u32>,
     /// If several timelines have the target, those of this cluster are preferred.
     pub cluster_id: Option<u64>,
@@ -50,7 +50,7 @@ struct Candidate {
 }
 
 impl Archive {
-    /// The restorable point that the target names.
+    /// Resolves the target to a restorable point.
     pub async fn resolve(&self, target: Target, scope: Scope) -> Result<Point, CommandError> {
         let timelines = self.catalog().timelines();
         if let Some(number) = scope
@@ -80,7 +80,7 @@ impl Archive {
         }
     }
 
-    /// The same state in another timeline, if damage has made a point unrestorable.
+    /// Finds the same state in another timeline, if corruption has made a point unrestorable.
     pub async fn substitute(&self, lost: Point, scope: Scope) -> Option<Point> {
         if self.catalog().route(lost).is_some() {
             return None;
@@ -97,7 +97,7 @@ impl Archive {
         self.catalog().error_near(target, scope, cause)
     }
 
-    /// Fails rather than return an older point because a chunk is missing.
+    /// Returns the newest point. Fails instead of returning an older one if a chunk is missing.
     async fn newest(&self, scope: Scope) -> Result<Point, CommandError> {
         let catalog = self.catalog();
         let mut intervals = catalog.intervals();
@@ -150,7 +150,7 @@ impl Archive {
         })
     }
 
-    /// Leaves out the intervals without a private key whose history another interval has.
+    /// Omits intervals that cannot be decrypted if another interval has the same history.
     async fn without_locked_copies(&self, mut intervals: Vec<Interval>) -> Vec<Interval> {
         for at in (0..intervals.len()).rev() {
             let one = intervals[at];
@@ -188,7 +188,7 @@ impl Archive {
         }
     }
 
-    /// The error names the chunk that could not be read.
+    /// Finds the target in an interval. The error identifies the chunk that could not be read.
     async fn find_in(&self, interval: Interval, target: Target) -> Result<Candidate, (String, ReadError)> {
         let (catalog, first) = (self.catalog(), interval.first);
         if target == Target::Revision(first.revision) {
@@ -347,7 +347,7 @@ impl Target {
 }
 
 impl From<point::Target> for Target {
-    /// An age counts from this machine's clock.
+    /// Resolves an age against the local clock.
     fn from(target: point::Target) -> Self {
         match target {
             point::Target::Revision(revision) => Self::Revision(revision),

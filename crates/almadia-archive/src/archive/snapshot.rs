@@ -23,7 +23,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// A snapshot without the SHA-256 at its end, which is verified when the reader arrives there.
 pub(super) struct VerifyingReader {
     content: Take<Box<dyn Read + Send>>,
-    /// `None` once it was compared.
+    /// The running digest, or `None` once it has been verified.
     digest: Option<Context>,
 }
 
@@ -83,7 +83,7 @@ impl Archive {
         Ok(())
     }
 
-    /// A snapshot in a bucket is downloaded to `scratch` first.
+    /// Opens a snapshot, first downloading it to `scratch` if it is in a bucket.
     pub(super) async fn open_snapshot(
         &self,
         snapshot: Snapshot,

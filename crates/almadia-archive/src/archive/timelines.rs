@@ -79,7 +79,7 @@ impl Route {
 }
 
 impl Timeline {
-    /// Whether both are of one cluster, but have different excluded prefixes or recipients.
+    /// Returns true if both timelines belong to one cluster but differ in excluded prefixes or recipients.
     pub fn differs_in_settings(self, other: Self) -> bool {
         (self.cluster_id, self.lineage) == (other.cluster_id, other.lineage)
             && self.settings != other.settings

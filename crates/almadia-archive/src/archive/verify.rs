@@ -52,7 +52,7 @@ impl Archive {
         snapshot.inspect(None).map(drop).map_err(ReadError::damaged)
     }
 
-    /// Returns whether the object is damaged.
+    /// Records a verification result, and returns true if the object is corrupt.
     async fn note(
         &self,
         name: String,
@@ -85,7 +85,8 @@ impl Archive {
         }
     }
 
-    /// Fails if a lost snapshot has made a whole timeline unrestorable. What a stopped job also leaves is only a warning.
+    /// Fails if a lost snapshot has made a whole timeline unrestorable. States that a stopped job can also leave only
+    /// cause warnings.
     fn check_snapshots(&self, awaiting: &BTreeSet<Chunk>) -> Result<Vec<String>, CommandError> {
         let (catalog, mut warnings) = (self.catalog(), Vec::new());
         for timeline in catalog.timelines() {
@@ -117,7 +118,7 @@ impl Archive {
         self.incompleteness(self.catalog().newest_timeline()?)
     }
 
-    /// The same for any timeline.
+    /// Describes a timeline if it has no snapshot or no chunk.
     pub fn incompleteness(&self, timeline: Timeline) -> Option<String> {
         let (catalog, number) = (self.catalog(), timeline.number);
         match (catalog.snapshots_of(timeline), catalog.chunks_of(timeline)) {

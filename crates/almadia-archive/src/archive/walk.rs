@@ -1,6 +1,6 @@
-//! Streams the changes of all timelines, each change once, and names the missing parts.
+//! Streams each change of all timelines once, and reports missing parts.
 //!
-//! Like a restore, a walk continues at the next snapshot after damage, and fails only if the newest changes are lost.
+//! Like a restore, a walk resumes at the next snapshot after corruption, and fails only if the newest changes are lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use super::resolve::{Scope, Target};
 use super::timelines::Transition;
 use crate::key_range::overlaps;
 
-/// The wanted part of the history. A walk may return more.
+/// The requested part of the history. A walk may return more.
 #[derive(Clone, Debug)]
 pub struct Window {
     /// The bounds on the revision.
@@ -33,9 +33,9 @@ pub enum Walked {
     Start(Point),
     /// A revision or an event.
     Item(Item),
-    /// Says where a history begins.
+    /// A notice that a new history branch begins.
     Branch(String),
-    /// Says which changes cannot be read.
+    /// A notice about changes that cannot be read.
     Missing(String),
 }
 
@@ -44,7 +44,7 @@ pub struct Walk<'a> {
     archive: &'a Archive,
     query: &'a Query,
     window: Window,
-    /// The catalog before any damage was found.
+    /// The catalog before any corruption was found.
     listed: Rc<Catalog>,
     /// The catalog from which the current span was chosen.
     planned: Rc<Catalog>,
@@ -109,7 +109,7 @@ impl Archive {
         })
     }
 
-    /// The less of the query a timeline can answer, the higher its rank.
+    /// Ranks a timeline. The less of the query it covers, the higher its rank.
     async fn rank(&self, timeline: Timeline, query: &Query) -> Result<usize, CommandError> {
         if self.is_locked(timeline).await {
             return Ok(usize::MAX);
@@ -233,7 +233,7 @@ impl Walk<'_> {
 }
 
 impl Window {
-    /// Everything from this time on.
+    /// Selects everything starting at this time.
     pub fn since(time_ms: u64) -> Self {
         Self {
             revisions: 0..=i64::MAX,

@@ -7,13 +7,13 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use object_store::{Certificate, ClientOptions};
 use reqwest::Url;
 
-/// For a part on its way to the store, and between two pieces of a download.
+/// Timeout for uploading a part, and between two chunks of a download.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// The values that the library takes for true.
+/// The values that the library parses as true.
 const TRUE_VALUES: [&str; 5] = ["1", "true", "on", "yes", "y"];
 
-/// Each is a way to log in. Without any, the library would ask for an EC2 role for minutes.
+/// The settings of each authentication method. Without any, the library would spend minutes requesting an EC2 role.
 const LOGINS: [&[Setting]; 5] = [
     &[Setting::AccessKeyId, Setting::SecretAccessKey],
     &[Setting::WebIdentityTokenFile, Setting::RoleArn],
@@ -99,7 +99,7 @@ fn from_environment() -> Result<AmazonS3Builder, CommandError> {
     Ok(settings)
 }
 
-/// The library panics at values that cannot stand in a request.
+/// Rejects values that are invalid in a request, on which the library would panic.
 fn check(setting: Setting, value: &str) -> Result<(), &'static str> {
     let is_word = value
         .bytes()
@@ -125,9 +125,9 @@ fn check(setting: Setting, value: &str) -> Result<(), &'static str> {
 mod tests {
     use super::*;
 
-    /// Promise: no request in virtual-host style goes out without the bucket's name.
+    /// No virtual-hosted-style request may be sent without the bucket name.
     #[test]
-    fn the_bucket_is_in_every_virtual_endpoint() {
+    fn virtual_endpoint_always_includes_bucket() {
         for (endpoint, bucket, expected) in [
             ("https://s3.example", "b", Some("https://b.s3.example")),
             (

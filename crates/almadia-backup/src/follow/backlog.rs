@@ -6,7 +6,7 @@ use almadia_archive::archive::{Mark, placeholder};
 use almadia_proto::almadia_v1::{ChangesResponse, EventKind, HistoryPosition, JournalEvent};
 use almadia_proto::message;
 
-/// Further events go into the next part of a response, so that any number of placeholders takes bounded memory.
+/// Maximum number of events per part of a response, which bounds the memory used by placeholders.
 const PART_EVENTS_MAX: usize = 4096;
 
 /// The events after the end of the archive, with a placeholder for each dropped one.
@@ -15,7 +15,7 @@ const PART_EVENTS_MAX: usize = 4096;
 /// therefore after a placeholder.
 pub(super) struct EventBacklog {
     kept: VecDeque<JournalEvent>,
-    /// The next event, unless that is kept.
+    /// The placeholder for the next event, used unless the journal still has that event.
     next: JournalEvent,
 }
 
@@ -97,7 +97,7 @@ mod tests {
         EventBacklog::after(end, journal.iter().map(event).collect())
     }
 
-    /// Promise: every revision and every sequence number is stored once, and before the position of its part.
+    /// Every revision and sequence number is stored exactly once, before the position of its part.
     #[test]
     fn dropped_events_become_placeholders() {
         let journal = [
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_change_to_access_control_is_never_bridged() {
+    fn dropped_auth_event_is_never_replaced_by_placeholder() {
         assert!(backlog(&[(3, 4, EventKind::Auth), (9, 4, EventKind::Lease)]).is_some());
         assert!(backlog(&[(2, 4, EventKind::Lease), (4, 4, EventKind::Auth)]).is_none());
     }

@@ -16,15 +16,15 @@ use super::monitor::Operation;
 use super::source::{SourceError, advance};
 use super::{Job, Progress, RETRY_PAUSE};
 
-/// When this much waits for the writer, the feed stops reading. The cluster keeps the changes until it compacts them.
+/// Queue size at which the feed stops reading. The cluster retains the changes until it compacts them.
 const QUEUE_BYTES_MAX: usize = 12 << 20;
 
-/// A member whose stream makes no progress for this long is hung or cut off, and is left for another one. The limit
-/// doubles with each attempt that achieves nothing, so that a large change also arrives over a slow link.
+/// Initial stall timeout, after which the feed switches to another member. It doubles after each attempt without
+/// progress, so that a large change can arrive over a slow link.
 const STALL_MIN: Duration = Duration::from_secs(3);
 const STALL_MAX: Duration = Duration::from_secs(24);
 
-/// One response advances the retention clock by at most this, so that a jump of the cluster time expires nothing.
+/// Maximum advance of the retention clock per response, so that a jump in cluster time expires nothing.
 const CLOCK_STEP_MAX_MS: u64 = 5000;
 
 /// The changes of one response.
@@ -44,7 +44,7 @@ pub(super) struct Feed<'a> {
     job: &'a Job<'a>,
     progress: &'a Progress,
     cluster_id: u64,
-    /// Everything up to here is in the queue, or has left it.
+    /// The mark up to which all changes have been queued.
     end: Mark,
     witness: Witness,
     tx: mpsc::UnboundedSender<(Batch, OwnedSemaphorePermit)>,
@@ -278,9 +278,9 @@ mod tests {
         Batch::of(response, Mark::default(), Witness::default())
     }
 
-    /// Promise: a stream that resumes inside a large revision stores each change once.
+    /// A stream that resumes inside a large revision stores each change once.
     #[test]
-    fn a_repeated_part_of_a_revision_is_skipped() {
+    fn repeated_part_of_revision_is_skipped() {
         let part = first(response(vec![revision(5, 0..4)], vec![], (4, 0, 49)));
         assert_eq!((part.end.position.sub, part.end.time_ms), (4, 50));
         let again = Batch::of(
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_witness_is_the_last_revision_or_event() {
+    fn witness_is_last_revision_or_event() {
         let witness = |event_revision| {
             let events = vec![event(1, event_revision, EventKind::Auth)];
             let witness = first(response(vec![revision(5, 0..1)], events, (5, 1, 0))).witness;
@@ -312,9 +312,9 @@ mod tests {
         assert_eq!([witness(3), witness(4), witness(5)], [(5, 50), (5, 50), (6, 51)]);
     }
 
-    /// Promise: a clock that jumps by a year does not age the archive.
+    /// A clock that jumps by a year does not age the archive.
     #[test]
-    fn a_jump_of_the_cluster_time_is_one_step_of_the_retention_clock() {
+    fn cluster_time_jump_advances_retention_clock_by_one_step() {
         let before = first(response(vec![], vec![], (1, 0, 1000)));
         let after = Batch::of(
             response(vec![], vec![], (1, 0, YEAR_MS)),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeline_ends_before_an_import() {
+    fn timeline_ends_before_import() {
         let events = vec![event(1, 4, EventKind::Auth), event(2, 5, EventKind::Import)];
         let mut response = response(vec![revision(5, 0..1), revision(9, 0..1)], events, (9, 2, 99));
         assert!(cut_at_import(&mut response, Mark::default()));

@@ -39,7 +39,7 @@ use self::timeline::Ended;
 use self::writer::Writer;
 use crate::download::DownloadArguments;
 
-/// The pause before a failed operation is repeated. The job never gives up.
+/// Delay before retrying a failed operation. The job retries indefinitely.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long the S3 client retries a request by itself. Its pauses grow, which would delay the recovery from an outage.
@@ -96,7 +96,7 @@ struct Job<'a> {
     folder: Place,
     download: DownloadArguments,
     recipients: Recipients,
-    /// Sorted, and none is a prefix of another.
+    /// The excluded prefixes, sorted, with none a prefix of another.
     excluded: Vec<Bytes>,
     keep_ms: Option<u64>,
     snapshot_interval_ms: u64,
@@ -104,7 +104,7 @@ struct Job<'a> {
     monitor: Monitor,
 }
 
-/// What the activities know of each other while they extend one timeline.
+/// State shared between the tasks that extend one timeline.
 struct Progress {
     /// The last chunk that this job has stored, or resumed from.
     stored: watch::Sender<Chunk>,
@@ -116,7 +116,7 @@ struct Progress {
     dropped_sequence: Cell<u64>,
 }
 
-/// Runs until a signal arrives, or until the job is refused.
+/// Runs until a signal arrives or the job is rejected.
 pub(crate) async fn run(arguments: &Arguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let mut interrupt = Interrupt::new()?;
     let job = Job::new(arguments, cluster)?;

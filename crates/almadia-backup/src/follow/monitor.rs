@@ -20,13 +20,13 @@ use super::RETRY_PAUSE;
 /// A failure that persists is logged again after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Further connections to the metrics address wait in the listener's queue.
+/// Maximum number of concurrent metrics connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 16;
 
 /// A connection to the metrics address is closed after this time.
 const CONNECTION_MAX: Duration = Duration::from_secs(5);
 
-/// What can fail.
+/// An operation whose failures are tracked.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {
     Read,
@@ -58,7 +58,7 @@ metrics! {
     }
 }
 
-/// The job's own wall clock is never used: it may differ from the cluster's.
+/// Tracks the job's health. It never uses the local wall clock, which may differ from the cluster's.
 pub(super) struct Monitor {
     metrics: FollowMetrics,
     /// A cluster time, and when it was read.
@@ -85,7 +85,7 @@ impl Monitor {
             .set((Duration::from_millis(time_ms), Instant::now()));
     }
 
-    /// The end of this chunk is now the newest restorable point.
+    /// Records the end of this chunk as the newest restorable point.
     pub(super) fn note_restorable(&self, head: &Chunk) {
         let age = current(&self.cluster_time).saturating_sub(Duration::from_millis(head.end.time_ms));
         self.lag.set((age, Instant::now()));
@@ -135,7 +135,7 @@ impl Monitor {
         }
     }
 
-    /// Answers `/metrics` and `/livez`.
+    /// Serves `/metrics` and `/livez`.
     pub(super) async fn serve(&self, listener: Option<TcpListener>) -> Infallible {
         if let Some(listener) = listener {
             let connections = stream::poll_fn(|context| listener.poll_accept(context).map(Some));
@@ -194,7 +194,7 @@ pub(super) fn listen(address: &str) -> Result<TcpListener, CommandError> {
     })
 }
 
-/// A duration that has grown since it was noted.
+/// Returns a recorded duration plus the time elapsed since it was recorded.
 fn current(noted: &Cell<(Duration, Instant)>) -> Duration {
     let (then, at) = noted.get();
     then + at.elapsed()

@@ -13,25 +13,26 @@ use tokio::time::timeout;
 
 use super::{Job, Progress, source};
 
-/// A member writes a checkpoint before it sends the first byte.
+/// Timeout per member, which allows for the checkpoint that precedes the first byte.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// The longest wait for the cluster time to advance after a snapshot.
+/// Timeout for the cluster time to advance after a snapshot.
 const CLOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A snapshot whose log time is older than this was taken of an idle cluster.
 const IDLE_MS: u64 = 2000;
 
-/// More than twice the largest manifest. A snapshot that has none by then is invalid.
+/// Maximum number of bytes to buffer for the manifest, over twice its maximum size. Beyond that the snapshot is
+/// invalid.
 const FRONT_BYTES_MAX: usize = 160 << 20;
 
-/// Passes a snapshot on, and reads its position from the manifest at its front.
+/// Forwards a snapshot to a writer, and reads its position from the leading manifest.
 struct ManifestReader<W> {
     out: W,
-    /// Empty once the manifest was read.
+    /// The buffered start of the snapshot. Empty once the manifest has been read.
     front: Vec<u8>,
-    /// The manifest is tried whenever `front` has doubled.
+    /// The buffer size at the last parse attempt. Parsing is retried whenever `front` has doubled.
     tried_bytes: usize,
     state: Option<SnapshotState>,
 }

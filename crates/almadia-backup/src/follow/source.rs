@@ -18,10 +18,10 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Code, Streaming};
 
-/// The longest wait for a member's first response while there are other members to try, whatever `--timeout` is.
+/// Timeout for a member's first response while other members remain to be tried, regardless of `--timeout`.
 const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
 
-/// The longest wait for a further response of a stream that only re-reads.
+/// Timeout between the responses of a stream that only re-reads history.
 const REREAD_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// A part of the error with which a member ends a stream that would skip an event.
@@ -84,7 +84,7 @@ impl Source {
         }
     }
 
-    /// Makes the next call connect anew, and begin with another member.
+    /// Makes the next call reconnect, starting with a different member.
     pub(super) fn switch_member(&self) {
         let cluster = self.cluster();
         let mut addresses = cluster.addresses().to_vec();
@@ -116,7 +116,7 @@ impl Source {
         self.open(cluster_id, message).await
     }
 
-    /// These revisions with values, and no events.
+    /// Streams these revisions with their values, but no events.
     pub(super) async fn revisions(
         &self,
         cluster_id: u64,
@@ -180,8 +180,8 @@ impl Source {
         require_same(found == witness && position.revision >= last && position.sequence >= sequence)
     }
 
-    /// The same if the witness cannot be reproduced, because it was dropped or depends on other excluded prefixes. A
-    /// cluster that was rolled back has written the same positions at later times.
+    /// Checks the history by timestamps when the witness was dropped or depends on other excluded prefixes. A cluster
+    /// that was rolled back has written the same positions at later times.
     pub(super) async fn check_times(
         &self,
         cluster_id: u64,
@@ -297,7 +297,7 @@ fn require_same(is_same_history: bool) -> Result<(), SourceError> {
         .ok_or_else(|| SourceError::Discontinued(reason.to_owned()))
 }
 
-/// Asks the member that `cluster` has used last.
+/// Fetches the status from the member that `cluster` used last.
 pub(super) async fn status(cluster: &Cluster) -> Result<RevisionAtResponse, CommandError> {
     let call = |connection| async move {
         let message = request(RevisionAtRequest::default());

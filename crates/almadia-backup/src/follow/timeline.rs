@@ -14,7 +14,7 @@ use super::monitor::Operation;
 use super::source::SourceError;
 use super::{Job, Progress, RETRY_PAUSE, writer};
 
-/// The codes by which an object store rejects the bucket's name or the credentials.
+/// The object store error codes for an invalid bucket name or invalid credentials.
 const STORE_REFUSALS: [&str; 4] = [
     "NoSuchBucket",
     "AccessDenied",
@@ -132,7 +132,7 @@ async fn start_after(job: &Job<'_>, old: &Chunk) -> Result<(Mark, Witness), Sour
     Ok((end.mark(), witness))
 }
 
-/// The first chunk is empty, but another job, or this one after a restart, can resume from it.
+/// Stores an empty first chunk, from which another job, or this one after a restart, can resume.
 async fn store_start(
     job: &Job<'_>,
     catalog: &Catalog,

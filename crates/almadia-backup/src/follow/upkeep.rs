@@ -25,7 +25,7 @@ const CHAIN_BYTES_MIN: u64 = 256 << 20;
 /// The pause after a failed snapshot doubles up to this, because each attempt costs a member a checkpoint.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// Further objects are left to the next round, so that a snapshot is not delayed.
+/// Maximum number of deletions per round, so that snapshots are not delayed.
 const DELETIONS_MAX: usize = 1000;
 
 struct Upkeep<'a> {
@@ -136,7 +136,7 @@ fn is_snapshot_due(catalog: &Catalog, head: &Chunk, base: Option<Snapshot>, inte
         || chain.iter().map(|chunk| chunk.bytes).sum::<u64>() > newest.bytes.max(CHAIN_BYTES_MIN)
 }
 
-/// Stops at the first object that stays, because the order keeps the chains whole.
+/// Deletes objects in order, stopping at the first that cannot be deleted so that chains stay intact.
 async fn delete(job: &Job<'_>, names: impl Iterator<Item = String>) -> Result<(), CommandError> {
     for name in names.take(DELETIONS_MAX) {
         if let Deletion::Locked(why) = job.folder.delete(&name).await? {

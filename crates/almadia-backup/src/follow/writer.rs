@@ -16,7 +16,7 @@ use super::{Job, Progress, RETRY_PAUSE};
 /// The interval between two chunks while there are changes. Together with the upload, it bounds the loss in a disaster.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Without changes, only every so many intervals get a chunk. It records that the time has passed.
+/// Number of flush intervals between chunks while idle. These chunks record the passage of time.
 const IDLE_INTERVALS: u64 = 4;
 
 /// A chunk is final once its changes take this much memory, or span this much time.
@@ -26,7 +26,7 @@ const FINAL_SPAN_MS: u64 = 3_600_000;
 /// The changes of a single interval are final from this size on, so that a busy cluster's changes are stored only once.
 const UNMERGED_BYTES: usize = FINAL_BYTES / 4;
 
-/// So many chunks of one level are merged into one of the next level.
+/// Number of chunks of one level that are merged into one of the next level.
 const MERGED_COUNT: usize = 60;
 
 /// A chunk is sent again if it is not stored within this time, plus its transfer at this rate. The S3 client would wait
@@ -52,7 +52,7 @@ pub(super) struct Writer<'a> {
 /// The beginning of a chunk that is not final.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Part {
-    /// The number of merges that led to it.
+    /// The number of merges that produced the chunk.
     level: u8,
     start: Mark,
     /// An index into [`Writer::records`].
@@ -218,7 +218,7 @@ pub(super) async fn store(
 mod tests {
     use super::*;
 
-    /// Promise: an hour of chunks leaves few objects, and each change is stored at most three times.
+    /// An hour of chunks leaves few objects, and each change is stored at most three times.
     #[test]
     fn small_chunks_are_merged_by_level() {
         let (mut parts, mut stored_count) = (Vec::new(), 0);

@@ -47,14 +47,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mount_point_is_rejected_with_a_remedy() {
+    fn mount_point_is_rejected_with_advice() {
         let error = resolve(Path::new("/dev")).unwrap_err().to_string();
         assert!(error.contains("/dev is a mount point"), "{error}");
         assert!(error.contains("--data-dir /dev/data"), "{error}");
     }
 
     #[test]
-    fn a_symbolic_link_leads_to_the_restored_directory() {
+    fn symlink_resolves_to_restored_directory() {
         let root = tempfile::tempdir().unwrap();
         let [link, target, restored] = ["link", "target", "restored"].map(|name| root.path().join(name));
         assert_eq!(resolve(&link).unwrap(), link);

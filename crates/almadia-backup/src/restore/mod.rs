@@ -1,7 +1,8 @@
-//! Restores a backup or a point of an archive, whole or not at all.
+//! Atomically restores a backup or a point of an archive.
 //!
-//! In a set only the first member restores, as a cluster of one, and the others join it. Restored ids derive from the backup: a member
-//! that restored again after losing its disk would vote under its old id, without its log.
+//! In a self-managed cluster only the first member restores, as a single-member cluster, and the others join it.
+//! Restored IDs derive from the backup, so a member that restored again after losing its disk would vote under its old
+//! ID without its log.
 
 mod destination;
 mod report;
@@ -190,9 +191,11 @@ async fn restore_whole<T>(
     outcome
 }
 
-/// Waits until another member belongs to a cluster, or all wait to bootstrap one. A silent member may have data.
+/// Waits until another member belongs to a cluster, or all are waiting to bootstrap. An unresponsive member may have
+/// data.
 ///
-/// A set may have been scaled beyond `size`, so all ordinals are asked; only there, silence counts as no member.
+/// The cluster may have been scaled beyond `size`, so all ordinals are probed. Only beyond `size` does an unresponsive
+/// member count as absent.
 async fn has_cluster(pattern: &str, size: u32) -> Result<bool, CommandError> {
     let client = reqwest::Client::builder()
         .no_proxy()

@@ -1,4 +1,4 @@
-//! Tells which cluster a restore has made, and what the restored state leaves out.
+//! Reports which cluster a restore created, and what the restored state omits.
 
 use almadia_archive::archive::{
     ASSUMED_TTL_SECONDS, Archive, Item, Point, Query, Restored, Timeline, Walked, Window,
@@ -10,7 +10,7 @@ use almadia_identity::{Identity, InitialMember};
 use almadia_proto::almadia_v1::{EventKind, JournalEvent};
 use serde_json::{Value, json};
 
-/// Further changes to access control are only counted.
+/// Maximum number of auth changes to list. Further ones are only counted.
 const LISTED_CHANGES_MAX: usize = 20;
 
 /// The changes to access control that the archive has after a point.
@@ -18,7 +18,7 @@ const LISTED_CHANGES_MAX: usize = 20;
 struct LaterChanges {
     listed: Vec<JournalEvent>,
     count: usize,
-    /// Why there may be more.
+    /// The reason why the list may be incomplete.
     unread: Option<String>,
 }
 

@@ -1,7 +1,7 @@
-//! Makes many leases expire together, each with a key, while clients write.
+//! Expires many leases at once, each with a key, while clients write.
 //!
-//! The leases are granted and then all renewed in one pass, so that they expire within the duration of that pass. The other leases
-//! only exist.
+//! The leases are granted and then all renewed in one pass, so that they expire within the duration of that pass. The
+//! other leases stay idle.
 
 use std::time::{Duration, Instant};
 
@@ -13,13 +13,13 @@ use almadia_client::error::CommandError;
 use almadia_client::global::Address;
 use almadia_client::output::tell;
 
-/// Clients that grant, attach, renew and revoke.
+/// Number of clients that grant, attach, renew and revoke leases.
 const PASS_CLIENTS: usize = 64;
 /// The time to live of the leases that do not expire.
 const LASTING_TTL_SECONDS: u64 = 3600;
 /// Leases per second that every server can grant, attach and renew.
 const PASSES_PER_SECOND: u64 = 1_500;
-/// The interval of checks whether the leases have expired.
+/// Polling interval for lease expiry.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Makes leases expire.
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_to_live_leave_time_for_everything() {
+    fn ttl_covers_setup_and_measurement() {
         assert_eq!(ttl_seconds(Duration::from_millis(3_500), 1_000), 6);
         assert_eq!(ttl_seconds(Duration::from_millis(3_500), 10_000), 10);
         assert_eq!(ttl_seconds(Duration::from_secs(30), 10_000), 33);

@@ -1,8 +1,8 @@
 //! Measures how much a disturbance delays writes.
 //!
-//! A `Disturber` prepares, then clients write all the time; after an undisturbed period it disturbs until it is done. The calls are
-//! split into those before and those during the disturbance. Only the clients' puts count in the figures; errors that the disturber
-//! itself finds are listed next to them.
+//! A `Disturber` sets up, then clients write continuously. After a baseline period, the disturbance runs to completion.
+//! Calls are split into those before and during the disturbance. Only the clients' puts are measured; errors that the
+//! disturber detects are listed separately.
 
 mod compaction;
 mod lease_expiry;
@@ -28,11 +28,11 @@ use almadia_client::foreground::Foreground;
 use almadia_client::global::Address;
 use almadia_client::output::tell;
 
-/// The time limit of a course, in case something hangs. Longer than any wait that `--done-max` allows.
+/// Timeout for one run, in case something hangs. It exceeds any wait that `--done-max` allows.
 const COURSE_MAX: Duration = Duration::from_secs(1200);
-/// The shortest period that counts as disturbed: direct consequences belong to it.
+/// Minimum length of the disturbed phase, so that it includes immediate after-effects.
 const DISTURBED_MIN: Duration = Duration::from_secs(1);
-/// Clients that write the history.
+/// Number of clients that write the history.
 const HISTORY_CLIENTS: usize = 256;
 
 /// A disturbance of writes.
@@ -47,7 +47,7 @@ pub enum Disturbance {
 }
 
 impl Disturbance {
-    /// Its name in tables.
+    /// Returns the name shown in tables.
     pub fn name(self, flags: &SingleFlags) -> String {
         match self {
             Self::Compaction => format!("compaction of {} revisions", flags.revisions),
@@ -71,33 +71,33 @@ impl Disturbance {
 
 /// Disturbs one cluster.
 pub trait Disturber {
-    /// Prepares, before the writes begin.
+    /// Performs setup before the writes begin.
     fn prepare(&mut self, course: &Course<'_>) -> Result<(), CommandError>;
     /// The start time, if `prepare` has fixed it.
     fn begins_at(&self) -> Option<Instant> {
         None
     }
-    /// Disturbs, and returns when that is over.
+    /// Runs the disturbance to completion.
     fn disturb(&mut self, course: &Course<'_>) -> Result<Done, CommandError>;
-    /// Removes what it created, after the last round.
+    /// Removes the data that the disturber created, after the last round.
     fn clean_up(&mut self, _target: &Target, _places: &[Address]) -> Result<(), CommandError> {
         Ok(())
     }
 }
 
-/// The end of a disturbance.
+/// The result of a disturbance.
 #[derive(Debug)]
 pub struct Done {
-    /// When it ended.
+    /// The end time.
     pub at: Instant,
-    /// It was completed; otherwise it was given up.
+    /// Whether the disturbance completed, as opposed to being abandoned.
     pub is_complete: bool,
-    /// Errors found, with their number.
+    /// Error counts by message.
     pub failures: BTreeMap<String, u64>,
 }
 
 impl Done {
-    /// Completed now, without errors.
+    /// Returns a result for a disturbance that just completed without errors.
     fn now() -> Self {
         Self {
             at: Instant::now(),
@@ -106,7 +106,7 @@ impl Done {
         }
     }
 
-    /// Given up now.
+    /// Returns a result for a disturbance that was just abandoned.
     fn given_up() -> Self {
         Self {
             is_complete: false,
@@ -115,31 +115,31 @@ impl Done {
     }
 }
 
-/// One disturbance of one cluster.
+/// The parameters of one disturbance run against one cluster.
 pub struct Course<'a> {
-    /// The cluster.
+    /// The cluster under test.
     pub target: &'a Target,
-    /// Runs the calls to it.
+    /// The runtime for calls to the cluster.
     pub foreground: &'a Foreground,
     /// The address of each connection of the writing clients.
     pub places: Vec<Address>,
-    /// The load.
+    /// The workload.
     pub spec: Spec,
     /// The number of writing clients.
     pub clients: usize,
     /// Writes per second; `None` is the closed loop.
     pub rate: Option<f64>,
-    /// Time of writing before counting begins.
+    /// Warm-up time before the measurement.
     pub warm_up: Duration,
-    /// The counted time before the disturbance.
+    /// Duration of the baseline measurement.
     pub duration: Duration,
-    /// The seed of random numbers.
+    /// The RNG seed.
     pub seed: u64,
-    /// The longest wait for the end of the disturbance.
+    /// Timeout for the disturbance to complete.
     pub done_max: Duration,
 }
 
-/// Samples of the processor time at the borders of the phases, and the end of the disturbance.
+/// CPU time samples at the phase boundaries, and the result of the disturbance.
 struct Marks {
     quiet: Sample,
     disturbed: Sample,
@@ -148,7 +148,7 @@ struct Marks {
 }
 
 impl Course<'_> {
-    /// Runs the course: prepare, undisturbed writes, disturbance.
+    /// Runs the setup, the baseline measurement and the disturbance.
     pub fn run(&self, disturber: &mut dyn Disturber) -> Result<Outcome, CommandError> {
         disturber.prepare(self)?;
         let from = Instant::now();
@@ -215,26 +215,26 @@ impl Course<'_> {
 /// The writes of one phase.
 #[derive(Clone, Debug)]
 pub struct Phase {
-    /// Writes answered in it.
+    /// Number of writes acknowledged during the phase.
     pub operations: u64,
-    /// Latencies of the writes that belong to it, in nanoseconds.
+    /// Write latencies in nanoseconds.
     pub latencies_ns: Histogram<u64>,
-    /// Its duration.
+    /// Duration of the phase.
     pub seconds: f64,
-    /// Processor time of the members, if their processes are known.
+    /// CPU time of the members, if their PIDs are known.
     pub server_cpu: Option<Duration>,
 }
 
-/// The result of a course.
+/// The measurements of one disturbance run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Before the disturbance.
+    /// The baseline phase.
     pub before: Phase,
-    /// During it.
+    /// The disturbed phase.
     pub during: Phase,
-    /// The duration of the disturbance; `None`: it was given up.
+    /// Duration of the disturbance, or `None` if it was abandoned.
     pub done_after: Option<Duration>,
-    /// Processor time of the generator per write, in microseconds.
+    /// CPU time of the load generator per write, in microseconds.
     pub generator_us: f64,
     /// Failed writes, and errors that the disturber found.
     pub failures: BTreeMap<String, u64>,
@@ -284,8 +284,8 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Splits calls (begin and end of each) into those before and those during the disturbance. A call under way when the disturbance
-/// begins counts as disturbed: it may be the one that is delayed.
+/// Splits calls, given as start and end times, into those before and during the disturbance. A call in flight when the
+/// disturbance begins counts as disturbed, because it may be delayed by it.
 fn split(calls: &[(Instant, Instant)], [from, begin, end]: [Instant; 3]) -> [Phase; 2] {
     let phase = |from: Instant, until: Instant, belongs: &dyn Fn(Instant, Instant) -> bool| {
         let mut latencies_ns = Load::empty().latencies_ns;
@@ -318,8 +318,8 @@ fn used(before: &Sample, after: &Sample) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    /// Promise: a write that the disturbance delays counts as disturbed, also if it began before. A write that ended before the
-    /// disturbance counts as undisturbed. Writes that began before counting or after the end do not count.
+    /// A write that overlaps the disturbance counts as disturbed, and one that ended earlier as undisturbed. Writes
+    /// that began before the measurement or after its end are ignored.
     #[test]
     fn calls_are_split_at_the_disturbance() {
         let start = Instant::now();
@@ -345,9 +345,8 @@ mod tests {
         assert!((before.seconds - 0.09).abs() < 1e-9 && (during.seconds - 0.1).abs() < 1e-9);
     }
 
-    /// Promise: the report of a disturbance that was given up says so, and has no duration.
     #[test]
-    fn what_was_given_up_is_told() {
+    fn abandoned_disturbance_is_reported_without_duration() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let outcome = |is_complete| {

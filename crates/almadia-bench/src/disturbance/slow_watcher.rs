@@ -7,7 +7,7 @@ use crate::watchers::{self, Board, Expected, Watching};
 use crate::workload::{KEY_PREFIX, KEY_PREFIX_END};
 use almadia_client::error::CommandError;
 
-/// The interval of checks how far the watcher is.
+/// Polling interval for the watcher's progress.
 const LOOK: Duration = Duration::from_millis(2);
 
 /// Watches from an old revision until it has caught up.

@@ -10,7 +10,7 @@ use crate::statistics::{median, ratio};
 
 const FIGURES_COUNT: usize = 13;
 
-/// The figures: their names in the table and in JSON.
+/// The table heading and JSON field of each metric.
 const FIGURES: [(&str, &str); FIGURES_COUNT] = [
     ("puts/s before", "puts_per_second_before"),
     ("during", "puts_per_second_during"),
@@ -34,7 +34,7 @@ pub struct Cell {
     name: String,
     clients: usize,
     sides: Vec<Side>,
-    /// The first side's figures divided by the second's, if there are two sides.
+    /// The first cluster's metrics divided by the second's, if two are compared.
     ratios: Option<Figures>,
 }
 
@@ -46,7 +46,7 @@ struct Side {
 }
 
 impl Cell {
-    /// Combines all rounds of each side: medians, and medians of the ratios between neighbouring rounds.
+    /// Aggregates all rounds of each cluster into medians, and medians of the ratios between paired rounds.
     pub fn new(name: String, clients: usize, outcomes: Vec<(String, Vec<Outcome>)>) -> Self {
         let each: Vec<Vec<Figures>> = outcomes
             .iter()
@@ -185,7 +185,7 @@ pub fn failures(cells: &[Cell]) -> String {
     text
 }
 
-/// The JSON of all disturbances.
+/// Formats all disturbances as JSON.
 pub fn json(cells: &[Cell]) -> Value {
     let of_side = |side: &Side| {
         json!({
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_before_and_during() {
+    fn reports_metrics_before_and_during_disturbance() {
         let rounds = |during_ms| vec![outcome(during_ms, false), outcome(during_ms, false)];
         let sides = vec![("a".to_owned(), rounds(4)), ("b".to_owned(), rounds(16))];
         let cell = Cell::new("compaction".to_owned(), 64, sides);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_disturber_found_wrong_counts() {
+    fn disturber_errors_fail_the_run() {
         let cell = Cell::new("x".to_owned(), 1, vec![("a".to_owned(), vec![outcome(1, true)])]);
         assert!(cell.is_wrong());
         assert!(Cell::new("x".to_owned(), 1, vec![("a".to_owned(), Vec::new())]).is_wrong());

@@ -1,8 +1,8 @@
-//! Drives one HTTP/2 connection of the generator, without its socket: bytes in, bytes out.
+//! Implements the load generator's HTTP/2 connection as a state machine without I/O.
 //!
-//! Many calls are under way at once. All calls that become due in one turn leave in one write, and each read takes everything that
-//! has arrived. A stream is one call, or stays open for many messages (`Style`). Our windows are as wide as possible; the server's
-//! are respected. It never blocks, and never looks into a message.
+//! Many calls are in flight at once. All calls that become due in one iteration are sent in one write, and each read
+//! consumes all available bytes. A stream carries one call, or stays open for many messages (`Style`). Our flow-control
+//! windows are as large as possible; the server's are respected. It never blocks or inspects messages.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ const WINDOW_BYTES_INITIAL: i64 = 65_535;
 const WINDOW_BYTES_REFILL: u32 = 1 << 29;
 /// The largest payload of a DATA frame that every server must accept.
 const DATA_BYTES_MAX: usize = 16_384;
-/// At most this many trailer blocks are cached with their meaning.
+/// Maximum number of decoded trailer blocks to cache.
 const KNOWN_BLOCKS_MAX: usize = 64;
 /// The length of the gRPC frame header before a message.
 const MESSAGE_FRAME_BYTES: usize = 5;
@@ -39,7 +39,7 @@ pub enum ConnectionError {
 pub struct Finished {
     /// The number given to `start`.
     pub client: usize,
-    /// `None` when the call succeeded or a message arrived, otherwise the reason of the failure; the stream is then over.
+    /// The reason for a failure, which ends the stream. `None` if the call succeeded or a message arrived.
     pub failure: Option<String>,
 }
 
@@ -70,7 +70,7 @@ pub struct Connection {
     received_since_refill: u32,
     /// The response to each client's call; the buffers are reused.
     bodies: Vec<Vec<u8>>,
-    /// The stream of each client that stays open.
+    /// Each client's long-lived stream.
     open: Vec<Option<OpenStream>>,
     known_blocks: Vec<(Vec<u8>, Option<String>)>,
     partial_block: Option<(FrameHeader, Vec<u8>)>,
@@ -154,7 +154,7 @@ impl Connection {
         }
     }
 
-    /// Passes on all messages that have arrived on the stream of `client`, a subscription, and waits for more.
+    /// Passes all received messages of the client's subscription to `each`, and keeps the stream open.
     pub fn take_messages(&mut self, client: usize, mut each: impl FnMut(&[u8])) {
         let body = &mut self.bodies[client];
         let mut rest = &body[..];
@@ -184,7 +184,7 @@ impl Connection {
         self.bodies[client].get(MESSAGE_FRAME_BYTES..).unwrap_or_default()
     }
 
-    /// Moves the calls that finished since the last call of this function.
+    /// Moves the newly finished calls to `into`.
     pub fn take_finished(&mut self, into: &mut Vec<Finished>) {
         into.append(&mut self.finished);
     }
@@ -344,7 +344,7 @@ impl Connection {
         Ok(())
     }
 
-    /// On a stream that stays open: notes that a message is complete, and opens our window again.
+    /// Records a complete message on a long-lived stream, and replenishes the receive window.
     fn note_message(&mut self, client: usize, header: FrameHeader) {
         let Some(open) = &mut self.open[client] else {
             return;
@@ -456,7 +456,7 @@ impl Connection {
     }
 }
 
-/// `None` for status 0; otherwise the code and the text.
+/// Returns the gRPC status code and message, or `None` on success.
 fn failure_of(trailers: &Trailers) -> Option<String> {
     let message = trailers.grpc_message.as_deref().unwrap_or_default();
     match (trailers.grpc_status, trailers.http_status) {

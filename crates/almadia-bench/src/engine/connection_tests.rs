@@ -34,9 +34,9 @@ fn finished(connection: &mut Connection) -> Vec<Finished> {
     finished
 }
 
-/// Promise: every call carries the token, and a printed connection does not show it as text.
+/// Every call carries the token, and the `Debug` output does not show it as text.
 #[test]
-fn every_call_has_the_token() {
+fn every_call_includes_auth_token() {
     let mut connection = Connection::new("host:1", 2);
     connection.set_token(Some("secret"));
     connection.start(0, CALL, b"one");
@@ -47,9 +47,9 @@ fn every_call_has_the_token() {
     assert!(!format!("{connection:?}").contains("secret"));
 }
 
-/// Promise: each response reaches its client, whatever the order, and bodies are not mixed.
+/// Response bodies are not mixed up, regardless of their order.
 #[test]
-fn answers_out_of_order() {
+fn out_of_order_responses_reach_their_clients() {
     let mut connection = Connection::new("host:1", 2);
     connection.start(0, CALL, b"one");
     connection.start(1, CALL, b"two");
@@ -99,9 +99,9 @@ fn answers_out_of_order() {
     assert_eq!(connection.waiting_clients().count(), 0);
 }
 
-/// Promise: an error is reported with its code, also when it arrives in two pieces.
+/// This includes an error that arrives in two parts.
 #[test]
-fn failures_are_told() {
+fn errors_are_reported_with_status_code() {
     let mut connection = Connection::new("host:1", 1);
     connection.start(0, CALL, b"");
     let block = trailers("14");
@@ -135,9 +135,8 @@ fn failures_are_told() {
     ));
 }
 
-/// Promise: the server's windows and stream limit are respected.
 #[test]
-fn limits_of_the_server_hold() {
+fn respects_server_windows_and_stream_limit() {
     let mut connection = Connection::new("host:1", 3);
     assert!(connection.can_start(60_000));
     connection.start(0, CALL, &[7; 40_000]);
@@ -152,9 +151,9 @@ fn limits_of_the_server_hold() {
     assert!(!connection.can_start(1));
 }
 
-/// Promise: a message larger than a frame is split, and its last piece ends the stream.
+/// The last frame ends the stream.
 #[test]
-fn large_messages_are_cut() {
+fn large_message_is_split_into_frames() {
     let mut connection = Connection::new("host:1", 1);
     connection.outgoing().clear();
     connection.start(0, CALL, &[7; 40_000]);
@@ -193,10 +192,10 @@ fn sent(connection: &mut Connection, kind: u8) -> Vec<(u32, bool)> {
     found
 }
 
-/// Promise: the calls of an exchange share a stream that stays open. When the server ends it, the waiting call fails and the next
-/// one opens another.
+/// The calls of an exchange share one long-lived stream. If the server closes it, the pending call fails and the next
+/// one opens a new stream.
 #[test]
-fn an_exchange_keeps_its_stream() {
+fn exchange_reuses_its_stream() {
     let mut connection = Connection::new("host:1", 1);
     for round in 0..3 {
         connection.start(0, EXCHANGE, b"ask");
@@ -224,9 +223,9 @@ fn an_exchange_keeps_its_stream() {
     assert_eq!(sent(&mut connection, frame::HEADERS), [(3, false)]);
 }
 
-/// Promise: a stream that stays open respects its window, and the server's settings and updates of it.
+/// This includes window changes from the server's settings and updates.
 #[test]
-fn an_exchange_respects_the_window_of_its_stream() {
+fn exchange_respects_stream_window() {
     let mut connection = Connection::new("host:1", 1);
     let mut settings = Vec::new();
     frame::write_settings(&mut settings, &[(frame::SETTING_INITIAL_WINDOW, 20)]);
@@ -250,9 +249,9 @@ fn an_exchange_respects_the_window_of_its_stream() {
     assert!(call(&mut connection));
 }
 
-/// Promise: a subscription passes on every message once, however they are split, and reports its end.
+/// Each message is delivered once, regardless of framing, and the end of the stream is reported.
 #[test]
-fn a_subscription_hands_over_all_messages() {
+fn subscription_delivers_all_messages() {
     let mut connection = Connection::new("host:1", 1);
     connection.start(0, SUBSCRIPTION, b"first");
     connection.start(0, SUBSCRIPTION, b"second");
@@ -279,9 +278,8 @@ fn a_subscription_hands_over_all_messages() {
 }
 
 proptest! {
-    /// Promise: no bytes from a server make the generator panic.
     #[test]
-    fn garbage_is_survived(
+    fn receive_does_not_panic_on_arbitrary_bytes(
         frames in proptest::collection::vec((0_u8..12, any::<u8>(), 0_u32..7, proptest::collection::vec(any::<u8>(), 0..40)), 0..20)
     ) {
         let mut connection = Connection::new("host:1", 3);

@@ -1,27 +1,27 @@
 //! Encodes and decodes the HTTP/2 frames that a gRPC client needs (RFC 9113, section 4).
 //!
-//! It uses no socket and knows no streams.
+//! This module performs no I/O and keeps no stream state.
 
 /// The length of a frame header.
 pub const FRAME_HEADER_BYTES: usize = 9;
 /// The first bytes that a client sends on a connection.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// DATA.
+/// The DATA frame type.
 pub const DATA: u8 = 0;
-/// HEADERS.
+/// The HEADERS frame type.
 pub const HEADERS: u8 = 1;
-/// RST_STREAM.
+/// The RST_STREAM frame type.
 pub const RST_STREAM: u8 = 3;
-/// SETTINGS.
+/// The SETTINGS frame type.
 pub const SETTINGS: u8 = 4;
-/// PING.
+/// The PING frame type.
 pub const PING: u8 = 6;
-/// GOAWAY.
+/// The GOAWAY frame type.
 pub const GOAWAY: u8 = 7;
-/// WINDOW_UPDATE.
+/// The WINDOW_UPDATE frame type.
 pub const WINDOW_UPDATE: u8 = 8;
-/// CONTINUATION.
+/// The CONTINUATION frame type.
 pub const CONTINUATION: u8 = 9;
 
 /// The last frame of a stream's direction (DATA, HEADERS).
@@ -69,7 +69,7 @@ impl FrameHeader {
         })
     }
 
-    /// Appends the nine bytes.
+    /// Appends the nine-byte frame header.
     pub fn write(self, out: &mut Vec<u8>) {
         assert!(self.len < 1 << 24, "a frame's length has 24 bits");
         let len = (self.len as u32).to_be_bytes();
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_survives_the_round_trip() {
+    fn header_round_trips() {
         let header = FrameHeader {
             len: 70_000,
             kind: HEADERS,
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn padding_and_priority_are_taken_off() {
+    fn padding_and_priority_are_stripped() {
         let header = FrameHeader {
             len: 0,
             kind: HEADERS,
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_pairs() {
+    fn settings_are_parsed_as_pairs() {
         let mut bytes = Vec::new();
         write_settings(
             &mut bytes,

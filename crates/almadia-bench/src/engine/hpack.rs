@@ -70,7 +70,7 @@ pub(super) fn write_sensitive(name: &str, value: &str, out: &mut Vec<u8>) {
     write_text(out, value);
 }
 
-/// The headers at the end of a call, or at its beginning.
+/// The decoded response headers or trailers of a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trailers {
     /// The HTTP status, if the block has one.
@@ -201,7 +201,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_second_block_is_indices_only() {
+    fn repeated_headers_are_encoded_as_indices() {
         let mut encoder = Encoder::default();
         let headers = [(":method", "POST"), (":path", "/a/b"), ("te", "trailers")];
         let mut first = Vec::new();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_and_huffman_trailers_are_read() {
+    fn decodes_plain_and_huffman_trailers() {
         let mut plain = vec![0x20, 0x88];
         plain.push(0x00);
         write_text(&mut plain, "grpc-status");
@@ -238,14 +238,14 @@ mod tests {
     }
 
     #[test]
-    fn the_dynamic_table_is_refused() {
+    fn decode_rejects_dynamic_table_references() {
         assert_eq!(decode(&[0x80 | 62]), None);
         assert_eq!(decode(&[0x80]), None);
         assert_eq!(decode(&[0x00, 0x05, b'a']), None);
     }
 
     #[test]
-    fn integers_survive_the_round_trip() {
+    fn integers_round_trip() {
         for value in [0, 1, 30, 31, 126, 127, 128, 254, 255, 1337, 100_000] {
             for bits in [4, 5, 6, 7] {
                 let mut bytes = Vec::new();
@@ -258,9 +258,8 @@ mod tests {
     }
 
     proptest! {
-        /// Promise: no bytes from a server make the decoder panic.
         #[test]
-        fn garbage_is_survived(block in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn decode_does_not_panic_on_arbitrary_bytes(block in proptest::collection::vec(any::<u8>(), 0..64)) {
             let _ = decode(&block);
         }
     }

@@ -2,7 +2,7 @@
 
 use httlib_huffman::DecoderSpeed;
 
-/// Decodes `bytes`; `None` for an unknown code, or when the padding is not the beginning of the end mark.
+/// Decodes `bytes`. Returns `None` for an unknown code, or if the padding is not a prefix of the EOS symbol.
 pub fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     let (mut decoded, mut encoded) = (Vec::new(), Vec::new());
     httlib_huffman::decode(bytes, &mut decoded, DecoderSpeed::FourBits).ok()?;
@@ -17,7 +17,7 @@ mod tests {
 
     /// The examples of RFC 7541, appendix C.4 and C.6.
     #[test]
-    fn the_examples_of_the_rfc() {
+    fn decodes_rfc_examples() {
         let host = [
             0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff,
         ];
@@ -31,7 +31,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_padding_is_refused() {
+    fn invalid_padding_is_rejected() {
         assert_eq!(decode(&[0x64, 0x03, 0x00]).map(|text| text.len()), None);
         assert_eq!(decode(&[0xff, 0xff, 0xff, 0xff]), None);
     }

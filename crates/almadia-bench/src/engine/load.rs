@@ -15,13 +15,13 @@ use super::socket::{Socket, SocketError, wait};
 use crate::workload::values::Random;
 use almadia_client::global::Address;
 
-/// Calls may still be answered for this long after the end of the run.
+/// Maximum time to wait for outstanding responses after the run ends.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// The pause before a lost connection is opened again.
+/// Delay before reconnecting a lost connection.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// The longest sleep: the end of a run is noticed this late at most.
+/// Maximum sleep, which bounds how late the end of a run is detected.
 const SLEEP_MAX: Duration = Duration::from_millis(20);
-/// The longest measured latency; longer ones count as this.
+/// Maximum recorded latency. Longer ones are clamped.
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
 /// At most this many failure texts are counted separately; further ones count as "other".
 const FAILURE_KINDS_MAX: usize = 32;
@@ -31,7 +31,7 @@ const FAILURE_KINDS_MAX: usize = 32;
 pub enum Verdict {
     /// An operation of the workload.
     Counted,
-    /// Prepared an operation; not counted.
+    /// A setup call, which is not counted.
     Prepared,
     /// A healthy server would not respond like this.
     Wrong(&'static str),
@@ -44,16 +44,16 @@ pub trait Workload: Send {
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method>;
     /// Checks the response to the last request of `client`.
     fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict;
-    /// The upper limit of a message.
+    /// Returns the maximum request size.
     fn message_bytes_max(&self) -> usize;
 }
 
-/// The times at which a run begins, counts and ends.
+/// The measurement window of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
     /// Calls that begin earlier do not count.
     pub from: Instant,
-    /// No call begins later; `None`: until the workload has no more calls.
+    /// The deadline for starting calls. With `None`, the run lasts until the workload is exhausted.
     pub until: Option<Instant>,
 }
 
@@ -61,19 +61,19 @@ pub struct Window {
 pub struct Plan {
     /// The address of each connection.
     pub connections: Vec<Address>,
-    /// Clients, numbered from 0 and spread over the connections in turn.
+    /// Number of clients, which are assigned to connections round-robin.
     pub clients: usize,
     /// Calls per second; `None` is the closed loop.
     pub rate: Option<f64>,
-    /// The counted time.
+    /// The measurement window.
     pub window: Window,
-    /// Whether to store begin and end of each call.
+    /// Whether to record the start and end time of each call.
     pub keep_calls: bool,
 }
 
 /// The result of a run.
 pub struct Load {
-    /// Operations answered within the window.
+    /// Number of operations completed within the window.
     pub operations: u64,
     /// Latencies in nanoseconds of the operations that began within the window.
     pub latencies_ns: Histogram<u64>,
@@ -81,7 +81,7 @@ pub struct Load {
     pub failures: BTreeMap<String, u64>,
     /// Calls with an unknown outcome, within the window or not.
     pub uncertain: u64,
-    /// Begin and end of each successful call, if requested.
+    /// Start and end time of each successful call, if requested.
     pub calls: Vec<(Instant, Instant)>,
 }
 
@@ -111,7 +111,7 @@ impl Load {
         }
     }
 
-    /// All failed calls.
+    /// Returns the total number of failed calls.
     pub fn failed(&self) -> u64 {
         self.failures.values().sum()
     }
@@ -170,7 +170,7 @@ struct Link {
     address: Address,
     socket: Option<Socket>,
     reconnect_at: Instant,
-    /// Clients without a call, and since when.
+    /// Idle clients, with the time at which each became idle.
     free: VecDeque<(usize, Instant)>,
     /// When each client's call began, or should have begun.
     began: Vec<Instant>,
@@ -184,7 +184,7 @@ struct Runner<'a> {
     /// Fixed rate: when the next call is due, and the time between two calls.
     due: Instant,
     interval: Duration,
-    /// Varies the interval.
+    /// The RNG for Poisson arrivals.
     poisson: Option<Random>,
     next_link: usize,
     is_exhausted: bool,
@@ -269,7 +269,7 @@ impl<'a> Runner<'a> {
         late.as_nanos().checked_div(self.interval.as_nanos()).unwrap_or(0) as u64
     }
 
-    /// Begins all calls that may begin now.
+    /// Starts all calls that are ready.
     fn issue(&mut self, now: Instant) {
         if self.plan.rate.is_some() {
             let until = self.plan.window.until;
@@ -397,7 +397,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Gives up a connection: its calls have failed.
+    /// Closes a connection and fails its outstanding calls.
     fn lose(&mut self, at: usize, error: &SocketError) {
         let now = Instant::now();
         let link = &mut self.links[at];
@@ -456,7 +456,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_add_up_and_failure_kinds_are_bounded() {
+    fn results_merge_and_failure_kinds_are_bounded() {
         let mut sum = Load::empty();
         for number in 0..100 {
             let mut part = Load::empty();

@@ -7,14 +7,14 @@
 pub struct Method {
     /// `/package.Service/Method`.
     pub path: &'static str,
-    /// Its use of streams.
+    /// The method's streaming mode.
     pub style: Style,
 }
 
-/// A method's use of streams.
+/// The streaming mode of a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// One message, one response, and the stream is over.
+    /// One request and one response per stream.
     Unary,
     /// All calls of a client share a stream that stays open; each message has one response.
     Exchange,
@@ -31,7 +31,7 @@ impl Method {
         }
     }
 
-    /// A method with one stream for all calls of a client, in turn.
+    /// Creates a method whose calls share one stream per client.
     pub const fn exchange(path: &'static str) -> Self {
         Self {
             path,
@@ -51,11 +51,11 @@ impl Method {
 /// A stream that stays open.
 #[derive(Clone, Debug)]
 pub struct OpenStream {
-    /// The stream's number.
+    /// The stream ID.
     pub number: u32,
-    /// Its style; never `Unary`.
+    /// The streaming mode, which is never `Unary`.
     pub style: Style,
-    /// Bytes that the server still accepts.
+    /// The remaining send window in bytes.
     pub send_window: i64,
     /// Bytes received since our window was last opened.
     pub received_since_refill: u32,
@@ -64,7 +64,7 @@ pub struct OpenStream {
 }
 
 impl OpenStream {
-    /// A new one, with the initial window of a stream.
+    /// Creates a stream with the given initial send window.
     pub fn new(number: u32, style: Style, send_window: i64) -> Self {
         Self {
             number,
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_split_when_they_are_complete() {
+    fn split_message_requires_complete_message() {
         let bytes = [0, 0, 0, 0, 2, b'a', b'b', 0, 0];
         assert_eq!(split_message(&bytes), Some((&b"ab"[..], &[0, 0][..])));
         assert_eq!(split_message(&bytes[..6]), None);

@@ -1,8 +1,8 @@
-//! Generates load with its own HTTP/2 client, which leaves the processor to the servers.
+//! Generates load with a minimal HTTP/2 client, to leave CPU time for the servers.
 //!
-//! A gRPC library costs ten microseconds and more per call; on a small machine the benchmark would measure that instead of the
-//! server. From the outside in: `load` runs a plan on threads and `subscription` reads streams that stay open; `socket` drives one
-//! `connection`, which speaks in `frame`s and `hpack` header blocks. Only the benchmark uses this.
+//! A gRPC library costs ten microseconds or more per call; on a small machine the benchmark would measure that instead
+//! of the server. `load` runs a plan on threads and `subscription` reads long-lived streams. `socket` drives one
+//! `connection`, which is built on `frame` and `hpack`. Only the benchmark uses this module.
 
 pub mod connection;
 pub mod frame;

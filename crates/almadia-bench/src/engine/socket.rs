@@ -15,9 +15,9 @@ use super::connection::{Connection, ConnectionError};
 use almadia_client::global::Address;
 use almadia_client::tls::ALPN;
 
-/// The longest wait until a server accepts a connection.
+/// TCP connect timeout.
 const CONNECT_MAX: Duration = Duration::from_millis(500);
-/// The longest wait for each step of a TLS handshake.
+/// Timeout for each step of a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 /// Bytes per read; grows when one frame needs more.
 const READ_BYTES: usize = 256 * 1024;
@@ -30,7 +30,7 @@ pub enum SocketError {
     Connect {
         /// Host and port.
         address: String,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: Error,
     },
     /// Reading or writing failed.
@@ -51,7 +51,7 @@ pub struct Socket {
     sent: usize,
 }
 
-/// The transport of the bytes.
+/// The underlying transport.
 #[derive(Debug)]
 enum Wire {
     Plain(TcpStream),
@@ -92,7 +92,7 @@ impl Socket {
         Err(failed(last))
     }
 
-    /// The calls on this socket.
+    /// Returns the HTTP/2 connection.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.connection
     }

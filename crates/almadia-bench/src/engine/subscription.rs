@@ -11,16 +11,16 @@ use super::method::Method;
 use super::socket::{Socket, SocketError, wait};
 use almadia_client::global::Address;
 
-/// The longest sleep: `is_over` is noticed this late at most.
+/// Maximum sleep, which bounds how late `is_over` is checked.
 const SLEEP_MAX: Duration = Duration::from_millis(20);
 
 /// Handles the messages of the streams.
 pub trait Subscriber {
     /// The messages that open a stream.
     fn open(&mut self, stream: usize) -> Vec<Vec<u8>>;
-    /// A message has arrived.
+    /// Handles a received message.
     fn message(&mut self, stream: usize, message: &[u8], now: Instant);
-    /// A stream has ended; it gets no more messages.
+    /// Handles the end of a stream.
     fn ended(&mut self, stream: usize, reason: &str);
     /// Whether to stop; called after each turn.
     fn is_over(&mut self, now: Instant) -> bool;

@@ -12,7 +12,7 @@ use crate::workload::values::Random;
 
 /// The number of revisions whose fingerprints are kept, in 32 MiB. A report for an earlier revision fails the check.
 const REVISIONS_MAX: u64 = 1 << 23;
-/// Further violations are only counted.
+/// Maximum number of violations to describe. Further ones are only counted.
 const EXAMPLES_MAX: usize = 10;
 const UNREPORTED: u32 = 0;
 const EMPTY: u32 = 1;
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_complete_history_in_order_passes() {
+    fn check_requires_complete_ordered_history() {
         // Revision 12 is another client's, and at 14 a lease expires.
         let writes @ [a, b, c] = [put(b"a", 11, 0), put(b"b", 13, 5), put(b"a", 15, 11)];
         let expiry = Change {

@@ -9,11 +9,11 @@ use super::objects::PREFIX;
 use crate::engine::socket::{Socket, wait};
 use crate::message;
 
-/// A member that takes longer for the probe is tried again later.
+/// Probe timeout, after which the member is retried later.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a member must serve before its connection is used.
+/// The request that must succeed before a connection is used.
 #[derive(Clone, Copy, Debug)]
 pub enum Probe {
     /// A linearizable read.

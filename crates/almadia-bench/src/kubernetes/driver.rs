@@ -1,4 +1,4 @@
-//! Runs the load on one thread: sends what is due, and handles what has arrived.
+//! Runs the load on one thread, sending due requests and handling responses.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -23,7 +23,7 @@ use crate::target::Target;
 /// The thread wakes once per tick instead of once per message, which saves most system calls. A request is sent, and its
 /// response is read, up to one tick late.
 const TICK: Duration = Duration::from_millis(1);
-/// Each socket is read this often per tick at most, so that a watch that catches up does not delay the requests.
+/// Maximum reads per socket and tick, so that a watch that is catching up does not delay requests.
 const READS_MAX: usize = 4;
 /// The benchmark fails if it has no connections after this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ const RETRIES_MAX: usize = 1024;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum time between two logins.
 const LOGIN_PAUSE: Duration = Duration::from_secs(1);
-/// No message is larger than a pod plus this.
+/// Maximum size of a message in addition to a pod's value.
 const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 
 /// The connections and the state of a run.

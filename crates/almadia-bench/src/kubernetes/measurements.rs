@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// Longer latencies count as this.
+/// Maximum recorded latency. Longer ones are clamped.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
-/// Further texts of errors count as "other".
+/// Maximum number of distinct error messages. Further ones are counted as "other".
 const ERROR_KINDS_MAX: usize = 32;
 
 /// A row of the report.
@@ -24,7 +24,7 @@ pub enum RequestKind {
 }
 
 impl RequestKind {
-    /// Its field in the JSON output.
+    /// Returns the field name in the JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::NodeLeaseUpdate => "node_lease_update",
@@ -50,7 +50,7 @@ pub enum Completion {
     Succeeded,
     /// No attempt succeeded in time.
     Failed,
-    /// It was never sent, because the backlog was too long.
+    /// The request was never sent, because the backlog was too long.
     Dropped,
 }
 

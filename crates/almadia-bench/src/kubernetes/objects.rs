@@ -6,7 +6,7 @@ use crate::workload::{self, STAMP_BYTES};
 
 /// The prefix of all objects.
 pub const PREFIX: &[u8] = b"almadia-bench-kubernetes/";
-/// The first key after them.
+/// The exclusive end of the prefix range.
 pub const PREFIX_END: &[u8] = b"almadia-bench-kubernetes0";
 
 const PODS_PER_NODE: u64 = 2;
@@ -21,7 +21,7 @@ pub enum Resource {
     NodeLease,
     Pod,
     Event,
-    /// Is listed and read, but never changed.
+    /// An object that is listed and read, but never changed.
     Filler,
 }
 

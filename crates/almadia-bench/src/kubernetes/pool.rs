@@ -13,7 +13,7 @@ use crate::target::Target;
 const IN_FLIGHT_MAX: usize = 1024;
 /// A connection is closed when one of its requests has had no response for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The time between two searches for such requests.
+/// Interval between checks for timed-out requests.
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One connection to each endpoint.

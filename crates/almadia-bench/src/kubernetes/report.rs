@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_violation_or_a_run_without_writes_fails() {
+    fn summary_fails_on_violation_or_without_writes() {
         let (mut measurements, mut violations) = (Measurements::new(), Violations::default());
         assert_eq!(summary(&measurements, &violations).exit_code, EXIT_FAILED);
         for now in [4_200, 123_000].map(Duration::from_micros) {

@@ -16,7 +16,7 @@ use crate::workload::values::Random;
 /// kube-apiserver attaches this many events to one lease, and then grants another.
 const LEASE_EVENTS_MAX: u64 = 1000;
 
-/// What a request does. An object is given by its resource and its number.
+/// The operation of a request. Objects are identified by resource and number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Put(Resource, u64),
@@ -45,7 +45,7 @@ impl Request {
         }
     }
 
-    /// Its row in the report. The put of a pod counts as an update until its guard is known.
+    /// Returns the request's row in the report. A pod put counts as an update until its guard is known.
     pub fn kind(&self) -> RequestKind {
         match self.action {
             Action::Put(Resource::NodeLease, _) => RequestKind::NodeLeaseUpdate,
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_tells_its_own_write_from_a_conflict() {
+    fn retry_distinguishes_own_write_from_conflict() {
         let arguments = KubernetesArguments::with_nodes(1);
         let mut client = StorageClient::new(&arguments, RevisionCache::new(&arguments), 1, 100);
         let put = |due_ns| Request::new(Action::Put(Resource::Pod, 1), Duration::from_nanos(due_ns));

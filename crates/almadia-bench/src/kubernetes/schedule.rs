@@ -11,7 +11,7 @@ use crate::workload::values::Random;
 
 /// A cycle has the requests of this many nodes in one second.
 const CYCLE_NODES: u64 = 1000;
-/// 100 node leases, 15 events, 15 pods and 2 gets.
+/// Requests per cycle: 100 node leases, 15 events, 15 pods and 2 gets.
 const CYCLE_REQUESTS: u64 = 132;
 const CYCLE_WRITES: u64 = 130;
 /// A prime above every number of objects: multiplying by it visits each object once, in scattered order.
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_node_renews_its_lease_once_in_ten_seconds_of_13000_writes_each() {
+    fn every_node_renews_its_lease_once_per_ten_seconds() {
         let mut arguments = KubernetesArguments::with_nodes(100_000);
         arguments.duration = Duration::from_secs(10);
         let mut schedule = Schedule::new(&arguments, 1);

@@ -1,4 +1,4 @@
-//! Names the kinds of load, with their defaults.
+//! Defines the workload types and their defaults.
 
 /// A kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -28,7 +28,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// All workload types.
     pub const ALL: [Kind; 11] = [
         Self::Put,
         Self::Get,
@@ -43,7 +43,7 @@ impl Kind {
         Self::Watch,
     ];
 
-    /// Its name in tables.
+    /// Returns the name shown in tables.
     pub fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -91,7 +91,7 @@ impl Kind {
         self.watchers_default() != [0]
     }
 
-    /// Whether the size of values matters for its name.
+    /// Returns true if the workload writes values, so that its name includes their size.
     pub fn writes(self) -> bool {
         matches!(self, Self::Put | Self::Txn | Self::Mix | Self::Kube | Self::Watch)
     }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn puts_are_fewer_where_watchers_are_many() {
+    fn default_put_rate_decreases_with_watcher_count() {
         let rates = [1, 100, 1_000, 10_000].map(|watchers| Kind::Watch.rate_default(watchers));
         assert_eq!(rates, [Some(200.0), Some(200.0), Some(50.0), Some(20.0)]);
         assert_eq!(Kind::Put.rate_default(0), None);

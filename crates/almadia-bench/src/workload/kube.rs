@@ -13,19 +13,19 @@ use crate::engine::method::Method;
 use crate::message;
 use crate::revision_digest::RevisionDigest;
 
-/// The prefix of events, which are created and deleted; separate from the objects, so that the number of those stays known.
+/// The prefix of events, which are created and deleted. It is separate so that the object count stays constant.
 pub const EVENT_PREFIX: &[u8] = b"almadia-bench-kube/";
-/// The first key after them.
+/// The exclusive end of the event prefix range.
 pub const EVENT_PREFIX_END: &[u8] = b"almadia-bench-kube0";
 /// The watched ranges: objects, and events.
 pub const WATCHED: [(&[u8], &[u8]); 2] = [(KEY_PREFIX, KEY_PREFIX_END), (EVENT_PREFIX, EVENT_PREFIX_END)];
-/// Objects that a client writes.
+/// Number of objects that each client writes.
 pub const OBJECTS_EACH: usize = 16;
 /// Events per client, existing or not.
 const EVENTS_EACH: usize = 8;
 /// The lifetime of events, as in Kubernetes.
 const EVENT_TTL_SECONDS: u64 = 3600;
-/// Per hundred calls: reads of one key, pages, updates; the rest creates or deletes an event.
+/// Percentages of single-key reads, list pages and updates. The remaining calls create or delete an event.
 const GETS: u64 = 45;
 const PAGES: u64 = 10;
 const UPDATES: u64 = 35;
@@ -59,7 +59,7 @@ enum Pending {
 }
 
 impl Kube {
-    /// Calls for `clients` clients, numbered from `first_client` on.
+    /// Creates the workload for `clients` clients, numbered from `first_client`.
     pub fn new(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Self {
         let client = Client {
             pending: Pending::Grant,
@@ -293,10 +293,10 @@ mod tests {
         verdicts
     }
 
-    /// Promise: the client learns objects and events that exist at the start; after that every guarded write succeeds and is stored
-    /// for the watchers.
+    /// The client learns the revisions of existing objects and events. After that, every guarded write succeeds and is
+    /// recorded for the watchers.
     #[test]
-    fn guards_are_learned_and_then_hold() {
+    fn guarded_writes_succeed_once_revisions_are_known() {
         let mut store = Store {
             revision: 500,
             ..Store::default()
@@ -324,9 +324,8 @@ mod tests {
         assert!(store.leased > 20 && store.deleted > 20);
     }
 
-    /// Promise: a write of another client between ours is detected.
     #[test]
-    fn a_lost_guard_is_told() {
+    fn conflicting_write_is_reported() {
         let mut store = Store::default();
         let mut kube = Kube::new(test_spec(Kind::Kube, 2_000), 0, 1, 1);
         run(&mut kube, &mut store, 1_000);

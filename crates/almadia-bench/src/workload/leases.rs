@@ -1,4 +1,4 @@
-//! Renews leases without end, or applies one action to many leases.
+//! Renews leases continuously, or applies one action to many leases.
 
 use std::time::Instant;
 
@@ -9,11 +9,11 @@ use crate::message;
 
 /// The prefix of keys with leases.
 pub const LEASED_PREFIX: &[u8] = b"almadia-bench-lease/";
-/// The first key after them.
+/// The exclusive end of the prefix range.
 pub const LEASED_PREFIX_END: &[u8] = b"almadia-bench-lease0";
 /// The time to live of a lease that is renewed all the time; it lasts a little longer than the measurement.
 const RENEWED_TTL_SECONDS: u64 = 60;
-/// The upper limit of a message about a lease.
+/// Maximum size of a lease request.
 const MESSAGE_BYTES_MAX: usize = 64;
 
 /// Each client renews its own lease on its own stream.
@@ -24,7 +24,7 @@ pub struct Keepalives {
 }
 
 impl Keepalives {
-    /// Renewals for `clients` clients.
+    /// Creates the workload for `clients` clients.
     pub fn new(clients: usize) -> Self {
         Self {
             leases: vec![0; clients],
@@ -71,16 +71,16 @@ impl Calls for Keepalives {}
 /// The action that a pass applies to each lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Grants it.
+    /// Grants the lease.
     Grant {
-        /// Its time to live.
+        /// The lease's TTL.
         ttl_seconds: u64,
     },
-    /// Writes a key with it.
+    /// Attaches a key to the lease.
     Attach,
-    /// Renews it.
+    /// Renews the lease.
     Renew,
-    /// Revokes it.
+    /// Revokes the lease.
     Revoke,
 }
 
@@ -97,7 +97,7 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// For `count` leases, numbered from `first` on.
+    /// Creates a pass over `count` leases, numbered from `first`.
     pub fn new(action: Action, first: u64, count: u64, clients: usize) -> Self {
         Self {
             action,
@@ -170,9 +170,8 @@ mod tests {
         LeaseKeepAliveResponse { header, id, ttl }.encode_to_vec()
     }
 
-    /// Promise: a client with an expired lease reports that and grants a new one.
     #[test]
-    fn a_renewal_that_comes_too_late_is_told() {
+    fn expired_lease_is_reported_and_replaced() {
         let mut calls = Keepalives::new(1);
         let ask = |calls: &mut Keepalives| {
             let mut message = Vec::new();
@@ -194,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_takes_each_lease_once() {
+    fn pass_visits_each_lease_once() {
         let mut pass = Pass::new(Action::Grant { ttl_seconds: 9 }, 100, 3, 2);
         let mut seen = Vec::new();
         let mut message = Vec::new();

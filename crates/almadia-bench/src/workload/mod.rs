@@ -18,18 +18,18 @@ use super::revision_digest::RevisionDigest;
 
 /// The prefix of all keys that the benchmark reads.
 pub const KEY_PREFIX: &[u8] = b"almadia-bench/";
-/// The first key after them.
+/// The exclusive end of the key prefix range.
 pub const KEY_PREFIX_END: &[u8] = b"almadia-bench0";
-/// The prefix of the keys that clients swap, one per client; separate, so that the number of the others stays known.
+/// The prefix of the per-client compare-and-swap keys. It is separate so that the key count stays constant.
 pub const SWAP_PREFIX: &[u8] = b"almadia-bench-swap/";
-/// The first key after them.
+/// The exclusive end of the swap prefix range.
 pub const SWAP_PREFIX_END: &[u8] = b"almadia-bench-swap0";
 /// Keys in a range or a page of a list.
 pub const PAGE_KEYS: u64 = 500;
-/// Bytes at the beginning of a value with the time when its put was due.
+/// Size of the timestamp at the start of a value, which records when its put was due.
 pub const STAMP_BYTES: usize = 8;
 
-/// A load with its sizes.
+/// The parameters of a workload.
 #[derive(Clone, Debug)]
 pub struct Spec {
     /// The kind of calls.
@@ -40,12 +40,12 @@ pub struct Spec {
     pub value_bytes: usize,
     /// The source of values.
     pub values: Values,
-    /// The start of the times in values.
+    /// The epoch of the timestamps in values.
     pub stamps_from: Instant,
 }
 
 impl Spec {
-    /// Fills `value`, and writes the time when it was due into it if there is room.
+    /// Fills `value`, including its scheduled time if it is large enough.
     fn stamped_value(&self, random: &mut Random, began: Instant, value: &mut [u8]) {
         self.values.fill(random, value);
         if let Some(stamp) = value.first_chunk_mut::<STAMP_BYTES>() {
@@ -63,7 +63,7 @@ pub trait Calls: Workload {
     }
 }
 
-/// Calls for `clients` clients, numbered from `first_client` on.
+/// Creates the workload for `clients` clients, numbered from `first_client`.
 pub fn calls(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Box<dyn Calls> {
     match spec.kind {
         Kind::Kube => Box::new(kube::Kube::new(spec, first_client, clients, seed)),
@@ -104,7 +104,7 @@ mod tests {
     use prost::Message;
 
     #[test]
-    fn keys_sort_as_numbers() {
+    fn keys_sort_numerically() {
         let text = |number| {
             let mut out = Vec::new();
             key(&mut out, KEY_PREFIX, number);

@@ -1,4 +1,4 @@
-//! Makes calls of a single kind, or of a few at random.
+//! Generates calls of a single type, or a random mix of types.
 
 use std::time::Instant;
 
@@ -36,12 +36,12 @@ pub struct Plain {
     pub(super) key: Vec<u8>,
     end: Vec<u8>,
     pub(super) value: Vec<u8>,
-    /// The acknowledged ones among the watched puts.
+    /// A digest of the acknowledged watched puts.
     written: RevisionDigest,
 }
 
 impl Plain {
-    /// Calls for `clients` clients, numbered from `first_client` on.
+    /// Creates the workload for `clients` clients, numbered from `first_client`.
     pub fn new(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Self {
         assert!(spec.keys > 0, "there is at least one key");
         let value = vec![0; spec.value_bytes];
@@ -70,7 +70,7 @@ impl Plain {
         Pending::Put
     }
 
-    /// A put with the time when it was due in its value.
+    /// Encodes a put whose value contains its scheduled time.
     fn watched_put(&mut self, began: Instant, message: &mut Vec<u8>) -> Pending {
         self.random_key();
         self.spec.stamped_value(&mut self.random, began, &mut self.value);
@@ -222,9 +222,9 @@ mod tests {
     use prost::Message;
     use std::time::Duration;
 
-    /// Promise: a client learns the revision of its key, swaps with it, and learns it again after a failed swap.
+    /// A client learns its key's revision, uses it as the guard, and learns it again after a failed swap.
     #[test]
-    fn swaps_follow_their_revision() {
+    fn swap_tracks_key_revision() {
         let answer = |revision, succeeded| {
             let header = Some(ResponseHeader {
                 revision,
@@ -251,9 +251,9 @@ mod tests {
         assert_eq!(calls.request(0, now, &mut message), Some(message::PUT));
     }
 
-    /// Promise: a watched put has the time when it was due, and is stored once it is acknowledged.
+    /// A watched put contains its scheduled time, and is recorded once it is acknowledged.
     #[test]
-    fn watched_puts_are_stamped_and_remembered() {
+    fn watched_puts_are_timestamped_and_recorded() {
         let spec = test_spec(Kind::Watch, 10);
         let began = spec.stamps_from + Duration::from_nanos(12_345);
         let mut calls = Plain::new(spec, 0, 1, 1);

@@ -1,4 +1,4 @@
-//! Runs finite loads: the keys to write first, or a fixed number of calls.
+//! Runs finite workloads: preloading the keys, or a fixed number of calls.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use crate::engine::load::{Verdict, Workload};
 use crate::engine::method::Method;
 use crate::message;
 
-/// Keys per transaction when the keys are written first; etcd allows 128.
+/// Keys per preload transaction. etcd allows 128.
 const PRELOAD_BATCH: u64 = 100;
 
 /// Writes the keys that are read later.
@@ -22,7 +22,7 @@ pub struct Preload {
 }
 
 impl Preload {
-    /// All keys of `spec`.
+    /// Creates a workload that writes all keys of `spec`.
     pub fn new(spec: Spec) -> Self {
         Self {
             random: Random(1),
@@ -77,7 +77,7 @@ pub struct Limited<W> {
 }
 
 impl<W> Limited<W> {
-    /// At most `calls_max` of these calls.
+    /// Limits a workload to `calls_max` calls.
     pub fn new(calls: W, calls_max: u64) -> Self {
         let left = calls_max;
         Self { calls, left }
@@ -106,7 +106,7 @@ pub struct UntilStopped<'a, W> {
 }
 
 impl<'a, W> UntilStopped<'a, W> {
-    /// These calls until `stop` is set.
+    /// Wraps a workload so that it ends when `stop` is set.
     pub fn new(calls: W, stop: &'a AtomicBool) -> Self {
         Self { calls, stop }
     }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_end() {
+    fn bounded_workloads_terminate() {
         let calls = || Plain::new(test_spec(Kind::Put, 10), 0, 1, 1);
         let count = |workload: &mut dyn Workload| {
             let is_call = |_: &usize| workload.request(0, Instant::now(), &mut Vec::new()).is_some();

@@ -1,4 +1,4 @@
-//! Draws random numbers and makes values from them.
+//! Generates random numbers and values.
 
 use std::sync::Arc;
 
@@ -34,10 +34,10 @@ impl Random {
 /// The source of values.
 #[derive(Clone, Debug)]
 pub enum Values {
-    /// Each is random from its first byte to its last: compression has no effect, within a value or across values. Costs about a
-    /// nanosecond for eight bytes.
+    /// Fully random values, which do not compress individually or together. Generating eight bytes takes about a
+    /// nanosecond.
     Random,
-    /// Each is cut from the same random bytes: compression across values has an effect.
+    /// Slices of a shared random buffer, which compress across values.
     Compressible(Arc<[u8]>),
 }
 
@@ -75,7 +75,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn random_numbers_spread() {
+    fn random_numbers_are_evenly_distributed() {
         let mut random = Random(1);
         let mut seen = [0_u32; 10];
         for _ in 0..10_000 {
@@ -97,9 +97,8 @@ mod tests {
         positions - distinct.len()
     }
 
-    /// Promise: compression of values has no effect, unless compressible ones were requested.
     #[test]
-    fn values_do_not_repeat_unless_asked_for() {
+    fn values_are_compressible_only_on_request() {
         assert_eq!(repeats(&Values::Random), 0);
         assert!(repeats(&Values::compressible(256)) > 100_000);
     }

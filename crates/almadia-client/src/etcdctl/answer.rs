@@ -10,20 +10,20 @@ use almadia_proto::etcdserverpb::{
 };
 use prost::Message;
 
-/// A response.
+/// A response to print in one of etcdctl's formats.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// To a put.
+    /// The response to a put.
     Put(PutResponse),
     /// Keys with their values.
     Get(RangeResponse),
-    /// The same; the plain format prints only the values.
+    /// A range response, of which the simple format prints only the values.
     Values(RangeResponse),
-    /// To a deletion.
+    /// The response to a delete.
     Del(DeleteRangeResponse),
-    /// To a transaction.
+    /// The response to a transaction.
     Txn(TxnResponse),
-    /// Changes of keys.
+    /// A watch response.
     Watch(WatchResponse),
     /// A new lease.
     Grant(LeaseGrantResponse),
@@ -33,15 +33,15 @@ pub enum Answer {
     TimeToLive(LeaseTimeToLiveResponse, bool),
     /// All leases.
     Leases(LeaseLeasesResponse),
-    /// The members, perhaps after a change.
+    /// The member list, possibly after a change.
     Members(MembersAnswer),
     /// The status of each endpoint.
     Statuses(Vec<(String, StatusResponse)>),
-    /// Whether endpoints can serve.
+    /// The health of each endpoint.
     Healths(Vec<Health>),
     /// Hashes of endpoints' histories.
     Hashes(Vec<(String, HashKvResponse)>),
-    /// Alarms.
+    /// A list of alarms.
     Alarms(AlarmResponse),
     /// The permissions of a role.
     Role(String, AuthRoleGetResponse),
@@ -53,12 +53,12 @@ pub enum Answer {
         field: &'static str,
         /// The message's header.
         header: Option<ResponseHeader>,
-        /// The names.
+        /// The user or role names.
         names: Vec<String>,
     },
     /// Whether access control is on.
     AuthStatus(AuthStatusResponse),
-    /// A change; its message has only a header.
+    /// The response to a change, which has only a header.
     Done {
         /// The plain text.
         text: String,
@@ -71,7 +71,7 @@ pub enum Answer {
     Text(String),
 }
 
-/// The members.
+/// The response to a member command.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MembersAnswer {
     /// The plain text; empty for the list itself.
@@ -80,23 +80,23 @@ pub struct MembersAnswer {
     pub header: Option<ResponseHeader>,
     /// The member that was added.
     pub member: Option<Member>,
-    /// All of them.
+    /// All members of the cluster.
     pub members: Vec<Member>,
 }
 
-/// Whether an endpoint can serve.
+/// The health of an endpoint.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Health {
-    /// As given by the user.
+    /// The endpoint as the user specified it.
     pub endpoint: String,
     /// The duration of the request.
     pub took: std::time::Duration,
-    /// Why it cannot serve; empty if it can.
+    /// The error, or an empty string if the endpoint is healthy.
     pub error: String,
 }
 
 impl Health {
-    /// Its line in the simple form.
+    /// Formats the endpoint's line for the simple format.
     pub(crate) fn line(&self) -> String {
         let (endpoint, took) = (&self.endpoint, super::go::duration(self.took));
         match self.error.as_str() {

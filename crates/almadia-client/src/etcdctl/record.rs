@@ -7,11 +7,11 @@ use crate::error::CommandError;
 
 /// One value of a result.
 pub(crate) struct Column {
-    /// Its name in a table, in JSON, and as a field.
+    /// The column's name in the table, JSON and fields formats.
     names: [&'static str; 3],
-    /// For JSON and fields.
+    /// The value for the JSON and fields formats.
     value: Value,
-    /// For the simple form and the table.
+    /// The text for the simple and table formats.
     text: String,
 }
 
@@ -23,7 +23,7 @@ impl Column {
         Self { names, value, text }
     }
 
-    /// A hash that people see in hexadecimal.
+    /// Creates a column for a hash, displayed in hexadecimal.
     pub(crate) fn hexadecimal(names: [&'static str; 3], hash: u32) -> Self {
         let text = format!("{hash:x}");
         Self {
@@ -32,7 +32,7 @@ impl Column {
         }
     }
 
-    /// A size that people see with a unit.
+    /// Creates a column for a size, displayed with a unit.
     pub(crate) fn size(names: [&'static str; 3], bytes: u64) -> Self {
         let text = go::size(bytes.cast_signed());
         Self {

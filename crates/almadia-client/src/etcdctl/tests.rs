@@ -40,7 +40,7 @@ fn check(answer: &Answer, kind: Kind, hex: bool, expected: &str) {
 }
 
 #[test]
-fn keys() {
+fn formats_key_responses() {
     let put = Answer::Put(PutResponse {
         header: Some(HEADER),
         prev_kv: Some(pair()),
@@ -78,7 +78,7 @@ fn keys() {
 }
 
 #[test]
-fn transactions_and_changes() {
+fn formats_txn_and_watch_responses() {
     let response = |response| ResponseOp {
         response: Some(response),
     };
@@ -122,7 +122,7 @@ fn transactions_and_changes() {
 }
 
 #[test]
-fn leases() {
+fn formats_lease_responses() {
     let grant = Answer::Grant(LeaseGrantResponse {
         header: Some(HEADER),
         id: 0x5b,
@@ -165,7 +165,7 @@ fn leases() {
 }
 
 #[test]
-fn members_and_endpoints() {
+fn formats_member_and_endpoint_responses() {
     let members = Answer::Members(MembersAnswer {
         header: Some(ResponseHeader {
             revision: 0,
@@ -203,7 +203,7 @@ fn members_and_endpoints() {
 }
 
 #[test]
-fn texts_times_and_sizes_as_go_writes_them() {
+fn formats_strings_durations_and_sizes_like_go() {
     for (bytes, expected) in [
         (&b"a\"b\\"[..], r#""a\"b\\""#),
         (b"\0\n\x7f\xff", r#""\x00\n\x7f\xff""#),

@@ -68,7 +68,7 @@ pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Resul
     Ok(state.auth)
 }
 
-/// The file has no name, so it is gone however the process ends.
+/// Saves a snapshot to an anonymous file, which disappears however the process exits.
 async fn save(source: &Source) -> Result<File, CommandError> {
     let directory = std::env::temp_dir();
     let attempt = async || {

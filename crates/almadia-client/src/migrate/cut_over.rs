@@ -1,4 +1,4 @@
-//! Stops the source's writes and opens the target, so that never both take writes.
+//! Blocks writes on the source and enables the target, so both never accept writes together.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,15 +13,15 @@ use crate::error::CommandError;
 use crate::interrupt::Interrupt;
 use crate::output::{escaped, tell};
 
-/// If the two sides are not shown equal in this time, the source takes writes again.
+/// Maximum write pause. If the clusters are not verified equal by then, the source accepts writes again.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Each round before the pause handles what has changed during the one before.
+/// Number of catch-up rounds before the pause. Each handles the changes made during the previous one.
 const ROUNDS: usize = 5;
 
 const LEASES_AT_ONCE: usize = 64;
 
-/// Granted seconds by lease id.
+/// Granted TTLs in seconds, by lease ID.
 type Leases = BTreeMap<i64, i64>;
 
 /// The state of the target at the end of a cut-over, while the source still rejects writes.
@@ -34,7 +34,7 @@ enum TargetState {
     Unknown(CommandError),
 }
 
-/// `auth` is what the target has. Returns how long neither side took writes.
+/// Performs the cut-over and returns the duration of the write pause. `auth` is the target's auth state.
 pub(super) async fn cut_over(
     mut mirror: Mirror<'_>,
     auth: &ImportedAuth,
@@ -68,7 +68,7 @@ pub(super) async fn cut_over(
     }
 }
 
-/// Does all that is possible while the source takes writes.
+/// Performs all the work that is possible while the source still accepts writes.
 async fn prepare(mirror: &mut Mirror<'_>, auth: &ImportedAuth) -> Result<Leases, Stop> {
     if mirror.source.auth_status().await?.is_none() {
         tell(

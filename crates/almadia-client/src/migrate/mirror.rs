@@ -27,13 +27,13 @@ use crate::output::tell;
 use crate::progress::Progress;
 use crate::watch;
 
-/// The changes of this time make one batch.
+/// Interval at which changes are batched.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keys in one transaction: few enough for the limits of both sides, also with values of 1 MiB.
 const RECHECKED_KEYS_MAX: usize = 16;
 
-/// Keys in one response of the source at most.
+/// Maximum number of keys per response from the source.
 const PAGE_KEYS_MAX: i64 = 1024;
 
 pub(super) struct Mirror<'a> {
@@ -97,7 +97,7 @@ impl<'a> Mirror<'a> {
         Ok(())
     }
 
-    /// The same between the steps of long work, unless it was just done.
+    /// Catches up between the steps of a long operation, unless it did so recently.
     pub(super) async fn keep_up(&mut self) -> Result<(), Stop> {
         if self.caught_up_at.elapsed() >= INTERVAL {
             self.catch_up().await?;
@@ -211,7 +211,7 @@ impl<'a> Mirror<'a> {
         self.catch_up().await
     }
 
-    /// Both are sorted by key.
+    /// Records the keys that differ between two lists sorted by key.
     fn note_differences(&mut self, originals: &[KeyValue], copies: &[KeyValue]) {
         for (one, other) in [(originals, copies), (copies, originals)] {
             let differs =

@@ -26,14 +26,14 @@ use crate::global::Global;
 use crate::interrupt::Interrupt;
 use crate::output::{Report, tell};
 
-/// Once both clusters have answered, a call outlasts an outage of this length, and waits this long for one member.
+/// The longest tolerated outage and the per-member timeout, once both clusters have responded.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 const ATTEMPT_MAX: Duration = Duration::from_secs(15);
 
-/// The pause before another snapshot.
+/// Delay before retrying with a new snapshot.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// As a key, the first of all; as the end of a range, none.
+/// The lowest key, which as a range end means unbounded.
 const UNBOUNDED: Bytes = Bytes::from_static(b"\0");
 
 /// The arguments of `almadia migrate`.
@@ -73,7 +73,7 @@ pub struct MigrateArguments {
 
 /// Why an attempt has ended without a cut-over.
 enum Stop {
-    /// A newer snapshot helps, for this reason.
+    /// The attempt must be retried with a newer snapshot, for the given reason.
     Outdated(String),
     Interrupted,
     Failed(CommandError),
@@ -107,7 +107,7 @@ fn source_cluster(arguments: &MigrateArguments, global: &Global) -> Result<Clust
     Cluster::new(&Global::of(arguments.from.clone(), global.timeout, tls))
 }
 
-/// The usual advice names the flags of the target.
+/// Rewrites the error for the source, because the default advice refers to the target's flags.
 fn unreachable_source(error: CommandError) -> CommandError {
     match error {
         CommandError::Unreachable { endpoints, reason } => CommandError::failed(format!(
@@ -175,7 +175,7 @@ async fn from_etcd(
     }
 }
 
-/// Returns how long neither side took writes.
+/// Makes one migration attempt, and returns the duration of the write pause.
 async fn attempt(
     source: &Source,
     target: &mut Target,

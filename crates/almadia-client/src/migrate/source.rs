@@ -1,4 +1,4 @@
-//! Calls the etcd that the data comes from. Only an alarm ever changes there.
+//! Calls the source etcd cluster, modifying nothing there except an alarm.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use super::{current_header, patient, unreachable_source};
 use crate::cluster::{Cluster, Repeat};
 use crate::error::CommandError;
 
-/// Requests for the list of leases at most. With all their reads they find one of nine members behind a random balancer.
+/// Maximum number of lease list attempts, enough to reach a current member among nine behind a random load balancer.
 const LISTINGS_MAX: usize = 12;
 
 pub(super) struct Source {
@@ -44,7 +44,7 @@ impl Source {
         self.id
     }
 
-    /// Includes every acknowledged write.
+    /// Returns a revision that includes every acknowledged write.
     pub(super) async fn revision(&self) -> Result<i64, CommandError> {
         let header = current_header(&self.cluster).await?;
         if header.cluster_id != self.id {
@@ -68,7 +68,7 @@ impl Source {
         leases_of_current_member(confirm, list).await
     }
 
-    /// 0 for a lease that has ended.
+    /// Returns a lease's granted TTL, or 0 if it no longer exists.
     pub(super) async fn granted_ttl(&self, id: i64) -> Result<i64, CommandError> {
         let asked = self.cluster.ask(
             Repeat::Freely,
@@ -78,7 +78,7 @@ impl Source {
         Ok(asked.await?.into_inner().granted_ttl)
     }
 
-    /// `None` from etcd 3.4.
+    /// Returns the auth status, or `None` for etcd 3.4.
     pub(super) async fn auth_status(&self) -> Result<Option<AuthStatusResponse>, CommandError> {
         match self
             .cluster
@@ -181,9 +181,9 @@ mod tests {
             .expect("nothing waits")
     }
 
-    /// Promise: behind a proxy the leases come from a current member, or the command ends and says what to do.
+    /// Behind a proxy, the leases come from a current member, or the command fails with advice.
     #[test]
-    fn a_proxy_cannot_make_the_listing_endless_or_stale() {
+    fn lease_listing_behind_proxy_terminates_and_is_never_stale() {
         for members in 1..=9 {
             assert_eq!(
                 through(|call, _| call % members).unwrap().len(),

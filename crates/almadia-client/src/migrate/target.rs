@@ -26,7 +26,7 @@ const PART_BYTES_MAX: usize = 512 << 10;
 pub(super) struct Target {
     cluster: Cluster,
     id: u64,
-    /// Without its part.
+    /// The next request, without its payload.
     next: ImportRequest,
     applied: ImportResponse,
     batch: ImportBatch,
@@ -90,12 +90,12 @@ impl Target {
         self.applied.is_finished
     }
 
-    /// This importer's alarm. Each has its own, so one that gives up never clears the alarm of one that has finished.
+    /// Returns this importer's own alarm, so that an aborting importer never clears the alarm of one that finished.
     pub(super) fn alarm(&self) -> Alarm {
         self.alarm_of(self.next.importer)
     }
 
-    /// Whether the alarm is of any importer of this target.
+    /// Returns true if the alarm belongs to any importer of this target.
     pub(super) fn owns(&self, alarm: Alarm) -> bool {
         alarm == self.alarm_of(alarm.member.0)
     }
@@ -181,7 +181,7 @@ impl Target {
         self.pages_at(0, keys_only).await
     }
 
-    /// Revision 0 is the current one.
+    /// Streams all keys at `revision`, where 0 is the current one.
     pub(super) async fn pages_at(&self, revision: i64, keys_only: bool) -> Result<Pages, CommandError> {
         let request = RangeRequest {
             revision,

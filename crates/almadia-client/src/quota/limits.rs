@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_with_two_readings_is_rejected() {
+    fn ambiguous_number_is_rejected() {
         for text in ["100.000", " 1.000\r", "2.500", "0100"] {
             for result in [keys(text), rate(text), bytes(text), bytes(&format!("{text} MiB"))] {
                 assert!(result.unwrap_err().contains("is ambiguous"), "{text}");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_may_have_a_fraction_but_no_ambiguous_unit() {
+    fn size_accepts_fraction_but_rejects_ambiguous_unit() {
         for text in ["1.5GiB", " 1.5 gib", "1536Mi", "1610612736"] {
             assert_eq!(bytes(text), Ok(Limit(Some(3 << 29))), "{text}");
         }
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preset_keeps_a_raised_limit() {
+    fn preset_preserves_raised_limit() {
         let preset = almadia_proto::quota_preset::kubernetes("/registry").remove(0);
         let raised = almadia_proto::message!(Quota { bytes: Some(4 << 30) });
         let quota = Limits::of(&preset).fill_in(raised);

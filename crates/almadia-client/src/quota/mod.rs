@@ -24,10 +24,10 @@ use super::output::Report;
 use super::usage_output::explain;
 use limits::Limits;
 
-/// A larger file is rejected.
+/// Maximum size of a quota file. Larger files are rejected.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Between two attempts of `quota apply` while the cluster version is too low.
+/// Retry interval of `quota apply` while the cluster version is too low.
 const VERSION_PAUSE: Duration = Duration::from_millis(250);
 
 /// The subcommands of `almadia quota`. If authentication is enabled, they require the root role.

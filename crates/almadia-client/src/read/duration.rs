@@ -16,10 +16,10 @@ const UNITS: [(&str, i128); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Parses a duration that is not negative.
+/// Parses a non-negative duration.
 ///
 /// # Errors
-/// Says what is allowed.
+/// Returns a description of the expected format.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
     let nanoseconds = nanoseconds(text)?;
     u64::try_from(nanoseconds)
@@ -27,10 +27,10 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
         .map_err(|_| ALLOWED)
 }
 
-/// Parses a duration in nanoseconds, perhaps negative: etcd uses negative ones for "never" in some settings.
+/// Parses a signed duration in nanoseconds. Some etcd settings use negative values for "never".
 ///
 /// # Errors
-/// Says what is allowed.
+/// Returns a description of the expected format.
 pub fn nanoseconds(text: &str) -> Result<i64, &'static str> {
     let text = text.trim();
     let (sign, rest) = match text.strip_prefix('-') {
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations() {
+    fn parses_durations() {
         for (text, milliseconds) in [
             ("2h", 7_200_000),
             ("1h30m", 5_400_000),

@@ -1,7 +1,7 @@
-//! Parses the values that people type: booleans, numbers, sizes, durations and URLs.
+//! Parses user-supplied values: booleans, numbers, sizes, durations and URLs.
 //!
-//! Flags, environment, config file and client commands all use these functions, so that a text means the same everywhere. Each
-//! accepts what etcd's own parser accepts. An error is one line that says what is allowed.
+//! Flags, environment variables, the config file and client commands share these parsers, so that a value means the
+//! same everywhere. Each accepts the same input as etcd. Errors describe the expected format in one line.
 
 mod duration;
 mod number;
@@ -10,10 +10,10 @@ pub use almadia_net::url::{ClientUrl, Url, UrlError, split_urls};
 pub use duration::{duration, nanoseconds};
 pub use number::{signed, size, whole};
 
-/// Parses `true` or `false` in the spellings of Go and YAML, in any letter case.
+/// Parses a boolean in the spellings of Go and YAML, ignoring case.
 ///
 /// # Errors
-/// Says what is allowed.
+/// Returns a description of the expected format.
 pub fn boolean(text: &str) -> Result<bool, &'static str> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "1" | "yes" | "y" | "on" => Ok(true),
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn booleans() {
+    fn parses_booleans() {
         for (texts, expected) in [
             ("1 t T true TRUE True tRUE yes Yes y on ON", Ok(true)),
             ("0 f F false FALSE False no NO n off Off", Ok(false)),
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn lists() {
+    fn parses_lists() {
         assert_eq!(list("a, b ,,c"), ["a", "b", "c"]);
         assert!(list(" , ").is_empty());
     }

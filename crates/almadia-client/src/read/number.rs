@@ -6,10 +6,10 @@ const WHOLE: &str = "expected a whole number";
 const SIZE: &str =
     "expected a number of bytes, optionally with the unit KiB, MiB, GiB or TiB (for example 8GiB)";
 
-/// Floating point represents every whole number up to this one.
+/// The limit up to which `f64` represents every integer exactly.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
-/// Names of 1024 bytes and its powers. `GB` and `G` are missing: they mean 1000³ to some people and 1024³ to others.
+/// Binary size units. `GB` and `G` are omitted, because they may mean either 1000³ or 1024³.
 const UNITS: [(&str, u32); 8] = [
     ("kib", 10),
     ("mib", 20),
@@ -21,10 +21,10 @@ const UNITS: [(&str, u32); 8] = [
     ("ti", 40),
 ];
 
-/// Parses a whole number that is not negative.
+/// Parses a non-negative integer.
 ///
 /// # Errors
-/// Says what is allowed.
+/// Returns a description of the expected format.
 pub fn whole(text: &str) -> Result<u64, &'static str> {
     let text = text.trim().to_ascii_lowercase();
     let (radix, digits) = match (text.get(..2), text.strip_prefix('0')) {
@@ -46,7 +46,7 @@ pub fn whole(text: &str) -> Result<u64, &'static str> {
         .ok_or(WHOLE)
 }
 
-/// `8e9` or `1000.0`.
+/// Parses an integer in floating-point notation, such as `8e9` or `1000.0`.
 fn without_fraction(text: &str) -> Option<u64> {
     // The standard parser would also accept "inf".
     let is_number = text.contains(['.', 'e'])
@@ -58,10 +58,10 @@ fn without_fraction(text: &str) -> Option<u64> {
         .then_some(number as u64)
 }
 
-/// Parses a whole number, perhaps with a sign.
+/// Parses an integer with an optional sign.
 ///
 /// # Errors
-/// Says what is allowed.
+/// Returns a description of the expected format.
 pub fn signed(text: &str) -> Result<i64, &'static str> {
     let text = text.trim();
     match text.strip_prefix('-') {
@@ -78,10 +78,10 @@ fn unsigned(text: &str) -> Result<u64, &'static str> {
     whole(text)
 }
 
-/// Parses a number of bytes: `8589934592` or `8GiB`.
+/// Parses a size in bytes, such as `8589934592` or `8GiB`.
 ///
 /// # Errors
-/// Says what is allowed.
+/// Returns a description of the expected format.
 pub fn size(text: &str) -> Result<u64, &'static str> {
     let text = text.trim().to_ascii_lowercase();
     let unit = UNITS.iter().find(|(unit, _)| text.ends_with(unit));
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_numbers() {
+    fn parses_unsigned_integers() {
         for (text, expected) in [
             ("0", 0),
             ("1000", 1000),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_with_a_sign() {
+    fn parses_signed_integers() {
         for (text, expected) in [
             ("-1", -1),
             ("+5", 5),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
+    fn parses_sizes() {
         for (text, expected) in [
             ("8589934592", 8 << 30),
             ("8GiB", 8 << 30),

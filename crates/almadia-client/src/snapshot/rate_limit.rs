@@ -6,7 +6,7 @@ use std::time::Duration;
 use almadia_pacing::TokenBucket;
 use tokio::time::{Instant, sleep_until};
 
-/// A lower rate is most likely a number without its unit.
+/// Minimum rate. A lower one is most likely missing its unit.
 const BYTES_PER_SECOND_MIN: u64 = 1024 * 1024;
 
 /// After a stall, a transfer makes up for at most this much time.
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_a_size_with_an_optional_suffix() {
+    fn parses_rate_with_optional_suffix() {
         for text in ["20MiB", "20Mi", " 20 mib/S\r", "20971520"] {
             assert_eq!(
                 text.parse::<MaxRate>().unwrap().bytes_per_second,
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_rate_holds_also_after_a_stall() {
+    async fn rate_is_enforced_after_stall() {
         for (rate, expected_ms) in [(None, 0..1), ("100MiB".parse().ok(), 975..1005)] {
             let mut limiter = RateLimiter::new(rate);
             for stall in [0, 60] {

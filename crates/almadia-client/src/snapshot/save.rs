@@ -103,7 +103,7 @@ pub(crate) struct Saved {
     bytes: u64,
     digest: String,
     version: String,
-    /// Why it may lack acknowledged writes.
+    /// A warning that the snapshot may lack acknowledged writes.
     warning: Option<String>,
 }
 
@@ -186,7 +186,7 @@ pub async fn download_for_backup(
         .bytes)
 }
 
-/// The same into any writer. Returns whether the member has confirmed that the snapshot has all acknowledged writes.
+/// Streams a backup snapshot to a writer. Returns true if the member confirmed that it has all acknowledged writes.
 pub async fn stream_for_backup(
     out: &mut (dyn Write + Send),
     path: &Path,
@@ -195,7 +195,7 @@ pub async fn stream_for_backup(
     stream_for_backup_at(None, out, path, cluster).await
 }
 
-/// The same, no faster than `max_rate`.
+/// Streams a backup snapshot to a writer, limited to `max_rate`.
 pub async fn stream_for_backup_at(
     max_rate: Option<MaxRate>,
     out: &mut (dyn Write + Send),
@@ -340,9 +340,9 @@ mod tests {
         received.check()
     }
 
-    /// Promise: only complete and unchanged data pass, in whatever chunks they arrive.
+    /// Only complete, unmodified data passes, regardless of chunking.
     #[test]
-    fn the_sum_is_checked() {
+    fn checksum_is_verified() {
         let content = vec![7; 1000];
         let sum = digest(&SHA256, &content);
         let sum = sum.as_ref();
@@ -359,9 +359,9 @@ mod tests {
         assert!(check(&[digest(&SHA256, &[]).as_ref()]).is_err());
     }
 
-    /// Promise: only the owner can read a backup, also when an interrupted one left a file behind.
+    /// This holds even if an interrupted download left a file behind.
     #[test]
-    fn a_backup_is_for_its_owner() {
+    fn snapshot_file_is_readable_only_by_owner() {
         use std::os::unix::fs::PermissionsExt;
         let directory = tempfile::tempdir().unwrap();
         let part = directory.path().join("a.part");
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_stand_beside_the_file() {
+    fn partial_file_is_next_to_destination() {
         let part = |file: &str| part_of(Path::new(file)).ok();
         assert_eq!(part("a/b.db"), Some(PathBuf::from("a/b.db.part")));
         assert_eq!(part("/"), None);

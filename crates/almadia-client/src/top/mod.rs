@@ -19,7 +19,7 @@ use super::usage_output::explain;
 use super::{fan_out, members};
 use summary::Summary;
 
-/// Between two reports.
+/// Interval between reports.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A member that takes longer is reported as missing, so that it does not hide the others.
@@ -119,7 +119,7 @@ fn rows_on_screen() -> usize {
     }
 }
 
-/// Asks the given endpoints as well as the advertised ones, which are unreachable behind a port forward.
+/// Queries the given endpoints as well as the advertised ones, which are unreachable behind a port forward.
 async fn ask(arguments: &TopArguments, cluster: &Cluster) -> Result<Summary, CommandError> {
     let mut members = members::list(cluster, false).await?;
     members.retain(members::is_started);

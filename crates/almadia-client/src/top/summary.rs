@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_added_up_and_the_most_precise_prefix_comes_first() {
+    fn sums_members_and_lists_most_specific_prefix_first() {
         let mut summary = Summary::default();
         summary.add(
             "a",

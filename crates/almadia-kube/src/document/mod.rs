@@ -20,7 +20,7 @@ pub(crate) enum Syntax {
 pub(crate) struct Entry<'a> {
     /// The decoded key, or the index.
     pub name: String,
-    /// Empty in a list.
+    /// The encoded key, which is empty for a list item.
     key: &'a [u8],
     pub value: &'a [u8],
 }

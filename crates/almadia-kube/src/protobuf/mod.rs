@@ -67,7 +67,7 @@ impl<'a> Envelope<'a> {
         self.with_type(decode::message(OBJECT_META, self.metadata, Some(names), 0)?)
     }
 
-    /// Returns the whole value, with its magic bytes.
+    /// Edits a field and returns the whole value, including its magic bytes.
     pub(crate) fn edit(&self, path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
         let (api_version, kind) = self.type_names()?;
         let object = edit::message(schema::message_of(&api_version, &kind), self.object, path, new)?;

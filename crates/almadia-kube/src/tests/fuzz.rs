@@ -67,7 +67,8 @@ fn built_in_objects() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// No reader panics. A readable object survives YAML, and an edit changes nothing else in it.
+/// Checks that no reader panics, that a readable object round-trips through YAML, and that an edit changes nothing
+/// else.
 fn check(stored: &[u8]) {
     let _ = (
         is_object(stored),

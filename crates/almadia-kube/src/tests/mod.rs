@@ -106,7 +106,7 @@ fn stored_definition() -> Vec<u8> {
 }
 
 #[test]
-fn all_encodings_give_the_same_object() {
+fn all_encodings_decode_to_same_object() {
     let first = Metadata::parse(&stored_pods()[0]).unwrap();
     assert!(first.is_terminating && first.is_controlled());
     assert_eq!(
@@ -137,7 +137,7 @@ fn all_encodings_give_the_same_object() {
 }
 
 #[test]
-fn an_edit_changes_one_field_and_its_reverse_restores_the_bytes() {
+fn edit_changes_one_field_and_is_reversible() {
     for (path, new) in [
         ("metadata/uid", json!("long".repeat(100))),
         ("metadata/generation", json!(300)),
@@ -163,7 +163,7 @@ fn an_edit_changes_one_field_and_its_reverse_restores_the_bytes() {
 }
 
 #[test]
-fn fields_and_items_are_removed_and_missing_parents_are_not_created() {
+fn edit_removes_fields_and_items_but_never_creates_parents() {
     for stored in stored_pods() {
         let edited = edit(&stored, &["metadata", "deletionTimestamp"], None).unwrap();
         let edited = edit(&edited, &["metadata", "ownerReferences", "0"], None).unwrap();
@@ -180,7 +180,7 @@ fn fields_and_items_are_removed_and_missing_parents_are_not_created() {
 }
 
 #[test]
-fn an_export_reports_unknown_fields_and_rejects_unknown_kinds() {
+fn export_reports_unknown_fields_and_rejects_unknown_kinds() {
     let export = Export::new(&stored_pods()[0]).unwrap();
     assert_eq!(export.omitted, ["unknown field 99 in .metadata"]);
     let names = Vec::from_iter(export.manifest["metadata"].as_object().unwrap().keys());
@@ -196,7 +196,7 @@ fn an_export_reports_unknown_fields_and_rejects_unknown_kinds() {
 }
 
 #[test]
-fn a_definition_is_shown_in_the_served_version() {
+fn crd_is_converted_to_served_version() {
     let version = json!({"name": "v1", "schema": {"openAPIV3Schema": {}}, "additionalPrinterColumns": [{"jsonPath": ".a"}]});
     let webhook = json!({"clientConfig": {"url": "u"}, "conversionReviewVersions": ["v1"]});
     let expected = json!({"versions": [version], "conversion": {"webhook": webhook}});
@@ -204,7 +204,7 @@ fn a_definition_is_shown_in_the_served_version() {
 }
 
 #[test]
-fn a_beta_object_is_shown_as_stable_if_a_client_has_used_that_version() {
+fn beta_object_is_shown_as_stable_if_client_used_stable_version() {
     for used in ["storage.k8s.io/v1", "storage.k8s.io/v1beta1"] {
         let metadata = field(1, &[&field(17, &[&field(3, &[used.as_bytes()])])]);
         let stored = protobuf("storage.k8s.io/v1beta1", "VolumeAttributesClass", &[&metadata]);
@@ -213,13 +213,13 @@ fn a_beta_object_is_shown_as_stable_if_a_client_has_used_that_version() {
 }
 
 #[test]
-fn cbor_has_short_floats_binary_data_and_open_containers() {
+fn decodes_cbor_half_floats_binary_data_and_indefinite_containers() {
     let stored = b"\xd9\xd9\xf7\xbf\x68metadata\xa0\x41a\x9f\xf9\xbe\x00\xf9\x00\x00\xd6\x41\xff\xff\xff";
     assert_eq!(decode(stored).unwrap()["a"], json!([-1.5, 0.0, "/w=="]));
 }
 
 #[test]
-fn an_unreadable_value_gets_its_reason() {
+fn unreadable_value_reports_reason() {
     let deep_json = format!(
         r#"{{"metadata":{{}},"a":{}{}}}"#,
         "[".repeat(20_000),

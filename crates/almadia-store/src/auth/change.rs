@@ -1,6 +1,6 @@
-//! Changes users, roles and the auth switch by etcd's rules, in its order of errors.
+//! Applies changes to users, roles and auth status, with etcd's rules and error precedence.
 //!
-//! `permit` decides which user may do it.
+//! Authorization is checked in `permit`.
 
 use super::table::{AuthTable, Content, ROOT_ROLE, ROOT_USER, Role, User};
 use crate::outcome::{Answer, AuthRefusal, Refusal};
@@ -61,8 +61,8 @@ fn enable(table: &mut AuthTable, enable: &AuthEnable) -> Result<(), AuthRefusal>
     if !root.is_root() {
         return Err(AuthRefusal::RootRoleMissing);
     }
-    // No new auth revision, as in etcd: no token is valid at this moment. Each time a new secret, so that a secret that leaked, perhaps
-    // with a backup, becomes worthless.
+    // As in etcd, the auth revision does not advance, because no token is valid at this point. The secret is rotated
+    // each time, which invalidates one that leaked, for example through a backup.
     let content = table.content_mut();
     content.enabled = true;
     content.token_secret = enable.token_secret.clone();

@@ -1,7 +1,7 @@
-//! Stores users, roles, permissions and whether auth is enabled, the same on every member.
+//! Stores the replicated auth state: users, roles, permissions and whether auth is enabled.
 //!
-//! It sees only hashes of passwords and never checks one. Of tokens it knows only from which auth revision on they are valid.
-//! `docs/internals/auth.md` describes the whole.
+//! This module stores password hashes but never verifies a password. For tokens, it only tracks the oldest valid auth
+//! revision. See `docs/internals/auth.md`.
 
 mod change;
 mod permit;

@@ -1,7 +1,7 @@
-//! Checks what a user may do, for commands that are applied and for reads alike.
+//! Authorizes commands and reads.
 //!
-//! Only the state and the user decide. Every field of a command that reads, writes or attaches a lease needs permission, in both branches
-//! of a transaction and at any depth, taken or not.
+//! The decision depends only on the state and the user. Every field that reads, writes or attaches a lease requires
+//! permission, in both branches of a transaction and at any depth, whether or not the branch executes.
 
 use super::ranges::{self, Ranges, Until};
 use super::table::{AuthTable, Role, User};
@@ -20,23 +20,23 @@ pub enum Need<'a> {
     User,
     /// The role `root`.
     Root,
-    /// Reading every key of a range (`range_end` as in requests).
+    /// Read access to every key in a range.
     Read {
         /// First key.
         key: &'a [u8],
-        /// As in requests.
+        /// End of the range, as in a range request.
         range_end: &'a [u8],
     },
-    /// Writing every key of a range.
+    /// Write access to every key in a range.
     Write {
         /// First key.
         key: &'a [u8],
-        /// As in requests.
+        /// End of the range, as in a range request.
         range_end: &'a [u8],
     },
-    /// Reading every key that is attached to a lease.
+    /// Read access to every key attached to a lease.
     ReadLease(LeaseId),
-    /// Writing every key that is attached to a lease.
+    /// Write access to every key attached to a lease.
     WriteLease(LeaseId),
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn check(state: &View, command: &Command) -> Result<(), Refusal> {
         Kind::Txn(txn) => asking.may_txn(txn, 0)?,
         Kind::LeaseGrant(_) => asking.may(Need::User)?,
         Kind::LeaseRevoke(revoke) => asking.may_revoke(revoke)?,
-        // Only the cluster itself sends checkpoints, and it has passed already.
+        // Only the cluster itself proposes checkpoints, and its commands were allowed above.
         Kind::LeaseCheckpoint(_) => return Err(AuthRefusal::PermissionDenied.into()),
         // Compactions, users and roles, alarms; also the default for commands of later releases.
         _ => asking.may(Need::Root)?,
@@ -83,7 +83,7 @@ pub(crate) fn check(state: &View, command: &Command) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// A user that needs permission.
+/// The user whose permissions are being checked.
 struct Asking<'a> {
     state: &'a View,
     actor: Option<&'a Actor>,
@@ -148,7 +148,7 @@ impl<'a> Asking<'a> {
         if self.user.is_some_and(User::is_root) {
             return Ok(());
         }
-        // One key stands for all that are in the same permitted interval, so the size of the lease does not matter.
+        // Checking one key per permitted interval makes the cost independent of the lease size.
         let mut from: &[u8] = &[];
         while let Some(key) = self.state.leases.first_key_from(lease, from) {
             self.may_touch(actor, &key, &[], permitted)?;
@@ -164,8 +164,8 @@ impl<'a> Asking<'a> {
         Ok(())
     }
 
-    /// Needs the key itself, its previous value if the answer returns it, and every key of the lease it attaches to: a user that may not
-    /// revoke the lease must not make the key depend on it.
+    /// Requires access to the key, to its previous value if the response includes it, and to every key of the lease: a
+    /// user that may not revoke the lease must not make the key depend on it.
     fn may_put(&self, put: &Put) -> Result<(), AuthRefusal> {
         let (key, range_end) = (put.key.as_ref(), &[][..]);
         self.may(Need::Write { key, range_end })?;
@@ -188,7 +188,7 @@ impl<'a> Asking<'a> {
     }
 
     fn may_revoke(&self, revoke: &LeaseRevoke) -> Result<(), AuthRefusal> {
-        // Only the cluster itself expires leases, and it has passed already.
+        // Only the cluster itself expires leases, and its commands were allowed above.
         if revoke.expired_in_term != 0 {
             return Err(AuthRefusal::PermissionDenied);
         }

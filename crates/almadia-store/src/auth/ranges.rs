@@ -36,7 +36,7 @@ impl Until {
     }
 }
 
-/// A set of keys. Its intervals ascend, do not touch each other and are not empty.
+/// A set of keys, stored as sorted, non-adjacent, non-empty intervals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ranges {
     intervals: Vec<(Bytes, Until)>,
@@ -125,9 +125,9 @@ mod tests {
         assert_eq!(found, expected, "[{key:?}, {range_end:?}) in {sets:?}");
     }
 
-    /// B6.4: the union of all ranges decides, within a role and across several.
+    /// Permissions are the union of all ranges, within a role and across roles.
     #[test]
-    fn several_ranges_cover_one() {
+    fn union_of_ranges_covers_request() {
         let one = ranges(&[("a", "c"), ("c", "e"), ("g", "")]);
         assert_eq!(one.intervals.len(), 2, "what touches is one");
         let other = ranges(&[("e", "g"), ("g\0", "h")]);
@@ -142,9 +142,9 @@ mod tests {
         check(&[both[0].clone(), ranges(&[("e", "\0")])], "a", "\0", true);
     }
 
-    /// As etcd 3.5.30 answered: an inverted or empty range needs its first key.
+    /// As in etcd 3.5.30, an inverted or empty range requires permission for its first key.
     #[test]
-    fn inverted_ranges() {
+    fn inverted_range_requires_its_first_key() {
         let set = [ranges(&[("a", "c")])];
         check(&set, "b", "a", true);
         check(&set, "b", "b", true);
@@ -160,7 +160,7 @@ mod tests {
     proptest! {
         /// Compares with a slow model that checks each key of a small key space.
         #[test]
-        fn as_key_by_key(
+        fn cover_matches_per_key_model(
             pairs in proptest::collection::vec((key(), key()), 0..6),
             split in 0usize..6,
             start in key(),

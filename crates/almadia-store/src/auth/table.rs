@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// The role that may do everything, whether or not it has been made.
+/// The superuser role, which takes effect even if it was never created.
 pub(super) const ROOT_ROLE: &str = "root";
 
 /// The user that must exist before auth can be enabled.
@@ -18,11 +18,11 @@ pub(super) const ROOT_USER: &str = "root";
 /// An auth revision that no table reaches.
 const NEVER: u64 = u64::MAX;
 
-/// Reading, by etcd's numbers.
+/// The read permission type, numbered as in etcd.
 const READ: i32 = 0;
-/// Writing.
+/// The write permission type.
 const WRITE: i32 = 1;
-/// Both.
+/// The read-write permission type.
 const READ_WRITE: i32 = 2;
 
 /// Users, roles and permissions. Cheap to clone.
@@ -35,7 +35,7 @@ pub struct AuthTable {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Content {
     pub(super) enabled: bool,
-    /// Grows by one with each change, but not by enabling. As in etcd.
+    /// Incremented by every change except enabling auth, as in etcd.
     pub(super) revision: u64,
     /// Tokens issued at an earlier revision are invalid for all users: auth was disabled in between.
     pub(super) tokens_since: u64,
@@ -54,7 +54,7 @@ pub struct User {
     pub(super) tokens_since: u64,
 }
 
-/// Written by hand, so that the token secret appears in no log.
+/// Implemented manually to keep the token secret out of logs.
 impl fmt::Debug for Content {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -68,7 +68,7 @@ impl fmt::Debug for Content {
     }
 }
 
-/// Written by hand, so that no password hash appears in a log.
+/// Implemented manually to keep password hashes out of logs.
 impl fmt::Debug for User {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -83,7 +83,7 @@ impl fmt::Debug for User {
 /// A role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
-    /// By key, and for one key in the order in which they were granted. As etcd lists them.
+    /// Sorted by key, then by grant order, as etcd lists them.
     permissions: Vec<Permission>,
     /// Derived from the permissions.
     readable: Ranges,
@@ -108,7 +108,7 @@ impl Default for AuthTable {
 }
 
 impl AuthTable {
-    /// The users of another cluster. There is no token secret, so no token is valid until the first login has set one.
+    /// Builds the table from another cluster's users. No token is valid until the first login sets a token secret.
     pub(crate) fn imported(auth: &ImportedAuth) -> Self {
         let users = auth.users.iter().map(|imported| {
             let user = User {
@@ -156,12 +156,12 @@ impl AuthTable {
         &self.content.token_secret
     }
 
-    /// A user.
+    /// Looks up a user by name.
     pub fn user(&self, name: &str) -> Option<&User> {
         self.content.users.get(name)
     }
 
-    /// All users by name.
+    /// Returns all users, ordered by name.
     pub fn users(&self) -> impl Iterator<Item = (&str, &User)> {
         self.content
             .users
@@ -169,12 +169,12 @@ impl AuthTable {
             .map(|(name, user)| (name.as_str(), user))
     }
 
-    /// A role.
+    /// Looks up a role by name.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.content.roles.get(name)
     }
 
-    /// All roles by name.
+    /// Returns all roles, ordered by name.
     pub fn roles(&self) -> impl Iterator<Item = (&str, &Role)> {
         self.content
             .roles
@@ -207,7 +207,7 @@ impl User {
         self.no_password
     }
 
-    /// Its roles by name.
+    /// Returns the names of the user's roles in order.
     pub fn roles(&self) -> impl Iterator<Item = &str> + Clone {
         self.roles.iter().map(String::as_str)
     }
@@ -234,7 +234,7 @@ impl Role {
         role
     }
 
-    /// Its permissions, by key.
+    /// Returns the role's permissions, ordered by key.
     pub fn permissions(&self) -> &[Permission] {
         &self.permissions
     }
@@ -428,7 +428,7 @@ mod tests {
 
     /// The bytes of a released format must stay readable: change them only together with the format's version.
     #[test]
-    fn golden_bytes_and_back() {
+    fn encoding_matches_golden_bytes_and_round_trips() {
         let bytes = sample().encode();
         let golden = [
             &[8, 1, 16, 7, 24, 3, 34, 6][..],
@@ -451,10 +451,10 @@ mod tests {
         assert_eq!(AuthTable::decode(Bytes::new()), Ok(AuthTable::default()));
     }
 
-    /// B6.4: a second grant for the same keys replaces the first, wherever it is in the list. (etcd 3.5 adds a second one when another
-    /// permission with the same first key precedes it; a revoke then leaves one behind.)
+    /// A second grant for the same keys replaces the first, wherever it is in the list. (etcd 3.5 adds a duplicate when
+    /// another permission with the same first key precedes it; a revoke then removes only one.)
     #[test]
-    fn a_second_grant_replaces() {
+    fn repeated_grant_replaces_permission() {
         let grant = |role: &mut Role, kind: i32, range_end: &'static str| {
             role.grant(Permission {
                 kind,
@@ -473,15 +473,14 @@ mod tests {
     }
 
     proptest! {
-        /// No bytes make the decoder panic.
         #[test]
-        fn garbage_is_an_error_or_a_table(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decode_does_not_panic_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = AuthTable::decode(bytes.into());
         }
 
-        /// Nor do damaged bytes of a real table; a table decoded from them can be encoded and decoded again.
+        /// Decoding a corrupt table does not panic, and any table that it yields round-trips.
         #[test]
-        fn damage_is_an_error_or_a_table(at in any::<usize>(), with in any::<u8>()) {
+        fn decode_does_not_panic_on_corrupt_table(at in any::<usize>(), with in any::<u8>()) {
             let mut bytes = sample().encode().to_vec();
             let at = at % bytes.len();
             bytes[at] = with;

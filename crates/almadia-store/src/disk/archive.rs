@@ -28,13 +28,13 @@ use std::sync::Arc;
 const MAGIC: &[u8; 8] = b"ALMA-bak";
 const PRELUDE_BYTES: usize = 16;
 
-/// Read and written in one step while a backup is unpacked.
+/// Chunk size for unpacking a backup.
 const PIECE_BYTES: usize = 1024 * 1024;
 
 /// A backup's length is a multiple of this.
 const PAGE_BYTES: u64 = 512;
 
-/// What a backup is called in errors.
+/// The name used for a backup in error messages.
 const NAME: &str = "the backup";
 
 /// Whether a file that begins with these bytes is a backup.
@@ -42,7 +42,7 @@ pub fn is_archive(beginning: &[u8]) -> bool {
     beginning.starts_with(MAGIC)
 }
 
-/// A snapshot as the bytes of a backup.
+/// Serializes a snapshot in the backup format.
 #[derive(Debug)]
 pub struct ArchiveSource {
     snapshot: SnapshotSource,
@@ -50,7 +50,7 @@ pub struct ArchiveSource {
 }
 
 impl ArchiveSource {
-    /// Makes the backup of this snapshot.
+    /// Creates a backup source from a snapshot.
     pub fn new(snapshot: SnapshotSource) -> Self {
         let manifest = snapshot.header();
         let mut front = MAGIC.to_vec();
@@ -71,10 +71,10 @@ impl ArchiveSource {
         (self.front.len() as u64 + self.snapshot.bytes()).next_multiple_of(PAGE_BYTES)
     }
 
-    /// Reads up to `bytes_max` bytes from `offset` on; none at the end. Blocks.
+    /// Reads up to `bytes_max` bytes at `offset`, blocking the thread. Returns no bytes at the end.
     ///
     /// # Errors
-    /// A failing disk.
+    /// Fails on a disk error.
     pub fn read(&self, offset: u64, bytes_max: usize) -> Result<Bytes, KeeperError> {
         let front = self.front.len() as u64;
         if offset < front {
@@ -100,14 +100,14 @@ pub struct Archive<R> {
     pub(super) paging: Option<Arc<Paging>>,
 }
 
-/// What changes in a backup's state when it becomes the start of a new cluster.
+/// Overrides that are applied when a backup is restored as a new cluster.
 #[derive(Clone, Debug)]
 pub struct Beginning {
-    /// Where the new cluster's log begins: everything in the backup counts as applied at this entry.
+    /// The start of the new cluster's log. The whole backup counts as applied at this entry.
     pub applied: (LogIndex, Term),
-    /// The members, as the consensus layer writes them.
+    /// The membership, as encoded by the consensus layer.
     pub membership: Bytes,
-    /// Added to the revision, so that no client sees a known revision with other data.
+    /// Added to the revision, so that clients never see a known revision with different data.
     pub revisions_more: u64,
     /// Makes all revisions of the backup compacted: older watches are cancelled and start again.
     pub mark_compacted: bool,
@@ -182,11 +182,11 @@ impl<R: Read> Archive<R> {
         ArchiveRecords::new(self.rest, &self.manifest.segments)
     }
 
-    /// Checks every byte and summarizes the backup, one segment in memory at a time. The hash is that at `hash_revision`, which the
-    /// caller must compare with the summary's revisions; without one it is the newest.
+    /// Verifies and summarizes the backup, holding one segment in memory at a time. The hash is computed at
+    /// `hash_revision`, by default the latest. The caller must check that revision against the summary.
     ///
     /// # Errors
-    /// Damage.
+    /// Fails if the backup is corrupt.
     pub fn inspect(mut self, hash_revision: Option<Revision>) -> Result<Summary, KeeperError> {
         let mut inspection = Inspection::new(&self.manifest, hash_revision)?;
         for segment in &self.manifest.segments {
@@ -199,11 +199,11 @@ impl<R: Read> Archive<R> {
         Ok(inspection.finish())
     }
 
-    /// Unpacks the backup into an empty directory and makes it the state there. `beginning` names the new cluster; without it the state
-    /// stays unchanged. Checks every byte. Calls `progress` with the number of bytes written.
+    /// Verifies the backup and unpacks it into an empty directory. `beginning` configures a new cluster; without it the
+    /// state is unchanged. Calls `progress` with the number of bytes written.
     ///
     /// # Errors
-    /// Damage, a directory that is not empty, or a failing disk; the directory is then of no use.
+    /// Fails on corruption, a non-empty directory or a disk error. The directory is then unusable.
     pub fn unpack(
         mut self,
         disk: Arc<dyn Disk>,
@@ -265,7 +265,7 @@ impl Beginning {
     }
 }
 
-/// After the last segment there are only zeros up to the end of the page.
+/// Verifies that only zero padding follows the last segment.
 pub(super) fn check_end(rest: &mut impl Read) -> Result<(), KeeperError> {
     let mut end = Vec::new();
     let read = rest.take(PAGE_BYTES).read_to_end(&mut end);

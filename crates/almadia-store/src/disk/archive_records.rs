@@ -10,7 +10,7 @@ use crate::record::{Position, Record};
 use std::collections::VecDeque;
 use std::io::Read;
 
-/// A footer is read in pieces of this size.
+/// Chunk size for reading a footer.
 const PIECE_BYTES: u64 = 64 << 10;
 
 /// The records of the segments that follow a backup's manifest. Ends after an error.

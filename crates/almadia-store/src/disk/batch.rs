@@ -9,7 +9,8 @@ use super::lookup::OpenSegment;
 use super::segment::SegmentInfo;
 use super::segment_writer::SegmentWriter;
 
-/// Segments that are being written and that no manifest names yet. Finish or abandon it. After a crash the next open removes them.
+/// Segments being written that no manifest references yet. The batch must be finished or abandoned. After a crash, the
+/// next open removes its files.
 pub(super) struct Batch {
     writer: Option<SegmentWriter>,
     done: Vec<Arc<OpenSegment>>,
@@ -18,7 +19,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// `clean_to` as in [`SegmentInfo::clean_to`].
+    /// Creates an empty batch. See [`SegmentInfo::clean_to`] for `clean_to`.
     pub(super) fn new(options: &Options, clean_to: i64) -> Self {
         Self {
             writer: None,
@@ -58,7 +59,7 @@ impl Batch {
         Ok(std::mem::take(&mut self.done))
     }
 
-    /// Removes all its files.
+    /// Removes the batch's files.
     pub(super) fn abandon(&mut self, disk: &dyn Disk) {
         if let Some(writer) = self.writer.take() {
             writer.abandon(disk);
@@ -74,7 +75,7 @@ impl Batch {
     }
 }
 
-/// Removes segments that no manifest names. If that fails, the next open removes them.
+/// Removes unreferenced segments. If that fails, the next open removes them.
 pub(super) fn remove_all(disk: &dyn Disk, segments: &[SegmentInfo]) {
     for segment in segments {
         let _ = disk.remove(&segment.name());

@@ -10,7 +10,7 @@ use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, 
 use super::fields::{Fields, put_u32, put_varint};
 use crate::record::{Record, RecordError, RecordParts};
 
-/// LZ4 makes at most this many bytes of one; a block that claims more is damaged.
+/// Maximum compression ratio of LZ4. A block that claims a higher one is corrupt.
 const LZ4_GAIN_MAX: usize = 255;
 
 /// The lengths and the checksum before a block's payload.
@@ -21,14 +21,14 @@ const FLAG_TOMBSTONE: u8 = 1;
 /// Only in segments of format version 2.
 const FLAG_PROVENANCE: u8 = 2;
 
-/// One record as a segment holds it.
+/// The on-disk form of a record.
 ///
-/// Segments hold them ordered by (`main`, `sub`), no two alike.
+/// Records in a segment are strictly ordered by (`main`, `sub`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stored<'a> {
-    /// The revision that wrote it.
+    /// The revision that wrote the record.
     pub(super) main: i64,
-    /// Its position among the writes of that revision.
+    /// The sub-revision.
     pub(super) sub: u32,
     pub(super) create: i64,
     pub(super) version: i64,
@@ -57,7 +57,7 @@ impl<'a> Stored<'a> {
         into.extend_from_slice(self.encoded);
     }
 
-    /// Takes the next record off a raw block.
+    /// Decodes the next record from a raw block.
     pub(super) fn take(fields: &mut Fields<'a>) -> Option<Self> {
         let flags = fields
             .u8()
@@ -87,7 +87,7 @@ impl<'a> Stored<'a> {
         })
     }
 
-    /// Its position in the order of a segment.
+    /// Returns the record's sort key within a segment.
     pub(super) fn place(&self) -> (i64, u32) {
         (self.main, self.sub)
     }
@@ -135,7 +135,7 @@ impl TryFrom<Stored<'_>> for Record {
     }
 }
 
-/// Makes blocks and reuses its memory.
+/// Encodes blocks, reusing its buffers.
 pub(super) struct BlockMaker {
     table: CompressTable,
     payload: Vec<u8>,
@@ -169,12 +169,12 @@ impl BlockMaker {
     }
 }
 
-/// One record is always far below 4 GiB, because requests are.
+/// Converts a length to `u32`. The request size limit keeps records far below 4 GiB.
 fn length(len: usize) -> u32 {
     u32::try_from(len).expect("a block is shorter than 4 GiB")
 }
 
-/// Decodes `block`, which must be exactly one block, into `raw`; or returns what is wrong.
+/// Decodes exactly one block into `raw`, or returns why it is invalid.
 pub(super) fn read_block(block: &[u8], raw: &mut Vec<u8>) -> Result<(), &'static str> {
     let mut fields = Fields(block);
     let header = (fields.u32(), fields.u32(), fields.u32());
@@ -222,9 +222,9 @@ mod tests {
         }
     }
 
-    /// A released block must stay readable for ever.
+    /// Released blocks must remain readable.
     #[test]
-    fn a_block_has_golden_bytes() {
+    fn block_matches_golden_bytes() {
         let mut raw = Vec::new();
         stored(b"\x0a\x01kzz").put(&mut raw);
         let golden_raw = [
@@ -240,9 +240,9 @@ mod tests {
     }
 
     proptest! {
-        /// Every input comes back, compressible or not, and every single wrong byte is detected.
+        /// Any input round-trips, compressible or not, and any single corrupt byte is detected.
         #[test]
-        fn blocks_come_back(raw in prop::collection::vec(prop_oneof![Just(0_u8), any::<u8>()], 1..2000), at: prop::sample::Index) {
+        fn block_round_trips(raw in prop::collection::vec(prop_oneof![Just(0_u8), any::<u8>()], 1..2000), at: prop::sample::Index) {
             let mut block = Vec::new();
             BlockMaker::new().put(&raw, &mut block);
             let mut again = Vec::new();
@@ -253,9 +253,9 @@ mod tests {
             prop_assert!(read_block(&block, &mut again).is_err());
         }
 
-        /// Garbage is rejected or decoded, never a panic, even with a valid checksum.
+        /// Arbitrary input never causes a panic, even with a valid checksum.
         #[test]
-        fn garbage_is_survived(mut block in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn decode_does_not_panic_on_arbitrary_bytes(mut block in prop::collection::vec(any::<u8>(), 0..300)) {
             let mut raw = Vec::new();
             let _ = read_block(&block, &mut raw);
             if block.len() >= BLOCK_HEADER_BYTES {
@@ -270,9 +270,8 @@ mod tests {
             while Stored::take(&mut fields).is_some() {}
         }
 
-        /// Records come back as they were.
         #[test]
-        fn records_come_back(main in 0..i64::MAX, sub: u32, create: u32, lease: i64, is_tombstone: bool, encoded: Vec<u8>) {
+        fn record_round_trips(main in 0..i64::MAX, sub: u32, create: u32, lease: i64, is_tombstone: bool, encoded: Vec<u8>) {
             let (create, provenance_len) = (i64::from(create), encoded.len() / 3);
             let record =
                 Stored { main, sub, create, version: 1, lease, is_tombstone, encoded: &encoded, provenance_len };

@@ -35,11 +35,12 @@ pub(super) struct Replacement {
 }
 
 impl Keeper {
-    /// Writes what changed in `view` since the last checkpoint, and makes it the state on disk. When it returns, a restart finds this view
-    /// or a newer one. The cost follows the changes, not the size of the store; without changes nothing is written.
+    /// Persists the changes in `view` since the last checkpoint. After it returns, a restart recovers this view or a
+    /// newer one. The cost is proportional to the changes, not to the size of the store; without changes nothing is
+    /// written.
     ///
     /// # Errors
-    /// A failing disk. The state on disk is then still the last checkpoint, and the call may be repeated.
+    /// Fails on a disk error. The previous checkpoint remains valid, and the call may be retried.
     pub fn checkpoint(&mut self, view: &View) -> Result<CheckpointDone, KeeperError> {
         let is_new = view.applied().0 > self.current.applied.0;
         let bytes_written = if is_new {
@@ -86,7 +87,7 @@ impl Keeper {
         Ok(bytes_written)
     }
 
-    /// Makes `segments` the state; `written` are those that no manifest names yet.
+    /// Commits a manifest that lists `segments`. `written` are the segments that no manifest references yet.
     fn install(
         &mut self,
         view: &View,
@@ -143,8 +144,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Handles new segments after their manifest failed. If a later start might find that manifest, they stay until another manifest has
-    /// replaced it.
+    /// Cleans up new segments after a failed manifest commit. If a restart might still find that manifest, the segments
+    /// are kept until another manifest replaces it.
     pub(super) fn give_up_segments(&mut self, new: &[SegmentInfo], may_be_named: bool) {
         if may_be_named {
             self.leftovers.extend(new.iter().map(SegmentInfo::name));

@@ -9,10 +9,10 @@ use super::manifest::{MANIFEST_BYTES_MAX, Manifest};
 use super::names;
 use super::reserve;
 
-/// Why a manifest could not become the current one.
+/// A failure to commit a manifest.
 pub(super) struct CommitError {
     pub(super) cause: DiskError,
-    /// The rename may have happened all the same: a later start may find this manifest and need its segments.
+    /// Whether the rename may have succeeded anyway, so that a restart may find this manifest and need its segments.
     pub(super) may_be_named: bool,
 }
 
@@ -35,7 +35,7 @@ impl Keeper {
         let name = names::manifest(manifest.number);
         let bytes = manifest.encode();
         if bytes.len() as u64 > MANIFEST_BYTES_MAX {
-            // No start would read a manifest that is too long.
+            // An oversized manifest would be rejected at startup.
             let len = bytes.len();
             let why =
                 format!("the manifest size of {len} bytes exceeds the limit of {MANIFEST_BYTES_MAX} bytes");
@@ -86,7 +86,7 @@ impl Keeper {
         })
     }
 
-    /// Removes the files that no kept manifest names. What fails is tried again with the next manifest.
+    /// Removes files that no retained manifest references. Failures are retried with the next manifest.
     pub(super) fn prune(&mut self, dropped: Option<Manifest>) {
         let kept = self.kept_generations();
         if let Some(dropped) = dropped {

@@ -57,8 +57,8 @@ impl Keeper {
         self.replaced_bytes() + counted_bytes.max(excess_bytes).min(dirty_bytes)
     }
 
-    /// The oldest neighbours that may hold dead records. Oldest first, so that tombstones go with the records that they hide; if the
-    /// oldest does not fit into the volume, smaller ones make room for it first.
+    /// Returns the oldest run of adjacent segments that may hold dead records, so that tombstones are dropped with the
+    /// records they hide. If that run does not fit on the volume, smaller ones are chosen first to free space.
     fn first_run_with_garbage(
         &mut self,
         compacted: i64,

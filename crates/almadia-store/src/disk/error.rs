@@ -4,12 +4,12 @@ use std::fmt;
 
 use almadia_disk::DiskError;
 
-/// A file with wrong content: its name, and the reason.
+/// Describes a corrupt file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The file's name, relative to the data directory.
     pub name: String,
-    /// What was found.
+    /// A description of the corruption.
     pub why: String,
 }
 
@@ -28,11 +28,11 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Why the keeper could not do what the caller asked. After any of these errors the state on disk is the last one that was acknowledged, or
-/// a newer complete one.
+/// An error from the disk store. After any of these errors, the on-disk state is the last acknowledged one, or a newer
+/// complete one.
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
-    /// The disk failed; the call may be repeated.
+    /// A disk operation failed. The call may be retried.
     #[error("storage I/O error: {0}")]
     Disk(#[from] DiskError),
     /// A file was written by a newer release. Nothing was changed.
@@ -40,14 +40,14 @@ pub enum KeeperError {
         "{name} has format version {version}, but this release supports only versions up to {known}; use a newer release"
     )]
     Newer {
-        /// The file.
+        /// The file name.
         name: String,
         /// The format version in the file.
         version: u32,
         /// The newest version that this release reads.
         known: u32,
     },
-    /// One file is damaged.
+    /// A file is corrupt.
     #[error("corrupt data in {0}")]
     Damaged(Damage),
     /// No manifest is usable. The member needs a snapshot from its leader, or a backup.
@@ -58,7 +58,7 @@ pub enum KeeperError {
         "found {0} but no MANIFEST file; restore the missing file, or empty the data directory and rejoin as a new member"
     )]
     ManifestMissing(String),
-    /// A piece of a received snapshot does not fit where the sender put it.
+    /// A received snapshot chunk is not valid at the position that the sender specified.
     #[error("cannot use the snapshot: {0}")]
     Transfer(String),
 }

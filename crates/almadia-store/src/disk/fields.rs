@@ -3,7 +3,7 @@
 //! Fixed numbers are little-endian; small numbers are LEB128 varints. Decoding never panics and never reserves memory because of a length
 //! in the input. It returns None when the bytes end or do not fit.
 
-/// The bytes that are still to be read.
+/// A cursor over unread bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fields<'a>(pub(super) &'a [u8]);
 
@@ -33,7 +33,7 @@ impl<'a> Fields<'a> {
             .map(|bytes| u64::from_le_bytes(bytes.try_into().expect("eight bytes were taken")))
     }
 
-    /// A revision or a count of revisions: it must fit the API's signed type.
+    /// Reads a revision or revision count, which must fit the API's signed type.
     pub(super) fn i64(&mut self) -> Option<i64> {
         self.u64().and_then(|number| i64::try_from(number).ok())
     }
@@ -59,7 +59,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Appends `number` in seven bits a byte, lowest first.
+/// Appends `number` as a LEB128 varint.
 pub(super) fn put_varint(into: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         into.push(number as u8 | 0x80);
@@ -80,7 +80,7 @@ pub(super) fn put_u64(into: &mut Vec<u8>, number: u64) {
     into.extend_from_slice(&number.to_le_bytes());
 }
 
-/// For revisions, which are never negative.
+/// Appends a revision, which is never negative.
 pub(super) fn put_i64(into: &mut Vec<u8>, number: i64) {
     put_u64(into, u64::try_from(number).expect("revisions are not negative"));
 }
@@ -92,9 +92,9 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Every number comes back, and the bytes after it stay unread.
+        /// Any number round-trips, and trailing bytes are not consumed.
         #[test]
-        fn varints_come_back(number: u64, tail: Vec<u8>) {
+        fn varint_round_trips(number: u64, tail: Vec<u8>) {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, number);
             bytes.extend_from_slice(&tail);
@@ -103,9 +103,8 @@ mod tests {
             prop_assert_eq!(fields.0, &tail[..]);
         }
 
-        /// Garbage returns a result, never a panic.
         #[test]
-        fn garbage_is_survived(bytes: Vec<u8>) {
+        fn decode_does_not_panic_on_arbitrary_bytes(bytes: Vec<u8>) {
             let mut fields = Fields(&bytes);
             while fields.varint().is_some() {}
             let mut fields = Fields(&bytes);

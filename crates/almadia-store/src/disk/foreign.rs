@@ -19,25 +19,25 @@ use std::sync::Arc;
 /// The contents of another database, except its records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ForeignState {
-    /// At least 1, and not below any record's.
+    /// The current revision: at least 1, and not below that of any record.
     pub revision: Revision,
-    /// 0 for none.
+    /// The compacted revision, or 0 if there is none.
     pub compacted: Revision,
-    /// Their keys follow from the records.
+    /// The leases. Their attached keys are derived from the records.
     pub leases: Vec<ImportedLease>,
     /// Users and roles.
     pub auth: ImportedAuth,
     /// The raised alarms.
     pub alarms: Vec<Alarm>,
-    /// The [`HistoryHash`] at `revision`, if it is known; otherwise the records give one.
+    /// The [`HistoryHash`] at `revision`. If unknown, it is computed from the records.
     pub hash: Option<u64>,
 }
 
 impl ForeignState {
-    /// Like [`Archive::unpack`](super::Archive::unpack), from records in the order of the changes.
+    /// Like [`Archive::unpack`](super::Archive::unpack), but takes records in revision order.
     ///
     /// # Errors
-    /// Records that cannot be read or form no history, a directory that is not empty, or a failing disk.
+    /// Fails on unreadable or inconsistent records, a non-empty directory or a disk error.
     pub fn unpack(
         &self,
         disk: &Arc<dyn Disk>,
@@ -49,10 +49,10 @@ impl ForeignState {
         self.unpack_with_quotas(disk, options, paging, beginning, &[], records)
     }
 
-    /// The same with quotas. If there are any, the store gets the cluster version that they require.
+    /// Unpacks the state with quotas, raising the cluster version as they require.
     ///
     /// # Errors
-    /// As [`ForeignState::unpack`], and for quotas that no cluster can have.
+    /// See [`ForeignState::unpack`]. Also fails on invalid quotas.
     pub fn unpack_with_quotas(
         &self,
         disk: &Arc<dyn Disk>,

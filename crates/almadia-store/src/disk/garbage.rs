@@ -1,7 +1,8 @@
 //! Selects the segments that are worth rewriting; `rewrite` does the work.
 //!
-//! A record is dead when no read at the compacted revision or later can see it. To count the dead records of each segment, the keeper walks
-//! through the index in memory, in slices, and only when enough garbage is new since the last walk. So the cost follows the garbage.
+//! A record is dead when no read at or after the compacted revision can see it. To count dead records per segment, the
+//! disk store walks the in-memory index incrementally, and only after enough new garbage has accumulated. The cost is
+//! therefore proportional to the amount of garbage.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,48 +17,48 @@ use super::segment::SegmentInfo;
 use crate::View;
 use crate::bounds::{Bounds, End};
 
-/// A segment is rewritten when more than one in this many bytes is dead: the first number while space is plentiful, and at most the
-/// second on a full volume. See [`tolerated_share`].
+/// A segment is rewritten when more than 1/N of its bytes are dead. N ranges from the first value, while space is
+/// plentiful, to the second on a full volume. See [`tolerated_share`].
 const TOLERATED_SHARES: (u64, u64) = (2, 16);
 
-/// A walk begins when this part of the tolerated garbage has died since the last one, and is worth it only when the second part is dead
-/// at all.
+/// Thresholds for starting a walk, as fractions of the tolerated garbage: the first for garbage created since the last
+/// walk, the second for total garbage.
 const NEW_GARBAGE_SHARE: u64 = 8;
 const GARBAGE_SHARE_MIN: u64 = 4;
 
-/// Tombstones that older segments still need may take one in this many bytes. Above that, the oldest segments are rewritten although more
-/// than half of their bytes are live, to remove what the tombstones hide.
+/// Tombstones that older segments still need may use 1/N of all bytes. Above that, the oldest segments are rewritten
+/// even if they are mostly live, to remove the records that the tombstones hide.
 const HELD_TOMBSTONES_SHARE: u64 = 4;
 
-/// Approximate bytes of the numbers before a record's encoding in a segment.
+/// Approximate size of a record's header in a segment.
 pub(super) const RECORD_OVERHEAD_BYTES: u64 = 13;
 
-/// A merge takes at least this many neighbours of which the largest is at most half, if there is such a run. Otherwise a large segment
-/// would be rewritten for each small one that it merges with. (With 4 and one half, each byte is written 4 times until it is in a full
-/// segment, as `merging_is_bounded` simulates it; without the rule, 21 times.)
+/// Preferred minimum number of adjacent segments in a merge, of which the largest may be at most half the total.
+/// Otherwise a large segment would be rewritten for each small one. (As `merging_is_bounded` simulates, write
+/// amplification up to a full segment is 4 with this rule and 21 without it.)
 const MERGE_MIN: usize = 4;
 
-/// A segment with this many bytes before compression is not worth a merge, until [`SEGMENTS_MANY`] are less than half full:
-/// each is an open file.
+/// Uncompressed size at which a segment is no longer merged, unless [`SEGMENTS_MANY`] segments are less than half full.
+/// Each segment uses a file descriptor.
 const MERGED_RAW_BYTES_MAX: u64 = 4 << 20;
 const SEGMENTS_MANY: usize = 256;
 
-/// Segments in one rewrite of garbage at most: their space is freed only at its end.
+/// Maximum number of segments per rewrite, because their space is freed only when it completes.
 const REWRITTEN_MAX: usize = 16;
 
 /// A rewrite takes at most this part of the free space, unless one segment needs more. The WAL and checkpoints need the rest.
 const FREE_SPACE_SHARE: u64 = 4;
 
-/// Counts of dead records, as far as they are known.
+/// The known dead record counts.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
     /// Live bytes (before compression) by generation, for segments that have been counted.
     live: BTreeMap<u64, u64>,
-    /// The compacted revision of that count.
+    /// The compacted revision at which `live` was counted.
     counted_at: i64,
     /// Dead records that remained when the last walk ended.
     dead_then: u64,
-    /// Bytes that the store had dropped then.
+    /// Bytes that the store had dropped when the last walk ended.
     dropped_then: u64,
     walk: Option<Walk>,
 }
@@ -65,9 +66,9 @@ pub(super) struct Garbage {
 /// A walk through the index, in progress.
 #[derive(Debug)]
 struct Walk {
-    /// The key to continue with.
+    /// The key at which the walk resumes.
     cursor: Vec<u8>,
-    /// The compacted revision when it began. Segments beyond it are not counted.
+    /// The compacted revision at the start of the walk. Later segments are not counted.
     began_at: i64,
     live: BTreeMap<u64, u64>,
 }
@@ -95,7 +96,7 @@ impl Garbage {
         self.walk = None;
     }
 
-    /// Notes segments that a rewrite has just written: they hold live records and needed tombstones.
+    /// Registers newly rewritten segments, which contain only live records and required tombstones.
     pub(super) fn note_rewritten(&mut self, old: &[SegmentInfo], new: &[SegmentInfo], compacted: i64) {
         old.iter().for_each(|segment| {
             self.live.remove(&segment.generation);
@@ -116,7 +117,7 @@ impl Garbage {
         }
     }
 
-    /// The neighbours to rewrite because of the dead records in them.
+    /// Selects adjacent segments to rewrite because of their dead records.
     fn worst(&self, segments: &[SegmentInfo], options: &Options, free_bytes: u64) -> Option<Range<usize>> {
         let share = tolerated_share(segments, free_bytes);
         let is_worth_it = |at: usize| {
@@ -133,8 +134,8 @@ impl Garbage {
         self.live_share(segment) <= free_bytes - room_bytes(free_bytes)
     }
 
-    /// The oldest `eligible` neighbours that fit into [`room_bytes`], up to about one segment of live bytes. If no segment fits, the
-    /// one that comes closest.
+    /// Returns the oldest adjacent `eligible` segments that fit into [`room_bytes`], up to about one segment of live
+    /// bytes. If none fits, returns the closest fit.
     pub(super) fn next_run(
         &self,
         segments: &[SegmentInfo],
@@ -157,7 +158,7 @@ impl Garbage {
         Some(start..start + 1 + added.count())
     }
 
-    /// Whether a rewrite would drop more than one in `share` bytes.
+    /// Returns true if a rewrite would drop more than 1/`share` of the bytes.
     fn has_more_garbage(&self, segments: &[SegmentInfo], at: usize, share: u64) -> bool {
         let segment = &segments[at];
         let Some(live) = self.live.get(&segment.generation) else {
@@ -172,7 +173,7 @@ impl Garbage {
         raw_bytes.saturating_sub(live + held) * share > raw_bytes
     }
 
-    /// The oldest segment with garbage that newer tombstones must hide, when there are too many of those.
+    /// If too many tombstones are retained, returns the oldest segment with garbage that they hide.
     fn in_the_way(&self, segments: &[SegmentInfo]) -> Option<usize> {
         let is_held = |at: &usize| {
             let segment = &segments[*at];
@@ -211,13 +212,13 @@ impl Garbage {
 }
 
 impl Keeper {
-    /// Does a bounded piece of the work that keeps the files small and few: it counts dead records, rewrites segments that have too
-    /// many, merges small ones, and writes key files. Returns true when there is more to do now. A piece that completes a rewrite is
-    /// also a checkpoint of `view`.
+    /// Performs one bounded step of garbage collection: counts dead records, rewrites segments with too many, merges
+    /// small segments, and writes key files. Returns true if more work remains. A step that completes a rewrite also
+    /// checkpoints `view`.
     ///
     /// # Errors
-    /// A failing disk: the rewrite is abandoned, the state stays, and a later call starts again. A segment that cannot be read is repaired
-    /// from `view` first, see [`Keeper::scrub`].
+    /// On a disk error the rewrite is abandoned, the state is unchanged, and a later call starts over. An unreadable
+    /// segment is first repaired from `view`; see [`Keeper::scrub`].
     pub fn collect_garbage(&mut self, view: &View) -> Result<bool, KeeperError> {
         if view.applied().0 < self.current.applied.0 {
             return Ok(false);
@@ -230,8 +231,8 @@ impl Keeper {
         more
     }
 
-    /// Notes that the space of the last compaction is back. On a volume that is more than half full, that does not wait for the next
-    /// checkpoint to drop the replaced segments.
+    /// Records that the space of the last compaction has been reclaimed. If the volume is more than half full, removes
+    /// the replaced segments without waiting for the next checkpoint.
     fn end_collection(&mut self, view: &View) -> Result<(), KeeperError> {
         let is_short = |space: Space| space.free_bytes < space.total_bytes / 2;
         let mut removed = Ok(());
@@ -287,17 +288,17 @@ impl Keeper {
         Ok(self.free_bytes())
     }
 
-    /// Unlimited on a volume that does not report its size.
+    /// Returns the free space, which is unlimited if the volume does not report its size.
     fn free_bytes(&self) -> u64 {
         let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
         space.map_or(u64::MAX, |space| space.free_bytes)
     }
 
-    /// Removes the segments that only the previous manifest names, if they are more than a full segment. The next checkpoint would, but
-    /// an idle member makes none.
+    /// Removes the segments that only the previous manifest references, if they exceed one full segment. The next
+    /// checkpoint would remove them, but an idle member creates none.
     ///
     /// # Errors
-    /// A failing disk; the call may be repeated.
+    /// Fails on a disk error. The call may be retried.
     pub fn remove_replaced(&mut self) -> Result<(), KeeperError> {
         if self.replaced_bytes() > self.options.segment_bytes {
             self.commit(self.current.clone())?;
@@ -305,7 +306,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Bytes of the segments that only the previous manifest names.
+    /// Returns the size of the segments that only the previous manifest references.
     pub(super) fn replaced_bytes(&self) -> u64 {
         let named: u64 = self.current.segments.iter().map(|segment| segment.bytes).sum();
         self.disk_bytes() - named
@@ -371,8 +372,8 @@ fn room_bytes(free_bytes: u64) -> u64 {
     free_bytes / FREE_SPACE_SHARE
 }
 
-/// One in this many bytes of a segment may be dead. Garbage gets about the share that the free space has, so a full volume
-/// is not left with garbage that a rewrite could free. The price is more rewriting, and only while space is short.
+/// Returns N such that 1/N of a segment may be dead. The fraction roughly tracks the free space, so a full volume does
+/// not retain reclaimable garbage. This costs more rewriting, but only while space is low.
 fn tolerated_share(segments: &[SegmentInfo], free_bytes: u64) -> u64 {
     let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     (bytes / free_bytes.max(1))
@@ -404,7 +405,7 @@ fn find_segment(segments: &[SegmentInfo], revision: Revision) -> Option<&Segment
     segments.get(at).filter(|segment| segment.first <= revision.0)
 }
 
-/// The neighbours to merge, when there are too many small ones: the run that removes the most segments per byte written.
+/// Selects adjacent segments to merge if too many are small: the run that removes the most segments per byte written.
 fn merge_run(segments: &[SegmentInfo], options: &Options, room_bytes: u64) -> Option<Range<usize>> {
     let small_max = options.segment_bytes / 2;
     let small = || segments.iter().filter(|segment| segment.bytes < small_max);
@@ -419,7 +420,7 @@ fn merge_run(segments: &[SegmentInfo], options: &Options, room_bytes: u64) -> Op
     .or_else(|| best_run(segments, bytes_max, |run, _| run.len() >= 2))
 }
 
-/// Of the runs within `bytes_max` that are `eligible` (with their bytes), the one that writes the fewest bytes per removed segment.
+/// Returns the `eligible` run within `bytes_max` that writes the fewest bytes per removed segment.
 fn best_run(
     segments: &[SegmentInfo],
     bytes_max: u64,
@@ -486,9 +487,9 @@ mod tests {
         }
     }
 
-    /// A few small segments stay; of too many, the cheapest neighbours are merged.
+    /// A few small segments are tolerated. If there are too many, the cheapest run is merged.
     #[test]
-    fn small_neighbours_are_merged() {
+    fn small_adjacent_segments_are_merged() {
         assert_eq!(
             merge_run(&segments(&[10, 10, 10, 10, 900, 900]), &options(), u64::MAX),
             None
@@ -563,7 +564,7 @@ mod tests {
 
     /// A segment keeps its tombstones while older segments may hold dead records, and then drops them.
     #[test]
-    fn tombstones_hold_until_older_segments_are_clean() {
+    fn tombstones_are_kept_until_older_segments_are_clean() {
         let mut segments = segments(&[100, 100]);
         let mut garbage = Garbage {
             live: BTreeMap::from([(1, 60), (2, 30)]),

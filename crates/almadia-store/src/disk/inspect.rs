@@ -18,7 +18,7 @@ use crate::record::Record;
 use crate::restore::{Restorer, follows_version};
 use crate::{HistoryHash, RestoreError, RestoredState, View};
 
-/// The contents of a backup, in numbers.
+/// Summary statistics of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
@@ -42,7 +42,7 @@ pub struct Summary {
     pub alarms: usize,
 }
 
-/// Follows the records of a backup, in the order of the changes.
+/// Accumulates statistics over a backup's records in revision order.
 pub(super) struct Inspection {
     /// Revisions and small tables, without records.
     tables: View,
@@ -113,10 +113,10 @@ impl Inspection {
 }
 
 impl ForeignState {
-    /// Like [`Archive::inspect`](super::Archive::inspect), from records in the order of the changes.
+    /// Like [`Archive::inspect`](super::Archive::inspect), but takes records in revision order.
     ///
     /// # Errors
-    /// Records that cannot be read or form no history.
+    /// Fails on unreadable or inconsistent records.
     pub fn inspect(
         &self,
         hash_revision: Option<Revision>,

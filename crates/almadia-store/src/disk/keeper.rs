@@ -12,23 +12,23 @@ use super::manifest::Manifest;
 use super::rewrite::Rewrite;
 use crate::paging::Pager;
 
-/// Settings of the keeper. The defaults are for production.
+/// Disk store options. The defaults are suitable for production.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Above 1, two threads load the segments at open and after a received snapshot. With 1, the caller's thread does.
     pub load_threads: usize,
-    /// A segment ends at the first revision that brings it to this many bytes.
+    /// Target segment size. A segment ends with the first revision that reaches it.
     pub segment_bytes: u64,
-    /// A block ends with the record that brings it to this many bytes before compression. With the default LZ4 finds repetitions, and
-    /// reading a cold value costs one short read.
+    /// Target uncompressed block size. The default is large enough for LZ4 to find repetitions, and small enough that a
+    /// cold value costs one short read.
     pub block_bytes: usize,
-    /// With more segments than this below half of `segment_bytes`, neighbours are merged.
+    /// Maximum number of segments below half of `segment_bytes` before adjacent ones are merged.
     pub small_segments_max: usize,
     /// Upper bound of the reserve, which is at most 2 % of the volume; 0 for none.
     pub reserve_bytes_max: u64,
-    /// Blocks that one call of [`Keeper::collect_garbage`] rewrites at most.
+    /// Maximum number of blocks rewritten per call to [`Keeper::collect_garbage`].
     pub slice_blocks: usize,
-    /// Keys that one call of [`Keeper::collect_garbage`] counts at most.
+    /// Maximum number of keys counted per call to [`Keeper::collect_garbage`].
     pub slice_keys: usize,
 }
 
@@ -47,7 +47,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// For a simulator: no threads, so that every run is the same, and no reserve, which would only cost memory.
+    /// Returns options for a simulator: no threads, for determinism, and no reserve, which would only waste memory.
     pub fn deterministic() -> Self {
         Self {
             load_threads: 1,
@@ -57,10 +57,10 @@ impl Options {
     }
 }
 
-/// Keeps a store on disk. There is one per data directory. All calls block, so they belong on the keeper thread.
+/// Persists a store. There is one per data directory. All calls block, so they must run on the storage thread.
 ///
-/// Invariants: `current` is the last acknowledged state, complete and synced. A file that `current` or `previous` names is never changed or
-/// removed. A generation from `next_generation` on was never used.
+/// Invariants: `current` is the last acknowledged state, complete and synced. Files referenced by `current` or
+/// `previous` are never changed or removed. Generations from `next_generation` on are unused.
 #[derive(Debug)]
 pub struct Keeper {
     pub(super) disk: Arc<dyn Disk>,
@@ -89,7 +89,7 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Damaged files that were found when the keeper was opened, and that it does without.
+    /// Returns the corrupt files that were skipped when the disk store was opened.
     pub fn damages(&self) -> &[Damage] {
         &self.damages
     }
@@ -99,7 +99,7 @@ impl Keeper {
         self.current.applied
     }
 
-    /// The last log entry that may be purged: both kept manifests hold its effect.
+    /// Returns the last log entry that may be purged because both retained manifests include it.
     pub fn purgeable(&self) -> (LogIndex, Term) {
         self.previous.as_ref().unwrap_or(&self.current).applied
     }
@@ -109,7 +109,7 @@ impl Keeper {
         self.current.segments.len()
     }
 
-    /// Bytes of all kept segments, including those that only the previous manifest names.
+    /// Returns the size of all retained segments, including those that only the previous manifest references.
     pub fn disk_bytes(&self) -> u64 {
         let kept = self.kept().flat_map(|manifest| &manifest.segments);
         let by_generation: BTreeMap<u64, u64> =
@@ -136,7 +136,7 @@ impl Keeper {
         self.previous.iter().chain([&self.current])
     }
 
-    /// Generations of the segments that a kept manifest names.
+    /// Returns the generations of the segments that a retained manifest references.
     pub(super) fn kept_generations(&self) -> BTreeSet<u64> {
         self.kept()
             .flat_map(|manifest| &manifest.segments)

@@ -30,17 +30,17 @@ const MAGIC: &[u8; 8] = b"ALMA-key";
 /// A file with another version is removed and written again.
 const FORMAT_VERSION: u32 = 1;
 
-/// A segment with more bytes of keys gets no key file: it is in memory as a whole while it is written or read.
+/// Maximum size of a key file, which is held entirely in memory while it is written or read.
 const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Nor does one with keys that take more than one in this many of its bytes, unless they fit into a page.
+/// A segment gets no key file if its keys exceed 1/N of its size, unless they fit into a page.
 const SEGMENT_SHARE: u64 = 4;
 const PAGE_BYTES: u64 = 4096;
 
-/// No key file is written while less than one in this many bytes of the volume are free.
+/// Key files are written only while at least 1/N of the volume is free.
 const FREE_SHARE_MIN: u64 = 10;
 
-/// The oldest segments, as far as the newer ones alone fill the memory for values.
+/// Returns the oldest segments, whose values do not fit into memory alongside those of newer segments.
 pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &Paging) -> &'a [SegmentInfo] {
     let mut newer_bytes = 0_u64;
     let last = segments.iter().rposition(|segment| {
@@ -51,8 +51,9 @@ pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &Paging) -> &'a [Seg
 }
 
 impl Keeper {
-    /// Writes the key file of one cold segment while the current values exceed their memory; false when none is due. Removes all key
-    /// files when the values fit with room to spare, so that the next start loads them, and when the volume is nearly full.
+    /// Writes the key file of one cold segment if the current values exceed their memory. Returns false if none is due.
+    /// Removes all key files when the values fit comfortably, so that the next startup loads them, or when the volume
+    /// is nearly full.
     pub(super) fn keep_key_files(&mut self, view: &View) -> bool {
         let Some(paged) = &view.paged else { return false };
         let paging = &paged.pager.paging;
@@ -91,7 +92,7 @@ impl Keeper {
     }
 }
 
-/// Removes all key files; false when that changes nothing.
+/// Removes all key files. Returns false if nothing was removed.
 pub(super) fn remove_all(disk: &dyn Disk) -> bool {
     let files = disk.list(names::SEGMENT_DIR).unwrap_or_default();
     let generations = files.iter().filter_map(|name| names::key_file_generation(name));
@@ -170,7 +171,7 @@ pub(super) fn read(
     let mut start = [0; HEADER_BYTES as usize];
     file.read_at(0, &mut start)?;
     if !segment::is_header(&start) {
-        // Damage or another format version: the segment's reader tells which.
+        // The segment reader distinguishes corruption from a different format version.
         return Ok(None);
     }
     while let Some((parts, len)) = take_record(&mut fields) {
@@ -180,7 +181,7 @@ pub(super) fn read(
     Ok(Some(Arc::new(OpenSegment { info, file, blocks })))
 }
 
-/// Empty for a file that is no block.
+/// Reads and decodes the file. Returns no bytes if it is not a valid block.
 fn read_raw(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, DiskError> {
     let file = disk.open(name)?;
     let (mut block, mut raw) = (
@@ -191,7 +192,7 @@ fn read_raw(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, DiskError> {
     Ok(read_block(&block, &mut raw).map(|()| raw).unwrap_or_default())
 }
 
-/// The places of the blocks, and the bytes of the records; `None` unless they are complete and belong to this segment.
+/// Returns the block positions and record bytes, or `None` if they are incomplete or belong to another segment.
 fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockPlace]>, Fields<'a>)> {
     let mut fields = Fields(raw.strip_prefix(&header(info)[..])?);
     let count = fields.varint().filter(|count| *count > 0)?;

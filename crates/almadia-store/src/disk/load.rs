@@ -1,4 +1,4 @@
-//! Builds a store from a manifest's segments in bounded memory; checks all it reads.
+//! Loads and verifies a store from a manifest's segments in bounded memory.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;

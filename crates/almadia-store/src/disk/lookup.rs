@@ -14,7 +14,7 @@ use almadia_command::planted::{Bug, planted};
 use almadia_disk::DiskFile;
 use std::sync::Arc;
 
-/// The segments of one manifest. They have every record up to `revision` that a read can see at that manifest or later.
+/// The segments of one manifest. They contain every record up to `revision` that is still readable.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
     pub(crate) revision: Revision,
@@ -26,7 +26,7 @@ pub(crate) struct Segments {
 pub(super) struct OpenSegment {
     pub(super) info: SegmentInfo,
     pub(super) file: Box<dyn DiskFile>,
-    /// Never empty.
+    /// The position of each block. Never empty.
     pub(super) blocks: Box<[BlockPlace]>,
 }
 
@@ -49,13 +49,13 @@ pub(crate) struct Cursor<'a> {
     block: Option<(BlockId, Result<(), Refusal>)>,
     stored: Vec<u8>,
     raw: Vec<u8>,
-    /// Where in `raw` the next record begins; those before it are before `passed`.
+    /// Offset of the next record in `raw`. All earlier records precede `passed`.
     next: usize,
     passed: Position,
 }
 
 impl Segments {
-    /// Begins to read the block with the record at `position`; false when the disk cannot.
+    /// Starts prefetching the block that contains `position`. Returns false if the disk cannot prefetch.
     pub(crate) fn prefetch(&self, position: Position) -> bool {
         self.block_of(position).is_some_and(|(segment, block)| {
             let segment = &self.open[segment];
@@ -177,7 +177,7 @@ impl<'a> Cursor<'a> {
             read.map_err(|error| error.cause.to_string())?;
         }
         read_block(&self.stored, &mut self.raw)?;
-        // A block that the disk wrote to the wrong place has a right checksum.
+        // A misdirected write leaves a block with a valid checksum.
         match Stored::take(&mut Fields(&self.raw)) {
             Some(first) if first.place() == (place.main, place.sub) => Ok(()),
             _ => Err("block does not match the segment index".to_owned()),

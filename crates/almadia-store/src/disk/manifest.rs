@@ -30,26 +30,26 @@ const MAGIC: &[u8; 8] = b"ALMA-man";
 /// the number keeps earlier releases, which would ignore the new sections, from opening the state.
 pub(super) const FORMAT_VERSION: u32 = 2;
 
-/// A longer file is no manifest: 100,000 segments (6 TiB) and tens of millions of leases stay below.
+/// Maximum manifest size, enough for 100,000 segments (6 TiB) and tens of millions of leases.
 pub const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
 const CHECKSUM_BYTES: usize = 4;
 
-/// One state of the store, as files.
+/// Describes the files that make up one state of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Manifest {
-    /// Grows with each manifest written; the valid manifest with the highest number is the state.
+    /// The sequence number. The valid manifest with the highest number is the current one.
     pub(super) number: u64,
     /// The last log entry that the segments and sections include.
     pub(super) applied: (LogIndex, Term),
     pub(super) revision: i64,
     pub(super) compacted: i64,
-    /// Above every generation used so far.
+    /// The next unused segment generation.
     pub(super) next_generation: u64,
     pub(super) membership: Bytes,
-    /// Small tables, stored whole (leases, users, alarms, ...). The keeper does not decode them.
+    /// Small tables (leases, users, alarms, ...), stored whole and opaque to the disk store.
     pub(super) sections: BTreeMap<String, Bytes>,
-    /// In revision order, without overlap.
+    /// The segments, in revision order and without overlap.
     pub(super) segments: Vec<SegmentInfo>,
 }
 
@@ -185,7 +185,7 @@ pub(super) fn format_version(encoded: &[u8]) -> u32 {
     version.expect("a manifest begins with its format version")
 }
 
-/// Reads a manifest's file. A missing or unreadable one counts as damaged.
+/// Reads a manifest file. A missing or unreadable file is treated as corrupt.
 pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Manifest, KeeperError> {
     let file = disk.open(name)?;
     let len = file.len()?;
@@ -274,9 +274,9 @@ mod tests {
         }
     }
 
-    /// A released manifest must stay readable for ever.
+    /// Released manifests must remain readable.
     #[test]
-    fn a_manifest_has_golden_bytes() {
+    fn manifest_matches_golden_bytes() {
         let bytes = manifest().encode();
         assert_eq!(bytes.len(), 245);
         assert_eq!(&bytes[..20], b"ALMA-man\x01\0\0\0\x04\0\0\0\0\0\0\0");
@@ -289,7 +289,7 @@ mod tests {
 
     /// Every single wrong bit and every truncation is detected.
     #[test]
-    fn damage_is_seen() {
+    fn decode_detects_corruption() {
         let bytes = manifest().encode();
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
@@ -308,9 +308,9 @@ mod tests {
         body
     }
 
-    /// A newer format is distinguished from damage.
+    /// A newer format is distinguished from corruption.
     #[test]
-    fn a_newer_format_is_refused() {
+    fn decode_rejects_newer_format() {
         let mut body = manifest().encode();
         body.truncate(241);
         body[8] = 3;
@@ -324,7 +324,7 @@ mod tests {
     proptest! {
         /// Garbage is rejected, even with a valid checksum.
         #[test]
-        fn garbage_is_survived(garbage: Vec<u8>, at in 8..241_usize, byte: u8) {
+        fn decode_does_not_panic_on_arbitrary_bytes(garbage: Vec<u8>, at in 8..241_usize, byte: u8) {
             prop_assert!(Manifest::decode(&garbage, "m").is_err());
             let mut body = manifest().encode();
             body.truncate(241);

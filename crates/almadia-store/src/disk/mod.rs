@@ -1,8 +1,9 @@
-//! Keeps the store on disk: immutable segments, and a manifest that lists them.
+//! Persists the store as immutable segments and a manifest that lists them.
 //!
-//! A checkpoint writes only the revisions since the last one. Files are never changed in place, so after a crash or a disk error the old or
-//! the new state is complete. `docs/internals/segments.md` describes the format and the rules. The keeper thread of a member decides when
-//! to call this module. The module uses no clock and no randomness, and starts threads only to load, if its options allow it.
+//! A checkpoint writes only the revisions since the last one. Files are never changed in place, so after a crash or a
+//! disk error the old or the new state is complete. `docs/internals/segments.md` describes the format and the rules.
+//! The member's storage thread decides when to call this module. The module uses no clock and no randomness, and starts
+//! threads only to load, if its options allow it.
 
 mod archive;
 mod archive_records;

@@ -1,4 +1,4 @@
-//! Makes and parses the names of the keeper's files.
+//! Formats and parses the disk store's file names.
 
 use super::segment::SegmentInfo;
 
@@ -21,7 +21,7 @@ pub(super) fn manifest(number: u64) -> String {
     format!("{MANIFEST_PREFIX}{number}")
 }
 
-/// The number in a manifest's plain name.
+/// Parses the number from a manifest's file name.
 pub(super) fn manifest_number(name: &str) -> Option<u64> {
     let number: u64 = name.strip_prefix(MANIFEST_PREFIX)?.parse().ok()?;
     // Rejects "+1" and "01": one state must not have two names.
@@ -39,7 +39,7 @@ pub(super) fn is_temporary_manifest(name: &str) -> bool {
         .is_some_and(|name| manifest_number(name).is_some())
 }
 
-/// `seg/<first>-<last>-<generation>.seg`. No generation is used twice, so no name is.
+/// Returns `seg/<first>-<last>-<generation>.seg`. Generations are never reused, so names are unique.
 pub(super) fn segment(first: i64, last: i64, generation: u64) -> String {
     format!("{SEGMENT_DIR}/{first:019}-{last:019}-{generation}.seg")
 }
@@ -54,12 +54,12 @@ pub(super) fn key_file(generation: u64) -> String {
     format!("{SEGMENT_DIR}/{generation}{KEYS_SUFFIX}")
 }
 
-/// The generation in the plain name of a key file.
+/// Parses the generation from a key file's name.
 pub(super) fn key_file_generation(name: &str) -> Option<u64> {
     name.strip_suffix(KEYS_SUFFIX)?.parse().ok()
 }
 
-/// The generation in the plain name of a file in [`SEGMENT_DIR`], finished or not.
+/// Parses the generation from the name of a finished or temporary file in [`SEGMENT_DIR`].
 pub(super) fn generation(name: &str) -> Option<u64> {
     let stem = name
         .strip_suffix(".seg")
@@ -67,8 +67,8 @@ pub(super) fn generation(name: &str) -> Option<u64> {
     stem.rsplit('-').next()?.parse().ok()
 }
 
-/// The plain name of a received segment in [`INCOMING_DIR`]. It follows from the content, so a later snapshot finds the files that it shares
-/// with an interrupted one. A complete file has been verified and synced.
+/// Returns the file name of a received segment in [`INCOMING_DIR`]. It is derived from the content, so a later snapshot
+/// can reuse files from an interrupted one. A complete file has been verified and synced.
 pub(super) fn incoming(segment: &SegmentInfo, is_complete: bool) -> String {
     let SegmentInfo {
         first,
@@ -81,17 +81,17 @@ pub(super) fn incoming(segment: &SegmentInfo, is_complete: bool) -> String {
     format!("{first}-{last}-{bytes}-{checksum:08x}.{suffix}")
 }
 
-/// The plain name of an empty file in [`INCOMING_DIR`]: the files there are kept until a checkpoint has this log index.
+/// Returns the name of the marker that retains the files in [`INCOMING_DIR`] until a checkpoint reaches `index`.
 pub(super) fn incoming_marker(index: u64) -> String {
     format!("{index}{MARKER_SUFFIX}")
 }
 
-/// The log index in the plain name of such a file.
+/// Parses the log index from a marker's file name.
 pub(super) fn incoming_marker_index(name: &str) -> Option<u64> {
     name.strip_suffix(MARKER_SUFFIX)?.parse().ok()
 }
 
-/// A file inside a directory.
+/// Joins a directory and a file name.
 pub(super) fn inside(dir: &str, name: &str) -> String {
     format!("{dir}/{name}")
 }
@@ -102,7 +102,7 @@ mod tests {
 
     /// Names are part of the format: a later release must find the files of this one.
     #[test]
-    fn names_are_as_released() {
+    fn file_names_match_released_format() {
         assert_eq!(manifest(7), "MANIFEST-7");
         assert_eq!(
             segment(2, 90, 3),

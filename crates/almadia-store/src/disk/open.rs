@@ -1,4 +1,4 @@
-//! Finds the state after a start: the newest valid manifest with readable segments.
+//! Recovers the state at startup from the newest valid manifest with readable segments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::reserve;
 use super::segment_reader::open_whole;
 use crate::{Paging, Store};
 
-/// A manifest that was read with its segments, and the damaged files that were skipped to get there.
+/// A loaded manifest with its segments, and the corrupt files that were skipped.
 struct Found {
     manifest: Manifest,
     store: Store,
@@ -25,14 +25,14 @@ struct Found {
 }
 
 impl Keeper {
-    /// Opens the state on `disk` and builds the store from it, exactly as the newest usable manifest defines it. An empty disk becomes an
-    /// empty store. Apply the log entries after [`Keeper::checkpointed`] next.
+    /// Opens the state on `disk` and builds the store from the newest usable manifest. An empty disk yields an empty
+    /// store. The caller must then apply the log entries after [`Keeper::checkpointed`].
     ///
-    /// If the newest manifest or one of its segments is damaged, it uses the previous manifest; [`Keeper::damages`] lists what was damaged.
-    /// It removes what a crash left behind. Except on an empty disk it needs no new space.
+    /// If the newest manifest or one of its segments is corrupt, the previous manifest is used, and [`Keeper::damages`]
+    /// lists the corrupt files. Files left by a crash are removed. Only an empty disk requires free space.
     ///
     /// # Errors
-    /// [`KeeperError::NothingValid`], [`KeeperError::ManifestMissing`], [`KeeperError::Newer`], or a failing disk.
+    /// [`KeeperError::NothingValid`], [`KeeperError::ManifestMissing`], [`KeeperError::Newer`], or a disk error.
     pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<(Self, Store), KeeperError> {
         Self::open_paged(disk, options, None)
     }
@@ -107,7 +107,8 @@ impl Keeper {
             .collect();
         let segments = files.iter().filter_map(|name| names::generation(name));
         let seen = segments.chain(key_files.last().copied()).max().unwrap_or(0);
-        // A start has not checked the segments with key files. So each start scrubs from another one: a round may outlast a process.
+        // Startup does not verify segments that have key files. Begin scrubbing at a different one each time, because a
+        // round may outlast the process.
         let first = crc32c::crc32c(&current.number.to_le_bytes()) as usize % key_files.len().max(1);
         let scrubbed = key_files.iter().nth(first).copied().unwrap_or(0);
         Ok(Self {
@@ -142,8 +143,8 @@ impl Keeper {
             .then_some(older)
     }
 
-    /// Removes what a crash left behind. After damage, segments and manifests stay so that an operator can examine them, until the next
-    /// open that finds no damage.
+    /// Removes files left by a crash. If corruption was found, segments and manifests are kept for an operator to
+    /// examine, until the next open that finds none.
     fn remove_leftovers(&mut self, numbers: &[u64]) {
         let mut remove: Vec<String> = Vec::new();
         let incoming = self.disk.list(INCOMING_DIR).unwrap_or_default();
@@ -204,7 +205,7 @@ fn find(
             }
             Err(error @ KeeperError::Newer { .. }) => return Err(error),
             Err(KeeperError::Damaged(damage)) => damages.push(damage),
-            // A file that cannot be read counts as damaged: the older manifest may not need it.
+            // Treat an unreadable file as corrupt: the older manifest may not need it.
             Err(error) => damages.push(Damage::new(&name, error.to_string())),
         }
     }

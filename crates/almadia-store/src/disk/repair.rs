@@ -1,4 +1,4 @@
-//! Finds damaged segments and writes them again, from memory, intact blocks and peers.
+//! Detects corrupt segments and rebuilds them from memory, intact blocks and peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,16 +22,16 @@ pub enum Scrubbed {
     Nothing,
     /// The segment with this name is intact.
     Clean(String),
-    /// This file was damaged; the newest manifest no longer uses it, and is complete.
+    /// This file was corrupt. The newest manifest is complete and no longer references it.
     Repaired(Damage),
 }
 
 impl Keeper {
-    /// Reads and checks the next kept segment. A damaged one is written again from `view`, which costs as much as the segments that must be
-    /// replaced with it. A full round takes as many calls as there are segments.
+    /// Verifies the next retained segment. A corrupt segment is rebuilt from `view`, at a cost proportional to the
+    /// segments that must be replaced with it. A full round takes one call per segment.
     ///
     /// # Errors
-    /// A failing disk, or a failed repair: the next round finds the damage again.
+    /// Fails on a disk error or a failed repair. The next round detects the corruption again.
     pub fn scrub(&mut self, view: &View) -> Result<Scrubbed, KeeperError> {
         let Some(segment) = self.next_to_scrub() else {
             return Ok(Scrubbed::Nothing);
@@ -47,10 +47,10 @@ impl Keeper {
         Ok(Scrubbed::Repaired(damage))
     }
 
-    /// Does a full round at once, for a caller that has just met a damaged file. Returns what was repaired.
+    /// Scrubs all segments, for a caller that has just encountered a corrupt file. Returns the repaired files.
     ///
     /// # Errors
-    /// As [`Keeper::scrub`].
+    /// See [`Keeper::scrub`].
     pub fn scrub_all(&mut self, view: &View) -> Result<Vec<Damage>, KeeperError> {
         let mut mended = Vec::new();
         for _ in self.kept_generations() {
@@ -117,7 +117,7 @@ impl Keeper {
         }
     }
 
-    /// By generation, so that new and removed segments do not disturb the round.
+    /// Selects the next segment by generation, so that added and removed segments do not disturb the round.
     fn next_to_scrub(&self) -> Option<SegmentInfo> {
         let kept = || self.kept().flat_map(|manifest| &manifest.segments);
         let next = kept()
@@ -127,8 +127,8 @@ impl Keeper {
             .copied()
     }
 
-    /// Makes a state without the segment of this generation. It writes two manifests, so that neither kept one names the segment.
-    /// It fails when records are lost here, and adds those to `missing`.
+    /// Replaces the segment with this generation. Writes two manifests, so that neither retained one references it.
+    /// Fails if records cannot be recovered locally, and adds them to `missing`.
     pub(super) fn repair(
         &mut self,
         rotten: u64,

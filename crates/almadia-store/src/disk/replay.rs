@@ -22,16 +22,16 @@ use std::fmt::Display;
 use std::io::Read;
 use std::sync::Arc;
 
-/// The end of the year 9999. The log time never decreases, so an absurd one would stay for ever.
+/// The end of the year 9999. Log time never decreases, so an absurd value would be permanent.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 /// The state that [`Archive::replay`] restores.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReplayTarget {
-    /// Its revision, before a bump. Not below that of the backup.
+    /// The target revision, before any bump. Must not be below the backup's revision.
     pub revision: Revision,
-    /// Keys with one of these prefixes are left out, also those of the backup.
+    /// Key prefixes to exclude from both the backup and the later changes.
     pub excluded: Vec<Bytes>,
 }
 
@@ -59,13 +59,13 @@ pub enum Replayed {
 }
 
 impl<R: Read> Archive<R> {
-    /// Like [`Archive::unpack`], and continues with `changes` up to `target`. Changes that the backup already contains
-    /// are skipped. The journal has no alarms and no lease renewals, so after any change alarms are cleared and leases
-    /// have their whole TTL.
+    /// Like [`Archive::unpack`], but then replays `changes` up to `target`. Changes that the backup already contains
+    /// are skipped. The journal records neither alarms nor lease renewals, so after any change alarms are cleared and
+    /// leases have their full TTL.
     ///
     /// # Errors
-    /// Damage, changes that do not continue the backup or do not end at `target`, a directory that is not empty, or a
-    /// failing disk; the directory is then of no use.
+    /// Fails on corruption, changes that do not continue the backup or do not end at `target`, a non-empty directory or
+    /// a disk error. The directory is then unusable.
     pub fn replay(
         self,
         disk: &Arc<dyn Disk>,
@@ -270,7 +270,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Makes `revision` the current one; false if it is already.
+    /// Switches to `revision`. Returns false if it is already the current revision.
     fn enter(&mut self, revision: Revision) -> bool {
         let current = &mut self.current;
         let is_new = std::mem::replace(&mut current.revision, revision) != revision;

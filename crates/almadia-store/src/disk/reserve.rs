@@ -7,7 +7,7 @@ use super::names::RESERVE;
 /// The reserve is never more than the volume's size divided by this (2 %).
 const VOLUME_SHARE: u64 = 50;
 
-/// The reserve is made only where this many times its size is free: otherwise it would itself fill the volume.
+/// The reserve is created only if this multiple of its size is free, so that it cannot fill the volume itself.
 const FREE_TIMES_MIN: u64 = 4;
 
 const PIECE_BYTES: usize = 1 << 20;
@@ -49,7 +49,7 @@ fn make(disk: &dyn Disk, bytes_max: u64) -> Result<(), DiskError> {
     file.sync_all()
 }
 
-/// Returns the space to the volume. True when there was any.
+/// Releases the reserved space. Returns true if there was any.
 pub(super) fn give_up(disk: &dyn Disk) -> bool {
     disk.remove(RESERVE).is_ok()
 }

@@ -1,7 +1,7 @@
-//! Rewrites neighbouring segments without their dead records, a few blocks per call.
+//! Rewrites adjacent segments without their dead records, a few blocks per call.
 //!
-//! The new segments count only from the manifest that names them. That manifest is also a checkpoint of the view that decided about the
-//! last record, so the log entries after it find everything they need.
+//! The new segments take effect with the manifest that references them. That manifest also checkpoints the view that
+//! was used to filter the last record, so later log entries find everything they need.
 
 use std::fmt;
 use std::ops::Range;
@@ -21,9 +21,9 @@ use almadia_disk::Disk;
 
 /// A rewrite in progress.
 pub(super) struct Rewrite {
-    /// Neighbours, oldest first.
+    /// The adjacent segments being replaced, oldest first.
     old: Vec<SegmentInfo>,
-    /// How many of them are complete.
+    /// Number of old segments that are fully processed.
     done: usize,
     reading: Option<SegmentReader>,
     batch: Batch,
@@ -60,7 +60,7 @@ impl Rewrite {
         }
     }
 
-    /// Rewrites all segments at once. For a damaged one, `rebuild` returns the records that are still needed.
+    /// Rewrites all segments at once. For a corrupt segment, `rebuild` returns the records that are still needed.
     pub(super) fn run(
         &mut self,
         keeper: &mut Keeper,
@@ -152,7 +152,7 @@ impl Keeper {
                     KeeperError::Damaged(damage) => {
                         let rotten = rewrite.old[rewrite.done].generation;
                         if view.has_damage() {
-                            // A repair is under way, and waits for peers.
+                            // A repair is in progress and is waiting for peers.
                             return Err(damage.into());
                         }
                         tracing::error!(%damage, "found a corrupt segment file; rewriting it from the records in memory or on peers. Check the disk for hardware errors");

@@ -20,13 +20,13 @@ pub(super) const FORMAT_VERSION: u32 = 2;
 /// The format of a segment without provenance, which every release reads.
 pub(super) const FIRST_FORMAT_VERSION: u32 = 1;
 
-/// The length of what precedes the first block.
+/// Size of the segment header.
 pub(super) const HEADER_BYTES: u64 = 16;
 
-/// The length of what follows the footer.
+/// Size of the tail that follows the footer.
 pub(super) const TAIL_BYTES: usize = 20;
 
-/// The footer's numbers before the list of blocks.
+/// Size of the footer's fixed fields, which precede the block list.
 const FOOTER_FIXED_BYTES: usize = 56;
 
 /// A manifest's description of a segment.
@@ -51,7 +51,7 @@ impl SegmentInfo {
         names::segment(self.first, self.last, self.generation)
     }
 
-    /// The highest compacted revision at which no record in here is dead. Records above that revision never are.
+    /// Returns the highest compacted revision at which the segment contains no dead records.
     pub(super) fn clean_at(&self) -> i64 {
         self.clean_to.max(self.first - 1)
     }
@@ -64,7 +64,7 @@ pub(super) struct Counts {
     /// Bytes of the records before compression. Provenance is not counted, because the index, with which the garbage
     /// collection compares this number, does not know its size.
     pub(super) raw_bytes: u64,
-    /// How many of the records, and of their bytes, are tombstones.
+    /// Number and size of the records that are tombstones.
     pub(super) tombstones: u64,
     pub(super) tombstone_bytes: u64,
 }
@@ -77,7 +77,7 @@ impl Counts {
         put_u64(into, self.tombstone_bytes);
     }
 
-    /// Reads counts that a real segment can have: at least one record.
+    /// Decodes and validates the counts. A segment has at least one record.
     pub(super) fn take(fields: &mut Fields<'_>) -> Option<Self> {
         let (records, raw_bytes) = (fields.u64()?, fields.u64()?);
         let (tombstones, tombstone_bytes) = (fields.u64()?, fields.u64()?);
@@ -108,7 +108,7 @@ pub(super) struct Footer {
     pub(super) offsets: Vec<u64>,
 }
 
-/// The bytes before the first block.
+/// Encodes the segment header.
 pub(super) fn header(version: u32) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     put_u32(&mut bytes, version);
@@ -117,13 +117,13 @@ pub(super) fn header(version: u32) -> Vec<u8> {
     bytes
 }
 
-/// Whether these are the bytes before the first block, in a format that this release reads.
+/// Returns true if `bytes` is a segment header in a supported format.
 pub(super) fn is_header(bytes: &[u8]) -> bool {
     (FIRST_FORMAT_VERSION..=FORMAT_VERSION).any(|version| bytes == header(version))
 }
 
 impl Footer {
-    /// The footer and the tail; `checksum` covers all bytes before.
+    /// Encodes the footer and the tail. `checksum` covers all preceding bytes.
     pub(super) fn encode(&self, checksum: u32, version: u32) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(FOOTER_FIXED_BYTES + 8 * self.offsets.len() + TAIL_BYTES);
         put_i64(&mut bytes, self.first);
@@ -195,9 +195,9 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// A footer comes back; garbage is rejected or decoded, never a panic.
+        /// A footer round-trips, and arbitrary input never causes a panic.
         #[test]
-        fn footers_come_back(gaps in prop::collection::vec(13..1000_u64, 0..40), garbage: Vec<u8>) {
+        fn footer_round_trips(gaps in prop::collection::vec(13..1000_u64, 0..40), garbage: Vec<u8>) {
             let mut offsets = vec![HEADER_BYTES];
             offsets.extend(gaps.iter().scan(HEADER_BYTES, |at, gap| { *at += gap; Some(*at) }));
             let start = offsets.last().unwrap() + 20;

@@ -10,7 +10,7 @@ use super::fields::Fields;
 use super::lookup::{BlockPlace, OpenSegment};
 use super::segment::{FORMAT_VERSION, Footer, HEADER_BYTES, SegmentInfo, TAIL_BYTES, Tail, is_header};
 
-/// The whole-file check reads pieces of this size.
+/// Chunk size for verifying the whole file.
 const CHECK_BYTES: usize = 256 << 10;
 
 /// Reads a segment from its first block to its last.
@@ -149,7 +149,7 @@ impl SegmentReader {
     }
 }
 
-/// Opens a file that must have `bytes` bytes. A missing file counts as damage, not as a disk error.
+/// Opens a file that must be `bytes` long. A missing file is reported as corruption, not as a disk error.
 pub(super) fn open_whole(disk: &dyn Disk, name: &str, bytes: u64) -> Result<Box<dyn DiskFile>, KeeperError> {
     let file = match disk.open(name) {
         Err(error) if error.cause.kind() == std::io::ErrorKind::NotFound => {
@@ -193,7 +193,7 @@ pub(super) fn differs(found: u32, wanted: u32) -> bool {
     found != wanted && !planted(Bug::ChecksumIgnored)
 }
 
-/// A newer format version counts only if the whole file matches its manifest; otherwise the file is damaged.
+/// Reports a newer format version only if the whole file matches its manifest, and corruption otherwise.
 fn newer_or_damaged(file: &dyn DiskFile, name: &str, info: &SegmentInfo, version: u32) -> KeeperError {
     match file_checksum(file, info.bytes) {
         Ok(checksum) if checksum == info.checksum => KeeperError::Newer {

@@ -9,7 +9,7 @@ use super::lookup::{BlockPlace, OpenSegment};
 use super::names;
 use super::segment::{Counts, FIRST_FORMAT_VERSION, FORMAT_VERSION, Footer, SegmentInfo, header};
 
-/// Blocks are written in runs of about this many uncompressed blocks' size: the kernel's cost is mostly per call.
+/// Approximate write size, in uncompressed blocks. Batching helps because the kernel's cost is mostly per call.
 const BLOCKS_PER_WRITE: usize = 16;
 
 /// A segment under a temporary name. If it is not finished, the next open removes it.
@@ -181,7 +181,7 @@ impl SegmentWriter {
     }
 }
 
-/// Only frees the space earlier: the next open removes the file anyway.
+/// Removes an unfinished segment to free its space early. The next open would remove it anyway.
 fn remove_unfinished(disk: &dyn Disk, generation: u64) {
     let _ = disk.remove(&names::segment_temporary(generation));
 }

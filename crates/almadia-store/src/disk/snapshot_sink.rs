@@ -18,18 +18,18 @@ use super::segment_reader::{differs, file_checksum, verify_file};
 use super::snapshot_source::{SnapshotFile, list_files};
 use crate::Store;
 
-/// A snapshot needs one in this many bytes more than its files have, for the file system's own blocks.
+/// A snapshot requires 1/N more space than its files, to allow for file system overhead.
 const SPACE_MARGIN_SHARE: u64 = 64;
 
-/// Collects the files of a snapshot. They may arrive in any order, each from its beginning on. Dropping it removes what has arrived, unless
-/// it comes from [`Keeper::resume`]. One at a time per data directory.
+/// Receives the files of a snapshot, in any order but each sequentially. Dropping the sink removes the received files,
+/// unless it was created by [`Keeper::resume`]. Only one sink may exist per data directory.
 #[derive(Debug)]
 pub struct SnapshotSink {
     disk: Arc<dyn Disk>,
     manifest: Manifest,
     files: Vec<SnapshotFile>,
     arriving: Vec<Arriving>,
-    /// Its files outlive it.
+    /// Whether the received files are kept when the sink is dropped.
     is_resumable: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct SnapshotSink {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpaceShortage {
-    /// The bytes of its files.
+    /// Total size of the snapshot's files.
     pub snapshot_bytes: u64,
     /// The bytes of the largest snapshot that would fit.
     pub available_bytes: u64,
@@ -55,10 +55,10 @@ struct Arriving {
 }
 
 impl SnapshotSink {
-    /// Starts with the sender's header.
+    /// Starts a transfer from the sender's header.
     ///
     /// # Errors
-    /// [`KeeperError::Damaged`] or [`KeeperError::Newer`] for a header that cannot be read, or a failing disk.
+    /// [`KeeperError::Damaged`] or [`KeeperError::Newer`] for an unreadable header, or a disk error.
     pub fn begin(disk: Arc<dyn Disk>, header: &[u8]) -> Result<Self, KeeperError> {
         let sink = Self::new(disk, header)?;
         remove_incoming(sink.disk.as_ref(), &BTreeSet::new())?;
@@ -78,7 +78,7 @@ impl SnapshotSink {
         })
     }
 
-    /// Takes over the files of earlier attempts that this snapshot has too, and removes the others.
+    /// Reuses files from earlier attempts that belong to this snapshot, and removes the others.
     fn adopt_files(&mut self) -> Result<(), KeeperError> {
         let found: BTreeSet<String> = self.disk.list(INCOMING_DIR)?.into_iter().collect();
         let mut adopted = BTreeSet::new();
@@ -89,7 +89,7 @@ impl SnapshotSink {
                 arriving.is_unverified = true;
                 adopted.insert(complete);
             } else if found.contains(&partial) {
-                // It was never synced. If a power loss has damaged it, the checksum of the whole file shows that.
+                // The file was never synced. The whole-file checksum detects any corruption from a power loss.
                 let file = self.disk.open(&incoming(segment, false))?;
                 let bytes = file.len()?.min(segment.bytes.saturating_sub(1));
                 let checksum = file_checksum(file.as_ref(), bytes)?;
@@ -119,7 +119,7 @@ impl SnapshotSink {
         })
     }
 
-    /// Removes what has arrived, also of a sink that could be resumed.
+    /// Removes the received files, even if the sink is resumable.
     pub fn discard(mut self) {
         self.is_resumable = false;
     }
@@ -134,12 +134,12 @@ impl SnapshotSink {
         self.manifest.applied
     }
 
-    /// The membership at that entry; opaque, as in [`crate::View::membership`].
+    /// Returns the snapshot's membership as opaque bytes, like [`crate::View::membership`].
     pub fn membership(&self) -> &Bytes {
         &self.manifest.membership
     }
 
-    /// How many bytes of a file have arrived: the sender continues there.
+    /// Returns the number of bytes received for a file, which is the offset at which the sender resumes.
     pub fn received(&self, file: usize) -> Option<u64> {
         self.arriving.get(file).map(|arriving| arriving.bytes)
     }
@@ -153,11 +153,11 @@ impl SnapshotSink {
         self.files.iter().enumerate().find_map(missing)
     }
 
-    /// Takes a piece of a file, which must begin where the last one ended.
+    /// Writes a chunk of a file, which must start where the previous chunk ended.
     ///
     /// # Errors
-    /// [`KeeperError::Transfer`] for a piece that does not fit (nothing is written); [`KeeperError::Damaged`] for the last piece of a file
-    /// that differs from what its sender wrote (send the file again); or a failing disk (the piece may be sent again).
+    /// [`KeeperError::Transfer`] for a misplaced chunk (nothing is written); [`KeeperError::Damaged`] for the last
+    /// chunk of a file with a checksum mismatch (resend the file); or a disk error (the chunk may be resent).
     pub fn write(&mut self, file: usize, offset: u64, bytes: &[u8]) -> Result<(), KeeperError> {
         let (Some(wanted), Some(arriving)) = (self.files.get(file), self.arriving.get_mut(file)) else {
             return Err(KeeperError::Transfer(format!(
@@ -190,7 +190,7 @@ impl SnapshotSink {
             (arriving.bytes, arriving.checksum) = (end, checksum);
             return Ok(());
         }
-        // After a failed sync nothing is known about the file's content, so it is sent again as a damaged one is.
+        // After a failed sync the file's content is unknown, so it is resent like a corrupt file.
         let verified = match differs(checksum, wanted.checksum) {
             true => Err(Damage::new(&wanted.name, "checksum mismatch in the received file").into()),
             false => target.sync_all().map_err(KeeperError::from),
@@ -208,7 +208,7 @@ impl SnapshotSink {
     /// reading them at each resumption could take longer than a connection lasts.
     ///
     /// # Errors
-    /// A file is damaged or unreadable. All such files are removed, so that only they are sent again.
+    /// Fails if a file is corrupt or unreadable. All such files are removed, so that only they are resent.
     pub fn verify_resumed_files(&mut self) -> Result<(), KeeperError> {
         let mut result = Ok(());
         for (segment, arriving) in self.manifest.segments.iter().zip(&mut self.arriving) {
@@ -224,12 +224,12 @@ impl SnapshotSink {
         result
     }
 
-    /// Verifies everything and makes the snapshot the state of `keeper`, with one manifest: a crash at any point leaves the old state or
-    /// this one. Returns the store built from it. The log up to [`SnapshotSink::applied`] is then no longer needed. The log after it
-    /// belongs to this state only if its entries follow directly.
+    /// Verifies the snapshot and installs it atomically in `keeper`: a crash at any point leaves either the old or the
+    /// new state. Returns the loaded store. The log up to [`SnapshotSink::applied`] is then no longer needed. Later log
+    /// entries belong to this state only if they follow without a gap.
     ///
     /// # Errors
-    /// Damage, or a failing disk: the state of `keeper` is unchanged, and the received files are removed.
+    /// Fails on corruption or a disk error. The state of `keeper` is unchanged, and the received files are removed.
     pub fn finish(mut self, keeper: &mut Keeper) -> Result<Store, KeeperError> {
         self.is_resumable = false;
         let (have, sent) = (keeper.checkpointed().0, self.manifest.applied.0);
@@ -262,19 +262,19 @@ impl Drop for SnapshotSink {
 }
 
 impl Keeper {
-    /// Starts to receive a snapshot into this keeper's directory; see [`SnapshotSink::begin`].
+    /// Starts receiving a snapshot into the data directory.
     ///
     /// # Errors
-    /// As [`SnapshotSink::begin`].
+    /// See [`SnapshotSink::begin`].
     pub fn receive(&self, header: &[u8]) -> Result<SnapshotSink, KeeperError> {
         SnapshotSink::begin(self.disk.clone(), header)
     }
 
-    /// As [`Keeper::receive`], but continues with the files that earlier calls have received, also before a restart and of another
-    /// snapshot, as far as this snapshot has them too. Received files stay until a checkpoint here reaches the snapshot's log index.
+    /// Like [`Keeper::receive`], but reuses matching files from earlier calls, even across restarts and from other
+    /// snapshots. Received files are kept until a local checkpoint reaches the snapshot's log index.
     ///
     /// # Errors
-    /// As [`SnapshotSink::begin`].
+    /// See [`SnapshotSink::begin`].
     pub fn resume(&mut self, header: &[u8]) -> Result<SnapshotSink, KeeperError> {
         let mut sink = SnapshotSink::new(self.disk.clone(), header)?;
         sink.adopt_files()?;
@@ -297,9 +297,9 @@ impl Keeper {
         }
     }
 
-    /// Makes the files in [`INCOMING_DIR`] and the manifest that came with them the state.
+    /// Installs the files in [`INCOMING_DIR`] and their manifest as the current state.
     fn take_over(&mut self, sent: &Manifest) -> Result<Store, KeeperError> {
-        // With new generations of this member: the sender's may name other files here.
+        // Assign local generations, because the sender's may collide with local files.
         let segments: Vec<SegmentInfo> = sent
             .segments
             .iter()
@@ -317,7 +317,7 @@ impl Keeper {
         self.replace_state(manifest)
     }
 
-    /// Verifies a state and makes it the only one. Its segments must be synced and in place.
+    /// Verifies a state and replaces all others with it. Its segments must be synced and in place.
     pub(super) fn replace_state(&mut self, manifest: Manifest) -> Result<Store, KeeperError> {
         let paging = self.pager.as_ref().map(|pager| &pager.paging);
         let loaded = load(self.disk.as_ref(), &manifest, self.options.load_threads, paging);
@@ -354,7 +354,7 @@ fn incoming(segment: &SegmentInfo, is_complete: bool) -> String {
     names::inside(INCOMING_DIR, &names::incoming(segment, is_complete))
 }
 
-/// Removes the received files except those with these plain names. Goes on after an error, and returns the last.
+/// Removes all received files except `kept`. Continues after an error, and returns the last one.
 fn remove_incoming(disk: &dyn Disk, kept: &BTreeSet<String>) -> Result<(), KeeperError> {
     let mut result = Ok(());
     for name in disk

@@ -17,29 +17,29 @@ use crate::View;
 /// One file of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// Its plain name, for people; sender and receiver identify files by their position in the list.
+    /// The file name, for display only. Sender and receiver identify files by their index in the list.
     pub name: String,
-    /// Its length.
+    /// The file size.
     pub bytes: u64,
-    /// CRC32C of all of it.
+    /// CRC32C of the whole file.
     pub checksum: u32,
 }
 
-/// The store at one log index, as files that cannot vanish. It holds disk space, not memory, until it is dropped. Reading blocks, so call it on
-/// a thread that may block.
+/// The store at one log index, as a set of pinned files. It holds disk space, not memory, until it is dropped. Reads
+/// block the calling thread.
 #[derive(Debug)]
 pub struct SnapshotSource {
     disk: Arc<dyn Disk>,
     header: Bytes,
     applied: (LogIndex, Term),
     files: Vec<SnapshotFile>,
-    /// In the order of `files`.
+    /// One pin for each entry of `files`.
     pins: Vec<Pin>,
     /// The checksum of the file that is being read, so far.
     summed: Mutex<Summed>,
 }
 
-/// Keeps a segment readable after the keeper has removed it.
+/// Keeps a segment readable after the disk store has removed it.
 #[derive(Debug)]
 struct Pin {
     /// A hard link, which needs no descriptor; or the segment's own name if `open` is set.
@@ -48,7 +48,7 @@ struct Pin {
     open: Option<Box<dyn DiskFile>>,
 }
 
-/// The checksum of a file's beginning.
+/// The running checksum of a partially read file.
 #[derive(Debug, Default)]
 struct Summed {
     file: usize,
@@ -57,10 +57,10 @@ struct Summed {
 }
 
 impl Keeper {
-    /// Makes a checkpoint of `view` and a snapshot of it. Costs the checkpoint and one link per segment.
+    /// Checkpoints `view` and creates a snapshot from it, using one link per segment.
     ///
     /// # Errors
-    /// A failing disk; no files remain.
+    /// Fails on a disk error, leaving no files behind.
     pub fn snapshot(&mut self, view: &View) -> Result<SnapshotSource, KeeperError> {
         self.checkpoint(view)?;
         self.snapshots_made += 1;
@@ -91,7 +91,7 @@ impl Keeper {
     }
 }
 
-/// The files that a manifest names.
+/// Lists the files that a manifest references.
 pub(super) fn list_files(manifest: &Manifest) -> Vec<SnapshotFile> {
     let file = |segment: &super::segment::SegmentInfo| {
         let name = segment.name().rsplit('/').next().unwrap_or_default().to_owned();
@@ -105,12 +105,12 @@ pub(super) fn list_files(manifest: &Manifest) -> Vec<SnapshotFile> {
 }
 
 impl SnapshotSource {
-    /// The receiver needs this first: [`super::SnapshotSink::begin`] takes it.
+    /// Returns the header, which the receiver passes to [`super::SnapshotSink::begin`].
     pub fn header(&self) -> &Bytes {
         &self.header
     }
 
-    /// The last log entry that is in it.
+    /// Returns the last log entry included in the snapshot.
     pub fn applied(&self) -> (LogIndex, Term) {
         self.applied
     }
@@ -125,12 +125,12 @@ impl SnapshotSource {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Reads up to `bytes_max` bytes of a file from `offset` on; none at its end. Returns the last bytes only when the checksum of the
-    /// whole file is right: damage on this disk must not reach a peer or a backup.
+    /// Reads up to `bytes_max` bytes of a file at `offset`, or none at its end. The last chunk is returned only if the
+    /// whole-file checksum matches, so that local corruption cannot reach a peer or a backup.
     ///
     /// # Errors
-    /// [`KeeperError::Damaged`] instead of a damaged file's end, [`KeeperError::Transfer`] for a file or offset that does not exist, or a
-    /// failing disk.
+    /// [`KeeperError::Damaged`] instead of the last chunk of a corrupt file, [`KeeperError::Transfer`] for an invalid
+    /// file or offset, or a disk error.
     pub fn read(&self, file: usize, offset: u64, bytes_max: usize) -> Result<Bytes, KeeperError> {
         let outside = || {
             KeeperError::Transfer(format!(

@@ -74,7 +74,7 @@ impl Base {
         self.newest.items()
     }
 
-    /// Prefetches what an iteration over older versions needs, level by level: the reads of one level wait together.
+    /// Prefetches older versions level by level, so that the cache misses of each level overlap.
     pub(super) fn touch_history(&self) {
         black_box(self.older.items().filter(|history| history.has_records()).count());
         black_box(self.older.items().fold(0, |all, history| all ^ history.touch()));
@@ -86,7 +86,7 @@ impl Base {
         (self.rows.bytes() + columns) * 9 / 8 + HISTORY_BYTES * self.older.items().count()
     }
 
-    /// `has_tombstone`: whether the newest version of any key is one.
+    /// Returns the kinds of sweepable data in the base. `has_tombstone` is true if any key is deleted.
     pub(super) fn holds(&self, has_tombstone: bool) -> Holds {
         let has_superseded = self.older.items().any(|history| history.has_records())
             || has_tombstone && self.records().any(Record::is_tombstone);
@@ -255,7 +255,7 @@ impl<T: Clone> Column<T> {
         }
     }
 
-    /// In small steps: doubling would leave much unused in a million leaves.
+    /// Grows in small steps, because doubling would waste much memory across a million leaves.
     fn grow_to(&mut self, len: usize) {
         self.0.reserve_exact(len.next_multiple_of(4) - self.0.len());
     }

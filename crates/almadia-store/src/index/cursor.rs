@@ -1,4 +1,4 @@
-//! Iterates over entries in key order or reverse order, and finds each only on demand.
+//! Iterates lazily over index entries in forward or reverse key order.
 
 use super::leaf::Leaf;
 use super::node::{Inner, Node, Touch};
@@ -11,7 +11,7 @@ struct Place<'a> {
     way: Vec<(&'a Inner, usize)>,
     leaf: &'a Leaf,
     slot: usize,
-    /// The caller will ask for older versions.
+    /// Whether the caller will read older versions.
     looks_back: bool,
 }
 

@@ -34,7 +34,7 @@ impl<'a> EntryRef<'a> {
         (!seen.is_tombstone()).then_some(seen)
     }
 
-    /// The same as a record or stub.
+    /// Returns the version visible at `revision` as a record or stub.
     #[inline]
     pub(crate) fn at(self, revision: Option<Revision>) -> Option<Cow<'a, Record>> {
         self.version_at(revision).map(|version| self.record(version))

@@ -11,10 +11,10 @@ use triomphe::{Arc, ThinArc};
 /// frequently written key does not copy all of them.
 const FEW_MAX: usize = 16;
 
-/// A chunk ends at this length, about 60 versions: a search unpacks one chunk.
+/// Target chunk size, about 60 versions. A search unpacks one chunk.
 const CHUNK_BYTES: usize = if cfg!(test) { 12 } else { 256 };
 
-/// The oldest versions are in `full`, then follow `open` and `resident`. Never empty while the index holds it.
+/// A key's superseded versions, oldest first: `full`, `open`, then `resident`. Never empty while in the index.
 #[derive(Clone, Default)]
 pub(super) struct History {
     full: Option<Arc<Vec<Chunk>>>,
@@ -55,7 +55,7 @@ impl History {
         self.resident.push(record);
     }
 
-    /// The same for the last version of a deleted key: most get no further one, so no capacity is reserved.
+    /// Appends the last version of a deleted key without reserving capacity, since most such keys are not recreated.
     pub(super) fn push_last(&mut self, record: Record) {
         if let Resident::Few(records) = &mut self.resident {
             records.reserve_exact(1);
@@ -153,7 +153,7 @@ impl History {
         self.push_evicted(records.iter().map(Metadata::of));
     }
 
-    /// Reads each record of a short history.
+    /// Prefetches the records of a short history.
     pub(super) fn touch(&self) -> i64 {
         match &self.resident {
             Resident::Few(records) => records

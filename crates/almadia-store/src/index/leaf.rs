@@ -1,8 +1,8 @@
-//! Stores a few keys with all versions, in two parts: a put copies little.
+//! Stores a few keys and their versions in two parts, to minimize copying.
 //!
-//! The base holds every key. Leaves share it: copying a leaf that a view still holds copies neither the base nor its records. Up to
-//! `FRESH_MAX` newer versions are stored next to it; then a new base is made. Every other change of a leaf (a new key, a dropped version)
-//! makes a new base at once.
+//! The base holds every key and is shared between copies of a leaf, so copying a leaf copies neither the base nor its
+//! records. Up to `FRESH_MAX` newer versions are stored alongside it before the base is rebuilt. Any other change (a
+//! new key, a dropped version) rebuilds the base immediately.
 
 use super::base::Base;
 use super::delete::MakeTombstone;
@@ -17,17 +17,18 @@ use crate::usage::Usage;
 use std::hint::black_box;
 use triomphe::Arc;
 
-/// Keys of a leaf.
+/// Maximum number of keys in a leaf.
 pub(super) const LEAF_MAX: usize = 32;
 
-/// Versions next to the base at most. A new base changes the reference count of each of its records and histories twice; a put in between
-/// changes one for each version here. Both cost about the same at this number. Their slots fit into one word.
+/// Maximum number of versions stored outside the base. A rebuild updates the reference count of each record and history
+/// twice, while a put updates one per fresh version. The costs balance at about this number, and the slots fit into one
+/// word.
 const FRESH_MAX: usize = 8;
 
 /// Memory of a leaf and its base without their contents, with its share of the inner nodes.
 const LEAF_BYTES: usize = 330;
 
-/// The slot of no key, in each byte.
+/// A word with the empty-slot marker in every byte.
 const NO_SLOTS: u64 = u64::MAX;
 
 /// Keys in ascending order. Empty only as the root of an empty index.
@@ -120,7 +121,7 @@ impl Leaf {
         self.base.touch_history();
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
         self.base.rows.len()
     }
@@ -168,7 +169,8 @@ impl Leaf {
         })
     }
 
-    /// Bit `8 * i + 7` is set if fresh version `i` belongs to this key. Without a loop: iterations ask for each key.
+    /// Returns a mask with bit `8 * i + 7` set if fresh version `i` belongs to this key. Avoids a loop, because
+    /// iterators call it for every key.
     fn places_of(&self, slot: usize) -> u64 {
         const ONES: u64 = u64::MAX / 0xff;
         const HIGHEST: u64 = 0x80 * ONES;
@@ -189,7 +191,7 @@ impl Leaf {
         self.live = self.live & !(1 << slot) | (u64::from(live) << slot);
     }
 
-    /// Puts a newer version over the newest one.
+    /// Adds a version that supersedes the key's newest one.
     pub(super) fn supersede(&mut self, slot: usize, record: Record, change: &UsageChange) {
         self.account(change);
         self.set_live(slot, !record.is_tombstone());
@@ -203,7 +205,7 @@ impl Leaf {
         self.fresh.push(record);
     }
 
-    /// Puts a tombstone over each live key of `slots`.
+    /// Adds a tombstone for each live key in `slots`.
     pub(super) fn delete(&mut self, slots: std::ops::Range<usize>, make: &mut MakeTombstone<'_>) {
         self.touch();
         self.renew();
@@ -230,7 +232,7 @@ impl Leaf {
         base
     }
 
-    /// Must follow each change of the base.
+    /// Updates the cached statistics. Must be called after every change to the base.
     fn measure(&mut self) {
         let bytes = if self.len() == 0 {
             0

@@ -82,11 +82,11 @@ impl Sub for Counts {
 pub(crate) struct Span {
     /// Entries before the run.
     first: u64,
-    /// What is in it.
+    /// The counts of the entries in the run.
     pub(crate) inside: Counts,
 }
 
-/// The tree. See the module's documentation.
+/// The key index, a copy-on-write B+tree. See the module documentation.
 #[derive(Clone)]
 pub(crate) struct Index {
     root: Node,
@@ -176,17 +176,17 @@ impl Index {
         }
     }
 
-    /// The entries of a span, in key order, each found on demand. The span must come from this very index.
+    /// Iterates lazily over a span in key order. The span must come from this index.
     pub(crate) fn forward(&self, span: Span) -> Forward<'_> {
         Forward::new(&self.root, span, false)
     }
 
-    /// The same for an iteration that asks for older versions (`looks_back`): they are prefetched leaf by leaf.
+    /// Iterates over a span in key order. With `looks_back`, prefetches older versions leaf by leaf.
     pub(crate) fn forward_looking(&self, span: Span, looks_back: bool) -> Forward<'_> {
         Forward::new(&self.root, span, looks_back)
     }
 
-    /// The same in reverse order.
+    /// Iterates over a span in reverse key order.
     pub(crate) fn backward(&self, span: Span) -> Backward<'_> {
         Backward::new(&self.root, span, false)
     }

@@ -9,7 +9,7 @@ use crate::usage::Usage;
 use std::hint::black_box;
 use triomphe::Arc;
 
-/// Children of an inner node at most. A copy of the node changes the reference count of each.
+/// Maximum number of children of an inner node. Copying the node updates the reference count of each.
 pub(super) const INNER_MAX: usize = 16;
 
 /// A subtree. All leaves have the same depth.
@@ -19,17 +19,17 @@ pub(super) enum Node {
     Inner(Arc<Inner>),
 }
 
-/// Children in key order, at least one.
+/// An inner node, with at least one child, in key order.
 #[derive(Clone)]
 pub(super) struct Inner {
     children: Slots<Node, INNER_MAX>,
-    /// The counts of each child; zero from the number of children on.
+    /// The counts of each child. Unused slots are zero.
     counts: [Counts; INNER_MAX],
-    /// The live and history bytes of each child; undefined from the number of children on.
+    /// The live and history bytes of each child. Unused slots are undefined.
     bytes: [(u64, u64); INNER_MAX],
-    /// What each child may hold; undefined from the number of children on.
+    /// The kinds of sweepable data that each child may contain. Unused slots are undefined.
     holds: [Holds; INNER_MAX],
-    /// One fewer than children. Copies of the node share them.
+    /// The keys between adjacent children, shared between copies of the node.
     separators: Arc<Separators>,
 }
 
@@ -57,7 +57,7 @@ impl Node {
         }
     }
 
-    /// Keys of a leaf, children of an inner node.
+    /// Returns the number of keys in a leaf, or of children in an inner node.
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.len(),
@@ -66,8 +66,8 @@ impl Node {
     }
 }
 
-/// Prefetches what a node refers to before its reference counts are incremented: atomic increments wait for memory one after the other,
-/// plain reads wait together.
+/// Prefetches the data that a node references before incrementing its reference counts. The cache misses of plain reads
+/// overlap, whereas those of atomic increments are serialized.
 pub(super) trait Touch {
     fn touch(&self);
 }
@@ -117,7 +117,7 @@ impl Inner {
         self.separators.get(at)
     }
 
-    /// A child to change. The caller must update its counts afterwards.
+    /// Returns a mutable child. The caller must update its counts afterwards.
     pub(super) fn child_mut(&mut self, at: usize) -> &mut Node {
         self.children.get_mut(at)
     }
@@ -139,7 +139,7 @@ impl Inner {
         self.holds[at]
     }
 
-    /// Notes that a child has these counts now, and may hold `more` too.
+    /// Updates a child's counts and adds `more` to its flags.
     pub(super) fn note_change(&mut self, at: usize, counts: Counts, change: &UsageChange, more: Holds) {
         let usage = change.apply_to(self.usage_of(at));
         self.bytes[at] = (usage.live_bytes, usage.history_bytes);
@@ -147,7 +147,7 @@ impl Inner {
         self.holds[at] = self.holds[at] | more;
     }
 
-    /// Asks a child for its counts and for what it holds.
+    /// Recomputes a child's counts and flags.
     pub(super) fn recount(&mut self, at: usize) {
         self.counts[at] = self.child(at).counts();
         self.holds[at] = self.child(at).holds();

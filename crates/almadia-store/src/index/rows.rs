@@ -27,7 +27,7 @@ pub(super) struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// The metadata that was set last.
+    /// Returns the most recently set metadata.
     pub(super) fn metadata(mut self) -> Metadata {
         let first = Metadata::unpack(&Metadata::default(), &mut self.metadata);
         if self.metadata.is_empty() {
@@ -37,13 +37,13 @@ impl Row<'_> {
         }
     }
 
-    /// The metadata that was kept when the last was set.
+    /// Returns the retained metadata of the preceding version.
     pub(super) fn kept_metadata(mut self) -> Metadata {
         Metadata::unpack(&Metadata::default(), &mut self.metadata)
     }
 }
 
-/// The bytes of the rows that are still to come.
+/// An iterator over encoded rows.
 pub(super) struct Iter<'a>(&'a [u8]);
 
 impl<'a> Iterator for Iter<'a> {
@@ -86,7 +86,7 @@ impl Rows {
             return Err(self.len());
         }
         for (slot, row) in self.iter().enumerate() {
-            // Byte by byte: suffixes differ early, sooner than a call of `memcmp` pays.
+            // Compare byte by byte: suffixes differ too early for a `memcmp` call to pay off.
             match row.suffix.iter().cmp(sought) {
                 Ordering::Less => {}
                 Ordering::Equal => return Ok(slot),
@@ -105,22 +105,23 @@ impl Rows {
         self.iter().map(|row| [self.prefix(), row.suffix].concat())
     }
 
-    /// What follows the prefix in each key.
+    /// Returns each key without the common prefix.
     pub(super) fn suffixes(&self) -> impl Iterator<Item = &[u8]> {
         self.iter().map(|row| row.suffix)
     }
 
-    /// The metadata that was set last for this slot.
+    /// Returns the most recently set metadata of a slot.
     pub(super) fn metadata(&self, slot: usize) -> Metadata {
         self.row(slot).metadata()
     }
 
-    /// The metadata that was kept when the last was set.
+    /// Returns the retained metadata of the slot's preceding version.
     pub(super) fn kept_metadata(&self, slot: usize) -> Metadata {
         self.row(slot).kept_metadata()
     }
 
-    /// Sets the metadata of each slot for which `new` returns some. The slots with a bit in `keeping` keep their last one before it.
+    /// Sets the metadata of each slot for which `new` returns a value. Slots whose bit is set in `keeping` also retain
+    /// their previous metadata.
     pub(super) fn set_metadata(&mut self, keeping: u64, mut new: impl FnMut(usize) -> Option<Metadata>) {
         let (mut rows, mut packed) = (Self::with_prefix(self.prefix()), Vec::new());
         for (slot, mut row) in self.iter().enumerate() {
@@ -188,7 +189,7 @@ impl Rows {
         if start == end {
             return Self::default();
         }
-        // What the first and the last key share, those between share too.
+        // The common prefix of the first and last keys is shared by all keys between them.
         let mut rows = Self::with_prefix(shared(&self.key(start), &self.key(end - 1)));
         self.iter()
             .take(end)
@@ -197,7 +198,7 @@ impl Rows {
         rows.fitted()
     }
 
-    /// Rows to fill; [`Rows::fitted`] ends that.
+    /// Creates empty rows with a prefix. Call [`Rows::fitted`] after filling them.
     fn with_prefix(prefix: &[u8]) -> Self {
         const USUAL_BYTES: usize = 1024;
         let mut bytes = Vec::with_capacity(USUAL_BYTES);
@@ -215,7 +216,7 @@ impl Rows {
         self.clone()
     }
 
-    /// Appends a row that has `prefix` where it comes from.
+    /// Appends a row whose suffix is relative to `prefix`.
     fn push(&mut self, prefix: &[u8], row: Row<'_>) {
         let (own, start) = (self.prefix().len(), self.bytes.len());
         let (head, tail) = (
@@ -230,7 +231,7 @@ impl Rows {
         self.last_bytes = self.bytes.len() - start;
     }
 
-    /// What all keys start with.
+    /// Returns the common prefix of all keys.
     pub(super) fn prefix(&self) -> &[u8] {
         &self.bytes[..self.prefix_len as usize]
     }

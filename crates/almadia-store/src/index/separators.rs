@@ -38,7 +38,7 @@ impl Separators {
         at
     }
 
-    /// Must follow each change of the keys.
+    /// Recomputes the heads. Must be called after every change to the keys.
     fn update_heads(&mut self) {
         let last = self.len().checked_sub(1);
         self.prefix_len = last.map_or(0, |last| shared(self.get(0), self.get(last)).len());
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_equal_to_a_separator_lies_right_of_it() {
+    fn key_equal_to_separator_belongs_to_right_child() {
         let mut separators = Separators::default();
         separators.push(b"b");
         separators.push(b"d");
@@ -151,7 +151,7 @@ mod tests {
     proptest::proptest! {
         /// Mostly zeros, so that keys share prefixes and heads, and end where the padding begins.
         #[test]
-        fn a_search_agrees_with_comparing_whole_keys(
+        fn search_matches_full_key_comparison(
             keys in proptest::collection::btree_set("\0{0,10}[\0a]{0,3}", 0..INNER_MAX),
             sought in "\0{0,10}[\0ab]{0,4}",
         ) {

@@ -1,4 +1,4 @@
-//! Stores up to `N` items in a row, without an allocation of its own.
+//! Stores up to `N` items inline, without allocating.
 
 /// A short vector of fixed capacity. It never allocates; going past the capacity is a bug.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl<T, const N: usize> Slots<T, N> {
         item
     }
 
-    /// Moves everything from `at` on into a new row.
+    /// Splits off the items starting at `at`.
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         let mut right = Self::new();
         for from in at..self.len {
@@ -71,7 +71,7 @@ impl<T, const N: usize> Slots<T, N> {
         right
     }
 
-    /// Adds everything of `right`, which must fit.
+    /// Appends all items of `right`, which must fit.
     pub(super) fn append(&mut self, right: Self) {
         for item in right {
             self.push(item);

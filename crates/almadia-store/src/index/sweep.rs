@@ -14,14 +14,14 @@ use triomphe::Arc;
 /// The effort of copying a leaf; dropping or evicting a record is 1.
 const LEAF_EFFORT: u64 = 8;
 
-/// What a subtree may hold. A change adds to it, a sweep makes it exact.
+/// Flags for the kinds of sweepable data that a subtree may contain. Writes set flags, and a sweep recomputes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holds(u8);
 
 impl Holds {
     /// Superseded versions or tombstones.
     pub(crate) const HISTORY: Self = Self(1);
-    /// Records of those.
+    /// Resident records of superseded versions or tombstones.
     pub(crate) const SUPERSEDED: Self = Self(2);
     /// Records of newest versions.
     pub(crate) const VALUES: Self = Self(4);
@@ -44,12 +44,12 @@ impl BitOr for Holds {
     }
 }
 
-/// The work of a sweep.
+/// The parameters of a sweep.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trim {
-    /// It visits the leaves that hold any of this. With [`Holds::VALUES`] it evicts the newest records too.
+    /// Selects the leaves to visit. With [`Holds::VALUES`], the newest records are evicted too.
     pub(crate) visits: Holds,
-    /// It drops the versions that no read at this revision or later sees.
+    /// Versions that are not visible at this revision or later are dropped.
     pub(crate) compacted: Revision,
     /// Records up to this revision can be read from disk; 0 for none.
     pub(crate) evictable: Revision,
@@ -61,14 +61,14 @@ impl Trim {
     }
 }
 
-/// What a sweep has dropped and evicted.
+/// Statistics on the data that a sweep dropped and evicted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Freed {
     /// Dropped versions, tombstones included.
     pub(crate) versions: u64,
-    /// Their encoded bytes.
+    /// Encoded size of the dropped versions.
     pub(crate) bytes: u64,
-    /// The newest of them.
+    /// Position of the newest dropped version.
     pub(crate) last: Position,
     record_bytes: u64,
     index_bytes: i64,

@@ -106,7 +106,7 @@ fn entries(index: &Index) -> Forward<'_> {
     }))
 }
 
-/// Newest first.
+/// Returns a key's versions, newest first.
 fn versions(entry: EntryRef<'_>) -> impl Iterator<Item = Version<'_>> {
     entry.before(end_of(Revision(i64::MAX)))
 }
@@ -145,7 +145,7 @@ fn compact_model(model: &mut Model, compacted: Revision) -> (u64, u64) {
     (gone.len() as u64, gone.iter().map(Record::encoded_len).sum())
 }
 
-/// A whole sweep; returns what [`compact_model`] does, and the number of pieces.
+/// Runs a sweep to completion. Returns the same values as [`compact_model`], and the number of steps.
 fn sweep(index: &mut Index, trim: Trim, effort: u64) -> ((u64, u64), usize) {
     let (mut dropped, mut pieces, mut from) = ((0, 0), 0, Some(Vec::new()));
     while let Some(key) = from {
@@ -168,7 +168,7 @@ fn compaction(revision: i64) -> Trim {
     }
 }
 
-/// Evicts, and checks that no leaf was passed over.
+/// Evicts records, and checks that no leaf was skipped.
 fn evict(index: &mut Index, revision: i64, values: bool, effort: u64) {
     let visits = Holds::SUPERSEDED | Holds::VALUES.when(values);
     sweep(
@@ -236,7 +236,7 @@ enum Step {
         count: u16,
         stride: u16,
     },
-    /// Both go up to this share (in percent) of the revisions made so far, in pieces.
+    /// Compaction and eviction proceed in steps, up to this percentage of the existing revisions.
     Compact {
         share: i64,
         effort: u64,
@@ -288,7 +288,7 @@ proptest! {
     /// Puts, deletes and drops in any order agree with the model; every node keeps its invariants; clones never change; counts, ranges and
     /// both directions of iteration agree.
     #[test]
-    fn agrees_with_a_map(steps in steps(), ranges in proptest::collection::vec((0u16..4200, 0u16..4200), 4)) {
+    fn index_matches_btree_map(steps in steps(), ranges in proptest::collection::vec((0u16..4200, 0u16..4200), 4)) {
         let (mut index, mut model) = (Index::default(), Model::new());
         let mut kept = Vec::new();
         let mut main = 1;
@@ -333,7 +333,7 @@ proptest! {
 
 /// A read at a revision finds the right one of many versions, however they are stored.
 #[test]
-fn versions_at_each_revision() {
+fn read_finds_correct_version_at_each_revision() {
     let mut index = Index::default();
     for main in (2..300).step_by(2) {
         index.upsert(b"k", |_| record(b"k", main, main % 10 == 0));
@@ -381,9 +381,8 @@ fn eviction_does_not_change_the_live_bytes() {
     }
 }
 
-/// Keys that are inserted in ascending order leave full leaves.
 #[test]
-fn keys_in_order_fill_their_leaves() {
+fn ascending_inserts_fill_leaves() {
     let mut index = Index::default();
     for number in 0..10_000 {
         let key = format!("{number:05}");
@@ -414,9 +413,9 @@ fn fresh_versions_are_found_by_their_slot() {
     }
 }
 
-/// A compaction costs what its garbage does, not what the store does.
+/// The cost of a compaction is proportional to the garbage, not to the size of the store.
 #[test]
-fn a_sweep_visits_only_leaves_with_history() {
+fn sweep_visits_only_leaves_with_history() {
     let (mut index, mut model) = (Index::default(), Model::new());
     for (number, main) in (0..4000).chain([1, 20, 40]).zip(2..) {
         change(&mut index, &mut model, &name(number), main, false);

@@ -16,9 +16,9 @@ pub(crate) struct Upserted {
     pub(crate) previous: Option<Record>,
     /// The effect on the usage of the key's prefixes.
     pub(crate) change: UsageChange,
-    /// What its leaf may hold now.
+    /// The kinds of sweepable data that the leaf may now contain.
     holds: Holds,
-    /// The growth of the leaves.
+    /// The change in leaf memory.
     bytes: i64,
 }
 

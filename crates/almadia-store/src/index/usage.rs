@@ -10,17 +10,17 @@ use crate::usage::Usage;
 
 /// Receives the usage below a prefix in key order, in parts that are as large as it can accept.
 pub(crate) trait UsageSink {
-    /// Whether it needs no more than `common` to assign all keys that start with it.
+    /// Returns true if all keys that start with `common` can be added as a single group.
     fn accepts_all(&self, common: &[u8]) -> bool;
 
-    /// Whether the end of a key, after the part that it shares with its neighbours, can change its assignment.
+    /// Returns true if a key's suffix can affect which group the key belongs to.
     fn distinguishes(&self, suffix: &[u8]) -> bool;
 
     /// Adds one key, or all keys of a part that start with `key`.
     fn add(&mut self, key: &[u8], usage: Usage);
 }
 
-/// The sum of everything.
+/// Accumulates the total usage.
 impl UsageSink for Usage {
     fn accepts_all(&self, _: &[u8]) -> bool {
         true
@@ -36,7 +36,7 @@ impl UsageSink for Usage {
 }
 
 impl Usage {
-    /// A key with this newest version, whose older versions have `older_bytes`.
+    /// Returns the usage of a key, given its newest version and the size of its older versions.
     pub(super) fn of_key(key_len: usize, newest: Version<'_>, older_bytes: u64) -> Self {
         if newest.is_tombstone() {
             return Self {

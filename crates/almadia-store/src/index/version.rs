@@ -6,7 +6,7 @@ use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 const TOMBSTONE: u64 = 1;
 const HAS_SUB: u64 = 2;
-/// Version, create revision and lease do not follow from the version before, and are written out.
+/// Set if version, create revision and lease are stored explicitly, not derived from the previous version.
 const SPELLED_OUT: u64 = 4;
 const FLAG_BITS: u32 = 3;
 
@@ -84,7 +84,7 @@ impl Metadata {
         (Revision(self.main), self.sub)
     }
 
-    /// What remains of the encoded length without the other fields. The encoding is canonical, so this is exact.
+    /// Derives the value length from the encoded length. This is exact, because the encoding is canonical.
     fn value_len(&self, key_len: usize) -> u64 {
         let header_len = |number: u64| 1 + encoded_len_varint(number) as u64;
         let numbers = [self.create, self.main, self.version, self.lease].map(i64::cast_unsigned);
@@ -135,7 +135,7 @@ impl Metadata {
         }
     }
 
-    /// Takes what [`Metadata::pack`] appended off the front of `bytes`.
+    /// Decodes the output of [`Metadata::pack`] from the front of `bytes`.
     pub(super) fn unpack(before: &Self, bytes: &mut &[u8]) -> Self {
         let mut next = || decode_varint(bytes).expect("packed metadata never leaves memory");
         let main = before.main.wrapping_add(next().cast_signed());

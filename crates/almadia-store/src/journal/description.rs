@@ -1,11 +1,11 @@
-//! Describes journal events for people, on one line and without secrets.
+//! Formats journal events as single human-readable lines without secrets.
 
 use super::event::{Content, JournalEvent};
 use almadia_command::{AuthChangeKind, Author, Cause, ControlKind, LeaseId, Permission, Priority, Quota};
 use prost::Message;
 
 impl JournalEvent {
-    /// What happened, for example `grant role reader to user alice`. Control characters in names are escaped.
+    /// Describes the event, for example `grant role reader to user alice`. Control characters in names are escaped.
     pub fn description(&self) -> String {
         let text = match &self.content {
             Content::Auth(change) => change.kind.as_ref().map(auth).unwrap_or_default(),

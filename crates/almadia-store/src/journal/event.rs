@@ -16,13 +16,13 @@ use std::fmt;
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JournalEvent {
-    /// Counts the events of a cluster from 1, without gaps.
+    /// The sequence number, which starts at 1 and has no gaps.
     pub sequence: u64,
     /// The store's revision after the event.
     pub revision: Revision,
-    /// Its time and author.
+    /// The event's time and author.
     pub provenance: Provenance,
-    /// What it concerns.
+    /// The event's category.
     pub kind: EventKind,
     /// The event revoked a lease with keys, and so made `revision`. It is part of the state at that revision.
     pub made_revision: bool,
@@ -32,7 +32,7 @@ pub struct JournalEvent {
     index: LogIndex,
 }
 
-/// What a [`JournalEvent`] concerns. The numbers are those of `almadia.v1.EventKind`.
+/// The category of a [`JournalEvent`], numbered as in `almadia.v1.EventKind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
@@ -101,7 +101,7 @@ pub(crate) struct Membership {
 }
 
 impl Content {
-    /// The event of a command that succeeded, if every such command has one.
+    /// Returns the event for a successful command, if commands of this kind always produce one.
     pub(crate) fn of(kind: &Kind) -> Option<Self> {
         match kind {
             Kind::Auth(change) => Some(Self::Auth(change.clone())),
@@ -157,7 +157,7 @@ impl JournalEvent {
         })
     }
 
-    /// Repeats the event on a view that has tables but no keys, and adds it to that view's journal.
+    /// Replays the event on a view that has tables but no keys, and appends it to that view's journal.
     pub(crate) fn replay(self, tables: &mut View) -> Result<(), String> {
         if !tables.cluster.has_history() && self.kind != EventKind::Version {
             return Err("it precedes the start of the journal".to_owned());
@@ -196,7 +196,7 @@ impl JournalEvent {
     }
 }
 
-/// Written by hand, so that the payload appears in no log.
+/// Implemented manually to keep the payload out of logs.
 impl fmt::Debug for JournalEvent {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter

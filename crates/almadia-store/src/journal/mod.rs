@@ -39,7 +39,7 @@ struct Rings {
 
 #[derive(Clone, Default)]
 struct Ring {
-    /// By sequence number.
+    /// The encoded events, keyed by sequence number.
     payloads: OrdMap<u64, Bytes>,
     bytes: usize,
 }
@@ -50,7 +50,7 @@ impl Journal {
         self.rings.last
     }
 
-    /// No event with this or a higher sequence number has been dropped.
+    /// Returns the sequence number from which no events have been dropped.
     pub fn complete_from(&self) -> u64 {
         self.rings.dropped + 1
     }
@@ -91,7 +91,7 @@ impl Journal {
     }
 }
 
-/// Written by hand, because events contain password hashes.
+/// Implemented manually, because events contain password hashes.
 impl fmt::Debug for Journal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter

@@ -14,7 +14,7 @@ use std::ops::Bound;
 use std::sync::OnceLock;
 use triomphe::{Arc, ThinArc};
 
-/// Keys of a chunk: a change searches and copies one chunk.
+/// Maximum number of keys per chunk. Each change searches and copies one chunk.
 const CHUNK_KEYS_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
 /// The keys of every lease that has keys.
@@ -126,7 +126,7 @@ impl HeldKeys {
         self.len -= 1;
     }
 
-    /// The chunk in which `key` belongs, to be changed.
+    /// Returns a mutable reference to the chunk that `key` belongs in.
     fn rows_for(&mut self, key: &[u8]) -> &mut Rows {
         let chunk = self
             .rest
@@ -138,7 +138,7 @@ impl HeldKeys {
     }
 }
 
-/// By the keys, however they are divided into chunks.
+/// Compares the keys, regardless of how they are divided into chunks.
 impl PartialEq for HeldKeys {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
@@ -164,7 +164,7 @@ impl HeldKey {
         Self(ThinArc::from_header_and_slice((), key))
     }
 
-    /// The key.
+    /// Returns the key's bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.0.slice
     }
@@ -190,9 +190,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     proptest! {
-        /// The chunks hold what a plain set holds, and a clone keeps what it had.
+        /// The chunks match a plain set, and clones are unaffected by later changes.
         #[test]
-        fn chunks_are_an_ordered_set(
+        fn chunks_match_ordered_set(
             steps in proptest::collection::vec((any::<bool>(), proptest::collection::vec(0u8..3, 1..4)), 0..200),
         ) {
             let (mut held, mut plain, lease) = (Held::default(), BTreeSet::<Vec<u8>>::new(), LeaseId(1));

@@ -1,7 +1,7 @@
 //! Stores each lease with its TTL, its remaining time and its keys.
 //!
-//! All of it follows from the log. Nothing here measures time: the leader does, and writes the remaining time into the log. Every view
-//! contains the table, so it is cheap to clone with any number of leases and keys.
+//! All of this state is derived from the log. Only the leader measures time, and it checkpoints the remaining time
+//! through the log. Every view contains the table, so it is cheap to clone with any number of leases and keys.
 
 mod held;
 #[cfg(test)]
@@ -23,14 +23,14 @@ use prost::Message;
 /// etcd's longest TTL in seconds: 285 years.
 const TTL_MAX: i64 = 9_000_000_000;
 
-/// One lease, as in the log.
+/// The replicated state of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// Its TTL in seconds.
+    /// The granted TTL in seconds.
     pub ttl: i64,
     /// Milliseconds that remained at the last checkpoint; 0 means the whole TTL. A new leader starts counting from here.
     pub remaining_ms: i64,
-    /// The entry that granted it: a client may use an id again after the lease has ended.
+    /// The log index of the grant, which distinguishes leases that reuse an ID.
     pub granted: LogIndex,
 }
 
@@ -39,9 +39,9 @@ pub struct Lease {
 pub enum LeaseChange {
     /// A new lease, or another lease with the same id.
     Granted(LeaseId, Lease),
-    /// Its remaining time was changed by a checkpoint.
+    /// A checkpoint changed the lease's remaining time.
     Noted(LeaseId, Lease),
-    /// It was revoked or has expired.
+    /// The lease was revoked or has expired.
     Ended(LeaseId),
 }
 
@@ -66,23 +66,23 @@ impl LeaseTable {
         self.leases.get(&lease).copied()
     }
 
-    /// How many there are.
+    /// Returns the number of leases.
     pub fn len(&self) -> usize {
         self.leases.len()
     }
 
-    /// Whether there is none.
+    /// Returns true if there are no leases.
     pub fn is_empty(&self) -> bool {
         self.leases.is_empty()
     }
 
-    /// All of them, by id.
+    /// Returns all leases, ordered by ID.
     pub fn iter(&self) -> impl Iterator<Item = (LeaseId, Lease)> + '_ {
         self.leases.iter().map(|(id, lease)| (*id, *lease))
     }
 
-    /// The keys that are attached to a lease, in order. They are unpacked, and stay so until they change: a server uses
-    /// [`LeaseTable::key_copies`].
+    /// Returns the keys attached to a lease, in order. They stay unpacked in memory until they change, so a server
+    /// should use [`LeaseTable::key_copies`].
     pub fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &HeldKey> {
         self.held.keys(lease)
     }
@@ -97,12 +97,12 @@ impl LeaseTable {
         self.held.first_from(lease, from)
     }
 
-    /// How many keys are attached to it.
+    /// Returns the number of keys attached to a lease.
     pub fn keys_len(&self, lease: LeaseId) -> usize {
         self.held.len(lease)
     }
 
-    /// The leases without their keys, for a caller that keeps them longer: it does not keep deleted keys in memory.
+    /// Returns a copy without attached keys, which can be held for long without retaining deleted keys.
     #[must_use]
     pub fn without_keys(&self) -> Self {
         Self {
@@ -111,12 +111,13 @@ impl LeaseTable {
         }
     }
 
-    /// True only if the leases are the same, whatever keys they have. False means nothing; costs one comparison.
+    /// Returns true only if both tables have the same leases, ignoring keys. Costs one comparison, and may return false
+    /// for equal tables.
     pub fn is_same(&self, other: &Self) -> bool {
         self.leases.ptr_eq(&other.leases)
     }
 
-    /// The changes since `older`. The cost follows the changes, not the size: parts that both tables share are skipped.
+    /// Returns the changes since `older`. Shared structure is skipped, so the cost is proportional to the changes.
     pub fn changes_since<'a>(&'a self, older: &'a Self) -> impl Iterator<Item = LeaseChange> + 'a {
         let changed = !self.is_same(older);
         let differences = changed.then(|| older.leases.diff(&self.leases));
@@ -130,7 +131,7 @@ impl LeaseTable {
         })
     }
 
-    /// Attaches a key to another lease than before, or to none.
+    /// Moves a key to a different lease, or detaches it.
     pub(crate) fn move_key(&mut self, key: &[u8], before: LeaseId, after: LeaseId) {
         if before == after {
             return;
@@ -161,7 +162,7 @@ impl LeaseTable {
         }
     }
 
-    /// Makes these the only leases. Keys of other leases stay, attached to none, as in etcd.
+    /// Replaces all leases. As in etcd, keys of removed leases remain but are detached.
     pub(crate) fn replace(&mut self, leases: &[ImportedLease], granted: LogIndex) {
         let before = std::mem::take(&mut self.leases);
         for lease in leases.iter().filter(|lease| lease.id != 0) {
@@ -180,7 +181,7 @@ impl LeaseTable {
         }
     }
 
-    /// Gives every lease its whole TTL.
+    /// Resets every lease to its full TTL.
     pub(crate) fn renew_all(&mut self) {
         let renewed = |(id, lease)| {
             (
@@ -201,14 +202,14 @@ impl LeaseTable {
         }
     }
 
-    /// Whether the lease exists and that entry granted it; 0 means any entry.
+    /// Returns true if the lease exists and was granted at log index `granted`; 0 matches any index.
     fn is_of(&self, lease: LeaseId, granted: u64) -> bool {
         self.leases
             .get(&lease)
             .is_some_and(|lease| granted == 0 || lease.granted.0 == granted)
     }
 
-    /// Ends a lease and returns its keys.
+    /// Removes a lease and returns its keys.
     fn end(&mut self, lease: LeaseId) -> Option<HeldKeys> {
         self.leases.remove(&lease)?;
         Some(self.held.take(lease))
@@ -273,7 +274,7 @@ pub(crate) fn apply_checkpoint(
     Ok(Answer::LeaseCheckpoint)
 }
 
-/// The section's bytes. They do not contain the attached keys: the keys' records name the lease.
+/// The encoded section. It omits the attached keys, because their records contain the lease ID.
 #[derive(Clone, PartialEq, Message)]
 struct WireLeases {
     #[prost(message, repeated, tag = "1")]

@@ -1,4 +1,4 @@
-//! Tests the lease table by itself: what views share, and decoding of any bytes.
+//! Tests the lease table in isolation: sharing between views, and decoding arbitrary bytes.
 
 use super::*;
 use crate::store::Store;
@@ -55,7 +55,7 @@ impl Run {
 
 /// The differences between tables contain leases only, no keys.
 #[test]
-fn changes_between_tables() {
+fn changes_since_reports_only_lease_changes() {
     let mut run = Run::of([grant(1, 10), grant(2, 20)]);
     let before = run.table();
     run.apply(&put("k", 1)).unwrap();
@@ -93,9 +93,9 @@ fn changes_between_tables() {
     assert_eq!(back.len(), 3);
 }
 
-/// B3.7: what a leader measured in an earlier term changes nothing.
+/// Measurements from the leader of an earlier term have no effect.
 #[test]
-fn other_terms_are_refused() {
+fn commands_from_stale_term_are_rejected() {
     let mut run = Run::of([grant(1, 10), put("k", 1)]);
     for term in [2, 4, 0] {
         assert_eq!(run.apply(&note(term, 1, 5)), Err(Refusal::StaleTerm));
@@ -124,9 +124,9 @@ fn other_terms_are_refused() {
     assert!(run.table().is_empty());
 }
 
-/// A checkpoint skips a lease that has ended meanwhile; the other leases in it count.
+/// The other leases in the checkpoint are still updated.
 #[test]
-fn notes_pass_over_what_is_gone() {
+fn checkpoint_skips_revoked_leases() {
     let mut run = Run::of([grant(1, 10)]);
     let leases = [(9, 1), (1, 2)].map(|(id, remaining_ms)| LeaseRemaining {
         id,
@@ -145,7 +145,7 @@ fn notes_pass_over_what_is_gone() {
     assert_eq!(run.table().len(), 1);
 }
 
-/// Released bytes keep their meaning: these are the bytes of version 0.2.
+/// The encoding must remain compatible with version 0.2.
 #[test]
 fn golden_bytes() {
     let mut run = Run::of([grant(-2, 10), note(TERM.0, -2, 300)]);
@@ -159,7 +159,7 @@ fn golden_bytes() {
 
 /// A key that is put again under the same lease changes nothing here.
 #[test]
-fn a_key_that_stays_is_not_touched() {
+fn put_with_same_lease_leaves_table_unchanged() {
     let mut run = Run::of([grant(1, 10), put("k", 1)]);
     let before = run.table();
     run.apply(&put("k", 1)).unwrap();
@@ -169,15 +169,14 @@ fn a_key_that_stays_is_not_touched() {
 }
 
 proptest! {
-    /// No bytes make the decoder panic.
     #[test]
-    fn garbage_is_an_error_or_a_table(bytes in vec(any::<u8>(), 0..80)) {
+    fn decode_does_not_panic_on_arbitrary_bytes(bytes in vec(any::<u8>(), 0..80)) {
         let _ = LeaseTable::decode(bytes.into());
     }
 
-    /// A table survives encoding and decoding; damaged bytes give an error or a table.
+    /// A table round-trips, and decoding corrupt bytes does not panic.
     #[test]
-    fn bytes_and_back(
+    fn table_round_trips(
         leases in vec((1_i64..40, 1_i64..100, 0_i64..2000, any::<u64>()), 0..30),
         at in any::<prop::sample::Index>(),
         with in any::<u8>(),
@@ -199,7 +198,7 @@ proptest! {
 
 /// A leader's decision about a lease does not apply to a new lease with the same id, which a client may have granted meanwhile.
 #[test]
-fn an_id_that_is_used_again_is_another_lease() {
+fn reused_id_identifies_a_new_lease() {
     let mut run = Run::of([grant(7, 10)]);
     let granted = run.table().get(LeaseId(7)).unwrap().granted.0;
     let end = |granted, expired_in_term| {

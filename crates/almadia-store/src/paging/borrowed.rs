@@ -1,6 +1,7 @@
-//! Lends records for as long as their view lives, also those read from disk.
+//! Returns record references that live as long as their view, even for evicted records.
 //!
-//! These functions cannot return an error, and what they read from disk stays in memory with the view. So a server does not use them.
+//! These functions cannot return errors, and records read from disk stay in memory until the view is dropped. The
+//! server therefore does not use them.
 
 use crate::outcome::Refusal;
 use crate::record::Record;
@@ -10,7 +11,7 @@ use std::borrow::Cow;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Records that were read from disk and lent out. A clone is empty.
+/// Records that were read from disk and borrowed by callers. A clone is empty.
 #[derive(Default)]
 pub(crate) struct Pinned {
     count: AtomicU64,

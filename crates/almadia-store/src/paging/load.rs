@@ -16,7 +16,7 @@ use std::borrow::Cow;
 const QUICK_RECORDS_MAX: usize = 64;
 
 impl View {
-    /// Begins to read the value that a read of one key needs from disk, and does not wait for it. False when there is none.
+    /// Starts prefetching the evicted value that a single-key read needs. Returns false if there is none.
     pub fn prefetch(&self, range: &Range) -> bool {
         let is_one_value = range.range_end.is_empty() && !range.keys_only && !range.count_only;
         let Some(paged) = self
@@ -35,10 +35,10 @@ impl View {
         }
     }
 
-    /// Replaces the stubs in the answer to a command by their records. The view must include that command.
+    /// Replaces the stubs in a command's response with their records. The view must include that command.
     ///
     /// # Errors
-    /// [`Refusal::Corrupt`] when a record cannot be read, or has been compacted and collected since.
+    /// [`Refusal::Corrupt`] when a record cannot be read, or has since been compacted and garbage-collected.
     pub fn load_answer(&self, answer: &mut Answer) -> Result<(), Refusal> {
         match answer {
             Answer::Put { prev } => self.load_all(prev),
@@ -116,7 +116,7 @@ impl View {
         self.changes_from(end_of(revision))
     }
 
-    /// The same from a position on, which may be in the middle of a revision.
+    /// Returns every record starting at a position, which may be in the middle of a revision.
     pub(crate) fn changes_from(
         &self,
         position: Position,

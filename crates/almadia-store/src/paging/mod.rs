@@ -39,7 +39,7 @@ pub type Blocking = fn(&mut dyn FnMut());
 #[derive(Debug)]
 pub struct Paging {
     budget_bytes: AtomicU64,
-    /// Taken from the values while the process is over the budget.
+    /// Memory withheld from values while the process exceeds the budget.
     withheld_bytes: AtomicU64,
     /// See [`Paging::eager`].
     eager_bytes: Option<u64>,
@@ -62,9 +62,9 @@ pub struct Memory {
 #[derive(Clone, Debug)]
 pub(crate) struct Paged {
     pub(crate) pager: Arc<Pager>,
-    /// Has every record that this view has evicted, and keeps the files open after the keeper has replaced them.
+    /// The segments that contain this view's evicted records. They stay open after the disk store replaces them.
     pub(crate) segments: Arc<Segments>,
-    /// The revision log must give up its records up to here. Not above the revision of `segments`.
+    /// The revision up to which the revision log must evict records. Never above the revision of `segments`.
     pub(crate) evict_to: Revision,
     /// The newest record of some key may be evicted.
     pub(crate) evicts_values: bool,
@@ -99,13 +99,13 @@ impl Paging {
         self.budget_bytes.load(Ordering::Relaxed)
     }
 
-    /// Changes the budget; the store follows with its next slices.
+    /// Sets the budget, which takes effect with the next compaction slices.
     pub fn set_budget_bytes(&self, bytes: u64) {
         self.budget_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Reports the memory of the whole process, about once a second. Clients and the allocator's gaps may take more than the store leaves
-    /// them; then values give way. In small steps, because the allocator frees memory late.
+    /// Reports the process memory; call it about once per second. If clients and fragmentation exceed their share, the
+    /// memory for values is reduced. This happens in small steps, because the allocator releases memory late.
     pub fn note_process_bytes(&self, bytes: u64) {
         let (budget, withheld) = (self.budget_bytes(), self.withheld_bytes.load(Ordering::Relaxed));
         let (over, under) = (
@@ -135,7 +135,7 @@ impl Paging {
         self.eager_bytes.unwrap_or(bytes.min(self.budget_bytes() / 16))
     }
 
-    /// A start keeps at most this many bytes of the newest records in memory.
+    /// Returns the maximum size of the recent records that are kept in memory at startup.
     pub(crate) fn loaded_bytes_max(&self) -> u64 {
         self.value_bytes(0).max(self.recent_bytes())
     }
@@ -172,21 +172,21 @@ impl View {
         }
     }
 
-    /// Whether a segment is damaged and waits for [`Keeper::repair_damaged`](crate::disk::Keeper::repair_damaged).
+    /// Returns true if a corrupt segment awaits [`Keeper::repair_damaged`](crate::disk::Keeper::repair_damaged).
     pub fn has_damage(&self) -> bool {
         self.paged
             .as_ref()
             .is_some_and(|paged| !paged.pager.repairs().damaged.is_empty())
     }
 
-    /// Whether the keeper has yet to free the disk space of the last compaction. Always false without [`Paging`].
+    /// Returns true if the disk space of the last compaction is not yet reclaimed. Always false without [`Paging`].
     pub fn reclaim_pending(&self) -> bool {
         self.paged
             .as_ref()
             .is_some_and(|paged| paged.pager.reclaimed.load(Ordering::Relaxed) < self.compacted.0)
     }
 
-    /// Whether values take more than the eighth of the budget that they always get.
+    /// Returns true if values use more than their guaranteed eighth of the budget.
     pub(crate) fn has_many_values(&self) -> bool {
         self.paging().is_some_and(|paging| {
             let memory = self.memory();
@@ -211,8 +211,9 @@ impl View {
         })
     }
 
-    /// Sizes the cache by the budget; call it now and then. While only history is on disk it stays small. Otherwise it may take most of the memory for values: as it fills
-    /// with records that clients read, it pushes those out of the index that they do not read.
+    /// Resizes the cache to fit the budget; call it periodically. The cache stays small while only history is evicted.
+    /// Otherwise it may use most of the value memory, so that records that clients read displace unread ones from the
+    /// index.
     pub fn fit_cache(&self) {
         let Some(paged) = &self.paged else { return };
         let paging = &paged.pager.paging;

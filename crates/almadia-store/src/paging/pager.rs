@@ -1,4 +1,4 @@
-//! Shares the newest segments, the cache and known damage between keeper, store and views.
+//! Shares the latest segments, cache and known corruption between disk store, store and views.
 
 use super::Paging;
 use crate::disk::Segments;
@@ -11,19 +11,19 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Fixed, as the hasher is: a simulation must run the same way on every machine.
+/// Number of cache shards. It is fixed, like the hasher, to keep simulations identical on every machine.
 const CACHE_SHARDS: usize = 4;
 
-/// The cache's own memory for a record.
+/// Memory overhead of a cache entry.
 const CACHE_ENTRY_BYTES: u64 = 96;
 
-/// There is one for each state that was loaded: after a snapshot, a position may mean another record than before.
+/// Shared paging state. Each loaded state has its own, because a snapshot may change which record a position refers to.
 #[derive(Debug)]
 pub(crate) struct Pager {
     pub(crate) paging: Arc<Paging>,
-    /// The segments of the newest manifest. The keeper stores them, the store adopts them.
+    /// The segments of the newest manifest, published by the disk store and adopted by the store.
     pub(crate) newest: ArcSwap<Segments>,
-    /// The compacted revision for which the keeper has freed the disk space that it can free.
+    /// The compacted revision up to which all reclaimable disk space has been freed.
     pub(crate) reclaimed: AtomicI64,
     cache: Cache<Position, Record, Weight, BuildHasherDefault<DefaultHasher>>,
     repairs: Mutex<Repairs>,
@@ -33,7 +33,7 @@ pub(crate) struct Pager {
 pub(crate) struct Repairs {
     /// Generations of the segments in which a read failed.
     pub(crate) damaged: BTreeSet<u64>,
-    /// Records of damaged blocks that peers have sent. Emptied when all damage is repaired.
+    /// Records from corrupt blocks, supplied by peers. Cleared when the repair is complete.
     pub(crate) supplied: BTreeMap<Position, Record>,
     /// Positions whose provenance the current repair no longer waits for.
     pub(crate) abandoned: BTreeSet<Position>,
@@ -94,7 +94,7 @@ impl Pager {
         self.cache.weight()
     }
 
-    /// Follows only changes of a sixteenth or more: each one locks all shards.
+    /// Resizes the cache, ignoring changes below a sixteenth because resizing locks all shards.
     pub(super) fn resize_cache(&self, bytes: u64) {
         if self.cache.capacity().abs_diff(bytes) > bytes / 16 {
             self.cache.set_capacity(bytes);

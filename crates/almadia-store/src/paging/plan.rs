@@ -8,7 +8,7 @@ const MIB: u64 = 1 << 20;
 /// With a smaller budget only the store shrinks: the other shares must hold a few of the largest messages.
 const BUFFERS_BUDGET_BYTES_MIN: u64 = 256 * MIB;
 
-/// A use of the memory budget.
+/// A consumer of the memory budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemoryShare {
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shares_fit_into_the_budget() {
+    fn shares_fit_into_budget() {
         for budget_bytes in [256 * MIB, 1_000_000_007, 64 << 30, u64::MAX] {
             let sum: u64 = MemoryPlan::new(budget_bytes)
                 .shares()

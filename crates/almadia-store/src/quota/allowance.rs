@@ -8,10 +8,10 @@ use super::enforce::for_each_put;
 use crate::view::View;
 use almadia_command::{ClusterVersion, Kind, Priority};
 
-/// The most that one command may add.
+/// Maximum growth per command.
 const GROWTH_BYTES_MAX: u64 = 4 * 1024;
 
-/// The allowance is this fraction of the quota, and at least this.
+/// The allowance as a fraction of the quota, and its minimum size.
 const QUOTA_FRACTION: u64 = 16;
 const BYTES_MIN: u64 = 64 * 1024;
 

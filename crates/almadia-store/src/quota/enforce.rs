@@ -12,7 +12,7 @@ use almadia_command::{AlarmKind, Kind, LogIndex, OperationKind, Put, Txn};
 use bytes::Bytes;
 use std::fmt;
 
-/// Rejections that a view remembers. For an older one, the quota is found by the keys of the command.
+/// Maximum number of rejections that a view remembers. For older ones, the quota is inferred from the command's keys.
 const REJECTIONS_MAX: usize = 4096;
 
 /// The quota that rejected a command.
@@ -125,7 +125,8 @@ impl QuotaTable {
         }
     }
 
-    /// The limit of a rule that a change of its usage to `after` exceeds. A usage that does not grow exceeds none.
+    /// Returns the limit that rule `at` would exceed with usage `after`. Usage that does not grow never exceeds a
+    /// limit.
     fn exceeded(&self, at: usize, after: Used) -> Option<QuotaExceeded> {
         let quota = &self.rules[at].quota;
         let keys = (quota.keys).filter(|limit| after.keys > *limit && after.keys > self.used[at].keys);

@@ -27,7 +27,7 @@ pub(crate) use enforce::enforce;
 /// All quotas. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaTable {
-    /// In the order of their prefixes, so a rule comes after those that enclose it.
+    /// The rules, sorted by prefix, so that each follows the rules that enclose it.
     rules: Arc<Vec<Rule>>,
     /// The usage of each rule. Separate from the rules, so that a write copies little.
     used: Vector<Used>,
@@ -70,7 +70,7 @@ impl QuotaTable {
     /// Maximum length of a quota's prefix; a longer one is rejected.
     pub const PREFIX_BYTES_MAX: usize = 1024;
 
-    /// Whether there is no quota.
+    /// Returns true if there are no quotas.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
@@ -142,7 +142,7 @@ impl QuotaTable {
             .binary_search_by(|rule| rule.quota.prefix[..].cmp(prefix))
     }
 
-    /// Changes the list of rules, and finds their parents again.
+    /// Modifies the rules and recomputes their parents.
     fn edit(&mut self, change: impl FnOnce(&mut Vec<Rule>)) {
         self.is_configured = true;
         let rules = Arc::make_mut(&mut self.rules);
@@ -237,7 +237,7 @@ struct WireQuotas {
     quotas: Vec<Quota>,
     #[prost(bool, tag = "2")]
     is_configured: bool,
-    /// By the position of the quota; without zeros, and so empty below cluster version 4.
+    /// The nonzero initial usages by quota index. Empty below cluster version 4.
     #[prost(btree_map = "uint32, uint64", tag = "3")]
     initial_bytes: BTreeMap<u32, u64>,
 }

@@ -83,7 +83,7 @@ fn restored(state: &View) -> View {
 }
 
 #[test]
-fn a_prefix_can_be_filled_exactly_and_the_error_names_the_limit() {
+fn quota_can_be_filled_exactly_and_error_reports_limit() {
     let mut state = state_with(&[quota("/a/", Some(20), None), quota("/b\n/", None, Some(2))]);
     write(&mut state, "/a/x", 16).unwrap();
     let error = write(&mut state, "/a/x", 17).unwrap_err();
@@ -98,7 +98,7 @@ fn a_prefix_can_be_filled_exactly_and_the_error_names_the_limit() {
 
 /// The encoding of a record grows with its revision and version, which must not count.
 #[test]
-fn below_the_present_usage_only_growth_is_rejected() {
+fn quota_below_current_usage_rejects_only_growth() {
     let mut state = View::empty();
     write(&mut state, "/a/x", 200).unwrap();
     write(&mut state, "/a/y", 200).unwrap();
@@ -115,7 +115,7 @@ fn below_the_present_usage_only_growth_is_rejected() {
 }
 
 #[test]
-fn a_transaction_counts_by_the_net_effect_of_the_chosen_branch() {
+fn txn_is_charged_net_effect_of_executed_branch() {
     let mut state = state_with(&[quota("/a/", None, Some(1))]);
     let add = |key| OperationKind::Put(put(key, 1));
     let nested = OperationKind::Txn(txn([add("/a/2")]));
@@ -138,7 +138,7 @@ fn a_transaction_counts_by_the_net_effect_of_the_chosen_branch() {
 }
 
 #[test]
-fn the_keys_of_a_revoked_lease_are_credited() {
+fn lease_revoke_releases_quota() {
     let mut state = state_with(&[quota("", None, Some(1))]);
     let grant = LeaseGrant { id: 7, ttl: 60 };
     run(&mut state, Kind::LeaseGrant(grant)).unwrap();
@@ -167,7 +167,7 @@ fn the_keys_of_a_revoked_lease_are_credited() {
 }
 
 #[test]
-fn the_alarm_is_not_blamed_on_a_quota() {
+fn nospace_alarm_is_not_attributed_to_quota() {
     let mut state = state_with(&[quota("", None, Some(0))]);
     write(&mut state, "a", 1).unwrap_err();
     let raise = AlarmChange {
@@ -180,7 +180,7 @@ fn the_alarm_is_not_blamed_on_a_quota() {
 }
 
 #[test]
-fn the_longest_prefix_with_a_priority_decides() {
+fn priority_uses_longest_matching_prefix() {
     let with = |prefix, priority: Option<Priority>| {
         let mut quota = quota(prefix, None, None);
         quota.priority = priority.map(i32::from);
@@ -199,7 +199,7 @@ fn the_longest_prefix_with_a_priority_decides() {
 }
 
 #[test]
-fn the_table_has_golden_bytes_and_remembers_that_it_was_configured() {
+fn table_matches_golden_bytes_and_keeps_configured_flag() {
     assert!(View::empty().quotas.encode().is_empty());
     let mut state = state_with(&[quota("a", Some(0), Some(2))]);
     assert_eq!(
@@ -224,9 +224,9 @@ fn sums(model: &BTreeMap<String, usize>, prefix: &str) -> (u64, u64) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Nested quotas that change between transactions reject what a map does, also in a restored store.
+    /// Nested quotas that change between transactions behave like a map-based model, even after a restore.
     #[test]
-    fn agrees_with_a_map(steps in proptest::collection::vec((
+    fn nested_quotas_match_model(steps in proptest::collection::vec((
         proptest::option::weighted(0.3, (0..PREFIXES.len(), proptest::option::of((0u64..900, 0u64..8)))),
         proptest::collection::btree_map("[ab]{1,3}", proptest::option::weighted(0.7, 0usize..200), 1..4),
     ), 1..60)) {
@@ -311,7 +311,7 @@ fn small_overwrites_exceed_a_full_quota_by_a_bounded_allowance() {
 }
 
 #[test]
-fn the_allowance_needs_its_cluster_version_and_a_high_priority_prefix() {
+fn allowance_requires_cluster_version_and_high_priority_prefix() {
     for (version, priority) in [(3, Priority::High), (4, Priority::Normal)] {
         assert_eq!(growth_kib(&mut full_state(version, 200_000, priority), "/a/h"), 0);
     }

@@ -1,15 +1,15 @@
-//! Finds the largest and the fastest-growing prefix, for the log of a filling store.
+//! Finds the largest and the fastest-growing prefix, for logging when the store fills up.
 
 use super::groups::segment_end;
 use crate::view::View;
 
-/// Keys that are sampled at equal distances in bytes. A prefix with a quarter of its parent has enough of them.
+/// Number of keys sampled at equal byte offsets, enough to detect a prefix that holds a quarter of its parent.
 const SIZE_SAMPLES: u64 = 256;
 
-/// The most recent changes that decide which prefix grows fastest.
+/// Maximum number of recent changes examined to find the fastest-growing prefix.
 const RECENT_RECORDS_MAX: u64 = 2048;
 
-/// Only this much of a key is examined, which bounds the work and the length of the log line.
+/// Maximum prefix length to examine, which bounds the work and the length of the log line.
 const PREFIX_BYTES_MAX: usize = 256;
 
 /// The prefixes that fill the store, as escaped text with their shares.
@@ -55,8 +55,8 @@ fn describe(prefix: &[u8], part: u64, total: u64, whole: &str) -> String {
     format!("\"{}\" ({percent}% of {whole})", prefix.escape_ascii())
 }
 
-/// The longest prefix that stands out, and its weight: path segments while one has a quarter of its parent, or for keys
-/// without such a segment, single bytes while one has three quarters.
+/// Returns the longest dominant prefix and its weight. Descends by path segment while one has a quarter of its parent's
+/// weight or, for keys without such a segment, by byte while one has three quarters.
 fn dominant(mut samples: Vec<Sample<'_>>) -> Sample<'_> {
     for (key, _) in &mut samples {
         *key = &key[..key.len().min(PREFIX_BYTES_MAX)];

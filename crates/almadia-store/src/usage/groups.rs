@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct UsageQuery<'a> {
-    /// Only keys that start with it are counted.
+    /// Only keys with this prefix are counted.
     pub prefix: &'a [u8],
-    /// The number of path segments after `prefix` that a reported prefix has at most.
+    /// Maximum number of path segments after `prefix` in a reported prefix.
     pub depth: usize,
     /// The byte that ends a path segment. The first byte of a segment never does, so `/a/` is one segment.
     pub separator: u8,

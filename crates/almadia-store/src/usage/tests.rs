@@ -63,7 +63,7 @@ fn expected(view: &View, prefix: &str, depth: usize) -> (Usage, BTreeMap<Vec<u8>
 }
 
 #[test]
-fn every_report_equals_the_sums_over_the_keys() {
+fn report_matches_per_key_sums() {
     let key = |number: usize| match number % 8 {
         0 => format!("flat{number}"),
         1 => format!("/r/nodes/{number}"),
@@ -127,7 +127,7 @@ fn history_is_counted_until_compaction_drops_it() {
 }
 
 #[test]
-fn the_largest_and_the_fastest_growing_prefix_are_named() {
+fn space_consumers_reports_largest_and_fastest_growing_prefix() {
     let large = (0..100).map(|number| put(&format!("/r/secrets/ns{}/{number}", number % 10), 10_000));
     let busy = (0..2100).map(|number| put(&format!("/r/events/\u{1b}/{}", number % 5), 10));
     let consumers = store_with(large.chain(busy)).publish().space_consumers();

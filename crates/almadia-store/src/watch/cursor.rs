@@ -58,19 +58,19 @@ impl EventCursor {
         }
     }
 
-    /// Notes that what the cursor returns first is read from `view`.
+    /// Records that the cursor's first events are read from `view`.
     pub(super) fn read_in(mut self, view: &View) -> Self {
         self.compacted = Some(view.compacted());
         self
     }
 
-    /// Begins with `parcel`, which has all events before `end`, loaded.
+    /// Preloads the buffer with `parcel`, which must contain all events before `end`, fully loaded.
     pub(super) fn buffering(mut self, parcel: Arc<Parcel>, end: Position) -> Self {
         self.fill(parcel, end);
         self
     }
 
-    /// The position of the next event, or one before it without an event in between.
+    /// Returns a position at or before the next event, with no other event in between.
     pub fn position(&self) -> Position {
         self.next
     }
@@ -131,7 +131,7 @@ impl EventCursor {
         })
     }
 
-    /// Takes the event that [`EventCursor::current`] has just returned.
+    /// Consumes the event that [`EventCursor::current`] returned.
     pub fn advance(&mut self) {
         self.at += 1;
         self.settle();
@@ -145,7 +145,7 @@ impl EventCursor {
         };
     }
 
-    /// All remaining events at once.
+    /// Collects all remaining events.
     pub(super) fn collect(mut self) -> Result<Vec<Event>, Refusal> {
         let mut events = Vec::new();
         while !self.is_finished() {

@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// The memory of an event beside the bytes of its two records.
+/// Memory overhead of an event, excluding its two records.
 pub(super) const EVENT_OVERHEAD_BYTES: usize = 80;
 
 /// One change of one key. Cheap to clone.
@@ -17,7 +17,7 @@ pub(super) const EVENT_OVERHEAD_BYTES: usize = 80;
 pub struct Event {
     /// The new version, or the tombstone.
     pub record: Record,
-    /// The version before, if a watcher asked for it and the revision before the change is not compacted.
+    /// The previous version, if a watcher requested it and the preceding revision is not compacted.
     pub prev: Option<Record>,
 }
 
@@ -25,13 +25,13 @@ pub struct Event {
 #[derive(Clone, Debug)]
 pub struct Events(pub(super) Arc<Parcel>);
 
-/// Events that were selected once: for every live watcher of a range, or for one watcher.
+/// A batch of matched events, for one watcher or shared by all live watchers of a range.
 #[derive(Debug)]
 pub(super) struct Parcel {
     pub(super) events: Vec<Event>,
     /// The size of its records, as if all were loaded.
     pub(super) bytes: usize,
-    /// The number under which it was parked last.
+    /// The ticket number from the last time the batch was parked.
     pub(super) ticket_number: AtomicU64,
 }
 
@@ -43,7 +43,7 @@ pub struct EventSize {
     pub is_delete: bool,
     /// The length of the new version, or of the tombstone.
     pub record_bytes: usize,
-    /// The length of the version before, if the event is sent with it.
+    /// The length of the previous version, if the event includes it.
     pub prev_bytes: Option<usize>,
 }
 
@@ -56,14 +56,14 @@ impl Parcel {
         })
     }
 
-    /// The memory that it needs at most.
+    /// Returns an upper bound of the memory required.
     pub(super) fn memory_bytes(&self) -> u64 {
         (self.bytes + self.events.len() * EVENT_OVERHEAD_BYTES) as u64
     }
 }
 
 impl Events {
-    /// The revision of the last one.
+    /// Returns the revision of the last event.
     pub fn last_revision(&self) -> Revision {
         self.last()
             .map_or(Revision(0), |event| event.record.mod_revision())
@@ -79,12 +79,12 @@ impl Deref for Events {
 }
 
 impl Event {
-    /// The size of its records.
+    /// Returns the total size of the event's records.
     pub fn bytes(&self) -> usize {
         self.record.encoded().len() + self.prev.as_ref().map_or(0, |prev| prev.encoded_len() as usize)
     }
 
-    /// The lengths of its records; of the previous version only `with_prev`.
+    /// Returns the record lengths, including the previous version only if `with_prev` is set.
     pub fn size(&self, with_prev: bool) -> EventSize {
         let prev = self.prev.as_ref().filter(|_| with_prev);
         EventSize {

@@ -1,6 +1,6 @@
 //! Reads past events from segments and the revision log, in slices.
 //!
-//! A watcher that is far behind takes many short turns, and holds a view only for the time of each.
+//! A lagging watcher catches up in many short steps, and holds a view only during each step.
 
 use super::event::{Event, previous};
 use super::key_range::KeyRange;
@@ -10,7 +10,7 @@ use crate::view::View;
 use almadia_command::Revision;
 use std::borrow::Cow;
 
-/// Revisions of one slice at most, as etcd sends them.
+/// Maximum number of revisions per slice, as in etcd.
 const SLICE_REVISIONS_MAX: i64 = if cfg!(test) { 6 } else { 1000 };
 
 /// The work and memory of a slice.
@@ -20,18 +20,18 @@ struct Effort {
     records: usize,
     /// Bytes of the events that were found.
     bytes: usize,
-    /// Bytes from segments: unlike the others, these are memory that only this stream holds.
+    /// Bytes loaded from segments. Unlike other records, these are held only by this stream.
     loaded_bytes: u64,
 }
 
-/// At this effort a slice ends with the current revision, and a part of a large response ends at once.
+/// Soft limit: a slice ends at the next revision boundary, and a part of a large response ends immediately.
 const SLICE_EFFORT: Effort = Effort {
     records: if cfg!(test) { 2 } else { 2000 },
     bytes: 512 * 1024,
     loaded_bytes: 128 * 1024,
 };
 
-/// At this effort a slice ends in the middle of a revision, which is then streamed.
+/// Hard limit: a slice ends in the middle of a revision, which is then streamed.
 const SLICE_EFFORT_MAX: Effort = Effort {
     records: if cfg!(test) { 3 } else { 16_000 },
     bytes: 4 << 20,
@@ -61,7 +61,7 @@ pub(super) struct Selection {
     pub(super) wishes: Wishes,
 }
 
-/// The events that a watcher asked for.
+/// A watcher's event filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wishes {
     pub(super) puts: bool,
@@ -79,16 +79,16 @@ impl Wishes {
     }
 }
 
-/// A piece of history. Previous versions may be stubs.
+/// A slice of history. Previous versions may be stubs.
 #[derive(Debug)]
 pub(super) struct Slice {
     pub(super) events: Vec<Event>,
-    /// This piece and those before contain everything before this position.
+    /// The position before which all events have been read.
     pub(super) end: Position,
 }
 
-/// Reads the next piece from revision `from` on, which must not be below the compacted revision. It ends with a whole revision, unless
-/// that revision is too large.
+/// Reads the next slice starting at revision `from`, which must not be below the compacted revision. The slice ends at
+/// a revision boundary, unless a revision is too large.
 pub(super) fn read(view: &View, selection: &Selection, from: Revision) -> Result<Slice, Refusal> {
     if from > view.revision {
         return Ok(Slice {
@@ -99,7 +99,7 @@ pub(super) fn read(view: &View, selection: &Selection, from: Revision) -> Result
     scan(view, selection, (from, 0), view.revision, SLICE_EFFORT_MAX)
 }
 
-/// Reads the next piece from any position on, up to revision `last` at most. It may end anywhere.
+/// Reads the next slice from any position, up to revision `last`. It may end in the middle of a revision.
 pub(super) fn read_part(
     view: &View,
     selection: &Selection,

@@ -13,14 +13,15 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
 
-/// Events that wait for one stream at most, and bytes of their records; a single parcel may be larger.
+/// Maximum number and size of the events queued for one stream. A single batch may exceed these limits.
 const WAITING_EVENTS_MAX: usize = if cfg!(test) { 5 } else { 1000 };
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
-/// The memory of the parcels that a stream takes at once, unless the first needs more. The others stay here, where they can be dropped.
+/// Maximum memory of the batches that a stream dequeues at once, unless the first is larger. The rest stay queued,
+/// where they can be dropped.
 const TAKEN_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 32 * 1024 };
 
-/// Everything has been sent.
+/// A sentinel meaning that all events have been sent.
 pub(super) const ALL_TOLD: Revision = Revision(i64::MAX);
 
 /// One stream's inbox.
@@ -43,19 +44,19 @@ impl Default for Inbox {
 #[derive(Debug, Default)]
 struct State {
     arrived: VecDeque<Arrived>,
-    /// Parcels were waiting at the last [`Inbox::shed_if_stalled`], and none has been taken since.
+    /// Whether batches were queued at the last [`Inbox::shed_if_stalled`] and none has been dequeued since.
     is_stalled: bool,
     events: usize,
     bytes: usize,
-    /// Watchers that get nothing here until they have read what they missed.
+    /// Watchers that receive no live events until they have caught up.
     refused: BTreeSet<u64>,
     reader: Option<Waker>,
 }
 
-/// News for a watcher.
+/// A queued notification for a watcher.
 #[derive(Clone, Debug)]
 pub(super) enum Arrived {
-    /// Events, for the watcher with this number. The first may be as early as this revision.
+    /// Events for the watcher with this number, starting no earlier than this revision.
     Parcel(u64, Arc<Parcel>, Revision),
     /// From this revision on the watcher must read the revision log.
     Missed(u64, Revision),
@@ -64,7 +65,7 @@ pub(super) enum Arrived {
 }
 
 impl Arrived {
-    /// The first revision that it is about.
+    /// Returns the first revision that the notification covers.
     fn first_revision(&self) -> Option<Revision> {
         match self {
             Self::Parcel(_, _, from) | Self::Missed(_, from) => Some(*from),
@@ -85,7 +86,7 @@ impl Inbox {
         self.state.lock().expect("no task panics while holding an inbox")
     }
 
-    /// Adds events, of which the first may be as early as `from`. Returns the task to wake.
+    /// Queues events that start no earlier than `from`. Returns the task to wake.
     pub(super) fn push(&self, watcher: u64, parcel: &Arc<Parcel>, from: Revision) -> Option<Waker> {
         let mut state = self.state();
         if state.refused.contains(&watcher) {
@@ -108,7 +109,7 @@ impl Inbox {
         state.reader.take()
     }
 
-    /// Tells a watcher that it receives nothing here from `from` on.
+    /// Notifies a watcher that it receives no live events starting at `from`.
     pub(super) fn miss(&self, watcher: u64, from: Revision) -> Option<Waker> {
         let mut state = self.state();
         if state.refused.contains(&watcher) {
@@ -125,8 +126,8 @@ impl Inbox {
             .push_back(Arrived::Reached(watcher, revision));
     }
 
-    /// Drops the parcels of a stream that has taken none since the last call: they would keep records in memory that the store has
-    /// evicted. Their watchers read the revision log instead.
+    /// Drops the queued batches if the stream has dequeued none since the last call, because they would keep evicted
+    /// records in memory. The affected watchers read the revision log instead.
     pub(super) fn shed_if_stalled(&self) {
         let mut state = self.state();
         let has_parcels = state.events > 0;
@@ -150,18 +151,18 @@ impl Inbox {
         state.is_stalled = false;
     }
 
-    /// The watcher has read what it missed, or has ended.
+    /// Stops excluding a watcher that has caught up or ended.
     pub(super) fn readmit(&self, watcher: u64) {
         self.state().refused.remove(&watcher);
     }
 
-    /// The first revision that some watcher of this stream may not have received, [`ALL_TOLD`] when there is none. Current as of the last
-    /// slice or parcel that the stream took.
+    /// Returns the first revision that some watcher of this stream may not have received, or [`ALL_TOLD`]. The value
+    /// reflects the last slice or batch that the stream consumed.
     pub(super) fn untold(&self) -> Revision {
         Revision(self.untold.load(Ordering::Relaxed))
     }
 
-    /// There are events to send from this revision on.
+    /// Records that there are unsent events starting at `from`.
     pub(super) fn waits(&self, from: Revision) {
         self.untold.fetch_min(from.0, Ordering::Relaxed);
     }

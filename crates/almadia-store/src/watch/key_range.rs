@@ -1,4 +1,4 @@
-//! Owns the key range that a watcher follows.
+//! Defines an owned key range for watchers.
 
 use crate::bounds::{Bounds, End};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// Copies both: a watcher lives long, and must not keep its request in memory.
+    /// Copies the bounds, so that a long-lived watcher does not keep its request in memory.
     pub fn new(key: &[u8], range_end: &[u8]) -> Self {
         Self {
             key: Bytes::copy_from_slice(key),
@@ -25,7 +25,7 @@ impl KeyRange {
         &self.key
     }
 
-    /// The end, as in requests.
+    /// Returns the end of the range, as in a range request.
     pub fn range_end(&self) -> &[u8] {
         &self.range_end
     }

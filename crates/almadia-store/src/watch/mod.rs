@@ -41,8 +41,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Creates streams of watchers. There is one for a store, as long as the store lives, also after a snapshot has replaced its state. Cheap
-/// to clone.
+/// Creates watch streams. Each store has one hub for its whole lifetime, even after a snapshot replaces its state.
+/// Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct WatchHub {
     shared: Arc<Shared>,
@@ -53,7 +53,7 @@ struct Shared {
     views: Views,
     registry: Mutex<Registry>,
     notifier: Notifier,
-    /// How many watchers are live: without any, publishing does not notify.
+    /// Number of live watchers. Publishing sends no notification while it is zero.
     live: AtomicUsize,
     is_closed: AtomicBool,
     /// The inboxes of all streams, in order of creation: for the metric of the slowest stream.
@@ -146,8 +146,8 @@ impl WatchHub {
         self.shared.live.load(Ordering::Relaxed)
     }
 
-    /// How many published revisions the slowest watcher has not received, give or take one slice. For metrics: reads one number for each
-    /// stream; only the creation and the end of a stream wait for that.
+    /// Returns how many published revisions the slowest watcher lags, accurate to one slice. Reads one counter per
+    /// stream, and blocks only the creation and removal of streams.
     pub fn lag(&self) -> u64 {
         let now = self.view().revision().0;
         let handed_over = self.shared.held.load(Ordering::Relaxed).saturating_add(1);
@@ -162,8 +162,8 @@ impl WatchHub {
         self.shared.parking.bytes()
     }
 
-    /// The ranges with the most live watchers, with their numbers, no more than `count_max`. For operators; the time
-    /// grows with the number of ranges, under the lock of the hub.
+    /// Returns up to `count_max` ranges with the most live watchers, and their watcher counts. Holds the hub's lock for
+    /// a time proportional to the number of ranges.
     pub fn followed(&self, count_max: usize) -> Vec<(KeyRange, usize)> {
         self.registry().followed(count_max)
     }
@@ -201,7 +201,7 @@ impl WatchHub {
         self.shared.parking.park(parcel, bytes_max)
     }
 
-    /// Distributes a part of the records that are published and not distributed yet; true when there is more.
+    /// Dispatches a bounded number of newly published records. Returns true if more remain.
     fn turn(&self) -> bool {
         let mut wake = Vec::new();
         let (more, sheds) = {
@@ -260,7 +260,7 @@ impl WatchHub {
         self.shared.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Publishes the numbers of the registry, for readers without its lock.
+    /// Publishes the registry's counters for lock-free readers.
     fn note(&self, registry: &Registry) {
         let live = registry.live();
         self.shared.live.store(live, Ordering::SeqCst);
@@ -273,7 +273,7 @@ impl WatchHub {
     }
 }
 
-/// Unit tests reach the limits with a few events.
+/// Returns the limit of a memory share. It is small in unit tests, so that a few events reach it.
 fn share_bytes(view: &View, share: MemoryShare) -> u64 {
     if cfg!(test) {
         300

@@ -33,7 +33,7 @@ impl Notifier {
         }
     }
 
-    /// No more notifications will come.
+    /// Closes the notifier.
     pub(super) fn remove(&self) {
         self.state().is_removed = true;
         self.ring();
@@ -62,7 +62,7 @@ impl fmt::Debug for Notifier {
     }
 }
 
-/// Lets other tasks run once before it continues.
+/// Yields to other tasks once.
 pub(super) async fn rest() {
     let mut has_rested = false;
     let resting = std::future::poll_fn(|context| {

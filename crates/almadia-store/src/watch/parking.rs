@@ -14,20 +14,20 @@ pub(super) struct Parking(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// By ticket number, which is the order of arrival. No number is used twice, and 0 never.
+    /// Parked batches by ticket number, which is the arrival order. Numbers are nonzero and never reused.
     parked: BTreeMap<u64, Parked>,
     last_number: u64,
     bytes: u64,
 }
 
-/// A parcel counts once, however many streams have parked it.
+/// A parked batch. Its memory is counted once, even if several streams parked it.
 #[derive(Debug)]
 struct Parked {
     parcel: Arc<Parcel>,
     tickets: usize,
 }
 
-/// A claim to a parked parcel. The parcel is freed with its last ticket.
+/// A handle to a parked batch. The batch is freed when its last ticket is dropped.
 #[derive(Debug)]
 pub(super) struct Ticket {
     parking: Arc<Parking>,
@@ -72,7 +72,7 @@ impl Parking {
 }
 
 impl Ticket {
-    /// The parcel, unless it was dropped to make room.
+    /// Returns the batch, unless it was dropped to free memory.
     pub(super) fn redeem(self) -> Option<Arc<Parcel>> {
         let state = self.parking.state();
         state.parked.get(&self.number).map(|parked| parked.parcel.clone())

@@ -9,7 +9,7 @@ use crate::bounds::{Bounds, End};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// Ranges, each with a number.
+/// Maps key ranges to group numbers.
 #[derive(Debug, Default)]
 pub(super) struct Ranges {
     singles: BTreeMap<Vec<u8>, usize>,
@@ -30,7 +30,7 @@ struct Node {
 }
 
 impl Ranges {
-    /// The number of exactly this range.
+    /// Returns the group number of exactly this range.
     pub(super) fn get(&self, range: &KeyRange) -> Option<usize> {
         if range.bounds().end == End::Only {
             return self.singles.get(range.key()).copied();
@@ -249,7 +249,7 @@ mod tests {
     proptest! {
         /// After any insertions and removals, a key is found in exactly the ranges that a plain list gives.
         #[test]
-        fn agrees_with_a_list(steps in proptest::collection::vec((small_key(), small_key(), any::<bool>()), 1..200)) {
+        fn lookup_matches_linear_scan(steps in proptest::collection::vec((small_key(), small_key(), any::<bool>()), 1..200)) {
             let mut ranges = Ranges::default();
             let mut model: Vec<(KeyRange, usize)> = Vec::new();
             for (number, (key, end, add)) in steps.into_iter().enumerate() {
@@ -286,7 +286,7 @@ mod tests {
 
     /// Ascending keys are the worst case of a tree that does not balance itself.
     #[test]
-    fn keys_in_order_do_not_make_it_deep() {
+    fn ascending_inserts_keep_tree_balanced() {
         let mut ranges = Ranges::default();
         for number in 0..5000u32 {
             ranges.insert(&KeyRange::new(&number.to_be_bytes(), &[255; 5]), number as usize);

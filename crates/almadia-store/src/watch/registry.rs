@@ -16,12 +16,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 
-/// Records matched in one turn at most, and their bytes; a turn then ends with the current revision. Bounds how long the lock is held.
+/// Maximum number and size of the records matched per turn, which then ends at the next revision boundary. This bounds
+/// how long the lock is held.
 const TURN_RECORDS_MAX: usize = if cfg!(test) { 7 } else { 1000 };
 const TURN_BYTES_MAX: usize = 512 * 1024;
 
-/// Events that one turn collects for all groups together. Only a very large revision has more: a group that has more than a normal turn
-/// by then gets no parcel, and its watchers stream the revision from the log.
+/// Maximum number of events collected per turn across all groups. Only a very large revision exceeds it. A group that
+/// is over the normal turn limit then gets no batch, and its watchers stream the revision from the log.
 const TURN_EVENTS_MAX: usize = if cfg!(test) { 4 } else { 64 * 1024 };
 const GROUP_EVENTS_MAX: usize = if cfg!(test) { 3 } else { 2 * TURN_RECORDS_MAX };
 
@@ -36,9 +37,9 @@ pub(super) struct Registry {
     free: Vec<usize>,
     /// The position of each live watcher in its group. It is never iterated, because its order depends on addresses.
     positions: BTreeMap<FollowerId, usize>,
-    /// The events of this turn, of all groups.
+    /// Number of events collected in this turn across all groups.
     turn_events: usize,
-    /// The memory of the parcels since the last [`Registry::has_distributed`]; a record counts once.
+    /// Memory of the batches created since the last [`Registry::has_distributed`], counting each record once.
     distributed_bytes: u64,
 }
 
@@ -46,11 +47,11 @@ pub(super) struct Registry {
 #[derive(Debug, Default)]
 struct Group {
     followers: Vec<Follower>,
-    /// How many of them asked for previous versions.
+    /// Number of watchers that requested previous versions.
     prev_wanted: usize,
     /// The events of this turn.
     gathered: Vec<Event>,
-    /// There were too many of them.
+    /// Whether the group exceeded the event limit in this turn.
     has_overflowed: bool,
 }
 
@@ -77,7 +78,7 @@ impl Registry {
         self.positions.len()
     }
 
-    /// The ranges with the most watchers, the largest number first, no more than `count_max`.
+    /// Returns up to `count_max` ranges with the most watchers, in descending order.
     pub(super) fn followed(&self, count_max: usize) -> Vec<(KeyRange, usize)> {
         let mut followed = Vec::new();
         self.ranges.each(&mut |range, group| {
@@ -93,7 +94,7 @@ impl Registry {
         self.dispatched
     }
 
-    /// Whether parcels of `bytes` or more were made since this last returned true.
+    /// Returns true if at least `bytes` of batches were created since it last returned true.
     pub(super) fn has_distributed(&mut self, bytes: u64) -> bool {
         let has = self.distributed_bytes >= bytes;
         if has {
@@ -102,8 +103,8 @@ impl Registry {
         has
     }
 
-    /// Starts to send a watcher what comes after `upto`. Returns false when other watchers have already received some of that, or it is no
-    /// longer in the log: then the watcher must read on by itself first.
+    /// Registers a watcher for the events after `upto`. Returns false if some of them were already dispatched or are no
+    /// longer in the log, in which case the watcher must catch up first.
     pub(super) fn join(&mut self, range: &KeyRange, follower: Follower, upto: Revision, view: &View) -> bool {
         if self.positions.is_empty() {
             self.dispatched = upto.min(view.revision);
@@ -122,7 +123,7 @@ impl Registry {
         true
     }
 
-    /// The same for a watcher that missed events and has read them since.
+    /// Re-registers a watcher that missed events and has caught up.
     pub(super) fn rejoin(&mut self, follower: &Follower, upto: Revision) -> bool {
         let caught_up = self.dispatched <= upto;
         if caught_up {
@@ -163,7 +164,7 @@ impl Registry {
         number
     }
 
-    /// Distributes a bounded part of the records in `view` that are not distributed yet; true when there is more.
+    /// Dispatches a bounded number of new records from `view`. Returns true if more remain.
     pub(super) fn turn(&mut self, view: &View, wake: &mut Vec<Waker>) -> bool {
         if self.positions.is_empty() || view.revision <= self.dispatched {
             return false;

@@ -8,20 +8,20 @@ use crate::view::View;
 use almadia_command::Revision;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// Views that one reader retains at most. One more replaces the oldest.
+/// Maximum number of views retained per reader. At the limit, the oldest is dropped.
 const VIEWS_MAX: usize = 32;
 
 /// The views that recent compactions have replaced, for one reader.
 #[derive(Debug, Default)]
 pub struct Retention {
-    /// Oldest first.
+    /// The retained views, oldest first.
     views: Mutex<Vec<Retained>>,
 }
 
 #[derive(Debug)]
 struct Retained {
     view: Arc<View>,
-    /// The next [`Retention::expire`] drops it.
+    /// Whether the next [`Retention::expire`] drops this view.
     is_due: bool,
 }
 
@@ -88,7 +88,7 @@ mod tests {
     use almadia_command::{Compact, Kind, LogIndex, Put, Revision, Term};
 
     #[test]
-    fn the_view_before_a_compaction_is_retained_until_the_second_expiry() {
+    fn pre_compaction_view_is_retained_until_second_expiry() {
         let mut store = Store::empty();
         let retention = store.watches().retention();
         let put = Kind::Put(Put {

@@ -1,7 +1,7 @@
-//! Compares what watchers receive with a plain list of all changes.
+//! Compares the events that watchers receive with a plain list of all changes.
 //!
-//! There are random writes, compactions, snapshots, watchers from any revision, and slow readers. The bounds of inboxes, turns and slices
-//! are small here, so that tests reach all of them. B… names a row of SURFACE.md.
+//! The tests use random writes, compactions, snapshots, start revisions and slow readers. Inbox, turn and slice limits
+//! are small in tests, so that all of them are reached.
 
 use super::*;
 use crate::record::Record;
@@ -20,7 +20,7 @@ enum Step {
     Delete(u8, u8),
     /// Two puts and a delete in one revision.
     Txn(u8, u8, u8),
-    /// This many revisions before the current one.
+    /// Compacts at this many revisions before the current one.
     Compact(i64),
     /// Publishes what was applied.
     Publish,
@@ -28,7 +28,7 @@ enum Step {
     Turn,
     /// A follower receives the whole state as a snapshot, this many commands ahead of its own.
     Snapshot,
-    /// On a stream, a range, from this far before or after now (0: now), with previous versions or not.
+    /// Adds a watcher: stream, range, start offset from the current revision (0 for now), and `prev_kv`.
     Watch(u8, u8, u8, i64, bool),
     Forget(u8),
     /// Reads a stream this many times.
@@ -111,7 +111,7 @@ struct Streaming {
 struct World {
     /// The store that clients see.
     store: Store,
-    /// Has applied the same, and never compacts, so it has every version.
+    /// Applies the same commands but never compacts, so it has every version.
     oracle: Store,
     commands: Vec<Command>,
     past: Past,
@@ -419,7 +419,7 @@ impl World {
         }
     }
 
-    /// No live watcher is further behind than reported.
+    /// Asserts that no live watcher lags more than reported.
     fn check_lag(&self) {
         let now = self.store.views().load().revision().0;
         let behind = |watcher: &Expecting| {
@@ -467,9 +467,9 @@ fn find(watchers: &mut [Expecting], stream: usize, slot: WatchSlot) -> &mut Expe
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
 
-    /// Promise B2.10: the guarantees hold for any order of steps, and no watcher stays registered after its stream ends.
+    /// The watch guarantees hold for any order of steps, and no watcher stays registered after its stream ends.
     #[test]
-    fn watchers_are_told_exactly_what_happened(steps in proptest::collection::vec(step(), 1..120)) {
+    fn watch_events_match_model(steps in proptest::collection::vec(step(), 1..120)) {
         let mut world = World::new();
         for step in steps {
             world.take(step);
@@ -487,7 +487,7 @@ proptest! {
 
 /// A watch from the compacted revision on receives that revision's changes, deletes included.
 #[test]
-fn the_compacted_revision_itself_can_be_watched() {
+fn watch_can_start_at_compacted_revision() {
     let mut world = World::new();
     world.apply(Kind::Put(put(0, 1)));
     world.take(Step::Delete(0, 1));
@@ -513,9 +513,9 @@ fn the_compacted_revision_itself_can_be_watched() {
     assert_eq!(held, [4], "nothing older is kept");
 }
 
-/// B2.11: a stream that no client reads keeps a bounded amount of memory, and does not delay other streams.
+/// An unread stream also does not delay other streams.
 #[test]
-fn a_stream_that_is_not_read_holds_little() {
+fn unread_stream_uses_bounded_memory() {
     let mut world = World::new();
     for stream in [0, 1] {
         world.watch(stream, 0, 4, 0, false);
@@ -529,7 +529,7 @@ fn a_stream_that_is_not_read_holds_little() {
         // A client that asks for progress and does not read holds no more memory.
         world.streams[0].ask_progress(None);
     }
-    // What the first request took, its answer, and what has arrived since.
+    // The messages dequeued by the first request, its response, and later arrivals.
     let waiting = world.streams[0].waiting();
     assert!(waiting <= 2 * 6 + 1, "{waiting}");
     assert_eq!(
@@ -543,7 +543,7 @@ fn a_stream_that_is_not_read_holds_little() {
 
 /// A stream that takes each event at once is not behind, even if it never finds its inbox empty.
 #[test]
-fn a_busy_stream_is_not_behind() {
+fn busy_stream_reports_no_lag() {
     let mut world = World::new();
     for stream in [0, 1] {
         world.watch(stream, 0, 4, 0, false);
@@ -561,7 +561,7 @@ fn a_busy_stream_is_not_behind() {
 
 /// After its history is compacted, a slow stream receives an error, and never silently skips events.
 #[test]
-fn a_slow_stream_ends_with_the_compacted_revision() {
+fn slow_stream_receives_compacted_error() {
     let mut world = World::new();
     world.watch(0, 0, 4, 0, false);
     for number in 0..100 {
@@ -580,7 +580,7 @@ fn a_slow_stream_ends_with_the_compacted_revision() {
 
 /// Watchers that are up to date still receive a put that is followed by a compaction in the same batch.
 #[test]
-fn compaction_waits_for_those_who_are_up_to_date() {
+fn compaction_does_not_cancel_synced_watchers() {
     let mut world = World::new();
     world.watch(0, 0, 4, 0, false);
     for number in 0..4 {
@@ -599,9 +599,9 @@ fn compaction_waits_for_those_who_are_up_to_date() {
     assert_eq!(view.records_after(Revision(0)).count(), 1, "then it is dropped");
 }
 
-/// A stream that stops reading gives up its inbox although that is not full, and still misses nothing.
+/// A stalled stream's inbox is dropped even if it is not full, and no events are lost.
 #[test]
-fn a_stalled_stream_keeps_no_records_alive() {
+fn stalled_stream_releases_records() {
     let mut world = World::new();
     world.watch(0, 0, 0, 0, false);
     world.watch(1, 1, 0, 0, false);
@@ -620,9 +620,9 @@ fn a_stalled_stream_keeps_no_records_alive() {
     assert_eq!(world.watchers[0].next, 5);
 }
 
-/// A large response whose events were dropped and then compacted fails; it never goes on without them.
+/// A large response whose events were dropped and then compacted fails instead of skipping them.
 #[test]
-fn a_response_that_cannot_be_completed_fails() {
+fn large_response_fails_if_its_events_are_compacted() {
     let mut world = World::new();
     (0..5).for_each(|number| world.apply(Kind::Put(put(number, 0))));
     world.store.publish();
@@ -646,7 +646,7 @@ fn a_response_that_cannot_be_completed_fails() {
 
 /// A restore may skip a billion revisions.
 #[test]
-fn a_gap_in_the_history_takes_one_slice() {
+fn revision_gap_is_skipped_in_one_slice() {
     let restored = crate::RestoredState {
         applied: (LogIndex(1), Term(1)),
         membership: Bytes::new(),

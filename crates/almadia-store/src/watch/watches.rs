@@ -20,7 +20,7 @@ const WHOLE_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 32 * 1024 };
 /// The request of a new watcher.
 #[derive(Clone, Debug)]
 pub struct Watch {
-    /// The keys to follow.
+    /// The keys to watch.
     pub range: KeyRange,
     /// The first revision to send; none for the next one. May be in the future.
     pub from: Option<Revision>,
@@ -33,7 +33,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Follows every change of a range from the next revision on.
+    /// Watches all changes to a range, starting at the next revision.
     pub fn all(range: KeyRange) -> Self {
         Self {
             range,
@@ -56,7 +56,7 @@ pub enum Told {
     Events {
         /// The watcher.
         slot: WatchSlot,
-        /// In order.
+        /// The events, in order.
         events: Events,
         /// The revision for the response header: never below the events.
         revision: Revision,
@@ -70,7 +70,7 @@ pub enum Told {
     },
     /// Everything up to this revision has been sent: to one watcher, or to all of the stream.
     Reached {
-        /// The watcher; all of the stream for none.
+        /// The watcher, or `None` for all watchers of the stream.
         slot: Option<WatchSlot>,
         /// The last revision that is complete.
         revision: Revision,
@@ -87,7 +87,7 @@ pub enum Delivery {
     Streamed {
         /// The watcher.
         slot: WatchSlot,
-        /// Returns the events.
+        /// A cursor over the events.
         events: Box<EventCursor>,
         /// The revision for the response header: never below the events.
         revision: Revision,
@@ -102,9 +102,9 @@ pub struct Watches {
     watchers: BTreeMap<u64, Watcher>,
     /// Watchers that read the revision log.
     behind: BTreeSet<u64>,
-    /// The one that read last: they take turns.
+    /// The lagging watcher that read most recently, for round-robin scheduling.
     last_turn: u64,
-    /// The position of the slowest of them, in the last round of turns and in this one so far.
+    /// The position of the slowest lagging watcher, in the previous round and in the current one.
     slowest: [Revision; 2],
     /// The stream's number in the hub.
     stream: u64,
@@ -113,7 +113,7 @@ pub struct Watches {
     /// Watchers with an unanswered progress request, and whether there has been another request since.
     asked: BTreeMap<Option<u64>, bool>,
     next_number: u64,
-    /// A slice was read: let other tasks of this thread run first.
+    /// Whether to yield to other tasks because a slice was just read.
     rests: bool,
     /// An evicted record could not be read: the stream ends, and its client resumes at another member or after the repair.
     is_broken: bool,
@@ -124,7 +124,7 @@ struct Watcher {
     selection: Selection,
     /// The revision that the client asked for, 0 for none. Until the store reaches it, there is no progress to report. As in etcd.
     start: Revision,
-    /// The first revision that it has not received.
+    /// The first revision that the watcher has not received.
     next: Revision,
     state: State,
 }
@@ -216,8 +216,8 @@ impl Watches {
         true
     }
 
-    /// Requests a progress message ([`Told::Reached`]) after everything up to now, for one watcher, or for all of the stream with none.
-    /// There is no answer when one of them has not caught up, or when there is no watcher.
+    /// Requests a progress message ([`Told::Reached`]) after all current events, for one watcher or, with `None`, the
+    /// whole stream. No message is sent if a watcher has not caught up, or if there are no watchers.
     pub fn ask_progress(&mut self, slot: Option<WatchSlot>) {
         let number = slot.map(|slot| slot.0);
         if !self.have_reached(number, self.hub.view().revision()) {
@@ -239,7 +239,8 @@ impl Watches {
         self.inbox.mark(number, revision);
     }
 
-    /// Whether the watcher is live, or with none all of at least one are, and none waits for a future revision.
+    /// Returns true if the watcher is live and not waiting for a future revision. With `None`, checks all watchers and
+    /// requires at least one.
     fn have_reached(&self, number: Option<u64>, revision: Revision) -> bool {
         let has_reached = |watcher: &Watcher| {
             watcher.state == State::Live
@@ -360,7 +361,7 @@ impl Watches {
         }
     }
 
-    /// Selects a watcher's events from a parcel, and loads their previous versions unless that takes too much memory.
+    /// Selects a watcher's events from a batch, and loads their previous versions unless that takes too much memory.
     fn open_parcel(&mut self, number: u64, parcel: Arc<Parcel>) -> Option<Delivery> {
         let watcher = self.watchers.get_mut(&number);
         let watcher = watcher.filter(|watcher| watcher.state != State::Ended)?;
@@ -436,7 +437,7 @@ impl Watches {
         self.slowest = self.slowest.map(|slowest| slowest.min(next));
     }
 
-    /// Lets the next watcher that is behind read on.
+    /// Reads one slice for the next lagging watcher.
     fn read_slice(&mut self) -> Option<Delivery> {
         let after = self.behind.range(self.last_turn + 1..).next();
         if after.is_none() {

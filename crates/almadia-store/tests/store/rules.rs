@@ -105,7 +105,7 @@ fn txn(operations: Vec<OperationKind>) -> Txn {
 
 /// etcd 3.5 panics on this request, on every member and at each restart. Here it is rejected and changes nothing.
 #[test]
-fn keeping_what_the_transaction_deleted_is_refused() {
+fn txn_rejects_put_that_reuses_key_it_deleted() {
     for nested in [false, true] {
         for keep in [
             Put {
@@ -148,7 +148,7 @@ fn keeping_what_the_transaction_deleted_is_refused() {
 
 /// In etcd 3.5 this splits a cluster: one member rejects the transaction, the others write.
 #[test]
-fn a_writing_transaction_with_an_unreadable_range_is_refused_whole() {
+fn write_txn_with_unreadable_range_is_rejected_atomically() {
     let mut script = Script::new();
     (0..4).for_each(|_| script.put("k", "old"));
     script
@@ -202,7 +202,7 @@ fn headers(answer: &TxnAnswer) -> Vec<i64> {
 
 /// The header of a sub-response shows the revision before the transaction until an operation really writes.
 #[test]
-fn headers_of_sub_responses() {
+fn sub_response_revision_advances_at_first_write() {
     let mut script = Script::new();
     script.put("k", "v");
     let answer = script.txn(vec![
@@ -233,7 +233,7 @@ fn headers_of_sub_responses() {
 
 /// Compares of nested transactions do not see the outer writes, ranges do.
 #[test]
-fn nested_compares_see_the_state_before() {
+fn nested_compares_see_state_before_txn() {
     let mut script = Script::new();
     let compare = Compare {
         key: bytes("k"),
@@ -258,9 +258,8 @@ fn nested_compares_see_the_state_before() {
     assert_eq!(found.count, 1);
 }
 
-/// A command without changes makes no revision.
 #[test]
-fn revisions_are_taken_by_changes_only() {
+fn no_op_command_does_not_advance_revision() {
     let mut script = Script::new();
     script.apply(Kind::DeleteRange(delete("a", "\0"))).unwrap();
     script
@@ -289,7 +288,7 @@ fn revisions_are_taken_by_changes_only() {
 
 /// A delete up to the end of the key space and a put of the same key in one transaction are both done: the key is created anew.
 #[test]
-fn a_key_put_again_after_its_deletion_starts_anew() {
+fn put_after_delete_in_txn_recreates_key() {
     let mut script = Script::new();
     script.put("k", "old");
     let operations = vec![
@@ -330,7 +329,7 @@ fn a_key_put_again_after_its_deletion_starts_anew() {
 
 /// etcd panics on an unknown sort target.
 #[test]
-fn an_unknown_sort_target_is_refused() {
+fn range_rejects_unknown_sort_target() {
     let view = Store::empty().publish();
     for sort_target in [5, -1, i32::MAX] {
         assert_eq!(
@@ -345,7 +344,7 @@ fn an_unknown_sort_target_is_refused() {
 
 /// Seen on etcd 3.5.30: without an order and filters, the limit is applied before sorting by anything but the key.
 #[test]
-fn a_limit_without_an_order_comes_before_sorting() {
+fn limit_applies_before_sorting_without_sort_order() {
     let mut script = Script::new();
     ["d", "c", "b", "a"].iter().for_each(|key| script.put(key, ""));
     let view = script.store.publish();
@@ -379,7 +378,7 @@ fn a_limit_without_an_order_comes_before_sorting() {
 
 /// No command in the log can overflow the stack.
 #[test]
-fn deep_nesting_is_refused() {
+fn deeply_nested_txn_is_rejected() {
     let nested = |depth: usize| {
         let innermost = txn(vec![OperationKind::Put(put("k", "v"))]);
         (0..depth).fold(innermost, |inner, _| txn(vec![OperationKind::Txn(inner)]))
@@ -393,9 +392,9 @@ fn deep_nesting_is_refused() {
     assert_eq!(script.all(), ["k=v@2"]);
 }
 
-/// Compaction answers as etcd does, and removes deleted keys for good.
+/// Compaction responds as in etcd, and permanently removes deleted keys.
 #[test]
-fn compaction_moves_what_can_be_read() {
+fn compaction_advances_oldest_readable_revision() {
     let mut script = Script::new();
     script.put("k", "1");
     script.apply(Kind::DeleteRange(delete("k", ""))).unwrap();
@@ -432,7 +431,7 @@ fn compaction_moves_what_can_be_read() {
 
 /// The hash at a revision stays the same, also after compaction, and it depends on the order of changes.
 #[test]
-fn the_hash_of_a_revision_stays_what_it_was() {
+fn hash_at_revision_is_stable() {
     let mut script = Script::new();
     let mut hashes = Vec::new();
     for number in 0..40 {
@@ -483,7 +482,7 @@ fn the_hash_of_a_revision_stays_what_it_was() {
 
 /// Members that applied the same entries have the same hash at a compaction; one different change gives another.
 #[test]
-fn a_seal_tells_members_apart() {
+fn sealed_hash_detects_diverged_members() {
     let sealed = |value: &str| {
         let mut script = Script::new();
         script.put("a", value);

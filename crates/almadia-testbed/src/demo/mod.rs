@@ -38,17 +38,17 @@ pub struct Flags {
     pub directory: Option<PathBuf>,
 }
 
-/// The end of the demo.
+/// The outcome of the demo.
 enum End {
     Passed,
-    /// An error, or a broken promise.
+    /// An error occurred or a check failed.
     Failed(String),
-    /// A signal stopped it.
+    /// A signal stopped the demo.
     Stopped(Wish),
 }
 
 impl End {
-    /// For a process that a signal ended: 128 plus the signal's number.
+    /// Returns the exit code, which is 128 plus the signal number after a signal.
     fn exit_code(&self) -> u8 {
         match self {
             Self::Passed => 0,
@@ -68,7 +68,7 @@ impl End {
     }
 }
 
-/// Runs the demo; the exit code tells whether all promises were kept.
+/// Runs the demo. The exit code indicates whether all checks passed.
 pub fn run(flags: Flags, output: Output) -> ExitCode {
     let performed = Foreground::with_threads(2)
         .map_err(|error| error.to_string())
@@ -79,7 +79,7 @@ pub fn run(flags: Flags, output: Output) -> ExitCode {
     })
 }
 
-/// Runs the demo until its end or a signal; afterwards the directory is kept or removed, as the flags say.
+/// Runs the demo until it completes or is interrupted, then keeps or removes the directory according to the flags.
 async fn perform(flags: &Flags, output: Output) -> Result<ExitCode, String> {
     // Before anything exists that needs a clean-up.
     let mut interrupt = Interrupt::new().map_err(|error| error.to_string())?;

@@ -12,7 +12,7 @@ const CLEAR_LINE: &str = "\r\x1b[2K";
 
 /// The output of the demo.
 pub struct Screen {
-    /// Uses standard error when standard output is for a program.
+    /// Whether to print to standard error, because standard output is machine-readable.
     to_stderr: bool,
     is_terminal: bool,
     steps: usize,
@@ -54,7 +54,7 @@ impl Screen {
         self.line(line);
     }
 
-    /// Prints a broken promise.
+    /// Prints a failed check.
     pub fn bad(&mut self, text: impl Display) {
         let line = format!("    {} {text}", self.paint(RED, "BROKEN"));
         self.line(line);
@@ -65,7 +65,7 @@ impl Screen {
         self.line(format!("    {text}"));
     }
 
-    /// Prints what the demo waits for; only on terminals, and replaced by the next line.
+    /// Prints a transient progress line, on terminals only.
     pub fn progress(&mut self, text: impl Display) {
         if self.is_terminal {
             let text = self.paint(FAINT, text);

@@ -1,6 +1,6 @@
 //! Runs the demo step by step and prints the result of each.
 //!
-//! The first broken promise ends it.
+//! The demo stops at the first failed check.
 
 use super::screen::Screen;
 use crate::client::MemberClient;
@@ -12,7 +12,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The time limit for an agreed leader, and for catching up.
+/// Timeouts for electing a leader and for catching up.
 const LEADER_LIMIT: Duration = Duration::from_secs(20);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 
@@ -21,7 +21,7 @@ const WRITERS: usize = 4;
 const BEFORE_KILL: Duration = Duration::from_millis(700);
 const AFTER_KILL: Duration = Duration::from_millis(1500);
 
-/// Keys of the first step.
+/// Number of keys written in the first step.
 const FIRST_KEYS: usize = 300;
 
 /// The prefixes of all keys that the demo writes.
@@ -50,11 +50,11 @@ pub struct Facts {
 
 /// A running demo.
 pub struct Show {
-    /// Its output.
+    /// The demo's output.
     pub screen: Screen,
-    /// Its members.
+    /// The local cluster.
     pub cluster: LocalCluster,
-    /// Its results.
+    /// The results so far.
     pub facts: Facts,
     urls: Vec<String>,
     members: RemoteCluster,
@@ -76,7 +76,7 @@ impl Show {
     /// Runs all steps.
     ///
     /// # Errors
-    /// An error, or a broken promise.
+    /// Fails on an error or a failed check.
     pub async fn run(&mut self) -> Result<(), String> {
         let leader = self.start_members().await?;
         self.write_and_read().await?;
@@ -338,7 +338,7 @@ impl Show {
     }
 }
 
-/// A number that differs when any key, value or revision differs; the same in every run of this program.
+/// Computes a deterministic hash of the keys, values and revisions.
 fn fingerprint(pairs: &[KeyValue]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for pair in pairs {

@@ -14,9 +14,9 @@ use super::writing::{Fate, Written, put};
 const FIRST: usize = 0;
 const LEADER: usize = 1;
 
-/// The wait for a write that cannot commit: several elections long.
+/// How long to wait for a write that cannot commit, spanning several elections.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(3);
-/// Concurrent writes.
+/// Number of concurrent writes.
 const WRITES: usize = 5;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -159,7 +159,7 @@ async fn heal_in_turn(
     Ok(())
 }
 
-/// Five concurrent operations: five entries, on all members.
+/// Checks that five concurrent operations produce five entries on all members.
 pub async fn at_the_same_time(cluster: &mut TestCluster, reporter: &mut Reporter) -> Result<(), String> {
     let leader = cluster.leader().await?;
     let before = cluster.raw_log(leader.ordinal, u64::MAX).await?.last;

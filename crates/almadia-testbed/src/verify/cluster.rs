@@ -1,6 +1,6 @@
-//! Watches, isolates and heals the members of the cluster under test.
+//! Monitors, isolates and heals the members of the cluster under test.
 //!
-//! It waits by polling, never for a fixed time. It can heal whatever it isolates.
+//! All waits poll instead of sleeping for a fixed time, and every isolation can be undone.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,12 +22,12 @@ use almadia_client::output::tell;
 use almadia_client::tls::TlsArguments;
 use almadia_client::{members, move_leader};
 
-/// The time limit of each wait for a state of the cluster.
+/// Timeout for the cluster to reach an expected state.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
-/// An isolation ends by itself after this, in case the suite is killed before it heals it.
+/// Time after which an isolation expires, in case the suite is killed before healing it.
 const HEAL_AFTER: Duration = Duration::from_secs(120);
-/// The most transfers of leadership: the target may still be catching up.
+/// Maximum number of leadership transfer attempts, since the target may still be catching up.
 const MOVES_MAX: usize = 5;
 /// The prefix of all keys of the suite.
 const KEY_PREFIX: &str = "almadia-verify/";
@@ -35,15 +35,15 @@ const KEY_PREFIX: &str = "almadia-verify/";
 /// A voter of the cluster.
 #[derive(Clone, Debug)]
 pub struct TestMember {
-    /// The ordinal in its name, else its position among the sorted names.
+    /// The ordinal in the member's name, or else its index among the sorted names.
     pub ordinal: u64,
-    /// Its member ID.
+    /// The member ID.
     pub id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Its client address.
+    /// The client address.
     pub address: Address,
-    /// Why it cannot be isolated; `None` if it can.
+    /// The reason why the member cannot be isolated, if any.
     no_exercises: Option<String>,
 }
 
@@ -61,7 +61,7 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// A running cluster.
+    /// Connects to a running cluster.
     pub async fn open(client: &Cluster) -> Result<Self, CommandError> {
         let mut cluster = Self::new(client.again(), None);
         cluster.members = voters(&cluster.client).await?;
@@ -69,7 +69,7 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// The suite's own members, which do not run yet.
+    /// Creates a test cluster from local members that are not started yet.
     pub fn of_own(own: OwnMembers) -> Result<Self, CommandError> {
         let global = Global::of(own.client_urls(), Duration::from_secs(5), TlsArguments::default());
         Ok(Self::new(Cluster::new(&global)?, Some(own)))
@@ -88,7 +88,7 @@ impl TestCluster {
         }
     }
 
-    /// Rejects a cluster with an isolated member: the suite would end or disturb that exercise.
+    /// Rejects a cluster with an isolated member, because the suite would interfere with that fault injection.
     async fn refuse_exercises_under_way(&self) -> Result<(), CommandError> {
         let asked = fault::ask(self.addresses(), Exercise::Status, &self.client).await;
         let isolated = asked.iter().zip(&self.members).find(|(asked, _)| {
@@ -119,7 +119,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Restarts the suite's own members; leaves others alone.
+    /// Restarts the members if the suite manages them.
     pub async fn restart_own(&mut self) -> Result<(), String> {
         let Some(own) = &mut self.own else {
             return Ok(());
@@ -145,12 +145,12 @@ impl TestCluster {
         self.members.iter().map(|member| member.address.clone()).collect()
     }
 
-    /// A key of this run.
+    /// Returns a key under this run's prefix.
     pub fn key(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
 
-    /// The members, for calls to each of them.
+    /// Returns a handle for calling each member.
     pub fn remote(&self) -> RemoteCluster {
         let named = |member: &TestMember| (member.name.clone(), member.address.clone());
         RemoteCluster::new(self.members.iter().map(named).collect(), self.client.login())
@@ -192,7 +192,7 @@ impl TestCluster {
         self.leader_within(PATIENCE).await
     }
 
-    /// The same with another time limit.
+    /// Waits up to `limit` for a leader that all members agree on.
     pub async fn leader_within(&self, limit: Duration) -> Result<Leader, String> {
         self.wait_within(limit, "a leader that all members agree on", |statuses| {
             self.agreed(statuses, &[])
@@ -283,12 +283,13 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Stores a command that must run before the suite ends, whatever happens. Call this before the change that makes it necessary.
+    /// Registers a cleanup command that always runs before the suite ends. Call this before making the change that it
+    /// undoes.
     pub(super) fn owe(&mut self, hook: Hook) {
         self.owed.push(hook);
     }
 
-    /// Runs the stored commands.
+    /// Runs the registered cleanup commands.
     pub(super) async fn pay(&mut self) -> Result<(), String> {
         for hook in std::mem::take(&mut self.owed) {
             hook.run().await?;

@@ -1,7 +1,7 @@
-//! Breaks members where no call can: by the operator's commands or by killing processes.
+//! Injects faults that the API cannot, using operator-supplied commands or by killing processes.
 //!
-//! Only the suite's own members are killed as processes. Commands run in a shell, with `$MEMBER`, `$ORDINAL` or `$SIZE` in the
-//! environment.
+//! Only processes that the suite started are killed. Commands run in a shell, with `$MEMBER`, `$ORDINAL` or `$SIZE` in
+//! the environment.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::own::OwnMembers;
 use almadia_client::fault::Exercise;
 use almadia_client::lock_command::Running;
 
-/// The time limit of a command.
+/// Timeout for a hook command.
 const COMMAND_MAX: Duration = Duration::from_secs(180);
 
 /// Commands for changes that no call can make.
@@ -38,14 +38,14 @@ pub struct HookArguments {
     pub free_command: Option<String>,
 }
 
-/// The commands, with replacements for the suite's own members.
+/// The hook commands, with built-in equivalents for members that the suite manages.
 pub struct Hooks {
     /// The given commands.
     pub arguments: HookArguments,
 }
 
 impl Hooks {
-    /// Kills a member; without a command the member must crash on request.
+    /// Kills a member, falling back to the fault injection API if no command is configured.
     pub async fn kill(&self, cluster: &mut TestCluster, member: usize) -> Result<(), String> {
         if let Some(start) = &self.arguments.start_command {
             cluster.owe(Hook::about(start, &cluster.members[member]));
@@ -61,7 +61,7 @@ impl Hooks {
         }
     }
 
-    /// Starts a member again; without a command its platform must do that.
+    /// Restarts a member. Without a command, its supervisor must restart it.
     pub async fn start(&self, cluster: &mut TestCluster, member: usize) -> Result<(), String> {
         if self.arguments.start_command.is_some() {
             return cluster.pay().await;
@@ -78,7 +78,7 @@ impl Hooks {
         }
     }
 
-    /// Requests more members. The old size is stored, to be restored in the end.
+    /// Scales the cluster up, and registers a cleanup that restores the original size.
     pub async fn grow(&self, cluster: &mut TestCluster, size: usize) -> Result<(), String> {
         let Some(command) = &self.arguments.scale_command else {
             return own(cluster)?.scale(size);
@@ -87,7 +87,7 @@ impl Hooks {
         Hook::scale(command, size).run().await
     }
 
-    /// Requests the old size.
+    /// Scales the cluster back to its original size.
     pub async fn shrink(&self, cluster: &mut TestCluster, size: usize) -> Result<(), String> {
         match self.arguments.scale_command {
             Some(_) => cluster.pay().await,
@@ -121,7 +121,7 @@ impl Hooks {
     }
 }
 
-/// The suite's own members: others are broken only by commands.
+/// Returns the members that the suite manages. Other members require hook commands.
 fn own(cluster: &mut TestCluster) -> Result<&mut OwnMembers, String> {
     let own = cluster.own.as_mut();
     own.ok_or_else(|| {
@@ -138,7 +138,7 @@ pub struct Hook {
 }
 
 impl Hook {
-    /// A command for a member.
+    /// Creates a hook that targets a member.
     pub fn about(command: &str, member: &TestMember) -> Self {
         Self {
             command: command.to_owned(),
@@ -149,7 +149,7 @@ impl Hook {
         }
     }
 
-    /// A command for a size.
+    /// Creates a hook that scales the cluster to `size`.
     pub fn scale(command: &str, size: usize) -> Self {
         Self {
             command: command.to_owned(),
@@ -157,7 +157,7 @@ impl Hook {
         }
     }
 
-    /// Runs it. Its output goes to standard error.
+    /// Runs the command, redirecting its output to standard error.
     pub async fn run(&self) -> Result<(), String> {
         shell(&self.command, &self.environment).await
     }
@@ -184,9 +184,9 @@ async fn shell(command: &str, environment: &[(&str, String)]) -> Result<(), Stri
 mod tests {
     use super::*;
 
-    /// Promise: the shell gets its variables, and a command that fails is a failure.
+    /// The shell receives the variables, and a failing command is reported as an error.
     #[tokio::test]
-    async fn commands_get_the_member_in_their_environment() {
+    async fn hook_receives_member_in_environment() {
         assert_eq!(Hook::scale("test \"$SIZE\" = 5", 5).run().await, Ok(()));
         let failed = Hook::scale("exit 7", 5).run().await.expect_err("it fails");
         assert!(failed.contains("code 7"), "{failed}");

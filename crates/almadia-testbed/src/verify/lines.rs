@@ -1,6 +1,6 @@
-//! Defines the names and lines of the acceptance suite (M2).
+//! Defines the test names and output lines of the acceptance suite.
 //!
-//! Courses search for them: every letter is fixed.
+//! Course material matches on this text, so it must not change.
 
 use almadia_client::check::Language;
 
@@ -9,7 +9,7 @@ use almadia_client::check::Language;
 pub enum Test {
     /// All members start and respond.
     Start,
-    /// One member leads.
+    /// Exactly one leader is elected.
     FirstLeader,
     /// The leader is isolated, another one is elected.
     NewLeader,
@@ -34,7 +34,7 @@ pub enum Test {
 }
 
 impl Test {
-    /// In the order in which they run.
+    /// The standard tests, in execution order.
     pub const ALL: [Self; 7] = [
         Self::Start,
         Self::FirstLeader,
@@ -54,7 +54,7 @@ impl Test {
         Self::FullDisk,
     ];
 
-    /// Its name, the same in all languages.
+    /// Returns the test's name, which is not translated.
     pub fn name(self) -> &'static str {
         match self {
             Self::Start => "TestPrimerasPruebas/T1:soloArranqueYparada",
@@ -72,7 +72,7 @@ impl Test {
         }
     }
 
-    /// Its name in keys.
+    /// Returns the name used in the test's keys.
     pub fn key(self) -> &'static str {
         self.name()
             .split(['/', ':'])
@@ -80,7 +80,7 @@ impl Test {
             .expect("every name has a number")
     }
 
-    /// Whether it isolates members.
+    /// Returns true if the test isolates members.
     pub fn cuts(self) -> bool {
         matches!(
             self,
@@ -88,31 +88,31 @@ impl Test {
         )
     }
 
-    /// Whether it runs under load.
+    /// Returns true if the test runs under load.
     pub fn is_disruptive(self) -> bool {
         Self::DISRUPTIVE.contains(&self)
     }
 }
 
-/// A line between the first and the last line of a test.
+/// A progress line printed during a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Line {
     /// The suite asks each member for the leader.
     LookingForLeader,
-    /// This ordinal leads in this term.
+    /// The leader's ordinal and term.
     Leader(u64, u64),
-    /// This ordinal is isolated.
+    /// The member with this ordinal is being isolated.
     Cutting(u64),
-    /// It is healed.
+    /// The member with this ordinal is being reconnected.
     Healing(u64),
-    /// It has all entries, committed.
+    /// The member has committed all entries.
     Good(u64),
-    /// It lacks some.
+    /// The member is missing committed entries.
     NotCommitted(u64),
 }
 
 impl Line {
-    /// Its text.
+    /// Returns the text in the given language.
     pub fn text(self, language: Language) -> String {
         match (language, self) {
             (Language::Es, Self::LookingForLeader) => "Probando lider en curso".to_owned(),
@@ -139,9 +139,9 @@ impl Line {
 mod tests {
     use super::*;
 
-    /// Promise: the lines that courses search for, exactly (M2).
+    /// Course material matches on these exact lines.
     #[test]
-    fn the_lines() {
+    fn output_lines_are_stable() {
         for (line, text) in [
             (Line::LookingForLeader, "Probando lider en curso"),
             (Line::Leader(2, 17), "Lider: 2, mandato: 17"),

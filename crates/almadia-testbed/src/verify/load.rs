@@ -6,18 +6,18 @@ use super::cluster::TestCluster;
 use crate::writers::Writers;
 use almadia_client::cluster::Cluster;
 
-/// Concurrent clients.
+/// Number of concurrent clients.
 const WRITERS: usize = 4;
 /// At most this many reasons are reported.
 const REASONS_MAX: usize = 3;
 
-/// Running clients.
+/// A group of running writers.
 pub struct Load {
     writers: Writers,
     prefix: String,
 }
 
-/// The result.
+/// Statistics of a verified write load.
 #[derive(Debug)]
 pub struct Judged {
     /// Writes that were acknowledged.
@@ -29,7 +29,7 @@ pub struct Judged {
 }
 
 impl Load {
-    /// Starts the clients. Each knows all members except `spared`, and begins with another one.
+    /// Starts the clients. Each uses all members except `spared`, starting with a different one.
     pub fn start(cluster: &TestCluster, name: &str, spared: Option<usize>) -> Self {
         let prefix = cluster.key(name);
         let members = cluster.others(spared.as_slice());

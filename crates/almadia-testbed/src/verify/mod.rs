@@ -1,7 +1,7 @@
-//! Runs the acceptance suite (M2) with fixed names and lines: `almadia verify`.
+//! Runs the acceptance suite, with fixed test names and output: `almadia verify`.
 //!
-//! It tests a running cluster, or three members that it starts itself. It uses only what clients can use: etcd's calls, and
-//! Almadia's own for logs and exercises. It repairs whatever it isolates or breaks, also when it fails or is interrupted.
+//! It tests a running cluster, or three members that it starts itself. It uses only client APIs: etcd's, and Almadia's
+//! log and fault injection services. It undoes every fault that it injects, even if it fails or is interrupted.
 
 mod agreement;
 mod cluster;
@@ -83,7 +83,7 @@ struct Done {
     took_ms: u64,
 }
 
-/// Runs the command; prints each line once it is true. The last one is PASS or FAIL, whatever happens.
+/// Runs the command, printing results as they become known. The last line is always PASS or FAIL.
 pub async fn run(
     arguments: &VerifyArguments,
     output: Output,

@@ -1,6 +1,7 @@
-//! Starts, breaks and stops the suite's own members on this machine.
+//! Starts and stops the suite's local members, and injects faults into them.
 //!
-//! They are a set, so that they repair a lost disk and follow the target size by themselves, as on Kubernetes.
+//! They form a self-managed cluster, so they recover from a lost disk and follow the target size automatically, as on
+//! Kubernetes.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
@@ -11,11 +12,11 @@ use crate::local::{LocalCluster, Plan, new_directory};
 use almadia_client::error::CommandError;
 use almadia_client::output::tell;
 
-/// The members that form the cluster.
+/// Initial number of members.
 const FOUNDERS: usize = 3;
-/// The most members while it is scaled.
+/// Maximum number of members during scaling.
 const MEMBERS_MAX: usize = 5;
-/// The time limit of a stop (M5.3).
+/// Timeout for a graceful shutdown.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
 /// The members, with their data and logs.
@@ -28,7 +29,7 @@ pub struct OwnMembers {
 }
 
 impl OwnMembers {
-    /// Chooses names, ports and a directory; starts nothing.
+    /// Allocates names, ports and a directory without starting any member.
     pub fn plan() -> Result<Self, CommandError> {
         let failed =
             |what: &str, error: std::io::Error| CommandError::failed(format!("cannot {what}: {error}"));
@@ -59,7 +60,7 @@ impl OwnMembers {
         self.cluster.client_urls()[..FOUNDERS].to_vec()
     }
 
-    /// Starts those that must run and do not.
+    /// Starts all stopped members within the target size.
     pub fn start(&mut self) -> Result<(), String> {
         for ordinal in 0..self.size {
             if !self.cluster.is_running(ordinal) {
@@ -69,7 +70,7 @@ impl OwnMembers {
         Ok(())
     }
 
-    /// Starts one that does not run.
+    /// Starts a stopped member.
     pub fn start_one(&mut self, ordinal: usize) -> Result<(), String> {
         let command = self.cluster.command(ordinal);
         self.start_as(ordinal, command)
@@ -80,13 +81,13 @@ impl OwnMembers {
         started.map_err(|error| format!("cannot start almadia-{ordinal}: {error}"))
     }
 
-    /// Kills one, empties its data directory, and starts it again.
+    /// Kills a member, empties its data directory and restarts it.
     pub fn wipe(&mut self, ordinal: usize) -> Result<(), String> {
         self.empty(ordinal)?;
         self.start_one(ordinal)
     }
 
-    /// The same, with a small disk for the new data.
+    /// Wipes a member and restarts it on a small disk.
     pub fn wipe_onto_small_disk(&mut self, ordinal: usize) -> Result<(), String> {
         self.empty(ordinal)?;
         let data_dir = &self.cluster.members()[ordinal].data_dir;
@@ -101,7 +102,7 @@ impl OwnMembers {
         emptied.map_err(|error| format!("cannot empty the disk of almadia-{ordinal}: {error}"))
     }
 
-    /// Fills its disk.
+    /// Fills a member's disk.
     pub fn fill_disk(&mut self, ordinal: usize) -> Result<(), String> {
         let (pid, data_dir) = self.disk_of(ordinal)?;
         small_disk::fill(pid, &data_dir).map(drop)
@@ -119,7 +120,7 @@ impl OwnMembers {
         Ok((pid, self.cluster.members()[ordinal].data_dir.clone()))
     }
 
-    /// Sets the target size and starts the new members. Surplus ones leave by themselves.
+    /// Sets the target size and starts any new members. Surplus members leave automatically.
     pub fn scale(&mut self, size: usize) -> Result<(), String> {
         let written = self.cluster.set_size(size);
         written.map_err(|error| format!("cannot write the target size: {error}"))?;
@@ -149,7 +150,7 @@ impl OwnMembers {
         self.cluster.end_of(ordinal, STOP_MAX).await
     }
 
-    /// Ends the processes; removes the data unless they may explain a failure.
+    /// Terminates the processes, and removes their data unless it is needed to diagnose a failure.
     pub fn clear(mut self, keep: bool) {
         self.cluster.kill_all();
         let directory = self.directory.display();

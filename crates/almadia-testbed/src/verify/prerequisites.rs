@@ -1,4 +1,4 @@
-//! Decides whether a test can run here, and names what is missing.
+//! Checks each test's prerequisites and reports those that are missing.
 
 use super::cluster::TestCluster;
 use super::hooks::Hooks;

@@ -14,7 +14,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// A reporter that has printed nothing yet.
+    /// Creates a reporter.
     pub fn new(language: Language, output: Output) -> Self {
         Self {
             language,
@@ -23,12 +23,12 @@ impl Reporter {
         }
     }
 
-    /// Its language.
+    /// Returns the output language.
     pub fn language(&self) -> Language {
         self.language
     }
 
-    /// Picks the text in its language.
+    /// Selects the text for the output language.
     pub fn pick<'a>(&self, es: &'a str, en: &'a str) -> &'a str {
         match self.language {
             Language::Es => es,
@@ -66,7 +66,7 @@ impl Reporter {
         self.tells(text).map_err(|error| error.to_string())
     }
 
-    /// Prints that a test begins.
+    /// Reports the start of a test.
     pub fn opens(&mut self, name: &str) -> Result<(), CommandError> {
         self.tells(format!("{name} ....."))
     }
@@ -83,7 +83,7 @@ impl Reporter {
         self.tells(format!("..... {name} {failed}: {reason}"))
     }
 
-    /// Prints that a test is left out.
+    /// Reports that a test was skipped.
     pub fn left_out(&mut self, name: &str, reason: &str) -> Result<(), CommandError> {
         let left_out = self.pick("OMITIDA", "LEFT OUT");
         self.tells(format!("{name} {left_out}: {reason}"))

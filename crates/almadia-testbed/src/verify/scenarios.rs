@@ -1,4 +1,4 @@
-//! Breaks things while clients write (`--disruptive`).
+//! Injects faults while clients write (`--disruptive`).
 //!
 //! No member may lose an acknowledged write.
 
@@ -12,9 +12,9 @@ use super::reporter::Reporter;
 use super::writing::{Fate, put};
 use crate::remote::Leader;
 
-/// A killed or wiped member is back within this time (a lost disk of a million keys is repaired within two minutes).
+/// Timeout for a killed or wiped member to recover. A lost disk with a million keys is repaired within two minutes.
 const RETURN_MAX: Duration = Duration::from_secs(120);
-/// The wait for a write through an isolated member.
+/// Timeout for a write through an isolated member.
 const STRANDED_MAX: Duration = Duration::from_secs(2);
 /// The number of members that scaling adds and removes.
 const SCALE_BY: usize = 2;

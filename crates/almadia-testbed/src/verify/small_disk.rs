@@ -8,22 +8,22 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Its size: enough for the log's first segments, its preallocated ones and a checkpoint.
+/// The filesystem size, enough for the first and preallocated WAL segments and a checkpoint.
 const MIB: u64 = 192;
-/// Mounts the filesystem, then becomes the program.
+/// A shell script that mounts the filesystem and then executes the program.
 const SCRIPT: &str = "mount -t tmpfs -o \"size=$1\" tmpfs \"$2\" && shift 2 && exec \"$@\"";
 /// The name of the file that fills the disk; no member uses this name.
 const FILLER: &str = "filler";
 
-/// Proof that such filesystems work here.
+/// A token proving that this system can mount such filesystems.
 #[derive(Clone, Copy, Debug)]
 pub struct SmallDisk;
 
 impl SmallDisk {
-    /// Tries it in a directory, which stays unchanged.
+    /// Tests mounting on a directory, which is left unchanged.
     ///
     /// # Errors
-    /// The system does not allow it, in words.
+    /// Fails if the system does not permit the mount.
     pub fn new(directory: &Path) -> Result<Self, String> {
         let mut command = Self.around(&Command::new("true"), directory);
         let output = command.stdin(Stdio::null()).output();
@@ -54,10 +54,10 @@ impl SmallDisk {
     }
 }
 
-/// Fills the filesystem that this process sees at this directory; returns the number of bytes.
+/// Fills the filesystem that the process sees at `directory`. Returns the number of bytes written.
 ///
 /// # Errors
-/// In words, when there is no space to fill.
+/// Fails if there is no space to fill.
 pub fn fill(pid: u32, directory: &Path) -> Result<u64, String> {
     let path = filler(pid, directory);
     let failed = |error: std::io::Error| format!("cannot write {}: {error}", path.display());
@@ -80,10 +80,10 @@ pub fn fill(pid: u32, directory: &Path) -> Result<u64, String> {
     Ok(filled)
 }
 
-/// Frees the space again.
+/// Frees the filled space.
 ///
 /// # Errors
-/// In words.
+/// Fails if the filler file cannot be removed.
 pub fn free(pid: u32, directory: &Path) -> Result<(), String> {
     let path = filler(pid, directory);
     fs::remove_file(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()))

@@ -17,19 +17,19 @@ use almadia_client::log_compare::{Verdict, compare};
 use almadia_client::login::Connection;
 use almadia_client::position::Position;
 
-/// The time limit of a write that must succeed: a member's own limit, and a little more.
+/// Timeout for a write that must succeed, slightly above the member's own timeout.
 const WRITE_MAX: Duration = Duration::from_secs(10);
-/// The time limit of reading one member's log.
+/// Timeout for reading one member's log.
 const ASK_MAX: Duration = Duration::from_secs(5);
 
 /// The log position of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Its key.
+    /// The written key.
     pub key: String,
     /// Log index.
     pub index: u64,
-    /// Term.
+    /// The entry's term.
     pub term: u64,
     /// The leader's ID, as the responding member knows it.
     pub leader: u64,
@@ -38,11 +38,11 @@ pub struct Written {
 /// The outcome of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Committed.
+    /// The write was committed.
     Written(Written),
-    /// It may or may not be carried out.
+    /// The write may or may not be applied.
     Unknown(String),
-    /// It was not carried out.
+    /// The write was rejected.
     Refused(String),
 }
 

@@ -6,7 +6,7 @@ use almadia_client::output::{escaped, without_controls};
 const CONTEXT_LINES: usize = 3;
 /// The largest table for matching lines. Beyond it, the changed part is shown as removed and added as a whole.
 const TABLE_CELLS_MAX: usize = 1 << 20;
-/// The most bytes shown of a binary value. JSON output has all of them.
+/// Maximum number of bytes shown of a binary value. JSON output is not truncated.
 const BINARY_BYTES_MAX: usize = 256;
 /// A JSON document on a longer line is indented first, so that the diff shows the changed field.
 const JSON_LINE_BYTES_MAX: usize = 100;
@@ -52,14 +52,14 @@ fn lines(value: Option<&[u8]>) -> Vec<&[u8]> {
     value.map_or_else(Vec::new, |value| value.split(|byte| *byte == b'\n').collect())
 }
 
-/// The lengths of the common beginning and of the common end, which do not overlap.
+/// Returns the lengths of the non-overlapping common prefix and suffix.
 fn common_ends<T: PartialEq>(old: &[T], new: &[T]) -> (usize, usize) {
     let head = old.iter().zip(new).take_while(|(old, new)| old == new).count();
     let ends = old[head..].iter().rev().zip(new[head..].iter().rev());
     (head, ends.take_while(|(old, new)| old == new).count())
 }
 
-/// Shows the bytes between the common beginning and the common end.
+/// Shows the bytes between the common prefix and suffix.
 fn binary_diff(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<String> {
     let (head, tail) = common_ends(old.unwrap_or_default(), new.unwrap_or_default());
     let side = |(sign, value): (char, Option<&[u8]>)| {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_json_line_is_compared_by_field() {
+    fn long_json_line_is_compared_by_field() {
         let document = |replicas: &str| format!(r#"{{"name":"{}","replicas":{replicas}}}"#, "n".repeat(100));
         let shown = text(Some(&document("1")), Some(&document("2")));
         assert!(
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_controls_the_terminal() {
+    fn control_characters_are_escaped() {
         assert_eq!(text(None, Some("\x1b[2J\r\u{202e}")), r"+ \u{1b}[2J\r\u{202e}");
         assert_eq!(
             diff(Some(b"k8s\0\x01z"), Some(b"k8s\0\xff\nz")),

@@ -20,9 +20,9 @@ pub(crate) struct ViewArguments {
 /// One change of an object.
 #[derive(Debug, Default)]
 pub(crate) struct ObjectDiff {
-    /// Empty if `managedFields` does not tell.
+    /// The field managers, or empty if `managedFields` does not identify them.
     pub managers: Vec<String>,
-    /// Safe in a terminal. Empty if only hidden fields have changed.
+    /// The diff lines, escaped for a terminal. Empty if only hidden fields changed.
     pub lines: Vec<String>,
 }
 
@@ -93,7 +93,7 @@ impl ObjectDiff {
     }
 }
 
-/// The key counts too, because the kind of a damaged object may be wrong.
+/// Detects a Secret by its kind or its key, because the kind of a corrupt object may be wrong.
 fn is_secret<'a>(key: &[u8], mut versions: impl Iterator<Item = &'a Value>) -> bool {
     versions.any(|object| object["kind"] == "Secret")
         || key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets")
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_overwrites_an_object_is_shown_unless_the_object_is_a_secret() {
+    fn overwriting_value_is_shown_unless_object_is_secret() {
         for kind in ["Pod", "Secret"] {
             let lines = shown(
                 &format!(r#"{{"kind":"{kind}","metadata":{{}}}}"#),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_shows_which_value_changed_but_no_value() {
+    fn secret_diff_shows_changed_keys_but_hides_values() {
         let [old, new] = ["pw1", "pw2"].map(|word| {
             format!(r#"{{"kind":"Secret","data":{{"a":"pw0","b":"{word}"}},"metadata":{{"annotations":{{"c":"{word}"}}}}}}"#)
         });

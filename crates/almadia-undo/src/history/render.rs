@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::diff::{diff, printable};
 use super::object::{NO_PREVIOUS, ObjectDiff, ViewArguments, is_object_change, values};
 
-/// The line above the first change.
+/// Returns the table header.
 pub(super) fn heading() -> String {
     row("REVISION", "TIME", "AUTHOR", "CHANGE")
 }
@@ -18,7 +18,7 @@ pub(crate) fn row(revision: &str, time: &str, author: &str, change: &str) -> Str
     format!("{revision:<9} {time:<25} {author:<28} {change}\n")
 }
 
-/// The author for people: `alice (10.0.0.7:51234)`, `lease expiry` or `unknown`.
+/// Formats an author for display: `alice (10.0.0.7:51234)`, `lease expiry` or `unknown`.
 pub(crate) fn author_text(author: Option<&Author>) -> String {
     let Some(author) = author else {
         return "unknown".to_owned();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn authors_are_shown_and_found_by_each_of_their_names() {
+    fn authors_are_formatted_and_matched_by_any_name() {
         for (author, text, names) in [
             (
                 author("ann", "", "10.0.0.1:5", Cause::Request),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubernetes_object_in_protobuf_is_compared_as_yaml() {
+    fn protobuf_kubernetes_object_is_compared_as_yaml() {
         let [previous, kv] = ["old", "new"].map(|image| {
             let value = format!("k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x0b\n\0\x12\x07\x12\x05\x12\x03{image}");
             Some(KeyValue {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn values_appear_only_on_request_and_old_data_is_unknown() {
+    fn values_are_opt_in_and_missing_provenance_is_unknown() {
         let pair = |value: &'static str, version| KeyValue {
             key: "k\n".into(),
             value: value.into(),

@@ -23,20 +23,20 @@ pub(super) struct Deletion {
     pub content: Content,
 }
 
-/// The knowledge about an object's last value.
+/// The known state of an object's last value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
     Readable(Ownership),
     Encrypted,
     Damaged,
-    /// It was written before the first change.
+    /// The value was written before the first tracked change.
     Unseen,
 }
 
-/// Follows consecutive changes.
+/// Tracks deletions in a stream of consecutive changes.
 #[derive(Default)]
 pub(super) struct DeletionTracker {
-    /// In the order of their revisions.
+    /// The deletions, in revision order.
     pub deletions: Vec<Deletion>,
     objects: HashMap<u64, Tracked>,
     /// The indexes of the deletions that were the first change of their object.
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_belongs_to_the_one_that_caused_it() {
+    fn deletions_are_attributed_to_their_root_cause() {
         for (before, history, expected) in [
             ("", "+drp -d -r !p -p", &[0, 0, 0][..]),
             ("+drp", "-d -r -p", &[0, 0, 0]),

@@ -23,7 +23,7 @@ use crate::source::{Item, Query, Source};
 
 /// After this many deletions, the command prints them and fails with the time from which to continue.
 const DELETIONS_MAX: usize = 500_000;
-/// Further dependents of one deletion are counted by kind.
+/// Maximum number of dependents listed per deletion. The rest are counted by kind.
 const DEPENDENTS_SHOWN_MAX: usize = 20;
 /// The directories of Events and heartbeats, in the order of keys.
 const SKIPPED: [&str; 4] = [
@@ -49,7 +49,7 @@ pub(super) struct Arguments {
     prefix: PrefixArguments,
 }
 
-/// Changes without a gap between them.
+/// A contiguous run of changes.
 #[derive(Default)]
 struct Segment {
     timeline: Option<u32>,

@@ -96,7 +96,7 @@ fn whole(pair: &KeyValue) -> Result<Value, DecodeError> {
     Ok(object)
 }
 
-/// Also warns about what `kubectl apply` would not bring back.
+/// Exports a manifest, warning about anything that `kubectl apply` would not restore.
 fn manifest(pair: &KeyValue) -> Result<Value, DecodeError> {
     let export = Export::new(&pair.value)?;
     for field in &export.omitted {

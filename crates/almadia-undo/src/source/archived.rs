@@ -1,4 +1,4 @@
-//! Reads the history from an archive, and says where the archive lacks some of it.
+//! Reads the history from an archive, and reports gaps in it.
 
 use std::ops::ControlFlow;
 
@@ -14,7 +14,7 @@ use super::selection::without;
 use super::{Item, Point, Query, Visitor};
 use crate::history::diff::printable;
 
-/// A notice names the end of an archive that is older than this.
+/// Age beyond which a notice reports where the archive ends.
 const STALE_MS: u64 = 60_000;
 
 /// An archive, and the part of it that a command may use.
@@ -62,7 +62,7 @@ impl ArchivedHistory {
         self.archive.check_cluster(cluster_id, lineage)
     }
 
-    /// After a rollback, the highest revision is not the last one.
+    /// Returns the last archived revision, which after a rollback is not the highest one.
     pub(super) fn end(&self) -> Option<i64> {
         let is_own = |last: &archive::Point| Some(last.timeline.cluster_id) == self.scope.cluster_id;
         self.ends().into_iter().rfind(is_own).map(|last| last.revision)
@@ -321,7 +321,7 @@ mod tests {
 
     /// A copy of a cluster has the same lineage, so only the operator knows whether its archive is the right one.
     #[tokio::test]
-    async fn the_archive_of_a_related_cluster_requires_a_timeline() {
+    async fn related_cluster_archive_requires_explicit_timeline() {
         let (root, own, lineage) = (tempfile::tempdir().unwrap(), 0xa, 7);
         let timeline = message!(Timeline {
             number: 1,

@@ -43,7 +43,7 @@ pub(super) async fn now_ms(cluster: &Cluster) -> Result<u64, CommandError> {
     Ok(look_up(cluster, Target::Age(0)).await?.now_ms)
 }
 
-/// What the cluster shares with those that it was restored from; 0 if unknown.
+/// Returns the identifier that the cluster shares with those it was restored from, or 0 if unknown.
 pub(super) async fn lineage(cluster: &Cluster) -> Result<u64, CommandError> {
     Ok(look_up(cluster, Target::Age(0)).await?.lineage)
 }
@@ -58,7 +58,7 @@ pub(super) async fn latest(cluster: &Cluster) -> Result<Point, CommandError> {
     })
 }
 
-/// Finds the point that `target` names.
+/// Resolves `target` to a point.
 pub(super) async fn resolve(cluster: &Cluster, target: Target) -> Result<Point, CommandError> {
     point_of(target, &look_up(cluster, target).await?).map_err(|(cause, nearest)| {
         CommandError::failed(format!("{cause}; the nearest restorable point is {nearest}"))
@@ -169,7 +169,7 @@ pub(super) async fn changes(
     Ok(())
 }
 
-/// A request must name keys, also if only events are wanted.
+/// A dummy key, because a request must specify keys even if it needs only events.
 const NO_KEY: bytes::Bytes = bytes::Bytes::from_static(b"\0");
 
 fn interrupted(status: &tonic::Status) -> CommandError {
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_outside_the_history_names_the_nearest_one() {
+    fn out_of_range_target_reports_nearest_point() {
         let check = |target, revision, time_ms, oldest_time_ms| {
             let found = message!(pb::RevisionAtResponse {
                 revision,

@@ -44,22 +44,22 @@ pub(crate) enum Source<'a> {
     Archived(Box<ArchivedHistory>),
 }
 
-/// A point whose state the source has.
+/// A point whose state is available from the source.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Point {
     pub revision: i64,
-    /// 0 if unknown.
+    /// The time of the point, or 0 if unknown.
     pub time_ms: u64,
     archived: Option<archive::Point>,
 }
 
-/// The wanted changes. A source may return more revisions, but no other keys.
+/// Selects changes. A source may return additional revisions, but no additional keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
-    /// `None` if only events are wanted.
+    /// The key range, or `None` to select only events.
     pub keys: Option<KeyRange>,
     pub events: bool,
-    /// All bounds are inclusive.
+    /// The first revision. All bounds are inclusive.
     pub first_revision: i64,
     pub last_revision: i64,
     pub since_ms: Option<u64>,
@@ -75,7 +75,7 @@ pub(crate) enum Item<'a> {
     Event(&'a JournalEvent),
     /// The following changes are of this timeline of the archive.
     Timeline(u32),
-    /// Says which part of the history is missing.
+    /// A notice about missing history.
     Notice(&'a str),
 }
 
@@ -85,7 +85,7 @@ pub(crate) type Visitor<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<ControlFlow<
 /// Receives versions of keys. The last version of a key is its state, and version 0 means that it is deleted.
 pub(crate) type VersionVisitor<'a> = &'a mut dyn FnMut(&KeyValue) -> Result<(), CommandError>;
 
-/// Tells whether a key is wanted.
+/// A predicate that selects keys.
 pub(crate) type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 impl Point {
@@ -120,7 +120,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The time that an age counts from.
+    /// Returns the reference time for relative ages.
     pub async fn now_ms(&self) -> Result<u64, CommandError> {
         let cluster_ms = match self {
             Self::Live(cluster) => live::now_ms(cluster).await?,
@@ -133,7 +133,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Finds the point that `target` names, in `timeline` if one is given.
+    /// Resolves `target` to a point, within `timeline` if one is given.
     pub async fn resolve(&self, target: Target, timeline: Option<u32>) -> Result<Point, CommandError> {
         match self {
             Self::Live(cluster) => live::resolve(cluster, target).await,

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_is_never_mistaken_for_the_previous_one() {
+    fn previous_version_is_never_misidentified() {
         let pair = |mod_revision, version, bytes| KeyValue {
             key: "k".into(),
             value: vec![0; bytes].into(),

@@ -1,4 +1,4 @@
-//! Parses which keys `history` and `undo` mean.
+//! Parses the key selection of `history` and `undo`.
 //!
 //! Both `--prefix /app/` and `/app/ --prefix`, as in `get`, select a prefix.
 
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_stands_before_or_after_its_flag() {
+    fn prefix_may_precede_or_follow_flag() {
         for line in [
             "--prefix /app/ --yes",
             "--prefix=/app/",

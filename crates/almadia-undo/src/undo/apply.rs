@@ -35,7 +35,7 @@ const RETRY_FOR: Duration = Duration::from_secs(30);
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(200);
 const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// A client whose requests outlast an election.
+/// Returns a client that retries for long enough to survive an election.
 pub(super) fn patient(cluster: &Cluster) -> Cluster {
     let timeout = cluster.timeout();
     cluster.again().with_attempt_max(timeout, timeout.max(RETRY_FOR))
@@ -108,7 +108,7 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Steps as they turned out, each with the revision that wrote it.
+/// The executed steps, each with the revision that wrote it.
 type Results = Vec<(Step, Option<i64>)>;
 
 /// Writes the steps in order, in as few transactions as the cluster accepts. An error leaves some results.
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_keep_to_the_limits_and_keep_groups_together() {
+    fn batches_respect_limits_and_keep_groups_together() {
         assert!(batch_sizes(&[]).is_empty());
         assert_eq!(batch_sizes(&[(250, 0, 0, 1)]), [120, 120, 10]);
         assert_eq!(

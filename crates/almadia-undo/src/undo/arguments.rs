@@ -14,7 +14,7 @@ use crate::kube::object::ObjectArguments;
 use crate::source::selection::SelectionArguments;
 use crate::source::{Source, SourceArguments};
 
-/// The API server's default.
+/// The API server's default key prefix.
 pub(super) const KUBERNETES_PREFIX: &str = "/registry";
 
 /// The arguments of `almadia undo`.
@@ -167,7 +167,7 @@ impl KubeUndoArguments {
     }
 }
 
-/// Also accepts the `namespace/NAME` that kubectl prints.
+/// Parses a namespace name, including the `namespace/NAME` form that kubectl prints.
 fn namespace_name(given: &str) -> Result<&str, CommandError> {
     let name = match given.trim().split_once('/') {
         Some(("namespace" | "namespaces" | "ns", name)) => name,
@@ -208,7 +208,6 @@ mod tests {
         );
     }
 
-    /// Promise: a suggested command selects the same keys as the command that suggests it.
     #[test]
     fn suggested_commands_select_the_same_keys() {
         let plan = SavedPlan {

@@ -17,7 +17,8 @@ pub(super) struct KeyPlan {
 }
 
 impl KeyPlan {
-    /// Writes the steps and reports every key that is not back. No run of this undo has written up to `started_after`.
+    /// Applies the steps and reports every key that was not restored. All writes of this undo come after
+    /// `started_after`.
     pub async fn apply(
         &mut self,
         cluster: &Cluster,
@@ -46,7 +47,7 @@ impl KeyPlan {
         self.verify(cluster, reported.finish()?, reporter).await
     }
 
-    /// The guards protect only the keys that the plan writes, and only until they are written.
+    /// Verifies the result, because guards protect only the keys that the plan writes, and only until they are written.
     async fn verify(
         &mut self,
         cluster: &Cluster,

@@ -125,7 +125,7 @@ fn single(key: &Bytes) -> KeyRange {
     }
 }
 
-/// What a run has to write. A range can have both plain keys and Kubernetes objects.
+/// The writes of one run. A range can contain both plain keys and Kubernetes objects.
 struct Work {
     keys: Option<KeyPlan>,
     objects: Option<ObjectPlan>,
@@ -400,7 +400,7 @@ impl Undo<'_> {
         }
     }
 
-    /// Adds the notes that say what to do about the keys that are not written.
+    /// Adds advice about the keys that are not written.
     fn explain(&mut self, plan: &SavedPlan) {
         if self.request.is_namespace() && !plan.is_object_only {
             self.reporter.notes.push(kubernetes::LIMITS.to_owned());

@@ -27,7 +27,7 @@ pub(super) struct Comparison {
     pub state: Spool<KeyValue>,
     /// With `--written-in`, the only keys to compare, and their guards.
     pub written: Option<KeyTable>,
-    /// The earlier state says nothing about keys with these prefixes, so they are never touched.
+    /// Prefixes whose earlier state is unknown, and whose keys are therefore never modified.
     pub excluded: Vec<Bytes>,
     /// Each key under its prefix gets a revision of its own, because Kubernetes uses revisions as resource versions.
     pub layout: Layout,
@@ -36,7 +36,7 @@ pub(super) struct Comparison {
 
 /// The result of a comparison.
 pub(super) struct Differences {
-    /// In the order of their keys.
+    /// The steps, in key order.
     pub steps: Spool<Step>,
     /// The Kubernetes objects among the keys, which have no steps here.
     pub objects: BTreeSet<Bytes>,

@@ -35,12 +35,12 @@ pub(super) struct Reporter {
     pub has_leases: bool,
     /// The revision at which the result was compared with the earlier state.
     pub verified_revision: Option<i64>,
-    /// Sentences for the summary.
+    /// Notes for the summary.
     pub notes: Vec<String>,
 }
 
 impl Reporter {
-    /// `is_applied` tells the results of writes from the steps of a plan.
+    /// Creates a reporter for applied writes if `is_applied`, otherwise for a plan.
     pub fn new(output: Output, is_applied: bool) -> Self {
         Self {
             output,
@@ -63,7 +63,7 @@ impl Reporter {
         self.counts[..=Action::Delete as usize].iter().sum()
     }
 
-    /// Takes back the count of a key that is about to be reported again.
+    /// Decrements the count for a key that is about to be reported again.
     pub fn retract(&mut self, action: Action) {
         self.counts[action as usize] -= 1;
     }

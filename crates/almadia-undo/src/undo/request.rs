@@ -1,4 +1,4 @@
-//! Describes what an undo was asked to do, and writes the commands that it suggests.
+//! Describes an undo request, and builds the follow-up commands that it suggests.
 
 use std::os::unix::ffi::OsStrExt;
 
@@ -25,13 +25,13 @@ pub(super) struct Request<'a> {
     pub common: &'a CommonArguments,
 }
 
-/// The keys that an undo is about.
+/// The keys that an undo targets.
 pub(super) enum Subject {
     Keys(KeyRange),
     Object(NamedObject),
 }
 
-/// Names the object at a key for people.
+/// Describes the object at a key for display.
 pub(super) fn describe(layout: &Layout, key: &[u8]) -> String {
     let name = layout.parse(key).map(|object| match object.namespace {
         Some(namespace) => format!("{object} in namespace {namespace}"),
@@ -49,7 +49,7 @@ impl Request<'_> {
         }
     }
 
-    /// Names the subject for people.
+    /// Describes the subject for display.
     pub fn describe(&self) -> String {
         match &self.subject {
             Subject::Keys(range) => printable(&range.key),
@@ -100,7 +100,7 @@ impl Request<'_> {
         self.command(&self.plan_flags(plan))
     }
 
-    /// The command that takes back the reported writes, if there are any.
+    /// Returns the command that reverses the reported writes, if there are any.
     pub fn reverse_command(&self, reporter: &Reporter) -> Option<String> {
         let mut flags = vec![format!("--to-revision {}", reporter.revisions.first()? - 1)];
         flags.extend(revisions::flags(&revisions::intervals(&reporter.revisions)));
@@ -209,7 +209,7 @@ impl Request<'_> {
     }
 }
 
-/// The words that name an object, for kubectl and for `almadia kube`.
+/// Returns the arguments that identify an object to kubectl and `almadia kube`.
 fn operands(object: ObjectKey<'_>) -> String {
     let namespace = object
         .namespace

@@ -64,7 +64,7 @@ fn contained_in(intervals: &[Interval]) -> impl Fn(i64) -> bool {
     }
 }
 
-/// Asks for the changes of the keys in these revisions, with their values.
+/// Builds a query for the keys' changes and values in these revisions.
 pub(super) fn query(range: &KeyRange, revisions: Interval) -> Query {
     Query {
         keys: Some(range.clone()),

@@ -45,7 +45,7 @@ impl SavedPlan {
 
 /// The file for the plan of one command on one cluster.
 pub(super) struct PlanFile {
-    /// `None` without a home directory.
+    /// The state directory, or `None` if there is no home directory.
     directory: Option<PathBuf>,
     /// The cluster and the arguments that determine the plan.
     identity: String,
@@ -68,7 +68,7 @@ impl PlanFile {
         Some(self.directory.as_ref()?.join(name))
     }
 
-    /// The saved plan; `None` also for a damaged file.
+    /// Loads the saved plan, or returns `None` if it is missing or corrupt.
     pub fn load(&self) -> Option<SavedPlan> {
         let saved: Value = serde_json::from_slice(&std::fs::read(self.path()?).ok()?).ok()?;
         (saved["identity"] == self.identity).then_some(SavedPlan {
@@ -115,7 +115,7 @@ impl PlanFile {
         Ok(())
     }
 
-    /// Forgets the plan.
+    /// Deletes the saved plan.
     pub fn remove(&self) {
         if let Some(path) = self.path() {
             // The file usually does not exist.
@@ -139,7 +139,7 @@ mod tests {
     };
 
     #[test]
-    fn a_plan_is_found_only_by_its_own_command() {
+    fn plan_is_loaded_only_by_matching_command() {
         let directory = tempfile::tempdir().unwrap();
         let file = |identity: &str| PlanFile {
             directory: Some(directory.path().join("undo")),

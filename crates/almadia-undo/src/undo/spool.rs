@@ -60,7 +60,7 @@ impl<M: Message + Default> SpoolWriter<M> {
 }
 
 impl<M: Message + Default> Spool<M> {
-    /// Continues at the start, 0, or at the offset of a message.
+    /// Seeks to 0 or to the offset of a message.
     pub fn seek(&mut self, offset: u64) -> Result<(), CommandError> {
         self.file.seek(SeekFrom::Start(offset)).map(drop).map_err(failed)
     }

@@ -159,9 +159,9 @@ fn merge(
 mod tests {
     use super::*;
 
-    /// Promise: the result is that of a map, however often the versions are written out and merged.
+    /// The result matches a map, regardless of how often runs are spilled and merged.
     #[test]
-    fn the_last_version_of_each_key_wins() {
+    fn last_version_of_each_key_wins() {
         for run_bytes_max in [0, 1000, RUN_BYTES_MAX] {
             let mut builder = StateBuilder {
                 run_bytes_max,

@@ -3,7 +3,7 @@
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
-/// What happens to a key.
+/// The action that an undo takes on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum Action {
     /// A deleted key is created again.
@@ -24,7 +24,7 @@ pub(super) enum Action {
     Fail = 7,
 }
 
-/// One line of a plan.
+/// One step of a plan.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Step {
     #[prost(enumeration = "Action", tag = "1")]
@@ -39,22 +39,23 @@ pub(super) struct Step {
     /// The key is written only if this is still its modification revision; 0 means that it must not exist.
     #[prost(int64, tag = "5")]
     pub guard: i64,
-    /// An explanation for people.
+    /// A human-readable explanation.
     #[prost(string, tag = "6")]
     pub reason: String,
-    /// A stage is complete before the next one begins.
+    /// The step's stage. Each stage completes before the next begins.
     #[prost(uint32, tag = "7")]
     pub stage: u32,
     /// Only adjacent steps of the same group share a transaction.
     #[prost(uint64, tag = "8")]
     pub group: u64,
-    /// How much longer than usual the next stage waits.
+    /// Additional delay before the next stage.
     #[prost(uint64, tag = "9")]
     pub pause_ms: u64,
-    /// Such steps are written first, so that no state on the way needs more of a quota than the final one.
+    /// Whether the step frees space. Such steps run first, so that no intermediate state needs more quota than the
+    /// final one.
     #[prost(bool, tag = "10")]
     pub frees_space: bool,
-    /// What the user can do about the step. The summary has each advice once.
+    /// Advice for the user, which the summary deduplicates.
     #[prost(string, tag = "11")]
     pub advice: String,
 }
@@ -78,7 +79,7 @@ pub(super) enum LiveLeases {
     Overwrite,
 }
 
-/// The options that decide about a key.
+/// The options that determine the action for a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub deletes_created: bool,
@@ -120,7 +121,7 @@ impl Step {
         self.action() <= Action::Delete
     }
 
-    /// The step with another action, which does not write.
+    /// Replaces the step's action with one that does not write.
     pub fn instead(self, action: Action, reason: &str) -> Self {
         Self {
             action: action.into(),
@@ -130,7 +131,7 @@ impl Step {
         }
     }
 
-    /// The step with a sentence for the summary.
+    /// Attaches advice for the summary.
     pub fn advising(self, advice: &str) -> Self {
         Self {
             advice: advice.to_owned(),
@@ -225,7 +226,7 @@ pub(super) fn decide(
     })
 }
 
-/// Says why the write would change the key's holder. The store cannot tell a lock from another key with a lease.
+/// Returns why the write would change the key's holder. The store cannot distinguish a lock from other leased keys.
 fn lock_reason(
     earlier: Option<&KeyValue>,
     current: Option<&KeyValue>,
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_has_its_step() {
+    fn decide_maps_each_difference_to_action() {
         use Action::*;
         for (earlier, current, is_lease_gone, rules, expected) in [
             (pair("a", 0, 2), None, false, DEFAULT, Some((Restore, 0, 0))),
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_changes_hands_only_on_request() {
+    fn lock_holder_changes_only_on_request() {
         let careful = Rules {
             live_leases: LiveLeases::Skip,
             ..THOROUGH
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_guard_is_a_conflict_unless_the_write_is_done() {
+    fn failed_guard_is_conflict_unless_already_written() {
         let put = decide(pair("a", 0, 2), None, false, DEFAULT).unwrap();
         let delete = decide(None, pair("b", 0, 9), false, THOROUGH).unwrap();
         for (step, current, expected) in [

@@ -15,7 +15,7 @@ fn timeline(number: u32) -> Timeline {
     }
 }
 
-/// The cluster writes one revision per second.
+/// Returns the mark at `second` for a cluster that writes one revision per second.
 fn mark(second: u64) -> Mark {
     Mark {
         position: Position::new(second as i64, 0),
@@ -62,7 +62,7 @@ fn restorable(catalog: &Catalog) -> BTreeSet<i64> {
 }
 
 #[test]
-fn names_are_golden_and_other_names_are_ignored() {
+fn names_match_golden_format_and_unknown_names_are_ignored() {
     let timeline = Timeline {
         is_encrypted: true,
         ..timeline(2)
@@ -80,10 +80,10 @@ fn names_are_golden_and_other_names_are_ignored() {
     assert!(catalog(&others.collect()).timelines().is_empty());
 }
 
-/// Promise: with any set of chunks, exactly the revisions that a snapshot and unbroken chunks lead to are restorable, and
+/// For any set of chunks, exactly the revisions reachable from a snapshot through contiguous chunks are restorable, and
 /// deleting the covered chunks changes nothing.
 #[test]
-fn intervals_agree_with_a_search() {
+fn intervals_match_exhaustive_search() {
     for seed in 0..200 {
         let (mut rng, one) = (Rng(seed), timeline(1));
         let spans = Vec::from_iter((0..rng.below(14)).map(|_| (rng.below(30) as u64, rng.below(9) as u64)));
@@ -127,9 +127,9 @@ fn intervals_agree_with_a_search() {
     }
 }
 
-/// Promise: after a clean stop, the loss of the last changes is noticed.
+/// It makes the loss of the last changes detectable after a clean shutdown.
 #[test]
-fn the_empty_chunk_at_the_end_stays() {
+fn trailing_empty_chunk_is_retained() {
     let [first, changes, last] = [(0, 0), (0, 9), (9, 9)].map(|(start, end)| chunk(timeline(1), start, end));
     let mut names = BTreeSet::from([
         first.name(),
@@ -145,7 +145,7 @@ fn the_empty_chunk_at_the_end_stays() {
     assert_eq!(catalog(&names).holes().len(), 1);
 }
 
-/// Promise: wherever pruning is interrupted, every point of the retention period is restorable and no chain has a hole.
+/// Wherever pruning is interrupted, every point of the retention period is restorable and no chain has a gap.
 #[test]
 fn retention_never_breaks_a_chain() {
     for seed in 0..30 {
@@ -177,7 +177,7 @@ fn retention_never_breaks_a_chain() {
 }
 
 #[test]
-fn nothing_expires_through_a_jump_a_missing_snapshot_or_another_cluster() {
+fn nothing_expires_on_clock_jump_missing_snapshot_or_foreign_cluster() {
     let old = chain(timeline(1), 0, 100);
     let expired_with =
         |new: BTreeSet<String>, head: Chunk| expired(&catalog(&(&old | &new)), &head, 50_000).len();
@@ -201,7 +201,7 @@ fn nothing_expires_through_a_jump_a_missing_snapshot_or_another_cluster() {
 }
 
 #[test]
-fn a_timeline_stays_while_its_successor_needs_it() {
+fn timeline_is_retained_while_successor_needs_it() {
     let (old, new) = (
         chain(timeline(1), 0, 100),
         Timeline {

@@ -75,7 +75,7 @@ fn history(rng: &mut Rng, steps_count: usize, value_bytes: usize) -> Vec<Step> {
     steps
 }
 
-/// Some keys differ only after the part that the index has.
+/// Generates keys, some of which differ only beyond the prefix stored in the index.
 fn key(number: usize) -> Bytes {
     format!("/{}{}/{number}", number % 4, "long".repeat(number % 2 * 80)).into()
 }
@@ -177,7 +177,7 @@ impl Location {
         }
     }
 
-    /// Only its name is used.
+    /// Stores a dummy snapshot, of which only the name is used.
     fn put_snapshot(&self, mark: Mark) -> PathBuf {
         let snapshot = Snapshot {
             timeline: self.timeline,

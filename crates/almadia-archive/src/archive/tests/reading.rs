@@ -1,4 +1,4 @@
-//! Reads changes and resolves points, in intact and in damaged archives.
+//! Tests reading changes and resolving points in intact and corrupt archives.
 
 use almadia_client::key_range::{KeyRange, prefix_range};
 
@@ -11,9 +11,9 @@ fn complete(steps: &[Step]) -> Vec<usize> {
         .collect()
 }
 
-/// Promise: however two jobs cut a history into chunks, a query returns exactly its changes, each once and in order.
+/// However two jobs split a history into chunks, a query returns exactly its changes, in order.
 #[tokio::test]
-async fn overlapping_chunks_give_the_history() {
+async fn overlapping_chunks_yield_each_change_once() {
     for seed in 0..12 {
         let (mut rng, location) = (Rng(seed), Location::new(seed % 6 == 0));
         // With large values, a chunk has several blocks and several age frames.
@@ -48,7 +48,7 @@ async fn overlapping_chunks_give_the_history() {
     }
 }
 
-/// Promise: a revision includes no later event, and a time includes everything up to that millisecond.
+/// A revision includes no later event, and a time includes everything up to that millisecond.
 #[tokio::test]
 async fn times_and_revisions_resolve_to_their_positions() {
     for seed in 0..6 {
@@ -87,9 +87,9 @@ async fn times_and_revisions_resolve_to_their_positions() {
     }
 }
 
-/// Promise: a chunk that is changed, cut or extended anywhere is reported as damaged, with the last point before it.
+/// A modified, truncated or extended chunk is reported as corrupt, along with the last point before it.
 #[tokio::test]
-async fn every_damage_is_detected() {
+async fn any_chunk_corruption_is_detected() {
     for (is_encrypted, rounds) in [(false, 300), (true, 20)] {
         let (mut rng, location) = (Rng(1), Location::new(is_encrypted));
         let steps = history(&mut rng, 30, 5);
@@ -125,9 +125,8 @@ async fn every_damage_is_detected() {
     }
 }
 
-/// Promise: a query for one key reads only the blocks that may have it.
 #[tokio::test]
-async fn a_query_does_not_read_other_blocks() {
+async fn single_key_query_skips_unrelated_blocks() {
     let (mut rng, location) = (Rng(2), Location::new(false));
     let steps = history(&mut rng, 40, 9000);
     location.put_snapshot(steps[0].mark);
@@ -147,9 +146,9 @@ async fn a_query_does_not_read_other_blocks() {
     assert!(read_prefix("/3").await.is_err());
 }
 
-/// Promise: a reader survives a merge that replaces the chunks it has listed, and a damaged chunk that has a copy.
+/// A reader tolerates a merge that replaces the listed chunks, and a corrupt chunk that has a copy.
 #[tokio::test]
-async fn other_chunks_replace_a_vanished_or_damaged_one() {
+async fn reader_falls_back_on_missing_or_corrupt_chunk() {
     let (mut rng, location) = (Rng(3), Location::new(false));
     let steps = history(&mut rng, 30, 5);
     let (first, last, query) = (&steps[0], &steps[steps.len() - 1], Query::everything());
@@ -169,9 +168,8 @@ async fn other_chunks_replace_a_vanished_or_damaged_one() {
     assert!(archive.damages()[0].contains("the content of another chunk"));
 }
 
-/// Promise: each point that cannot be restored gets its cause and the nearest point that can.
 #[tokio::test]
-async fn errors_name_the_cause_and_the_nearest_point() {
+async fn errors_report_cause_and_nearest_restorable_point() {
     let (mut rng, mut location) = (Rng(4), Location::new(false));
     let steps = history(&mut rng, 200, 1);
     let at = |revision| {
@@ -214,9 +212,9 @@ async fn errors_name_the_cause_and_the_nearest_point() {
     assert!(error.contains("another cluster"), "{error}");
 }
 
-/// Promise: a revision that a restored cluster has written again is never picked silently.
+/// A revision number that a restored cluster has reused is never resolved silently.
 #[tokio::test]
-async fn a_revision_of_two_histories_is_ambiguous() {
+async fn revision_in_two_histories_is_ambiguous() {
     let (mut rng, mut location) = (Rng(5), Location::new(false));
     let old = history(&mut rng, 40, 1);
     location.put_snapshot(old[0].mark);
@@ -267,7 +265,7 @@ async fn a_revision_of_two_histories_is_ambiguous() {
 }
 
 #[tokio::test]
-async fn an_encrypted_archive_is_listed_without_a_key_but_not_read() {
+async fn encrypted_archive_can_be_listed_but_not_read_without_key() {
     let (mut rng, mut location) = (Rng(6), Location::new(true));
     let steps = history(&mut rng, 10, 1);
     location.put_snapshot(steps[0].mark);

@@ -46,7 +46,7 @@ impl Recorder {
         }));
     }
 
-    /// A refused command changes nothing.
+    /// Applies a command. A rejected command has no effect.
     fn apply(&mut self, kind: Kind) {
         self.enter(Command::from(kind).into());
     }
@@ -136,9 +136,9 @@ async fn restore(location: &Location, target: Target) -> (String, Arc<View>) {
     )
 }
 
-/// Promise: later snapshots never change the ID of a point, and members have one ID exactly if they have one state.
+/// Later snapshots never change the ID of a point, and members share an ID exactly when they share a state.
 #[tokio::test]
-async fn the_cluster_id_follows_the_state() {
+async fn cluster_id_is_derived_from_restored_state() {
     for (is_excluding, remaining_ms) in [(false, 0), (false, 5000), (true, 0)] {
         let (mut location, mut recorder, first) = started();
         location.excluded.extend(is_excluding.then(|| "/events/".into()));
@@ -164,9 +164,9 @@ async fn the_cluster_id_follows_the_state() {
     }
 }
 
-/// Promise: whichever lease events were dropped, every key is restored and attached to its lease.
+/// Every key is restored and attached to its lease, whichever lease events were dropped.
 #[tokio::test]
-async fn keys_keep_their_leases_without_the_events() {
+async fn keys_keep_leases_when_lease_events_are_dropped() {
     for seed in 0..12 {
         let ((location, mut recorder, _), mut rng) = (started(), Rng(seed));
         for _ in 0..80 {
@@ -202,9 +202,9 @@ async fn keys_keep_their_leases_without_the_events() {
     }
 }
 
-/// Promise: the revisions before a new timeline's snapshot are restorable, without the keys that either side excludes.
+/// Revisions before a new timeline's snapshot are restorable, except for keys that either timeline excludes.
 #[tokio::test]
-async fn a_change_of_settings_leaves_no_gap() {
+async fn settings_change_leaves_no_gap() {
     let (mut location, mut recorder, _) = started();
     for excluded in ["/a", "/b", "/none"] {
         location.excluded = vec![excluded.into()];
@@ -223,9 +223,9 @@ async fn a_change_of_settings_leaves_no_gap() {
     }
 }
 
-/// Promise: an undo reads around a damaged snapshot, as a restore does.
+/// Like a restore, an undo works around a corrupt snapshot.
 #[tokio::test]
-async fn an_older_snapshot_gives_the_state_of_keys() {
+async fn key_state_falls_back_to_older_snapshot() {
     let (location, mut recorder, _) = started();
     recorder.put("a", 0);
     recorder.put("a", 0);
@@ -250,7 +250,7 @@ async fn an_older_snapshot_gives_the_state_of_keys() {
     assert_eq!((version, archive.damages().len()), (2, 1));
 }
 
-/// Promise: a lost snapshot of any timeline is reported, and one that was never taken fails nothing.
+/// A lost snapshot in any timeline is reported, but one that was never taken is not an error.
 #[tokio::test]
 async fn verify_finds_lost_snapshots() {
     for awaits_snapshot in [false, true] {

@@ -1,4 +1,4 @@
-//! Walks and resolves archives with several timelines, and with damage.
+//! Tests walking and resolving archives with several timelines or corrupt objects.
 
 use super::*;
 
@@ -40,7 +40,7 @@ async fn walked(location: &Location, window: Window) -> String {
 }
 
 #[tokio::test]
-async fn a_rollback_hides_no_change() {
+async fn walk_includes_rolled_back_changes() {
     for settings in [0, 1] {
         let mut location = Location::new(false);
         put_interval(&location, &revisions(5, START_MS));
@@ -53,9 +53,9 @@ async fn a_rollback_hides_no_change() {
     }
 }
 
-/// Promise: of two jobs with different settings, the one with all keys is read, and no other choice is guessed.
+/// Of two jobs with different settings, the one with all keys is read. Other choices are never guessed.
 #[tokio::test]
-async fn the_most_complete_timeline_is_read() {
+async fn most_complete_timeline_is_preferred() {
     let (mut location, steps) = (Location::new(false), revisions(9, START_MS));
     put_interval(&location, &steps);
     location.change_settings(&[]);
@@ -87,9 +87,9 @@ async fn the_most_complete_timeline_is_read() {
     }
 }
 
-/// Promise: damage before a later snapshot is a notice, and the loss of the newest changes is an error.
+/// Corruption before a later snapshot causes a notice, and losing the newest changes causes an error.
 #[tokio::test]
-async fn a_walk_continues_at_the_next_snapshot() {
+async fn walk_resumes_at_next_snapshot_after_corruption() {
     for is_deleted in [false, true] {
         let (location, steps) = (Location::new(false), revisions(7, START_MS));
         let chunks = Vec::from_iter(steps.windows(2).map(|pair| location.put_chunk(pair)));

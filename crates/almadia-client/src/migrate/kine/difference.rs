@@ -12,7 +12,7 @@ use super::listing::Listing;
 use crate::error::CommandError;
 use crate::output::escaped;
 
-/// A message names this many keys, and counts the others.
+/// Maximum number of keys listed in a message. The rest are only counted.
 const NAMED_KEYS_MAX: usize = 5;
 
 pub(super) struct Difference {
@@ -20,7 +20,7 @@ pub(super) struct Difference {
     written: BTreeSet<(i64, Bytes)>,
     /// The keys without a TTL that only the target has.
     deleted: Vec<Bytes>,
-    /// The same with a TTL. kine deletes these itself, so they do not show that a client is running.
+    /// The keys with a TTL that only the target has. kine expires these itself, so they do not imply a running client.
     expired: Vec<Bytes>,
 }
 
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_but_an_expiry_is_a_write() {
+    fn all_changes_except_expiry_count_as_writes() {
         let writes = |kine, target| between(kine, target).1.describe_writes();
         assert_eq!(writes(&[("/a", 2, 0)], &[("/a", 2, 0), ("/b", 3, 15)]), None);
         assert_eq!(writes(&[], &[("/a", 2, 0)]).unwrap(), "/a");
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn another_value_at_the_same_revision_differs() {
+    fn detects_different_value_at_same_revision() {
         let (listing, mut difference) = between(&[("/a", 2, 0)], &[]);
         let mut copy = listing.get(&"/a".into()).unwrap().unwrap();
         copy.value = "other".into();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_does_not_continue_the_target_is_rejected() {
+    fn diverged_source_is_rejected() {
         let check = |kine, target, current| {
             let checked = between(kine, target).1.check_continues(10, current);
             checked.map_err(|error| error.to_string())

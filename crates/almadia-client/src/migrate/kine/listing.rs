@@ -19,8 +19,8 @@ const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 /// The first revision that a key can have in etcd.
 const REVISION_MIN: i64 = 2;
 
-/// kine lists by key and the target imports by revision, so the values wait in a file. The file has no name, so it is gone however
-/// the process ends.
+/// The keys of kine at one revision. kine lists by key but the target imports by revision, so the values are buffered
+/// in an anonymous file, which disappears however the process exits.
 pub(super) struct Listing {
     pub(super) revision: i64,
     /// When `revision` was current.
@@ -50,7 +50,7 @@ impl Listing {
         })
     }
 
-    /// Skips the keys that it already has.
+    /// Adds pairs, skipping keys that are already listed.
     pub(super) fn add(&mut self, pairs: &[KeyValue]) -> Result<(), CommandError> {
         for pair in pairs {
             if pair.key == COMPACTION_KEY || self.entries.contains_key(&pair.key) {
@@ -145,7 +145,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_key_gets_a_version_and_a_possible_create_revision() {
+    fn key_is_assigned_version_and_valid_create_revision() {
         for (listed, stored) in [(0, 9), (1, 9), (2, 2), (9, 9), (10, 9)] {
             let (mut listing, mut pair) = (Listing::new(20).unwrap(), pair("/a", 9, 60));
             pair.create_revision = listed;

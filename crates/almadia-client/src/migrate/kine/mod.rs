@@ -25,7 +25,7 @@ use crate::progress::Progress;
 /// kine has no cluster ID. The comparison of each pass detects another database.
 const SOURCE_ID: u64 = u64::from_be_bytes(*b"\0\0\0\0kine");
 
-/// A cut-over needs this long without a write. A running API server renews its leases every 10 s.
+/// Minimum time without writes before a cut-over. A running API server renews its leases every 10 s.
 const QUIET_MIN: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -35,7 +35,7 @@ pub(super) struct Kine {
     cluster: Cluster,
 }
 
-/// Asks without a login, which kine does not serve.
+/// Checks whether the source is kine. Does not log in, because kine does not support that.
 pub(in crate::migrate) async fn is_kine(source: &Cluster) -> Result<bool, CommandError> {
     match source
         .ask(
@@ -159,7 +159,7 @@ mod tests {
         "über",
     ];
 
-    /// The ways in which releases continue a list.
+    /// The pagination behavior of different kine releases.
     #[derive(Clone, Copy, Debug)]
     enum Paging {
         /// v0.10: one prefix in the order of revisions, after the revision of the start key.
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_of_paging_gives_all_keys() {
+    fn every_pagination_mode_returns_all_keys() {
         for limit in 2..10 {
             for (paging, count) in [
                 (Paging::ByRevision, 6),
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_ends_early_or_never_is_rejected() {
+    fn truncated_or_endless_list_is_rejected() {
         let ends_early = |request: &RangeRequest| match request.key.starts_with(b"/registry") {
             true => RangeResponse::default(),
             false => serve(Paging::Range, request),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_called_kine_without_ids_is_kine() {
+    fn kine_is_detected_by_name_and_missing_ids() {
         for (cluster_id, id, name, expected) in [
             (0, 0, "kine", true),
             (7, 8, "kine", false),

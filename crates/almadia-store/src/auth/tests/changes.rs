@@ -1,6 +1,4 @@
-//! Tests changes of users and roles: results, errors and revisions.
-//!
-//! B… names a row of SURFACE.md: here B6.1, B6.3, B6.4 and B6.8.
+//! Tests changes to users and roles: results, errors and revisions.
 
 use super::*;
 use crate::auth::AuthTable;
@@ -18,9 +16,9 @@ fn check(state: &mut View, kind: AuthChangeKind, expected: Result<u64, No>) {
     assert_eq!(AuthTable::decode(state.auth.encode()), Ok(state.auth.clone()));
 }
 
-/// As etcd 3.5.30 answers, one after the other.
+/// The expected responses are those of etcd 3.5.30.
 #[test]
-fn each_change_with_its_refusals() {
+fn auth_changes_return_expected_revisions_and_errors() {
     let state = &mut View::empty();
     check(state, enable(), Err(No::RootUserMissing));
     check(state, disable(), Ok(1));
@@ -70,7 +68,7 @@ fn each_change_with_its_refusals() {
 
 /// The last root user cannot be removed while auth is enabled. Enabling makes no new revision, disabling does.
 #[test]
-fn root_stays_while_permissions_count() {
+fn root_cannot_be_removed_while_auth_is_enabled() {
     let state = &mut with_ann();
     let revision = state.auth.revision();
     assert_eq!(revision, 7, "six changes and the start; enabling is none");
@@ -90,9 +88,9 @@ fn root_stays_while_permissions_count() {
     check(state, enable(), Err(No::RootRoleMissing));
 }
 
-/// B6.4: deleting a role removes it from its users. A new role of that name has neither its users nor its permissions.
+/// A recreated role inherits neither the users nor the permissions of the deleted one.
 #[test]
-fn a_deleted_role_leaves_its_users() {
+fn deleted_role_is_revoked_from_users() {
     let state = &mut with_ann();
     check(state, role_delete("r"), Ok(8));
     assert_eq!(state.auth.user("ann").unwrap().roles().count(), 0);
@@ -102,10 +100,10 @@ fn a_deleted_role_leaves_its_users() {
     assert_eq!(refused, Err(No::PermissionDenied.into()));
 }
 
-/// Disabling and enabling auth changes the secret that signs tokens: a secret that leaked, with a backup perhaps, can sign no more. While
-/// auth is enabled the secret stays.
+/// Disabling and re-enabling auth rotates the signing secret, which invalidates one that leaked, for example through a
+/// backup. The secret does not change while auth is enabled.
 #[test]
-fn each_beginning_has_a_secret_of_its_own() {
+fn reenabling_auth_rotates_token_secret() {
     let state = &mut with_ann();
     let other = AuthChangeKind::Enable(AuthEnable {
         token_secret: Bytes::from_static(b"another"),
@@ -117,9 +115,9 @@ fn each_beginning_has_a_secret_of_its_own() {
     assert_eq!(state.auth.token_secret().as_ref(), b"another");
 }
 
-/// B6.5: which tokens are valid, by the revision at which they were issued.
+/// A token's validity depends on the auth revision at which it was issued.
 #[test]
-fn tokens_end_with_password_user_and_service() {
+fn password_change_user_delete_and_auth_disable_invalidate_tokens() {
     let state = &mut with_ann();
     let issued = state.auth.revision();
     assert!(state.auth.honours("ann", issued) && !state.auth.honours("bob", issued));

@@ -1,6 +1,6 @@
-//! Tests changes of users and roles between the check of a command and its application.
+//! Tests auth changes that occur between proposing a command and applying it.
 //!
-//! B6.8: every member must decide the same.
+//! Every member must reach the same decision.
 
 use super::*;
 use crate::auth::AuthTable;
@@ -21,7 +21,7 @@ fn txn_that_compares(key: &str) -> Kind {
 
 /// A command that was proposed before a change and is applied after it.
 #[test]
-fn a_change_comes_first() {
+fn command_with_stale_auth_revision_is_rejected() {
     let mut state = with_ann();
     let verified = state.auth.revision();
     apply_as(&mut state, "ann", verified, put("a", 0)).unwrap();
@@ -52,7 +52,7 @@ fn a_change_comes_first() {
 
 /// The user is gone, has lost a role, or auth was disabled or enabled.
 #[test]
-fn the_user_is_not_what_it_was() {
+fn authorization_uses_user_state_at_apply_time() {
     let mut state = with_ann();
     let denied = Err(Refusal::Auth(AuthRefusal::PermissionDenied));
     change(&mut state, user_revoke("ann", "r")).unwrap();
@@ -89,7 +89,7 @@ fn the_user_is_not_what_it_was() {
 
 /// The cluster's own commands always pass, and no client can send them.
 #[test]
-fn the_cluster_itself_needs_no_permission() {
+fn internal_commands_bypass_authorization() {
     use almadia_command::{AlarmChange, AlarmKind, LeaseCheckpoint, LeaseRevoke};
     let mut state = with_ann();
     force(&mut state, lease_grant(1)).unwrap();
@@ -121,7 +121,6 @@ fn the_cluster_itself_needs_no_permission() {
     assert!(state.get(b"x").is_none());
 }
 
-/// Transactions that are nested too deeply are rejected, not followed.
 #[test]
 fn nesting_is_bounded() {
     use almadia_command::{Operation, OperationKind};
@@ -177,9 +176,9 @@ fn any_command() -> impl Strategy<Value = (Kind, Option<&'static str>, u64)> {
 }
 
 proptest! {
-    /// A member that restarts, or joins, at any point decides the same as one that was never stopped.
+    /// A member that restarts or joins at any point makes the same decisions as one that never stopped.
     #[test]
-    fn a_restart_changes_no_decision(
+    fn restart_does_not_affect_authorization(
         commands in proptest::collection::vec(any_command(), 0..60),
         restart in 0usize..60,
     ) {

@@ -42,7 +42,7 @@ const LEASES: [(i64, &[&str]); 3] = [(5, &[]), (6, &["b"]), (7, &["a", "x"])];
 /// Kind, key and range end of each permission; `None` is the role root.
 type Granted = Option<Vec<(i32, &'static str, &'static str)>>;
 
-/// What each kind of role is granted.
+/// Returns the permissions of each test role.
 fn roles() -> Vec<Granted> {
     let mut roles = vec![
         None,
@@ -64,7 +64,7 @@ fn roles() -> Vec<Granted> {
     roles
 }
 
-/// The model: what one user may do, key by key.
+/// A reference model that checks a user's permissions key by key.
 struct Model {
     granted: Granted,
 }
@@ -232,7 +232,7 @@ fn compares() -> Vec<Kind> {
     kinds
 }
 
-/// A store with a key of every kind, the leases, and one user of each role, by its number.
+/// Builds a store with keys of every kind, the leases, and a numbered user for each role.
 fn scene(roles: &[Granted]) -> View {
     let mut state = View::empty();
     for key in ["A", "a", "b", "c", "x"] {
@@ -298,7 +298,7 @@ fn check(state: &View, user: &str, model: &Model, kind: &Kind) {
 }
 
 #[test]
-fn every_field_for_every_role() {
+fn command_permissions_match_model() {
     let roles = roles();
     let state = scene(&roles);
     let mut kinds: Vec<Kind> = operations().iter().flat_map(placements).collect();
@@ -331,9 +331,9 @@ fn every_field_for_every_role() {
     assert!(cases >= 2000, "only {cases} cases");
 }
 
-/// The same for reads outside the log: ranges (watches too), and the keys of leases.
+/// Covers reads that bypass the log: ranges, watches and lease keys.
 #[test]
-fn every_read_for_every_role() {
+fn read_permissions_match_model() {
     let roles = roles();
     let state = scene(&roles);
     let mut cases = 0;

@@ -1,4 +1,4 @@
-//! Tests backups: the state comes back, also as a new cluster, and damage is detected.
+//! Tests restoring backups, including as a new cluster, and detecting corruption.
 
 use crate::disk::common::{Member, compact, delete, noise, open, put, small, state_of};
 use almadia_command::{LogIndex, Revision, Term};
@@ -48,7 +48,7 @@ fn keys_of(view: &View) -> Vec<(Vec<u8>, i64)> {
 }
 
 #[test]
-fn b5_2_a_backup_comes_back_as_it_was() {
+fn backup_round_trips() {
     let (mut member, bytes) = written();
     let (disk, mut store) = unpack(&bytes, None).unwrap();
     let before = member.store.publish();
@@ -60,7 +60,7 @@ fn b5_2_a_backup_comes_back_as_it_was() {
 }
 
 #[test]
-fn a_new_cluster_begins_where_it_is_told() {
+fn restore_applies_new_cluster_overrides() {
     let (mut member, bytes) = written();
     let before = member.store.publish();
     let beginning = Beginning {
@@ -84,7 +84,7 @@ fn a_new_cluster_begins_where_it_is_told() {
 }
 
 #[test]
-fn a_directory_with_a_store_is_left_alone() {
+fn restore_rejects_directory_with_existing_store() {
     let (member, bytes) = written();
     let disk = Arc::new(member.disk.clone());
     let refused = Archive::open(&bytes[..])
@@ -93,9 +93,9 @@ fn a_directory_with_a_store_is_left_alone() {
     assert!(matches!(refused, Err(KeeperError::Transfer(_))), "{refused:?}");
 }
 
-/// One flipped bit in any byte, or a cut at any length, gives an error.
+/// A flipped bit in any byte, or truncation at any length, causes an error.
 #[test]
-fn no_damage_passes() {
+fn restore_detects_any_corruption() {
     let (_, bytes) = written();
     for at in 0..bytes.len() {
         let mut damaged = bytes.clone();
@@ -110,9 +110,9 @@ fn no_damage_passes() {
     assert!(unpack(&more, None).is_err(), "more follows");
 }
 
-/// Promise: an inspection reports what a restore gives, and notices any changed or missing byte.
+/// Inspection reports the state that a restore produces, and detects any changed or missing byte.
 #[test]
-fn an_inspection_agrees_with_a_restore() {
+fn inspect_matches_restore() {
     let (mut member, bytes) = written();
     let view = member.view();
     let inspect = |bytes: &[u8], at| Archive::open(bytes).and_then(|archive| archive.inspect(at));

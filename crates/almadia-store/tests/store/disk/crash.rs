@@ -1,6 +1,6 @@
-//! Tests power loss at every moment: a start finds a complete state.
+//! Tests that recovery finds a complete state after a power loss at any point.
 //!
-//! It is never older than the last acknowledged checkpoint.
+//! The recovered state is never older than the last acknowledged checkpoint.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use almadia_disk::{Loss, MemDisk};
 use almadia_store::disk::SnapshotSink;
 use proptest::prelude::*;
 
-/// What was acknowledged after this many calls to the disk.
+/// The state that was acknowledged after a given number of disk operations.
 struct Acknowledged {
     at_step: usize,
     /// Index in the list of states.
     state: usize,
 }
 
-/// A working member, with every state that a start may find, in order.
+/// A running member, with all states that recovery may find, in order.
 struct Work {
     member: Member,
     states: Vec<State>,
@@ -141,9 +141,9 @@ impl Work {
     }
 }
 
-/// After every call: with all unsynced bytes and names lost, with all kept, and with some of them.
+/// Crashes after every disk operation, losing all, none or some of the unsynced data and names.
 #[test]
-fn every_moment_leaves_a_whole_state() {
+fn crash_at_any_point_recovers_complete_state() {
     let mut work = Work::new();
     work.whole_life();
     let recording = work.member.disk.recording().unwrap();
@@ -161,9 +161,8 @@ fn every_moment_leaves_a_whole_state() {
     }
 }
 
-/// A crash while a start cleans up after an earlier crash.
 #[test]
-fn a_crash_at_start_is_survived() {
+fn recovers_from_crash_during_recovery() {
     let mut work = Work::new();
     work.whole_life();
     let recording = work.member.disk.recording().unwrap();
@@ -185,9 +184,8 @@ fn a_crash_at_start_is_survived() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
-    /// The same with random subsets of the unsynced work.
     #[test]
-    fn any_mixture_of_lost_writes_leaves_a_whole_state(seed: u64, at: prop::sample::Index) {
+    fn random_loss_of_unsynced_writes_recovers_complete_state(seed: u64, at: prop::sample::Index) {
         let mut work = Work::new();
         work.whole_life();
         let recording = work.member.disk.recording().unwrap();
@@ -197,9 +195,9 @@ proptest! {
     }
 }
 
-/// Found by the simulator: the power failed before the first manifest had its name.
+/// Found by the simulator: power failed before the first manifest was renamed into place.
 #[test]
-fn an_interrupted_first_start_can_be_repeated() {
+fn interrupted_first_start_can_be_retried() {
     let disk: Arc<dyn almadia_disk::Disk> = Arc::new(MemDisk::new());
     drop(disk.create("MANIFEST-1.tmp").unwrap());
     almadia_store::disk::Keeper::open(disk.clone(), Default::default()).unwrap();

@@ -1,6 +1,6 @@
-//! Tests damaged files: opening or scrubbing detects every changed byte.
+//! Tests that opening or scrubbing detects every corrupt byte.
 //!
-//! Damage never leads to wrong data.
+//! Corruption never results in wrong data.
 
 use crate::disk::common::{Member, State, compact, delete, open, put, small, state_of};
 use almadia_disk::{Disk, MemDisk};
@@ -29,7 +29,7 @@ fn two_checkpoints() -> (Member, State, State) {
     (member, older, newest)
 }
 
-/// The keeper's files, with their directories.
+/// Returns the paths of the disk store's files.
 fn files(disk: &MemDisk) -> Vec<String> {
     let segments = disk
         .list("seg")
@@ -39,7 +39,7 @@ fn files(disk: &MemDisk) -> Vec<String> {
     disk.list("").unwrap().into_iter().chain(segments).collect()
 }
 
-/// Opening a damaged disk gives one of the two states, and the older one only with a report.
+/// Asserts that opening a corrupt disk yields one of the two states, and reports corruption if it is the older one.
 fn check_open(disk: &MemDisk, older: &State, newest: &State, what: &str) {
     match open(disk, small()) {
         Ok((keeper, mut store)) => {
@@ -58,7 +58,7 @@ fn check_open(disk: &MemDisk, older: &State, newest: &State, what: &str) {
 
 /// Checksums cover each bit of each file.
 #[test]
-fn each_flipped_bit_is_found() {
+fn every_bit_flip_is_detected() {
     let (member, older, newest) = two_checkpoints();
     let files = files(&member.disk);
     assert!(files.len() >= 6, "{files:?}");
@@ -77,9 +77,8 @@ fn each_flipped_bit_is_found() {
     }
 }
 
-/// A file that is shorter, empty or missing counts as damage.
 #[test]
-fn each_missing_part_is_found() {
+fn truncated_or_missing_file_is_detected() {
     let (member, older, newest) = two_checkpoints();
     for name in files(&member.disk) {
         let len = member.disk.contents(&name).unwrap().len() as u64;
@@ -101,7 +100,7 @@ fn each_missing_part_is_found() {
 
 /// After a fallback the log restores the latest state, and the next checkpoints repair the disk.
 #[test]
-fn a_damaged_manifest_is_passed_over_and_healed() {
+fn corrupt_manifest_is_skipped_and_repaired() {
     let (mut member, older, newest) = two_checkpoints();
     assert_eq!(
         member.keeper.purgeable(),
@@ -127,7 +126,7 @@ fn a_damaged_manifest_is_passed_over_and_healed() {
 
 /// Segments that only the older manifest names stay as long as it may be needed as a fallback.
 #[test]
-fn a_rewrite_leaves_the_older_manifest_whole() {
+fn rewrite_keeps_segments_of_previous_manifest() {
     let (mut member, ..) = two_checkpoints();
     for round in 0..20_u8 {
         member.apply(put("hot", &[round; 90]));
@@ -152,7 +151,7 @@ fn a_rewrite_leaves_the_older_manifest_whole() {
 
 /// Segments without a manifest are not an empty store.
 #[test]
-fn a_missing_manifest_is_an_error() {
+fn open_fails_without_manifest() {
     let (member, ..) = two_checkpoints();
     for name in member.disk.list("").unwrap() {
         member.disk.remove(&name).unwrap();
@@ -164,7 +163,7 @@ fn a_missing_manifest_is_an_error() {
 /// A file of a newer release gives an error with its name, even where an older manifest would be usable: the older one would undo
 /// checkpoints that the newer release acknowledged.
 #[test]
-fn a_newer_format_is_refused() {
+fn open_rejects_newer_format() {
     let (member, ..) = two_checkpoints();
     let mut bytes = member.disk.contents("MANIFEST-6").unwrap();
     bytes[8] = 9;
@@ -184,10 +183,10 @@ fn a_newer_format_is_refused() {
     );
 }
 
-/// Scrubbing finds a damaged segment of a running member within one round. The repaired segments hold exactly the state, also when the
-/// damaged file held tombstones that hide records in an older one.
+/// Scrubbing finds a corrupt segment within one round. The repair preserves the state exactly, even if the file held
+/// tombstones that hide records in an older one.
 #[test]
-fn scrubbing_heals_every_segment() {
+fn scrub_repairs_any_corrupt_segment() {
     let (member, ..) = two_checkpoints();
     for name in files(&member.disk)
         .into_iter()
@@ -213,9 +212,8 @@ fn scrubbing_heals_every_segment() {
     }
 }
 
-/// A rewrite that meets damage repairs it too.
 #[test]
-fn a_rewrite_that_meets_rot_heals_it() {
+fn rewrite_repairs_corrupt_segment() {
     let (mut member, ..) = two_checkpoints();
     for round in 0..20_u8 {
         member.apply(put("more", &[round; 30]));

@@ -1,7 +1,7 @@
-//! Tests failing disks: every call fails, once and for a while, with EIO and ENOSPC.
+//! Injects transient and persistent EIO and ENOSPC errors into every disk operation.
 //!
-//! The keeper returns the error, the last acknowledged checkpoint stays complete on disk at every moment, and the work continues when the
-//! disk works again.
+//! The disk store returns the error, the last acknowledged checkpoint always stays intact, and work resumes when the
+//! disk recovers.
 
 use std::sync::Arc;
 
@@ -143,7 +143,7 @@ impl Work {
         self.checkpoint();
     }
 
-    /// The disk works again.
+    /// Clears the faults and checks that the member recovers.
     fn recover(mut self) -> usize {
         self.member.disk.clear_faults();
         self.member.apply(put("well", b"again"));
@@ -188,15 +188,15 @@ fn check(operation: Operation, failure: Failure, forever: bool) {
 
 /// Each call of each kind fails once with EIO.
 #[test]
-fn every_call_may_fail_once() {
+fn recovers_from_io_error_in_any_operation() {
     for operation in OPERATIONS {
         check(operation, Failure::Io, false);
     }
 }
 
-/// From each write, creation or link on, the volume is full, until it is not.
+/// The volume becomes temporarily full at each write, creation or link in turn.
 #[test]
-fn the_volume_may_be_full() {
+fn recovers_from_full_volume() {
     for operation in [
         Operation::Create,
         Operation::Link,
@@ -212,7 +212,7 @@ fn the_volume_may_be_full() {
 /// After a failed sync of the directory, the rename of a manifest may survive a power loss although it was undone: the files that it names
 /// must still exist.
 #[test]
-fn a_manifest_that_may_be_named_is_whole() {
+fn possibly_committed_manifest_keeps_its_segments() {
     for seed in 0..200 {
         let mut work = Work::new();
         work.member.apply(put("more", b"1"));
@@ -238,7 +238,7 @@ fn a_manifest_that_may_be_named_is_whole() {
 
 /// On a full volume, the reserve is freed so that the manifest can be written and the log purged.
 #[test]
-fn the_reserve_is_for_the_manifest() {
+fn reserve_allows_manifest_write_on_full_volume() {
     let disk = MemDisk::new();
     disk.set_capacity(2 << 20);
     let options = Options {
@@ -287,9 +287,8 @@ fn the_reserve_is_for_the_manifest() {
     );
 }
 
-/// After all keys are deleted, the space is freed even on a full volume.
 #[test]
-fn garbage_goes_from_a_full_volume() {
+fn deleting_all_keys_frees_space_on_full_volume() {
     let disk = MemDisk::new();
     disk.set_capacity(100_000);
     let mut member = Member::on(

@@ -34,7 +34,7 @@ fn check(member: &mut Member, disk_bytes_max: u64) {
 
 /// Overwrites the same keys again and again, as leases and node heartbeats do.
 #[test]
-fn overwritten_versions_go() {
+fn overwritten_versions_are_reclaimed() {
     let mut member = Member::new(options());
     for round in 0..100 {
         for key in 0..20 {
@@ -56,7 +56,7 @@ fn overwritten_versions_go() {
 /// Creates and deletes keys, as events do, next to keys that stay. The tombstones must go too, although the oldest segment, to which they
 /// might apply, is mostly live.
 #[test]
-fn tombstones_do_not_pile_up() {
+fn tombstones_do_not_accumulate() {
     let mut member = Member::new(options());
     for key in 0..100 {
         member.apply(put(&format!("stays-{key}"), &noise(key, 200)));
@@ -85,9 +85,8 @@ fn tombstones_do_not_pile_up() {
     check(&mut member, stays_bytes * 2);
 }
 
-/// After all keys are deleted, the files are small again.
 #[test]
-fn an_emptied_store_is_small() {
+fn deleting_all_keys_shrinks_files() {
     let mut member = Member::new(options());
     for key in 0..500 {
         member.apply(put(&format!("key-{key}"), &noise(key, 200)));
@@ -148,9 +147,9 @@ const FULL_VOLUMES: [FullVolume; 4] = [
     ),
 ];
 
-/// Promise: deleting keys and compacting frees space on a full volume, without a defragmentation.
+/// Deleting keys and compacting frees space without a defragmentation.
 #[test]
-fn garbage_collection_makes_room_on_a_full_volume() {
+fn garbage_collection_frees_space_on_full_volume() {
     for (case, segments, is_deleted, free_keys) in FULL_VOLUMES {
         let (mut member, disk) = on_a_full_volume(segments, is_deleted, free_keys);
         let (expected, before) = (member.state(), disk.space().unwrap().free_bytes);
@@ -178,7 +177,7 @@ fn one_defragmentation_completes_on_a_full_volume() {
 
 /// A rewrite that cannot fit would fill the volume at each attempt.
 #[test]
-fn a_mostly_live_segment_that_does_not_fit_is_left_alone() {
+fn mostly_live_segment_is_not_rewritten_without_space() {
     let (mut member, _) = on_a_full_volume(&[300], |key| key % 3 == 0, 35);
     let before = member.keeper.disk_bytes();
     member.collect_garbage();
@@ -187,7 +186,7 @@ fn a_mostly_live_segment_that_does_not_fit_is_left_alone() {
 
 /// Without garbage nothing is rewritten, and the second call does nothing.
 #[test]
-fn live_segments_are_left_alone() {
+fn live_segments_are_not_rewritten() {
     let mut member = Member::new(options());
     for key in 0..500 {
         member.apply(put(&format!("key-{key}"), &noise(key, 200)));
@@ -214,9 +213,8 @@ fn live_segments_are_left_alone() {
     assert_eq!(member.collect_garbage(), 0, "and not counted again");
 }
 
-/// What compaction keeps for a checkpoint is freed from memory after the checkpoint.
 #[test]
-fn memory_is_given_back_after_a_checkpoint() {
+fn checkpoint_releases_memory() {
     let mut member = Member::new(options());
     let count = |member: &mut Member| member.view().records_after(Revision(0)).count();
     for key in 0..200 {
@@ -233,9 +231,8 @@ fn memory_is_given_back_after_a_checkpoint() {
     );
 }
 
-/// The number of segments stays bounded, however many checkpoints there are.
 #[test]
-fn segments_stay_few() {
+fn segment_count_is_bounded() {
     let mut member = Member::new(options());
     for key in 0..600 {
         member.apply(put(&format!("key-{}", key % 150), &noise(key, 100)));
@@ -252,10 +249,10 @@ fn segments_stay_few() {
     assert_eq!(member.restart(), expected);
 }
 
-/// B2.4: the changes of the compacted revision itself, deletes included, survive rewrites, merges and restarts, so that a watch may
+/// Changes at the compacted revision, including deletes, survive rewrites, merges and restarts, so that a watch can
 /// start there. The next compaction removes them.
 #[test]
-fn the_compacted_revisions_own_changes_stay() {
+fn changes_at_compacted_revision_are_retained() {
     let mut member = Member::new(options());
     for key in 0..200 {
         member.apply(put(&format!("key-{key}"), &noise(key, 200)));
@@ -311,9 +308,9 @@ fn defragment(member: &mut Member) {
     while member.keeper.defragment(&view, view.compacted()).unwrap() {}
 }
 
-/// Promise: a defragmentation frees about what was reported as reclaimable, and then nothing is.
+/// Defragmentation frees roughly the reported reclaimable bytes, and leaves none.
 #[test]
-fn a_defragmentation_frees_what_is_reclaimable() {
+fn defragment_frees_reclaimable_bytes() {
     let mut member = with_some_garbage();
     let (view, expected) = (member.view(), member.state());
     let (before, reclaimable) = (member.keeper.disk_bytes(), member.keeper.reclaimable_bytes(&view));
@@ -329,9 +326,9 @@ fn a_defragmentation_frees_what_is_reclaimable() {
     assert_eq!(member.restart(), expected);
 }
 
-/// Promise: a defragmentation may begin at any step of the background's count without losing a record.
+/// Defragmentation may start at any step of the background garbage count.
 #[test]
-fn a_defragmentation_interrupts_the_count_of_garbage() {
+fn defragment_during_garbage_count_loses_no_records() {
     for steps in 0..12 {
         let mut member = with_some_garbage();
         let (view, expected) = (member.view(), member.state());

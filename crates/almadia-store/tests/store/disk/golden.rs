@@ -45,13 +45,13 @@ fn bytes_of(hexadecimal: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_segment_has_golden_bytes() {
+fn segment_matches_golden_bytes() {
     let bytes = written().disk.contents(SEGMENT_NAME).unwrap();
     assert_eq!(hexadecimal(&bytes), SEGMENT.trim());
 }
 
 #[test]
-fn a_manifest_has_golden_bytes() {
+fn manifest_matches_golden_bytes() {
     let bytes = written().disk.contents("MANIFEST-2").unwrap();
     assert_eq!(hexadecimal(&bytes), MANIFEST.trim());
 }
@@ -65,16 +65,16 @@ fn open_files(segment: &str, manifest: &str) -> Store {
     open(&disk, small()).unwrap().1
 }
 
-/// Whatever this release writes, it must read these.
+/// Released files must stay readable even if the written format changes.
 #[test]
-fn the_golden_files_can_be_read() {
+fn golden_files_are_readable() {
     let mut store = open_files(SEGMENT, MANIFEST);
     assert_eq!(state_of(&store.publish()), written().state());
     assert!(store.publish().alarms().is_raised(AlarmKind::NoSpace));
 }
 
 #[test]
-fn format_version_2_has_golden_bytes() {
+fn format_version_2_matches_golden_bytes() {
     let (mut member, author) = (Member::new(small()), Author::client("al", "", "").encode_bytes());
     let entries = [
         (Control::from(ControlKind::RaiseVersion(3)).into(), 1000),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 
-/// A store with a keeper, to which each entry comes one millisecond after the last.
+/// A persistent store whose entries are timestamped one millisecond apart.
 pub struct Dated {
     pub disk: MemDisk,
     pub keeper: Keeper,
@@ -32,12 +32,12 @@ impl Dated {
         }
     }
 
-    /// At cluster version 2.
+    /// Creates a store at cluster version 2.
     fn initial() -> Self {
         Self::open(MemDisk::new(), small(), &Paging::eager(1))
     }
 
-    /// At cluster version 3.
+    /// Creates a store at cluster version 3.
     pub fn raised() -> Self {
         let mut dated = Self::initial();
         dated.enter(raise()).unwrap();
@@ -143,7 +143,7 @@ fn cause(provenance: &Provenance) -> Cause {
 }
 
 #[test]
-fn below_version_3_files_and_hash_are_those_of_earlier_releases() {
+fn files_and_hash_match_earlier_releases_below_version_3() {
     let (mut dated, mut plain) = (Dated::initial(), Dated::initial());
     for (command, index) in [put("k", b"v"), grant(1), add_user("u"), compact(2)]
         .into_iter()
@@ -171,7 +171,7 @@ fn below_version_3_files_and_hash_are_those_of_earlier_releases() {
 }
 
 #[test]
-fn the_corruption_check_covers_the_new_tables() {
+fn corruption_check_covers_version_3_tables() {
     let hash = |user: &str| {
         let mut dated = Dated::raised();
         let author = Author::client(user, "", "").encode_bytes();
@@ -184,7 +184,7 @@ fn the_corruption_check_covers_the_new_tables() {
 }
 
 #[test]
-fn only_root_and_the_cluster_send_control_commands() {
+fn control_commands_require_root_or_internal_sender() {
     let mut dated = Dated::raised();
     dated.apply(add_user("root"));
     dated.apply(add_user("al"));
@@ -238,7 +238,7 @@ fn events_are_described_without_secrets() {
 }
 
 #[test]
-fn an_expiry_is_the_cause_of_its_revision() {
+fn lease_expiry_is_recorded_as_revision_cause() {
     let mut dated = Dated::raised();
     dated.apply(grant(1));
     dated.apply(put_leased("k", 1));
@@ -256,7 +256,7 @@ fn an_expiry_is_the_cause_of_its_revision() {
 }
 
 #[test]
-fn an_announcement_is_used_once_also_after_a_restart() {
+fn announcement_is_consumed_once_across_restart() {
     let mut dated = Dated::raised();
     dated.apply(Control::from(ControlKind::AnnounceMembership(
         MembershipAnnouncement::default(),
@@ -301,7 +301,7 @@ fn leases_do_not_displace_audit_events() {
 }
 
 #[test]
-fn the_history_of_one_key_is_not_scanned() {
+fn single_key_history_avoids_scan() {
     let (paging, options) = (Paging::eager(1), Options::deterministic());
     let mut dated = Dated::open(MemDisk::new(), options, &paging);
     dated.apply(raise());
@@ -333,7 +333,7 @@ fn the_history_of_one_key_is_not_scanned() {
 }
 
 #[test]
-fn a_start_from_key_files_keeps_provenance() {
+fn loading_from_key_files_preserves_provenance() {
     let paging = Paging::new(20_000, |work| work());
     let mut dated = Dated::open(MemDisk::new(), small(), &paging);
     dated.apply(raise());
@@ -378,7 +378,7 @@ fn provenance_does_not_count_as_garbage() {
     assert!(dated.disk.list("seg").unwrap().contains(&first));
 }
 
-/// A store in which the segments with the deletions at revisions 6 to 9 are damaged, and the view of an intact peer.
+/// Returns a store whose segments with the deletes at revisions 6 to 9 are corrupt, and a healthy peer's view.
 fn damaged_deletions() -> (Dated, Arc<View>) {
     let mut options = small();
     options.small_segments_max = 100;
@@ -420,7 +420,7 @@ fn repair_from(mut dated: Dated, peer: &View) -> Arc<View> {
 }
 
 #[test]
-fn a_repair_of_many_segments_keeps_the_provenance_of_deletions() {
+fn multi_segment_repair_preserves_delete_provenance() {
     let (dated, peer) = damaged_deletions();
     let view = repair_from(dated, &peer);
     for revision in (6..=9).map(Revision) {
@@ -429,7 +429,7 @@ fn a_repair_of_many_segments_keeps_the_provenance_of_deletions() {
 }
 
 #[test]
-fn a_repair_keeps_the_provenance_of_deletions_after_unanswered_requests() {
+fn repair_preserves_delete_provenance_after_failed_requests() {
     let (mut dated, peer) = damaged_deletions();
     let view = dated.store.publish();
     for _ in 0..20 {
@@ -438,9 +438,9 @@ fn a_repair_keeps_the_provenance_of_deletions_after_unanswered_requests() {
     assert_eq!(dated_deletions(&repair_from(dated, &peer)), [true; 4]);
 }
 
-/// A member without peers must not wait for ever for what only the history needs.
+/// A member without peers must not wait forever for data that only the history needs.
 #[test]
-fn a_repair_gives_up_only_abandoned_provenance() {
+fn repair_drops_only_abandoned_provenance() {
     let (mut dated, peer) = damaged_deletions();
     dated.keeper.abandon_provenance(&[(Revision(7), 0)]);
     let view = repair_from(dated, &peer);

@@ -1,4 +1,4 @@
-//! Tests the store's files: crashes, damage, faults, garbage, snapshots and released formats.
+//! Tests the store's files: crashes, corruption, faults, garbage, snapshots and released formats.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod archive;

@@ -1,7 +1,7 @@
-//! Compares the keeper with the store in memory after random steps.
+//! Compares the disk store with an in-memory store after random steps.
 //!
-//! After any order of writes, compactions, checkpoints, rewrites and restarts, a restart finds exactly the last checkpoint, and the log
-//! after it leads to the same store.
+//! After any sequence of writes, compactions, checkpoints, rewrites and restarts, recovery finds exactly the last
+//! checkpoint, and replaying the log from there produces the same store.
 
 use crate::disk::common::{
     Entry, Member, State, compact, delete, delete_all, noise, open, put, put_together, small, state_of,
@@ -19,7 +19,7 @@ enum Step {
     PutTogether(Vec<(u8, u8)>),
     Delete(u8),
     DeleteAll,
-    /// This many revisions before the current one.
+    /// Compacts at this many revisions before the current one.
     Compact(i64),
     Slice(usize),
     Blank,
@@ -168,9 +168,9 @@ impl Run {
     }
 }
 
-/// The number of threads changes only the time to load a store, intact or damaged.
+/// The thread count affects only the load time, whether the store is intact or corrupt.
 #[test]
-fn threads_load_the_same() {
+fn parallel_load_matches_sequential_load() {
     let mut member = Member::new(small());
     for key in 0..300_u64 {
         member.apply(put(&format!("key-{}", key % 100), &noise(key, 70)));
@@ -196,9 +196,8 @@ fn threads_load_the_same() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// See the first lines of this file.
     #[test]
-    fn a_restart_finds_the_last_checkpoint(steps in vec(step(), 1..120)) {
+    fn restart_recovers_last_checkpoint(steps in vec(step(), 1..120)) {
         let mut run = Run::new();
         for step in steps {
             run.step(step);

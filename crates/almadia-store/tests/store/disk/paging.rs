@@ -92,7 +92,7 @@ fn all() -> Range {
 }
 
 #[test]
-fn ten_times_the_budget_fits_also_after_a_restart() {
+fn large_dataset_stays_within_budget_across_restart() {
     let mut paged = Paged::filled(10_000, 10_000);
     let view = paged.view();
     paged.keeper.checkpoint(&view).unwrap();
@@ -115,7 +115,7 @@ fn ten_times_the_budget_fits_also_after_a_restart() {
 
 /// As Kubernetes does: it lists everything, then renews leases beside new events, and watches with previous values.
 #[test]
-fn a_key_that_is_written_regularly_stays_in_memory_after_a_list() {
+fn frequently_written_key_stays_resident_after_list() {
     const LEASES: u64 = 40;
     let mut paged = Paged::open(MemDisk::new(), 2 * BUDGET_BYTES);
     (0..2000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
@@ -166,7 +166,7 @@ impl Paged {
 
 /// The flipped bit shows that the start has not read the segment.
 #[test]
-fn a_start_reads_keys_in_place_of_cold_segments_and_a_read_finds_their_damage() {
+fn startup_skips_cold_segments_and_read_detects_corruption() {
     let mut paged = Paged::with_key_files();
     assert!(Paged::open(paged.disk.copy(), BUDGET_BYTES).contents() == paged.contents());
     let bytes = |name: &String| paged.disk.contents(name).unwrap().len();
@@ -191,7 +191,7 @@ fn a_start_reads_keys_in_place_of_cold_segments_and_a_read_finds_their_damage() 
 }
 
 #[test]
-fn a_key_file_that_is_damaged_cut_or_of_another_segment_is_replaced() {
+fn corrupt_truncated_or_mismatched_key_file_is_replaced() {
     let mut paged = Paged::with_key_files();
     let (names, disk) = (paged.files(".keys"), paged.disk.copy());
     disk.flip_bit(&names[0], 50, 3);
@@ -207,9 +207,9 @@ fn a_key_file_that_is_damaged_cut_or_of_another_segment_is_replaced() {
     }
 }
 
-/// Nothing but a bug or bad memory makes such a file.
+/// Only a bug or faulty memory can produce such a file.
 #[test]
-fn a_wrong_key_file_with_a_right_checksum_does_not_stop_a_start() {
+fn invalid_key_file_with_valid_checksum_does_not_prevent_startup() {
     let mut paged = Paged::with_key_files();
     // Both manifests name the oldest segment.
     paged.apply(&put("more", b""));
@@ -238,7 +238,7 @@ fn a_wrong_key_file_with_a_right_checksum_does_not_stop_a_start() {
 }
 
 #[test]
-fn key_files_go_when_the_values_fit_again_or_the_volume_is_full() {
+fn key_files_are_removed_when_values_fit_or_volume_is_full() {
     let mut paged = Paged::with_key_files();
     let mut full = Paged::open(paged.disk.copy(), BUDGET_BYTES);
     let space = full.disk.space().unwrap();
@@ -255,7 +255,7 @@ fn key_files_go_when_the_values_fit_again_or_the_volume_is_full() {
 }
 
 #[test]
-fn key_files_go_with_their_segments() {
+fn key_files_are_removed_with_their_segments() {
     let mut paged = Paged::with_key_files();
     let old = paged.files(".keys");
     (0..7000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
@@ -269,7 +269,7 @@ fn key_files_go_with_their_segments() {
 }
 
 #[test]
-fn history_costs_a_few_bytes_and_the_present_no_read() {
+fn history_is_evicted_while_current_values_stay_resident() {
     let mut paged = Paged::filled(10_000, 50);
     assert!(paged.bytes() < 300_000, "{:?}", paged.view().memory());
     assert_eq!(paged.blocks_for(&all()), 0);
@@ -280,7 +280,7 @@ fn history_costs_a_few_bytes_and_the_present_no_read() {
 }
 
 #[test]
-fn an_evicted_value_costs_one_read_once_and_keys_cost_none() {
+fn evicted_value_is_read_once_and_keys_need_no_io() {
     let mut paged = Paged::filled(3000, 3000);
     assert_eq!(
         paged.blocks_for(&Range {
@@ -302,7 +302,7 @@ fn an_evicted_value_costs_one_read_once_and_keys_cost_none() {
 }
 
 #[test]
-fn the_store_follows_a_smaller_budget() {
+fn store_shrinks_when_budget_is_lowered() {
     let mut paged = Paged::filled(400, 400);
     assert_eq!(paged.view().evicted_bytes(&all(), u64::MAX), 0);
     paged.paging.set_budget_bytes(BUDGET_BYTES / 4);
@@ -311,7 +311,7 @@ fn the_store_follows_a_smaller_budget() {
 }
 
 #[test]
-fn a_watcher_receives_evicted_changes_and_previous_values() {
+fn watcher_receives_evicted_changes_and_previous_values() {
     let mut paged = Paged::filled(4000, 2000);
     let mut watches = paged.store.watches().watches();
     watches.add(Watch {
@@ -357,7 +357,7 @@ fn records_stay_in_memory_while_the_disk_is_full() {
 }
 
 #[test]
-fn an_idle_store_frees_its_files_and_an_old_view_still_reads() {
+fn old_view_stays_readable_after_idle_store_removes_files() {
     let mut paged = Paged::filled(5000, 10);
     let old = paged.view();
     paged.apply(&compact(5001));
@@ -382,7 +382,7 @@ fn an_idle_store_frees_its_files_and_an_old_view_still_reads() {
 }
 
 #[test]
-fn values_give_way_while_the_process_is_over_the_budget() {
+fn values_are_evicted_while_process_exceeds_budget() {
     let mut paged = Paged::filled(400, 400);
     paged.paging.note_process_bytes(3 * BUDGET_BYTES);
     assert!(paged.bytes() < BUDGET_BYTES / 4);
@@ -412,9 +412,9 @@ fn large_response(watches: &mut Watches) -> Box<EventCursor> {
     }
 }
 
-/// Promise: the previous values of one revision may be many times the budget.
+/// The previous values of one revision may be many times the budget.
 #[test]
-fn a_large_deletion_is_streamed_to_its_watcher() {
+fn large_delete_is_streamed_to_watcher() {
     let mut paged = Paged::filled(4000, 4000);
     let mut watches = watch_all(&paged, None);
     paged.apply(&delete_all());
@@ -452,9 +452,9 @@ fn a_large_deletion_is_streamed_to_its_watcher() {
     assert!(cursor.is_finished());
 }
 
-/// Promise: watchers that do not read share a bounded memory, and lose no event.
+/// Watchers that do not read share a bounded amount of memory, and lose no events.
 #[test]
-fn idle_watchers_give_up_their_events_and_read_them_again() {
+fn idle_watchers_drop_and_reload_buffered_events() {
     let paged = Paged::filled(2000, 2000);
     let idle = |_| {
         let mut cursor = large_response(&mut watch_all(&paged, Some(Revision(2))));
@@ -486,13 +486,13 @@ fn idle_watchers_give_up_their_events_and_read_them_again() {
     assert_eq!(paged.store.watches().parked_bytes(), 0);
 }
 
-/// Promise: a revocation cannot be rejected or split, so each of its keys costs little more than its tombstone.
+/// A revocation cannot be rejected or split, so each key must cost little more than its tombstone.
 #[test]
 fn revoking_a_large_lease_adds_no_history_to_the_index() {
     revoke_large_lease(BUDGET_BYTES / 8, 30);
 }
 
-/// The same when most values are in memory: they are evicted first.
+/// If most values are in memory, they are evicted before the revocation.
 #[test]
 fn revoking_a_large_lease_evicts_its_values() {
     let (before, after) = revoke_large_lease(BUDGET_BYTES, 50);
@@ -531,9 +531,9 @@ fn revoke_large_lease(budget_bytes: u64, key_bytes_max: u64) -> (Memory, Memory)
     (before.memory(), after)
 }
 
-/// Promise: an installation holds two indexes, but the values of only one state.
+/// Installing a snapshot holds two indexes in memory, but the values of only one state.
 #[test]
-fn a_store_gives_up_its_values_before_a_snapshot() {
+fn store_evicts_values_before_installing_snapshot() {
     let mut paged = Paged::filled(400, 400);
     assert!(paged.view().memory().record_bytes > BUDGET_BYTES / 3);
     while paged.store.vacate_slice() {}
@@ -550,7 +550,7 @@ fn a_store_gives_up_its_values_before_a_snapshot() {
 
 /// Automatic compaction waits for this.
 #[test]
-fn the_space_of_a_compaction_is_reported_back_only_when_it_is_free() {
+fn reclaim_stays_pending_until_space_is_freed() {
     let mut paged = Paged::filled(2000, 10);
     let used_bytes = |disk: &MemDisk| disk.space().map(|it| it.total_bytes - it.free_bytes).unwrap();
     let before = used_bytes(&paged.disk);

@@ -62,7 +62,7 @@ fn bump(mark_compacted: bool) -> Option<Beginning> {
 }
 
 #[test]
-fn leases_users_and_quotas_come_back() {
+fn replay_restores_leases_users_and_quotas() {
     let (backup, changes, original) = archived();
     for mark_compacted in [false, true] {
         let disk = replay(&backup, changes.clone(), 6, bump(mark_compacted)).unwrap();
@@ -82,7 +82,7 @@ fn leases_users_and_quotas_come_back() {
 }
 
 #[test]
-fn a_plain_restore_with_a_bump_keeps_provenance() {
+fn restore_with_revision_bump_preserves_provenance() {
     let (backup, ..) = archived();
     let archive = Archive::open(&backup[..]).unwrap();
     let store = archive.unpack(Arc::new(MemDisk::new()), small(), bump(false), |_| {});
@@ -92,7 +92,7 @@ fn a_plain_restore_with_a_bump_keeps_provenance() {
 }
 
 #[test]
-fn changes_that_do_not_continue_the_backup_are_rejected() {
+fn replay_rejects_discontinuous_changes() {
     let (backup, changes, _) = archived();
     let check = |edit: &dyn Fn(&mut Vec<Replayed>), revision: i64, expected: &str| {
         let mut changes = changes.clone();
@@ -141,7 +141,7 @@ fn changes_that_do_not_continue_the_backup_are_rejected() {
 }
 
 #[test]
-fn streaming_a_backup_detects_all_damage() {
+fn streaming_backup_detects_any_corruption() {
     let (backup, _, original) = archived();
     let read = |bytes: &[u8]| {
         Archive::open(bytes)?
@@ -167,9 +167,9 @@ fn streaming_a_backup_detects_all_damage() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// A changed event is rejected, or gives a state that opens.
+    /// A mutated event is either rejected or produces a state that can be opened.
     #[test]
-    fn no_event_makes_a_restore_panic(which in 6..9_usize, at: prop::sample::Index, byte: u8) {
+    fn replay_does_not_panic_on_mutated_event(which in 6..9_usize, at: prop::sample::Index, byte: u8) {
         let (backup, mut changes, _) = archived();
         let Replayed::Event(payload) = &mut changes[which] else { unreachable!() };
         let mut bytes = payload.to_vec();

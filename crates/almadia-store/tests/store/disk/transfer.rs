@@ -30,7 +30,7 @@ fn begin(member: &Member, source: &SnapshotSource) -> SnapshotSink {
     SnapshotSink::begin(Arc::new(member.disk.clone()), source.header()).unwrap()
 }
 
-/// Sends up to `chunks` pieces; true when everything has been sent.
+/// Sends up to `chunks` chunks. Returns true if the transfer is complete.
 fn send(source: &SnapshotSource, sink: &mut SnapshotSink, chunks: usize) -> bool {
     for _ in 0..chunks {
         let Some((file, offset)) = sink.next() else {
@@ -55,9 +55,9 @@ fn chunk_count(source: &SnapshotSource) -> usize {
         .sum()
 }
 
-/// The connection breaks after each piece; the sink says where to continue.
+/// The connection breaks after each chunk, and the sink reports where to resume.
 #[test]
-fn an_interrupted_transfer_goes_on() {
+fn interrupted_transfer_resumes() {
     let (_sender, source, sent) = sender();
     let (mut member, _) = receiver();
     let mut sink = begin(&member, &source);
@@ -90,9 +90,9 @@ fn an_interrupted_transfer_goes_on() {
     assert_eq!(member.restart(), more);
 }
 
-/// The receiver stops after each number of pieces: its own state is unchanged, and no files remain.
+/// The receiver may stop after any number of chunks: its state is unchanged, and no files remain.
 #[test]
-fn a_transfer_that_ends_early_leaves_the_old_state() {
+fn aborted_transfer_preserves_old_state() {
     let (_sender, source, _) = sender();
     for chunks in 0..chunk_count(&source) {
         let (mut member, before) = receiver();
@@ -107,7 +107,7 @@ fn a_transfer_that_ends_early_leaves_the_old_state() {
 
 /// A wrong byte anywhere is detected, and the receiver keeps its state.
 #[test]
-fn a_damaged_transfer_is_refused() {
+fn corrupt_transfer_is_rejected() {
     let (_sender, source, _) = sender();
     for at in (0..source.bytes()).step_by(97) {
         let (mut member, before) = receiver();
@@ -133,9 +133,8 @@ fn a_damaged_transfer_is_refused() {
     }
 }
 
-/// Pieces that do not fit are rejected and change nothing.
 #[test]
-fn pieces_must_fit() {
+fn misplaced_chunks_are_rejected_without_effect() {
     let (_sender, source, _) = sender();
     let (member, _) = receiver();
     let mut sink = begin(&member, &source);
@@ -158,7 +157,7 @@ fn pieces_must_fit() {
 
 /// The sender's segments may have the same names as other segments here. Those must not be touched before the new state is in place.
 #[test]
-fn files_of_the_same_name_are_left_alone() {
+fn transfer_does_not_overwrite_files_with_same_name() {
     let (mut member, mut other) = (Member::new(small()), Member::new(small()));
     for at in 0..90 {
         member.apply(put(&format!("key-{at}"), &noise(at, 60)));
@@ -182,9 +181,9 @@ fn files_of_the_same_name_are_left_alone() {
     assert!(member.keeper.damages().is_empty());
 }
 
-/// A state never goes back: the log up to an acknowledged checkpoint may have been purged.
+/// The state must never regress, because the log up to an acknowledged checkpoint may have been purged.
 #[test]
-fn an_older_snapshot_is_refused() {
+fn older_snapshot_is_rejected() {
     let (mut member, source, _) = sender();
     member.apply(put("newer", b"entry"));
     let newer = member.checkpoint().unwrap();
@@ -198,7 +197,7 @@ fn an_older_snapshot_is_refused() {
 /// A snapshot stays readable while the sender rewrites and drops all its segments. Its hard links are removed with it, or at the next
 /// start.
 #[test]
-fn a_snapshot_outlives_its_segments() {
+fn snapshot_outlives_its_segments() {
     let (mut member, source, sent) = sender();
     member.apply(crate::disk::common::delete_all());
     member.compact(member.state_revision());
@@ -222,9 +221,9 @@ fn a_snapshot_outlives_its_segments() {
     assert!(member.disk.list("snap-out").unwrap().is_empty());
 }
 
-/// Promise: snapshots need no hard links. They still outlive their segments, and dropping one removes no segment.
+/// Without hard links, a snapshot still outlives its segments, and dropping it removes no segment.
 #[test]
-fn a_snapshot_works_without_hard_links() {
+fn snapshot_works_without_hard_links() {
     let (mut member, linked, sent) = sender();
     drop(linked);
     member.disk.inject(Fault {
@@ -248,9 +247,9 @@ fn a_snapshot_works_without_hard_links() {
     assert_eq!(other.state(), sent);
 }
 
-/// Promise: neither a lost connection nor a restart of the receiver makes the sender repeat a piece.
+/// Neither a lost connection nor a restart of the receiver causes a chunk to be resent.
 #[test]
-fn a_resumed_transfer_needs_each_piece_once() {
+fn resumed_transfer_sends_each_chunk_once() {
     let (_sender, source, sent) = sender();
     let (mut member, before) = receiver();
     for attempt in 1..chunk_count(&source) {
@@ -270,7 +269,7 @@ fn a_resumed_transfer_needs_each_piece_once() {
 
 /// The leader sends its newest state each time, so a transfer under load resumes with another snapshot.
 #[test]
-fn a_newer_snapshot_needs_only_its_new_files() {
+fn newer_snapshot_transfers_only_new_files() {
     let (mut leader, first, _) = sender();
     let (mut member, _) = receiver();
     send(
@@ -288,9 +287,9 @@ fn a_newer_snapshot_needs_only_its_new_files() {
     assert_eq!(member.state(), state_of(&view));
 }
 
-/// A partial file is not synced, so a power loss may damage it.
+/// A partial file is not synced, so a power loss may corrupt it.
 #[test]
-fn a_damaged_partial_file_is_sent_again() {
+fn corrupt_partial_file_is_resent() {
     let (_sender, source, sent) = sender();
     let (mut member, _) = receiver();
     send(&source, &mut member.keeper.resume(source.header()).unwrap(), 1);
@@ -308,7 +307,7 @@ fn a_damaged_partial_file_is_sent_again() {
 }
 
 #[test]
-fn received_files_go_when_the_member_has_caught_up_from_the_log() {
+fn received_files_are_removed_after_catching_up_from_log() {
     let (_sender, source, _) = sender();
     let (mut member, _) = receiver();
     send(&source, &mut member.keeper.resume(source.header()).unwrap(), 10);
@@ -322,7 +321,7 @@ fn received_files_go_when_the_member_has_caught_up_from_the_log() {
 }
 
 #[test]
-fn a_shortage_is_known_in_advance_and_counts_what_has_arrived() {
+fn space_shortage_is_predicted_and_accounts_for_received_files() {
     let (_sender, source, _) = sender();
     let (mut member, _) = receiver();
     let space = member.disk.space().unwrap();

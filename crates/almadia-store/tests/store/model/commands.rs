@@ -1,6 +1,6 @@
-//! Makes random commands that meet.
+//! Generates random commands that are likely to conflict.
 //!
-//! Few keys, revisions that are often readable, and now and then something that must be refused.
+//! They use few keys and mostly readable revisions, and are occasionally invalid.
 
 use almadia_command::{
     Command, Compact, Compare, CompareTarget, DeleteRange, Kind, LeaseCheckpoint, LeaseGrant, LeaseRemaining,
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Few enough that commands meet; now and then empty, which must be refused.
+/// Generates a key from a small set, so that commands conflict, or occasionally an invalid empty key.
 pub fn key() -> impl Strategy<Value = Bytes> {
     let name = prop_oneof![
         20 => "[a-d]{1,2}",
@@ -20,7 +20,7 @@ pub fn key() -> impl Strategy<Value = Bytes> {
     name.prop_map(Bytes::from)
 }
 
-/// Also of a single key, open, inverted and empty ranges.
+/// Generates a range end, including single-key, unbounded, inverted and empty ranges.
 pub fn range_end() -> impl Strategy<Value = Bytes> {
     prop_oneof![
         3 => Just(Bytes::new()),
@@ -38,7 +38,7 @@ fn value() -> impl Strategy<Value = Bytes> {
     "[xyz]{0,2}".prop_map(Bytes::from)
 }
 
-/// None, one of three that may be there, or one that never is.
+/// Generates no lease, one of three that may exist, or one that never exists.
 fn lease() -> impl Strategy<Value = i64> {
     prop_oneof![30 => Just(0), 12 => lease_id(), 1 => Just(-1)]
 }
@@ -47,7 +47,7 @@ fn lease_id() -> impl Strategy<Value = i64> {
     prop_oneof![Just(1_i64), Just(2), Just(7)]
 }
 
-/// Making leases, ending them, noting the time they have left; terms are the present one (1), none (0) and another.
+/// Generates lease grants, revocations and checkpoints with the current term (1), no term (0) or another term.
 fn lease_command() -> impl Strategy<Value = Kind> {
     let grant = (0..8_i64).prop_map(|id| if id < 3 { [1, 2, 7][id as usize] } else { id });
     let remaining = (lease_id(), 0..3000_i64).prop_map(|(id, remaining_ms)| LeaseRemaining {
@@ -93,7 +93,7 @@ fn filter() -> impl Strategy<Value = i64> {
     prop_oneof![8 => Just(0_i64), 2 => 1..40_i64, 1 => Just(-1)]
 }
 
-/// A range with every option that the store looks at; some are refused. Leaving values out is the edge's part.
+/// Generates a possibly invalid range with every option that the store handles. The API layer handles omitting values.
 pub fn range() -> impl Strategy<Value = Range> {
     let sort = (
         prop_oneof![12 => 0..3_i32, 1 => Just(3), 1 => Just(-1)],
@@ -177,7 +177,7 @@ pub fn txn(depth: u32) -> BoxedStrategy<Txn> {
         .boxed()
 }
 
-/// Any command, one without a kind included.
+/// Generates any command, including one without a kind.
 pub fn command() -> impl Strategy<Value = Command> {
     let kind = prop_oneof![
         10 => put().prop_map(|put| Some(Kind::Put(put))),

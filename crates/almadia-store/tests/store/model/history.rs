@@ -10,7 +10,7 @@ use prop::sample::Index;
 
 const START_MS: u64 = 100;
 
-/// A command, the reading of a clock that jumps (0 for none), and what happens afterwards.
+/// A command, a reading of a non-monotonic clock (0 for none), and the maintenance action that follows.
 type Dated = (Command, u64, Chore);
 
 fn history() -> impl Strategy<Value = Vec<Dated>> {
@@ -18,7 +18,7 @@ fn history() -> impl Strategy<Value = Vec<Dated>> {
     vec((commands::command(), reading, chore()), 1..50)
 }
 
-/// A member at cluster version 3, with what it must hold.
+/// A member at cluster version 3, with its expected state.
 struct Run {
     member: Member,
     model: Reference,
@@ -129,7 +129,7 @@ fn read_all(view: &View, mut query: ChangeQuery) -> Vec<Change> {
     changes
 }
 
-/// What a follower that has seen `before` receives.
+/// Returns the changes that a follower receives after it has seen `before`.
 fn changes_since(view: &View, before: &View) -> Vec<Replayed> {
     let from = (Revision(before.revision().0 + 1), 0);
     let changes = read_all(view, ChangeQuery::new(Bytes::new(), Bytes::new(), from));
@@ -178,7 +178,7 @@ proptest! {
 
     /// Provenance survives eviction, rewrites, restarts and repairs, and the time never decreases.
     #[test]
-    fn changes_and_times_are_those_of_the_model(
+    fn changes_and_times_match_model(
         history in history(),
         ranges in vec((commands::key(), commands::range_end(), 0..1000_u64), 6),
     ) {
@@ -193,7 +193,7 @@ proptest! {
 
     /// A backup with the later changes gives the model's state at any point, also without a prefix.
     #[test]
-    fn a_restore_to_any_point_equals_the_model(history in history(), start: Index, stops: [Index; 3], reads in reads()) {
+    fn point_in_time_restore_matches_model(history in history(), start: Index, stops: [Index; 3], reads in reads()) {
         let (before, after) = history.split_at(start.index(history.len()));
         let mut run = before.iter().fold(Run::new(), Run::step);
         let (backup, mut changes) = (run.member.backup(), Vec::new());
@@ -227,7 +227,7 @@ proptest! {
 }
 
 #[test]
-fn imported_revisions_have_the_import_as_their_cause() {
+fn import_is_recorded_as_revision_cause() {
     let mut run = Run::new();
     let put = almadia_command::Put {
         key: "k".into(),

@@ -1,4 +1,4 @@
-//! Imports a history into a store that evicts and restarts, beside the model.
+//! Imports history into a store that evicts and restarts, and compares it with the model.
 
 use super::paged::{Chore, Member, chore};
 use super::*;
@@ -44,7 +44,7 @@ fn put() -> Kind {
 proptest! {
     /// Every step arrives twice, and batches arrive in parts with checkpoints and restarts between them.
     #[test]
-    fn an_import_gives_the_same_answers(steps in steps(), chores in vec(chore(), 20), reads in reads()) {
+    fn imported_store_matches_model(steps in steps(), chores in vec(chore(), 20), reads in reads()) {
         let (mut source, mut model) = (Store::empty(), Reference::new());
         for (step, index) in steps.iter().zip(1..) {
             prop_assert_eq!(source.apply_unheard(LogIndex(index), TERM, &step.command), model.apply(&step.command).is_ok());
@@ -84,7 +84,7 @@ proptest! {
     }
 }
 
-/// The client lets etcd take writes again on the strength of this.
+/// The client relies on this when it re-enables writes on etcd.
 #[test]
 fn only_the_newest_importer_can_finish() {
     let (mut store, last) = (
@@ -119,7 +119,7 @@ fn only_the_newest_importer_can_finish() {
 }
 
 #[test]
-fn a_store_with_data_takes_no_import() {
+fn import_rejects_non_empty_store() {
     let mut store = Store::empty();
     apply(&mut store, put()).unwrap();
     assert_eq!(
@@ -129,7 +129,7 @@ fn a_store_with_data_takes_no_import() {
 }
 
 #[test]
-fn a_batch_that_is_no_history_changes_nothing() {
+fn inconsistent_batch_has_no_effect() {
     let at = |main, version| {
         Record::from_parts(RecordParts {
             main: Revision(main),

@@ -1,7 +1,7 @@
-//! Compares the store with the reference model at random.
+//! Compares the store with the reference model on random inputs.
 //!
-//! Commands, transactions nested and not, reads at every readable revision, compaction in slices of any size, restoring from
-//! records, and views kept for later.
+//! The tests cover commands, flat and nested transactions, reads at every readable revision, compaction in slices of
+//! any size, restores from records, and retained views.
 
 mod commands;
 mod history;
@@ -21,14 +21,14 @@ use std::sync::Arc;
 
 const TERM: Term = Term(reference::MODEL_TERM);
 
-/// What happens around one command.
+/// A command and the actions that accompany it.
 #[derive(Clone, Debug)]
 struct Step {
     command: Command,
     /// Revisions that compaction handles afterwards.
     slice: usize,
     publish: bool,
-    /// Keep the view and look at it again at the end.
+    /// Whether to retain the view and check it again at the end.
     keep: bool,
 }
 
@@ -64,7 +64,7 @@ fn said_range(view: &View, range: &Range) -> Result<Said, almadia_store::Refusal
     view.range(range).map(|answer| Said::from(&Answer::Range(answer)))
 }
 
-/// Everything a view can be asked, against the model as it was then.
+/// Compares all reads on a view with the corresponding state of the model.
 fn check_reads(view: &View, model: &Reference, reads: &Reads) {
     assert_eq!(
         (view.revision().0, view.compacted().0),
@@ -98,7 +98,7 @@ fn kept_records(view: &View) -> Vec<Record> {
         .collect()
 }
 
-/// The same for all else that a view shows; `records` are all that were ever made.
+/// Compares the rest of a view with the model. `records` contains every record ever written.
 fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads) {
     check_reads(view, model, reads);
     for pair in records.windows(2) {
@@ -128,7 +128,7 @@ fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads)
     check_leases(view, model);
 }
 
-/// The leases, what is noted of them, and the keys that hang on each.
+/// Compares the leases, their checkpoints and their attached keys with the model.
 fn check_leases(view: &View, model: &Reference) {
     let found: Vec<_> = view
         .leases()
@@ -144,7 +144,7 @@ fn check_leases(view: &View, model: &Reference) {
     }
 }
 
-/// The positions of the records that exist at a revision. One revision may write the same twice: the later record is the one.
+/// Returns the positions of the records visible at a revision. If a revision writes a key twice, the later record wins.
 fn shown(model: &Reference, revision: i64, records: &[Record]) -> BTreeSet<(Revision, u32)> {
     let same = |record: &&Record| model.model.get(record.key(), revision) == Some(&key_value(record));
     let latest: BTreeMap<&[u8], &Record> = records
@@ -155,7 +155,7 @@ fn shown(model: &Reference, revision: i64, records: &[Record]) -> BTreeSet<(Revi
     latest.values().map(|record| record.position()).collect()
 }
 
-/// The positions of the records that a read or a watch can still ask for.
+/// Returns the positions of the records that are still visible to reads or watches.
 fn needed(model: &Reference, records: &[Record]) -> BTreeSet<(Revision, u32)> {
     let after = records
         .iter()
@@ -190,7 +190,7 @@ fn check_sizes(sizes: Sizes, model: &Reference, records: &[Record], pending: boo
     }
 }
 
-/// A store that has seen some commands, with all records it ever made.
+/// A store under test, with every record that it has written.
 struct Run {
     store: Store,
     records: Vec<Record>,
@@ -220,7 +220,7 @@ fn run(steps: &[Step], model: &mut Reference) -> Run {
         if step.slice > 0 {
             run.store.compact_slice(step.slice);
         }
-        // The only way to see what was made is a view; it does not have to be a published one for readers.
+        // The new records can only be read through a view.
         let view = run.store.publish();
         run.records.extend(view.records_after(before).cloned());
         if step.keep {
@@ -240,7 +240,7 @@ proptest! {
     /// Every outcome and every read agrees with the model; a kept view never changes; compaction shows only in
     /// the sizes.
     #[test]
-    fn agrees_with_the_model(steps in steps(), reads in reads()) {
+    fn store_matches_model(steps in steps(), reads in reads()) {
         let mut model = Reference::new();
         let mut run = run(&steps, &mut model);
         check_view(&run.store.publish(), &model, &run.records, &reads);
@@ -253,16 +253,16 @@ proptest! {
         }
     }
 
-    /// A store restored from its records is the same store, whether or not they hold what compaction hides.
+    /// Restoring from records yields the same store, whether or not they include compacted records.
     #[test]
-    fn a_restored_store_is_the_same(steps in steps(), more in steps(), reads in reads(), all in any::<bool>()) {
+    fn restored_store_matches_original(steps in steps(), more in steps(), reads in reads(), all in any::<bool>()) {
         let mut model = Reference::new();
         let run = run(&steps, &mut model);
         let (mut store, mut records) = (run.store, run.records);
         let view = store.publish();
         let mut held = records.clone();
         if !all {
-            // What a file may leave out: all that is not live.
+            // Files may omit all records that are not live.
             held.retain(|record| view.is_live(record));
         }
         let restored = RestoredState {
@@ -279,7 +279,7 @@ proptest! {
         check_view(&restored, &model, &records, &reads);
         finish_compaction(&mut store);
         prop_assert_eq!(restored.sizes(), store.publish().sizes());
-        // And it goes on like the one it was made of.
+        // The restored store must continue to behave like the original.
         for step in &more {
             let index = view.applied().0.0 + 1 + more.len() as u64;
             let index = LogIndex(index.max(again.publish().applied().0.0 + 1));
@@ -292,9 +292,9 @@ proptest! {
         check_view(&again.publish(), &model, &records, &reads);
     }
 
-    /// The same commands make the same records and outcomes, whenever views are published and slices taken.
+    /// Records and outcomes do not depend on when views are published or compaction slices run.
     #[test]
-    fn the_same_commands_make_the_same_store(steps in steps()) {
+    fn apply_is_deterministic(steps in steps()) {
         let (mut eager, mut lazy) = (Store::empty(), Store::empty());
         let mut kept = Vec::new();
         for (number, step) in steps.iter().enumerate() {
@@ -314,7 +314,7 @@ proptest! {
         prop_assert_eq!(eager_view.sizes(), lazy.publish().sizes());
     }
 
-    /// What no checkpoint holds yet stays in the revision log, however far compaction has come.
+    /// Records that are not checkpointed stay in the revision log, regardless of compaction progress.
     #[test]
     fn compaction_waits_for_the_checkpoint(steps in steps(), mark in 1_i64..30) {
         let mut store = Store::empty();
@@ -330,8 +330,8 @@ proptest! {
         prop_assert!(!view.compaction_pending());
         prop_assert_eq!(after(&view), model.changes_after(mark));
         view.note_checkpointed(view.revision());
-        // Now that a checkpoint has it all, publishing lets go of what compaction has passed; what the compacted
-        // revision itself changed can still be watched.
+        // Now that everything is checkpointed, publishing releases the compacted records. Changes at the compacted
+        // revision itself can still be watched.
         let released = store.publish();
         let first = released.records_after(Revision(0)).next();
         prop_assert!(first.is_none_or(|first| first.mod_revision() >= released.compacted()));
@@ -340,7 +340,7 @@ proptest! {
 
 /// Membership and empty entries move the applied position and nothing else.
 #[test]
-fn entries_without_a_command_are_noted() {
+fn entries_without_command_advance_applied_index() {
     let mut store = Store::empty();
     store.note_applied(LogIndex(1), TERM);
     store.set_membership(LogIndex(4), Term(2), Bytes::from_static(b"members"));

@@ -1,4 +1,4 @@
-//! Compares a store that evicts all it can with the model, while its segments rot.
+//! Compares an eagerly evicting store with the model while its segments are being corrupted.
 
 use super::*;
 use almadia_command::Entry;
@@ -6,7 +6,7 @@ use almadia_disk::{Disk, MemDisk};
 use almadia_store::Paging;
 use almadia_store::disk::{ArchiveSource, Keeper, Options};
 
-/// What follows a command.
+/// A maintenance action that follows a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Chore {
     Nothing,
@@ -32,7 +32,7 @@ pub(super) struct Member {
     disk: MemDisk,
     keeper: Keeper,
     pub(super) store: Store,
-    /// Every record that was ever made: what peers could send.
+    /// Every record ever written, standing in for the records that peers could supply.
     records: Vec<Record>,
 }
 
@@ -59,7 +59,7 @@ impl Member {
         self.apply_entry(index, &command.clone().into())
     }
 
-    /// A command that meets damage has no effect, and has its usual one after the repair.
+    /// Applies an entry. A command that encounters corruption has no effect, and applies normally after the repair.
     pub(super) fn apply_entry(
         &mut self,
         index: LogIndex,
@@ -144,9 +144,9 @@ impl Member {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Eviction changes no outcome and no read. Damage gives an error, never another answer, and a repair loses nothing.
+    /// Eviction affects no outcome or read. Corruption causes an error, never a wrong response, and repair is lossless.
     #[test]
-    fn eviction_is_invisible(steps in steps(), chores in vec(chore(), 60), reads in reads()) {
+    fn eviction_does_not_affect_results(steps in steps(), chores in vec(chore(), 60), reads in reads()) {
         let (mut member, mut model, mut kept) = (Member::open(MemDisk::new(), Vec::new()), Reference::new(), Vec::new());
         for ((step, chore), index) in steps.iter().zip(chores).zip(1..) {
             prop_assert_eq!(member.apply(LogIndex(index), &step.command), model.apply(&step.command));

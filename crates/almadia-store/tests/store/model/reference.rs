@@ -1,6 +1,6 @@
-//! Applies commands as the store must, for comparison.
+//! Computes the expected outcome of each command.
 //!
-//! Refusals, leases and compactions are here, the rest is in the reference model.
+//! This module models rejections, leases and compactions, and delegates the rest to the reference model.
 
 use almadia_command::{Command, DeleteRange, Kind, LeaseId, LeaseRevoke, OperationKind, Put, Range, Txn};
 use almadia_model::{KeyValue, Model};
@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 /// The term of every entry.
 pub const MODEL_TERM: u64 = 1;
 
-/// An answer that can be compared: records as the model has them.
+/// A comparable response, with records in the model's representation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// To an operation on keys.
+    /// The response to a key-value operation.
     Keys(almadia_model::Answer),
-    /// To anything else.
+    /// Any other response.
     Other(Answer),
 }
 
@@ -54,7 +54,7 @@ fn keys_answer(answer: &Answer) -> Option<almadia_model::Answer> {
     })
 }
 
-/// A record as the model has it.
+/// Converts a record to the model's representation.
 pub fn key_value(record: &Record) -> KeyValue {
     KeyValue {
         key: Bytes::copy_from_slice(record.key()),
@@ -66,18 +66,18 @@ pub fn key_value(record: &Record) -> KeyValue {
     }
 }
 
-/// What the store must hold.
+/// The expected state of the store.
 #[derive(Clone, Debug)]
 pub struct Reference {
     pub model: Model,
     pub revision: i64,
     pub compacted: i64,
-    /// Seconds granted and milliseconds noted as left, by id.
+    /// The granted TTL in seconds and the checkpointed remaining milliseconds, by lease ID.
     pub leases: BTreeMap<i64, (i64, i64)>,
 }
 
 impl Reference {
-    /// At revision 1, with nothing in it.
+    /// Creates an empty model at revision 1.
     pub fn new() -> Self {
         Self {
             model: Model::default(),
@@ -102,7 +102,7 @@ impl Reference {
         attached.map(|kv| kv.key.clone()).collect()
     }
 
-    /// Applies a command; a refused one changes nothing.
+    /// Applies a command. A rejected command has no effect.
     pub fn apply(&mut self, command: &Command) -> Result<Said, Refusal> {
         let answer = match command.kind.clone().ok_or(Refusal::EmptyOperation)? {
             Kind::Put(put) => return self.write(&OperationKind::Put(put)),
@@ -167,13 +167,13 @@ impl Reference {
     /// Reads a range outside transactions.
     pub fn read(&self, range: &Range) -> Result<Said, Refusal> {
         self.read_only(&OperationKind::Range(Range {
-            // Only here a revision below 0 means the present.
+            // A negative revision means the current one only outside transactions.
             revision: range.revision.max(0),
             ..range.clone()
         }))
     }
 
-    /// Carries out a transaction that may not write.
+    /// Executes a read-only transaction.
     pub fn read_txn(&self, txn: &Txn) -> Result<Said, Refusal> {
         self.read_only(&OperationKind::Txn(txn.clone()))
     }
@@ -190,7 +190,7 @@ impl Reference {
         Ok(Said::Keys(effect.expect("only puts are refused").answer))
     }
 
-    /// Refuses what the store must refuse in advance; else every step that will be taken, in order.
+    /// Validates an operation as the store does, and returns the steps that will be executed, in order.
     fn check<'a>(&self, operation: &'a OperationKind) -> Result<Vec<&'a OperationKind>, Refusal> {
         let mut steps = Vec::new();
         self.flatten(Some(operation), &mut steps)?;

@@ -1,4 +1,4 @@
-//! Compares and edits stored objects. An edit keeps every other field, also an unknown one.
+//! Compares and edits stored objects, preserving all other fields, including unknown ones.
 
 use std::collections::HashMap;
 
@@ -125,7 +125,7 @@ impl Editor {
             .try_for_each(|(path, uid)| self.set(&Vec::from_iter(path.iter().map(String::as_str)), Some(uid)))
     }
 
-    /// Takes back what a delete request has written.
+    /// Reverts the changes that a delete request made to the object.
     pub fn unmark(&mut self, resource: &str) -> Result<(), DecodeError> {
         for name in DELETION_FIELDS {
             self.set(&["metadata", name], None)?;

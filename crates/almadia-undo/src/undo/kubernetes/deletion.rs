@@ -6,21 +6,21 @@ use almadia_kube::OwnerReference;
 #[derive(Clone, Debug, Default)]
 pub(super) struct ObjectWrite {
     pub revision: i64,
-    /// 0 for the removal of the key.
+    /// The key's create revision, or 0 for a removal.
     pub create_revision: i64,
     pub phase: Phase,
     /// Whether the object was marked for deletion before this write.
     pub was_terminating: bool,
     /// Whether it changes more than status and bookkeeping.
     pub is_change: bool,
-    /// For a removal, those of the removed object.
+    /// For a removal, the UID and owners of the removed object.
     pub uid: String,
     pub owners: Vec<OwnerReference>,
     /// The archive's timeline of the write.
     pub timeline: Option<u32>,
-    /// The time and the author, for people.
+    /// The time and the author, for display.
     pub origin: String,
-    /// What the history lacks between this write and the next.
+    /// Notices about missing history between this write and the next.
     pub notices: Vec<String>,
 }
 
@@ -29,9 +29,9 @@ pub(super) struct ObjectWrite {
 pub(super) enum Phase {
     #[default]
     Active,
-    /// It has a `deletionTimestamp`.
+    /// The object has a `deletionTimestamp`.
     Terminating,
-    /// It is encrypted at rest.
+    /// The object is encrypted at rest.
     Unreadable,
     Removed,
 }
@@ -75,7 +75,7 @@ impl ObjectHistory {
             .filter(|start| start.revision <= revision && last.phase != Phase::Active)
     }
 
-    /// The writes of each object that has had the key, the newest object first.
+    /// Returns the writes of each incarnation of the object, newest incarnation first.
     fn lives(&self) -> impl Iterator<Item = &[ObjectWrite]> {
         let is_same_object = |one: &ObjectWrite, next: &ObjectWrite| {
             one.phase != Phase::Removed
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_deletion_is_found_at_its_start() {
+    fn finds_start_of_latest_deletion() {
         for (letters, current, expected) in [
             ("CpATdttR", None, Some(4)),
             ("CTRCATR", None, Some(6)),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_of_a_change_and_a_deletion_is_undone() {
+    fn latest_selects_newer_of_change_and_deletion() {
         for (letters, expected) in [
             ("CMMAA", (3, false)),
             ("CRCMA", (4, false)),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parent_is_a_cause_only_while_it_is_deleted() {
+    fn parent_counts_as_cause_only_while_deleted() {
         let history = history("CTtRCTA");
         let starts = (1..=7).map(|revision| history.deletion_at(revision).map_or(0, |write| write.revision));
         assert_eq!(Vec::from_iter(starts), [0, 2, 2, 2, 0, 6, 0]);

@@ -46,7 +46,8 @@ impl<'a> OwnerGraph<'a> {
         reach(&self.children, keys, |_| true)
     }
 
-    /// What an undo of `root` covers: the parents that `later` has lost, and the dependents of it and its lost owners.
+    /// Selects the objects to undo for `root`: its parents that are missing in `later`, and the dependents of `root`
+    /// and of its missing owners.
     pub fn select(&self, root: &Bytes, later: &Inventory, has_dependents: bool) -> BTreeSet<Bytes> {
         let climb = |edges| reach(edges, [root.clone()], |key| !later.is_intact(key));
         let mut selected = climb(&self.parents);

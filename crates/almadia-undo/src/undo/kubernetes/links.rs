@@ -16,7 +16,7 @@ use super::inventory::Entry;
 use super::planner::{Planner, Purpose, Verdict, Verdicts};
 use crate::undo::step::{Action, Step};
 
-/// Volumes are bound to the UIDs of claims, and signed tokens contain those of accounts.
+/// Resources that keep their UIDs: volumes are bound to claim UIDs, and signed tokens contain service account UIDs.
 const PINNED_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "serviceaccounts"];
 
 const RENEWED_ADVICE: &str =

@@ -52,7 +52,7 @@ pub(super) struct NamedObject {
     pub is_deletion_only: bool,
 }
 
-/// The objects that an undo is about.
+/// The objects that an undo targets.
 #[derive(Clone)]
 pub(super) enum Goal {
     /// The objects in a range of keys.
@@ -60,7 +60,7 @@ pub(super) enum Goal {
     Named(NamedObject),
 }
 
-/// The plan for Kubernetes objects, which follows the cluster.
+/// The plan for Kubernetes objects, which is updated as the cluster changes.
 pub(super) struct ObjectPlan {
     planner: Planner,
     /// The revision of the planner's current state.
@@ -102,7 +102,7 @@ impl Goal {
 }
 
 impl ObjectPlan {
-    /// Plans the return of the objects to `point`.
+    /// Plans restoring the objects to `point`.
     pub async fn new(
         source: &Source<'_>,
         cluster: &Cluster,

@@ -22,7 +22,7 @@ use crate::undo::request::{Request, describe};
 use crate::undo::revisions::query;
 use crate::undo::single;
 
-/// Beyond this number of changes of one key, the older half is forgotten.
+/// Maximum number of changes tracked per key. At the limit, the older half is dropped.
 const WRITES_MAX: usize = 100_000;
 
 /// The point to go back to.
@@ -30,7 +30,7 @@ pub(in crate::undo) struct Moment {
     pub revision: i64,
     pub timeline: Option<u32>,
     pub is_deletion: bool,
-    /// Sentences about what is undone, and about later history that is missing.
+    /// Notes on the change being undone, and on missing later history.
     pub notes: Vec<String>,
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::inventory::{Entry, is_container};
 
-/// Where an object stands in the plan. Sorting gives the order of the writes.
+/// An object's position in the plan. The sort order is the write order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Placement {
     pub stage: u32,
@@ -31,7 +31,7 @@ const DEPENDENT_STAGE: u32 = 6;
 /// Ends the search in a cycle of owners. Deeper objects share the last transaction.
 const DEPTH_MAX: u32 = 16;
 
-/// The place of each object.
+/// Computes each object's position in the plan.
 pub(super) fn place(objects: &[&Entry], keys_by_uid: &HashMap<String, Bytes>) -> Vec<Placement> {
     let indexes: HashMap<_, _> = objects.iter().map(|entry| &entry.key).zip(0..).collect();
     let owners_of = |entry: &&Entry| -> Vec<usize> {

@@ -32,10 +32,10 @@ const BINDINGS: [(&str, &str); 3] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Restore,
-    /// Its deletion is in progress.
+    /// Cancels a deletion that is in progress.
     Cancel,
     Revert,
-    /// It has survived an owner that comes back.
+    /// Points a surviving dependent at its restored owner.
     Relink,
 }
 
@@ -46,10 +46,10 @@ pub(super) enum Verdict<'a> {
     Step(Step),
 }
 
-/// The decisions by key. An object that needs no line has none.
+/// The decisions by key. Objects with nothing to report are omitted.
 pub(super) type Verdicts<'a> = BTreeMap<&'a Bytes, Verdict<'a>>;
 
-/// Everything that a plan follows from.
+/// The inputs from which a plan is computed.
 pub(super) struct Planner {
     pub goal: Goal,
     pub rules: Rules,
@@ -64,7 +64,7 @@ pub(super) struct Planner {
     pub keys_by_uid: HashMap<String, Bytes>,
     /// The objects that this run has brought back, with the last purpose and revision.
     pub written: HashMap<Bytes, (Purpose, i64)>,
-    /// The objects that must not be written, each with the step that says why.
+    /// The objects that must not be written, each with a step that gives the reason.
     pub barred: HashMap<Bytes, Step>,
 }
 
@@ -98,7 +98,7 @@ impl Planner {
         }
     }
 
-    /// Decides about every selected object.
+    /// Decides the action for every selected object.
     pub fn verdicts(&self) -> Result<Verdicts<'_>, CommandError> {
         let mut verdicts = Verdicts::new();
         for key in &self.selected {
@@ -154,7 +154,7 @@ impl Planner {
         })
     }
 
-    /// Decides about an object that is missing, or is marked for deletion as `current`.
+    /// Decides the action for an object that is missing, or whose `current` version is marked for deletion.
     fn judge_lost<'a>(
         &self,
         earlier: &'a Entry,
@@ -338,7 +338,7 @@ impl Planner {
     }
 }
 
-/// Says why the current version cannot be replaced by the earlier one.
+/// Returns the reason, if any, why the current version cannot be replaced by the earlier one.
 fn irreversible(earlier: &Entry, current: &Entry) -> Result<Option<String>, CommandError> {
     let (old, new) = (earlier.value()?, current.value()?);
     if earlier.resource == DEFINITIONS {

@@ -63,7 +63,7 @@ pub(super) async fn retired(
     Ok(skipped)
 }
 
-/// The encryption key, or else an API version that a release of Kubernetes may remove. `None` for a damaged value.
+/// Returns the encryption key, or else an API version that Kubernetes may remove. `None` for a corrupt value.
 fn format_of<'a>(resource: &str, metadata: &'a Result<Metadata, DecodeError>) -> Option<&'a str> {
     // A definition lists the versions of a custom resource, and is itself always stored as v1beta1.
     let is_removable = |version: &str| {
@@ -77,7 +77,7 @@ fn format_of<'a>(resource: &str, metadata: &'a Result<Metadata, DecodeError>) ->
     }
 }
 
-/// Whether a stored object of the resource has the format; `None` if there is no object to tell.
+/// Returns whether any stored object of the resource uses the format, or `None` if there are no objects.
 async fn is_used(
     cluster: &Cluster,
     directory: &str,
@@ -102,7 +102,7 @@ async fn is_used(
     Ok(is_used)
 }
 
-/// What a CustomResourceDefinition can read, compared with what another version of it has stored.
+/// The versions that a CustomResourceDefinition can read, compared with those stored under another revision of it.
 pub(super) struct Definition {
     kind: Kind,
     /// A version in which objects may be stored, and which this definition lacks.
@@ -110,7 +110,7 @@ pub(super) struct Definition {
 }
 
 impl Definition {
-    /// `None` if the value is no readable definition.
+    /// Parses a definition, or returns `None` if it is unreadable.
     pub fn new(value: &[u8], other: &[u8]) -> Option<Self> {
         let (kind, stored) = (
             Kind::from_definition(value)?,
@@ -128,7 +128,7 @@ impl Definition {
         })
     }
 
-    /// Says why the API server could not read this custom resource.
+    /// Returns the reason, if any, why the API server could not read this custom resource.
     pub fn objection(&self, entry: &Entry) -> Option<String> {
         if self.kind.is_namespaced != entry.namespace.is_some() {
             return Some("its definition now has another scope".to_owned());

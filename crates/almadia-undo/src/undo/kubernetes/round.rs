@@ -13,7 +13,8 @@ use super::planner::{Planner, Purpose, Verdict};
 use crate::undo::spool::{Spool, SpoolWriter};
 use crate::undo::step::{Action, Step};
 
-/// Lets the API servers serve a restored definition. Until then, the garbage collector takes its objects for deleted.
+/// Delay for API servers to start serving a restored definition. Until then, the garbage collector treats its objects
+/// as deleted.
 const DEFINITION_PAUSE_MS: u64 = 2000;
 /// Lets the garbage collector see an owner with an old UID before its dependents, so that it does not check the owner.
 const RETAINED_PAUSE_MS: u64 = 1000;

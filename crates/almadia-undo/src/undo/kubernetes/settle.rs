@@ -16,14 +16,14 @@ use crate::undo::step::{Action, Step};
 
 /// The result has settled when no object was removed for this long.
 const QUIET: Duration = Duration::from_secs(5);
-/// The same while a controller may still be working through the deletion.
+/// The longer quiet period used while a controller may still be processing the deletion.
 const EXPOSED_QUIET: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// If removals continue for this long, the next round begins anyway.
 const REMOVALS_WAIT_MAX: Duration = Duration::from_secs(120);
-/// An object that is lost after this many writes has failed.
+/// Maximum number of writes per object before it is reported as failed.
 const OBJECT_WRITES_MAX: u32 = 5;
-/// The writes that remain after this many rounds have failed.
+/// Maximum number of rounds before the remaining writes are reported as failed.
 const ROUNDS_MAX: usize = 30;
 
 /// For each object that this run has written: the reported action, and the number of writes.

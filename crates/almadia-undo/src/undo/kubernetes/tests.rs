@@ -145,7 +145,7 @@ fn order(lines: &[&str]) -> String {
 }
 
 #[test]
-fn owners_never_follow_their_dependents() {
+fn owners_are_never_written_after_dependents() {
     let lines = [
         "configmaps/shop/config",
         "controllerrevisions/shop/history set",
@@ -179,7 +179,7 @@ fn owners_never_follow_their_dependents() {
 }
 
 #[test]
-fn possible_owners_of_encrypted_objects_share_their_transaction_and_keep_their_uids() {
+fn possible_owners_of_encrypted_objects_share_txn_and_keep_uids() {
     let lines = [
         "configmaps/shop/config",
         "deployments/shop/web db",
@@ -209,9 +209,9 @@ fn possible_owners_of_encrypted_objects_share_their_transaction_and_keep_their_u
     );
 }
 
-/// Promise: no object refers to a UID that the garbage collector has seen deleted, also after a second deletion.
+/// No object refers to a UID that the garbage collector has seen deleted, even after a second deletion.
 #[test]
-fn a_restored_owner_has_a_new_uid() {
+fn restored_owner_gets_new_uid() {
     let earlier = [
         r#"jobs/n/job metadata.labels.controller-uid="job""#,
         "pods/n/survivor job",
@@ -249,7 +249,7 @@ fn a_restored_owner_has_a_new_uid() {
 }
 
 #[test]
-fn nothing_is_written_with_a_deletion_mark_or_a_missing_owner() {
+fn written_objects_have_no_deletion_mark_or_missing_owner() {
     let marked = r#"secrets/n/a ! gone metadata.finalizers=["orphan","mine"]"#;
     let mut planner = undo("", &[marked], &[]);
     assert_eq!(planner.actions(1), "Restore a");
@@ -260,7 +260,7 @@ fn nothing_is_written_with_a_deletion_mark_or_a_missing_owner() {
 }
 
 #[test]
-fn a_deletion_in_progress_is_cancelled() {
+fn in_progress_deletion_is_cancelled() {
     let namespace = r#"namespaces/n spec.finalizers=["kubernetes"]"#;
     let earlier = [
         namespace,
@@ -284,7 +284,7 @@ fn a_deletion_in_progress_is_cancelled() {
 }
 
 #[test]
-fn an_object_needs_its_namespace_and_its_version() {
+fn restore_requires_namespace_and_api_version() {
     let (old, new) = (definition("v1"), definition("v2"));
     let earlier = [
         &old,
@@ -314,7 +314,7 @@ fn an_object_needs_its_namespace_and_its_version() {
 }
 
 #[test]
-fn only_new_content_is_a_conflict() {
+fn only_content_changes_are_conflicts() {
     let (good, bad) = (
         "deployments/n/web spec=1 metadata.generation=1",
         "deployments/n/web spec=2 metadata.generation=2",
@@ -335,7 +335,7 @@ fn only_new_content_is_a_conflict() {
 }
 
 #[test]
-fn a_replacement_is_overwritten_on_request() {
+fn recreated_object_is_overwritten_on_request() {
     let earlier = [
         "namespaces/n",
         "secrets/n/s data=1",

@@ -4,9 +4,9 @@ use almadia_client::error_class::{ErrorClass, classify};
 use almadia_etcd::ApiError;
 use tonic::Status;
 
-/// Promise: when a member rejects a call, with any of etcd's errors, the client never reports an unknown outcome.
+/// This covers all of etcd's errors.
 #[test]
-fn every_refusal_is_known_as_one() {
+fn rejections_are_never_classified_as_unknown() {
     for fault in ApiError::ALL {
         let is_undecided = matches!(fault, ApiError::TimedOut | ApiError::Stopped);
         for status in [fault.into(), fault.without_code()] {

@@ -1,4 +1,4 @@
-//! Provides commands, small files and comparable states for the tests of the keeper.
+//! Provides commands, options and comparable states for the disk store tests.
 #![allow(dead_code, reason = "each test binary uses its part")]
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use bytes::Bytes;
 /// The term of every entry.
 pub const TERM: Term = Term(3);
 
-/// Segments and blocks so small that little data fills many of them.
+/// Returns options with tiny segments and blocks, so that little data fills many of them.
 pub fn small() -> Options {
     Options {
         load_threads: 1,
@@ -33,7 +33,7 @@ pub fn noise(seed: u64, len: usize) -> Vec<u8> {
     TestRng::new(seed).bytes(len)
 }
 
-/// One put.
+/// Builds a put command.
 pub fn put(key: &str, value: &[u8]) -> Command {
     let (key, value) = (
         Bytes::copy_from_slice(key.as_bytes()),
@@ -131,13 +131,13 @@ pub fn state_of(view: &View) -> State {
     }
 }
 
-/// Opens a keeper on a memory disk.
+/// Opens a disk store on an in-memory disk.
 pub fn open(disk: &MemDisk, options: Options) -> Result<(Keeper, Store), KeeperError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     Keeper::open(disk, options)
 }
 
-/// A store with its log and keeper, as in a member.
+/// A store with its log and disk store, as in a member.
 pub struct Member {
     pub disk: MemDisk,
     pub options: Options,
@@ -155,12 +155,12 @@ pub enum Entry {
 }
 
 impl Member {
-    /// With an empty memory disk.
+    /// Creates a member with an empty in-memory disk.
     pub fn new(options: Options) -> Self {
         Self::on(MemDisk::new(), options)
     }
 
-    /// With a disk that has no state yet.
+    /// Creates a member on a disk that has no state yet.
     pub fn on(disk: MemDisk, options: Options) -> Self {
         let (keeper, store) = open(&disk, options).expect("a fresh disk opens");
         Self {
@@ -221,7 +221,7 @@ impl Member {
         while self.store.compact_slice(100) {}
     }
 
-    /// Collects garbage to the end; returns the number of pieces.
+    /// Runs garbage collection to completion. Returns the number of steps.
     pub fn collect_garbage(&mut self) -> usize {
         let view = self.view();
         for piece in 0..100_000 {
