@@ -22,7 +22,7 @@ pub use almadia_member::{
     ReadError, Stages, Status, TimeLeft, Vitals,
 };
 
-/// A member as requests see it: here what every service needs, in the other traits what one service needs.
+/// The member operations that all services use. The supertraits hold those of individual services.
 pub trait Backend:
     ClusterBackend + LeaseBackend + MaintenanceBackend + OverviewBackend + WatchBackend + Send + Sync + 'static
 {
@@ -60,15 +60,15 @@ pub trait Backend:
     /// [`ReadError`] when that cannot be known within the member's request timeout.
     fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
 
-    /// The member's request timeout, if the two above are sure to keep it.
+    /// Returns the member's request timeout, if proposals and read barriers are guaranteed to enforce it.
     fn request_limit(&self) -> Option<Duration> {
         None
     }
 
-    /// Returns when a serializable read is safe: when the member shows no less than before it was restarted.
+    /// Waits until the member's state is at least as recent as before its restart, so that serializable reads are safe.
     ///
     /// # Errors
-    /// [`ReadError::Corrupt`] when what the member has is not what it should be.
+    /// [`ReadError::Corrupt`] if the member's state is corrupt.
     fn recovered(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
 
     /// See [`Member::knows_auth_state`]. The defaults of this method and the next two suit a backend without peers.
@@ -92,13 +92,13 @@ pub trait Backend:
         std::future::ready(Ok(()))
     }
 
-    /// The store as this member has it now.
+    /// Returns the current view of this member's store.
     fn view(&self) -> Arc<View>;
 
-    /// The member's state.
+    /// Returns the member's state.
     fn status(&self) -> Status;
 
-    /// The state of the cluster, as its leader sees it.
+    /// Returns the state of the cluster, as its leader sees it.
     ///
     /// # Errors
     /// [`LeaderRequestError`] when no leader answers.
@@ -106,22 +106,22 @@ pub trait Backend:
         async { Err(LeaderRequestError::NoLeader) }
     }
 
-    /// Whether the member was asked to stop and only serves on until it does.
+    /// Returns whether a graceful shutdown is in progress.
     fn is_stopping(&self) -> bool {
         false
     }
 
-    /// The member's health; asked for every probe, so it must not wait for the disk.
+    /// Returns the member's health. Called for every probe, so it must not block on the disk.
     fn health(&self) -> Health {
         Health::default()
     }
 
-    /// The cluster version and what holds it back; `None` if the backend has no cluster.
+    /// Returns the cluster version and the reasons that block its upgrade; `None` if the backend has no cluster.
     fn cluster_version_status(&self) -> Option<almadia_member::ClusterVersionStatus> {
         None
     }
 
-    /// The cluster clock, in milliseconds since 1970; `None` while the member has no reading.
+    /// Returns the cluster clock, in milliseconds since 1970; `None` while the member has no reading.
     fn cluster_time_ms(&self) -> Option<u64> {
         None
     }
@@ -143,41 +143,41 @@ pub trait Backend:
         None
     }
 
-    /// Bytes at which the member refuses writes, by its quota or its volume; 0 where that is unknown.
+    /// Returns the size at which the quota or the volume makes the member reject writes; 0 if unknown.
     fn quota_bytes(&self) -> u64 {
         self.vitals().map_or(0, |vitals| vitals.member.quota_bytes())
     }
 
-    /// The sizes in `Status`.
+    /// Returns the database sizes that `Status` reports.
     fn database_size(&self) -> DatabaseSize {
         let status = self.status();
         let in_use_bytes = status.live_bytes + self.view().membership().len() as u64;
         DatabaseSize::new(status.disk_bytes, in_use_bytes, self.quota_bytes())
     }
 
-    /// Of earlier releases; what calls it is above.
+    /// Returns the member's statistics. Kept for compatibility, and used by the default methods above.
     #[doc(hidden)]
     fn vitals(&self) -> Option<Vitals> {
         None
     }
 
-    /// Paces background work. The default knows of no requests, and so never throttles.
+    /// Returns the scheduler for background work. The default sees no requests and never throttles.
     fn scheduler(&self) -> almadia_member::BackgroundScheduler {
         almadia_member::BackgroundScheduler::default()
     }
 
-    /// When the command at this log index was committed, applied and so on; known for this member's latest ones.
+    /// Returns the stage timestamps of the command at this log index. Only recent commands have them.
     fn stages(&self, _: LogIndex) -> Stages {
         Stages::default()
     }
 
-    /// The ids of cluster and member; asked for every response, so it must be cheap.
+    /// Returns the cluster and member IDs. Called for every response, so it must be cheap.
     fn identity(&self) -> Identity;
 
-    /// A piece of the member's log from `from` on, `limit` entries at most (0: as many as it gives at once).
+    /// Returns up to `limit` log entries starting at `from`. A limit of 0 selects the maximum page size.
     ///
     /// # Errors
-    /// A text, when the log cannot be read.
+    /// Returns a message if the log cannot be read.
     fn log(&self, from: LogIndex, limit: usize) -> impl Future<Output = Result<LogPage, String>> + Send;
 }
 
@@ -304,19 +304,19 @@ impl Backend for Member {
 /// The ids in the header of every response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Its cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// Itself.
+    /// The member ID.
     pub member: MemberId,
 }
 
-/// For the Cluster service: changes of the membership and of the leader. The leader makes the change; the asked member answers when it
-/// sees the change itself.
+/// Membership changes and leadership transfers for the Cluster service. The leader performs a change, and the local
+/// member responds once it has observed it.
 pub trait ClusterBackend {
-    /// Adds a member under a new id.
+    /// Adds a member with a new ID.
     ///
     /// # Errors
-    /// [`MemberChangeError`]; after a refusal nothing was changed.
+    /// [`MemberChangeError`]. A rejected request changes nothing.
     fn add_member(
         &self,
         peer_urls: Vec<String>,
@@ -339,7 +339,7 @@ pub trait ClusterBackend {
         peer_urls: Vec<String>,
     ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send;
 
-    /// Gives a learner its vote.
+    /// Promotes a learner to a voter.
     ///
     /// # Errors
     /// As above.
@@ -396,26 +396,26 @@ pub trait ClusterBackend {
         self.promote_member(id)
     }
 
-    /// Hands leadership from this member to another, and returns when that one leads.
+    /// Transfers leadership to another member, and waits until that member is the leader.
     ///
     /// # Errors
     /// [`MoveLeaderError`].
     fn move_leader(&self, to: MemberId) -> impl Future<Output = Result<(), MoveLeaderError>> + Send;
 
-    /// Whether this member is a learner; asked at every request, so it must be cheap.
+    /// Returns whether this member is a learner. Called for every request, so it must be cheap.
     fn is_learner(&self) -> bool;
 
-    /// Whether this member serves only what etcd's learners serve, unlike a read replica. It must be cheap too.
+    /// Returns whether this member serves only what etcd's learners serve, unlike a read replica. It must be cheap too.
     fn is_restricted_learner(&self) -> bool {
         self.is_learner()
     }
 
-    /// Whether this member is meant to vote, but does not count towards the quorum yet.
+    /// Returns whether this member is meant to vote, but does not count towards the quorum yet.
     fn awaits_vote(&self) -> bool {
         false
     }
 
-    /// A peer that runs a release with fewer commands than this one, or does not answer.
+    /// Returns a peer that does not respond or that runs a release with fewer commands, if any.
     fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {
         async { None }
     }
@@ -506,10 +506,10 @@ impl ClusterBackend for Member {
 
 /// For the Lease service: the remaining time of leases, which only the leader knows.
 pub trait LeaseBackend {
-    /// A positive id that no lease has had, as far as chance goes.
+    /// Generates a random positive lease ID.
     fn draw_lease_id(&self) -> LeaseId;
 
-    /// [`LeaseBackend::keep_lease_alive`] without waiting, where that is possible: on the leader.
+    /// Non-blocking fast path of [`LeaseBackend::keep_lease_alive`], available only on the leader.
     fn renew_lease_at_once(&self, lease: LeaseId) -> Option<i64>;
 
     /// Renews a lease and returns its time to live in seconds; 0 when there is no such lease.
@@ -521,7 +521,7 @@ pub trait LeaseBackend {
         lease: LeaseId,
     ) -> impl Future<Output = Result<i64, LeaderRequestError>> + Send;
 
-    /// A lease's remaining time; `None` when there is no such lease, or it has expired.
+    /// Returns a lease's remaining time; `None` when there is no such lease, or it has expired.
     ///
     /// # Errors
     /// As [`LeaseBackend::keep_lease_alive`].
@@ -530,7 +530,7 @@ pub trait LeaseBackend {
         lease: LeaseId,
     ) -> impl Future<Output = Result<Option<TimeLeft>, LeaderRequestError>> + Send;
 
-    /// All leases, soonest to end first.
+    /// Returns all leases, ordered by expiry time.
     ///
     /// # Errors
     /// As [`LeaseBackend::keep_lease_alive`].
@@ -565,21 +565,21 @@ impl LeaseBackend for Member {
     }
 }
 
-/// For the Watch service and all streams: changes of keys, and when a stream must end.
+/// Provides key changes for the Watch service, and termination conditions for all streams.
 pub trait WatchBackend {
-    /// The watchers of the member's own store.
+    /// Returns the watchers of the member's own store.
     fn watches(&self) -> WatchHub;
 
-    /// Whether there is proof that a leader is alive.
+    /// Returns whether a leader is confirmed to be alive.
     fn has_leader(&self) -> bool;
 
     /// Returns once the member has known no leader for this long, without interruption.
     fn leaderless(&self, limit: Duration) -> impl Future<Output = ()> + Send + 'static;
 
-    /// Whether the member is in quarantine, because its state differs from the other members'.
+    /// Returns whether the member is in quarantine, because its state differs from the other members'.
     fn is_fenced(&self) -> bool;
 
-    /// Returns once it is.
+    /// Waits until the member is quarantined.
     fn fenced(&self) -> impl Future<Output = ()> + Send + 'static;
 }
 
@@ -607,10 +607,10 @@ impl WatchBackend for Member {
 
 /// For the Maintenance service: backups and defragmentation.
 pub trait MaintenanceBackend {
-    /// A backup of everything this member has applied. Costs disk space, not memory, until it is dropped.
+    /// Creates a backup of the applied state. It holds disk space, not memory, until it is dropped.
     ///
     /// # Errors
-    /// A text, when the disk does not allow it.
+    /// Returns a message on a disk error.
     fn backup(&self) -> impl Future<Output = Result<Backup, String>> + Send;
 
     /// Waits until a snapshot has every write that was acknowledged before this call.
@@ -644,21 +644,21 @@ impl MaintenanceBackend for Member {
     }
 }
 
-/// All members' states, on their way.
+/// A future that resolves to the states of all members.
 pub type Looking<'a> = Pin<Box<dyn Future<Output = Vec<MemberObservation>> + Send + 'a>>;
 
 /// For the console: the state of all members.
 pub trait OverviewBackend {
-    /// Asks the other members for their state; costs nothing until it is asked.
+    /// Returns a monitor for the members' states, which is idle until it is polled.
     fn cluster_monitor(&self) -> Box<dyn ClusterMonitor>;
 
-    /// Adds the edge's figures to this member's reports.
+    /// Adds the API layer's statistics to this member's reports.
     fn add_to_reports(&self, _figures: almadia_member::overview::Figures) {}
 }
 
-/// Asks all members for their state, again and again.
+/// Polls the state of all members.
 pub trait ClusterMonitor: Send {
-    /// Asks once; a member that does not answer soon is listed without an answer.
+    /// Polls each member once. A member that does not respond in time is listed without a state.
     fn look(&mut self) -> Looking<'_>;
 }
 
@@ -681,25 +681,25 @@ impl OverviewBackend for Member {
 /// The peers that a member is isolated from, for fault injection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CutOff {
-    /// None.
+    /// No peers.
     #[default]
     Nobody,
-    /// These.
+    /// The listed peers.
     Some(BTreeSet<MemberId>),
-    /// All of them.
+    /// All peers.
     All,
 }
 
 /// Injects faults into this process.
 pub trait FaultSwitch: Debug + Send + Sync {
-    /// Isolates the member in both directions, open connections too; ends by itself after this time, if one is given.
-    /// Replaces an earlier isolation.
+    /// Isolates the member in both directions, including open connections, until `heal_after` if it is set. Replaces
+    /// any earlier isolation.
     fn cut(&self, from: CutOff, heal_after: Option<Duration>);
 
-    /// The peers that the member is isolated from.
+    /// Returns the peers that the member is isolated from.
     fn cut_off(&self) -> CutOff;
 
-    /// Ends the process soon, without cleaning up anything.
+    /// Terminates the process shortly, without cleanup.
     fn crash(&self);
 }
 

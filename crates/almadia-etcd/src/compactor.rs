@@ -1,8 +1,7 @@
 //! Compacts the history by age or by number of revisions, on etcd's schedules.
 //!
-//! Configured by `--auto-compaction-mode` and `--auto-compaction-retention` (B11.2). The leader proposes the
-//! compaction through the log, as a client would; the other members keep count, so that a new leader continues the
-//! schedule.
+//! Configured by `--auto-compaction-mode` and `--auto-compaction-retention`. The leader proposes the compaction through
+//! the log, as a client would. The other members track the schedule, so that a new leader continues it.
 
 mod when_full;
 
@@ -14,33 +13,34 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use when_full::{Usage, WhenFull};
 
-/// Between two compactions by revision, as in etcd.
+/// Interval between compactions in revision mode, as in etcd.
 const REVISION_PAUSE: Duration = Duration::from_secs(5 * 60);
 
-/// By age: however long history is kept, it is compacted this often, as in etcd.
+/// Maximum interval between compactions in periodic mode, as in etcd.
 const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// By age: checks in one period.
+/// Number of checks per period in periodic mode.
 const LOOKS: u32 = 10;
 
-/// Between two checks whether history fills the member.
+/// Interval between checks of the space that history uses.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// The history that is compacted automatically.
+/// The automatic compaction policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// None.
+    /// Never compacts.
     #[default]
     Off,
-    /// Revisions older than this.
+    /// Compacts revisions older than this duration.
     Age(Duration),
-    /// All but so many revisions.
+    /// Retains this number of revisions.
     Revisions(i64),
-    /// The older half, whenever history is about to fill the volume or the memory budget, or keeps a snapshot from fitting on a follower.
+    /// Compacts the older half of the history when it is about to fill the volume or the memory budget, or keeps a
+    /// snapshot from fitting on a follower.
     WhenFull,
 }
 
-/// When to compact, and up to where. It reads no clock and proposes nothing.
+/// Decides when to compact and to which revision. It reads no clock and proposes nothing.
 #[derive(Debug)]
 struct Schedule {
     kind: AutoCompaction,
@@ -63,7 +63,7 @@ impl Schedule {
         }
     }
 
-    /// Time until the next check; none when automatic compaction is off.
+    /// Time until the next check; `None` when automatic compaction is off.
     fn pause(&self) -> Option<Duration> {
         match self.kind {
             AutoCompaction::Off => None,
@@ -73,7 +73,7 @@ impl Schedule {
         }
     }
 
-    /// Keeps count of the revision; before each pause.
+    /// Records the current revision. Called before each pause.
     fn note(&mut self, revision: Revision) {
         let AutoCompaction::Age(age) = self.kind else {
             return;
@@ -86,13 +86,13 @@ impl Schedule {
         }
     }
 
-    /// The revision to compact to, if it is time; called after each pause.
+    /// Returns the revision to compact to, if it is time; called after each pause.
     fn due(&self, revision: Revision, now: Instant) -> Option<Revision> {
         let (target, is_time) = match self.kind {
             AutoCompaction::Off | AutoCompaction::WhenFull => return None,
             AutoCompaction::Revisions(kept) => (Revision(revision.get() - kept), true),
             AutoCompaction::Age(age) => {
-                // The first time only once history is as old as it may get.
+                // The first compaction waits for a full retention period.
                 let interval = if self.has_compacted {
                     age.min(PERIOD_MAX)
                 } else {
@@ -112,7 +112,7 @@ impl Schedule {
     }
 }
 
-/// Compacts for as long as it is polled.
+/// Runs the compaction loop until the future is dropped.
 pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
     let mut schedule = Schedule::new(kind, now());
     let mut when_full = WhenFull::default();
@@ -155,7 +155,7 @@ pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
     }
 }
 
-/// tokio's clock, which tests can move.
+/// Reads tokio's clock, which tests can advance.
 fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn b11_2_by_age() {
+    fn periodic_mode_compacts_by_age() {
         let age = |seconds| AutoCompaction::Age(Duration::from_secs(seconds));
         // 10 minutes: every 10 minutes, to about 10 minutes ago.
         let short = compactions(age(600), 1800);
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn b11_2_by_revisions() {
+    fn revision_mode_retains_configured_revisions() {
         let found = compactions(AutoCompaction::Revisions(1000), 1800);
         assert_eq!(found, [(1200, 200), (1500, 500), (1800, 800)]);
     }
 
     #[test]
-    fn nothing_new_is_not_compacted_again() {
+    fn skips_compaction_without_new_revisions() {
         let start = Instant::now();
         let mut schedule = Schedule::new(AutoCompaction::Revisions(10), start);
         assert_eq!(schedule.due(Revision(50), start), Some(Revision(40)));

@@ -1,4 +1,4 @@
-//! Settings of the edge. Defaults are etcd's; none changes what a request means.
+//! Defines the API layer's settings, whose defaults match etcd's.
 
 use crate::auth::AuthConfig;
 use crate::backend::FaultSwitch;
@@ -8,56 +8,56 @@ use crate::metrics::Sources;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes that the gRPC layer takes on top of the largest request, as etcd does.
+/// Allowance for gRPC overhead on top of the maximum request size, as in etcd.
 const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// Settings of the edge.
+/// Settings of the API layer. None of them changes the semantics of a request.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Answered as the server's version: Kubernetes reads it to learn what the server can do, so it names the etcd
-    /// release that Almadia follows.
+    /// The reported server version. Kubernetes uses it to detect features, so it is the etcd release that Almadia is
+    /// compatible with.
     pub version: String,
     /// The version of the storage, as etcd 3.6 and later show it.
     pub storage_version: String,
-    /// Bytes of one request as it goes into the log, at most (`--max-request-bytes`).
+    /// Maximum size of a request when encoded as a log entry (`--max-request-bytes`).
     pub request_bytes_max: usize,
-    /// Compares and operations in one transaction at most, counted per list (`--max-txn-ops`).
+    /// Maximum number of compares or operations in each list of a transaction (`--max-txn-ops`).
     pub txn_operations_max: usize,
-    /// A request that is not decided within this time is answered with "request timed out": its outcome is unknown.
-    /// Must be the member's request timeout. Does not apply while a physical compaction waits for space.
+    /// Time after which a request fails with "request timed out" and an unknown outcome. Must equal the member's
+    /// request timeout. Does not apply while a physical compaction waits for space.
     pub request_timeout: Duration,
-    /// Seconds that a lease lives at least: a shorter wish is raised to it. etcd's is 1.5 election timeouts, rounded up.
+    /// Minimum lease TTL in seconds; shorter TTLs are raised to it. etcd uses 1.5 election timeouts, rounded up.
     pub lease_ttl_min: i64,
     /// A watch that asked for progress notifications gets one after this long without events
     /// (`--watch-progress-notify-interval`); each stream's interval varies by up to a tenth.
     pub progress_interval: Duration,
-    /// A stream of a client that requires a leader ends when there has been none for this long.
+    /// Time without a leader after which streams that require one are closed.
     pub leaderless_max: Duration,
-    /// Bytes the store may use, as shown in a status; 0 is no bound.
+    /// The storage quota reported by `Status`; 0 means unlimited.
     pub quota_bytes: i64,
     /// Whether there is a JSON gateway (`--enable-grpc-gateway`).
     pub json_gateway: bool,
     /// Whether there is a console at `/` (`--enable-console`).
     pub console: bool,
-    /// Origins of pages that may use HTTP here, as browsers send them; `*` is any (`--cors`).
+    /// Origins allowed to make cross-origin requests; `*` allows all (`--cors`).
     pub cors: Vec<String>,
-    /// Names under which HTTP may be asked here; empty or `*` is any (`--host-whitelist`).
+    /// Host names accepted in HTTP requests; empty or `*` allows all (`--host-whitelist`).
     pub host_whitelist: Vec<String>,
     /// Tokens, password hashing and login limits.
     pub auth: AuthConfig,
     /// Automatic compaction of the history.
     pub auto_compaction: AutoCompaction,
-    /// Bounds on what clients can make the member hold.
+    /// Limits on the resources that clients can consume.
     pub limits: Limits,
-    /// A connection that is silent for this long is asked whether it is still there (`--grpc-keepalive-interval`).
+    /// Idle time after which a connection is pinged (`--grpc-keepalive-interval`).
     pub keepalive_interval: Duration,
     /// A connection that does not answer a ping within this time is closed (`--grpc-keepalive-timeout`).
     pub keepalive_timeout: Duration,
-    /// The switch for exercises; without one they are refused (`--enable-fault-injection`).
+    /// The fault injector. Without one, fault requests are rejected (`--enable-fault-injection`).
     pub faults: Option<Arc<dyn FaultSwitch>>,
-    /// A request that takes longer is logged with where its time went (`--slow-request-threshold`); `None` logs none.
+    /// Slower requests are logged with a time breakdown (`--slow-request-threshold`); `None` disables the log.
     pub slow_request_threshold: Option<Duration>,
-    /// More metrics, beside those of the edge and the member.
+    /// Metric sources in addition to the API layer and the member.
     pub sources: Sources,
 }
 
@@ -92,7 +92,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Bytes of one gRPC message at most; beyond, the request is refused before it is read.
+    /// Returns the maximum gRPC message size. Larger requests are rejected before they are read.
     pub fn message_bytes_max(&self) -> usize {
         self.request_bytes_max.saturating_add(GRPC_OVERHEAD_BYTES)
     }

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 #[doc(hidden)]
 pub use crate::released::Fault;
 
-/// A refusal, as etcd knows it.
+/// An error of the etcd API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApiError {
     /// A request or an operation without a key.
@@ -37,7 +37,7 @@ pub enum ApiError {
     FutureRevision,
     /// No space left.
     NoSpace,
-    /// Too many undecided requests.
+    /// Too many pending requests.
     TooManyRequests,
     /// More watches on this member than allowed.
     TooManyWatches,
@@ -45,11 +45,11 @@ pub enum ApiError {
     TooManyStreamWatches,
     /// More leases than allowed.
     TooManyLeases,
-    /// Too many wrong passwords lately.
+    /// Too many recent failed logins.
     TooManyLogins,
     /// A transaction with reads that add up to several times the whole store.
     TooMuchToRead,
-    /// More bytes of unfinished messages than there is memory for.
+    /// Partially received messages exceed their memory limit.
     TooMuchUnfinished,
     /// The rest of a message did not arrive in time.
     MessageLate,
@@ -61,9 +61,9 @@ pub enum ApiError {
     LeaseTtlTooLarge,
     /// A member's state differs from that of the others.
     Corrupt,
-    /// Users, roles or permissions forbid it.
+    /// An authentication or authorization error.
     Auth(AuthRefusal),
-    /// An error around a migration; etcd has none of them.
+    /// A migration error, which has no equivalent in etcd.
     Import(ImportRefusal),
     /// A wrong password, or an unknown user.
     AuthenticationFailed,
@@ -79,19 +79,19 @@ pub enum ApiError {
     WrongDowngradeVersion,
     /// A version that a downgrade cannot target.
     InvalidDowngradeVersion,
-    /// A downgrade is prepared already.
+    /// A downgrade is already in progress.
     DowngradeInProgress,
-    /// No downgrade is prepared.
+    /// No downgrade is in progress.
     NoDowngrade,
     /// The current version is unknown.
     NoClusterVersion,
     /// The lease of a lock expired while it waited.
     SessionExpired,
-    /// An election without a winner yet.
+    /// The election has no leader.
     ElectionNoLeader,
-    /// A leadership that was lost.
+    /// The caller is no longer the election's leader.
     ElectionNotLeader,
-    /// A request about a leadership that does not name it.
+    /// The election request has no leader key.
     LeaderMissing,
     /// A member that does not exist.
     MemberNotFound,
@@ -121,12 +121,12 @@ pub enum ApiError {
     NoLeader,
     /// The member is stopping.
     Stopped,
-    /// Not decided in time; the outcome is unknown.
+    /// The request timed out, and its outcome is unknown.
     TimedOut,
 }
 
 impl ApiError {
-    /// All of them, for tests and tables.
+    /// All errors, for tests and tables.
     pub const ALL: [Self; 53] = [
         Self::EmptyKey,
         Self::KeyNotFound,
@@ -183,7 +183,7 @@ impl ApiError {
         Self::TimedOut,
     ];
 
-    /// The gRPC code and the text, both part of etcd's contract.
+    /// Returns the gRPC code and the text, both part of etcd's contract.
     pub const fn code_and_text(self) -> (Code, &'static str) {
         match self {
             Self::EmptyKey => (Code::InvalidArgument, "etcdserver: key is not provided"),
@@ -252,7 +252,7 @@ impl ApiError {
         }
     }
 
-    /// As the Lock and Election services return every error in etcd: without a code.
+    /// Converts to a status with the code `Unknown`, as etcd's Lock and Election services do.
     pub fn without_code(self) -> Status {
         let (_, text) = self.code_and_text();
         Status::unknown(text)
@@ -303,7 +303,7 @@ const fn recipe_text(error: ApiError) -> &'static str {
     }
 }
 
-/// At a bound that etcd does not have; the text names the flag.
+/// Errors for limits that etcd does not have. Each message names the flag.
 const fn bound_code_and_text(error: ApiError) -> (Code, &'static str) {
     use Code::{DeadlineExceeded, ResourceExhausted};
     match error {

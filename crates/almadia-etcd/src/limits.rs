@@ -1,6 +1,6 @@
-//! Bounds what clients can make this member hold, one by one and together.
+//! Limits the resources that clients can consume, individually and in total.
 //!
-//! What happens at a bound is written where it is applied. `docs/operating/security.md` and
+//! The behaviour at each limit is documented where it is enforced. `docs/operating/security.md` and
 //! `docs/internals/limits.md` list them.
 
 mod leases;
@@ -12,47 +12,45 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Bounds of the edge. The defaults are meant for a member of a cluster of some hundred clients.
+/// Limits of the API layer. The defaults suit a cluster with a few hundred clients.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Connections at the same time (`--max-client-connections`). One more closes the one that has been idle for longest,
-    /// and is refused where none is idle.
+    /// Maximum number of connections (`--max-client-connections`). At the limit, a new connection evicts the one that
+    /// has been idle longest, or is rejected if none is idle.
     pub connections_max: usize,
-    /// Requests and streams in flight on one connection (`--max-concurrent-streams`). The client knows the number and waits at it. Some
-    /// clients use one stream per watch, and a request that waits here waits until another ends: so the bound is far above any real need.
+    /// Maximum number of concurrent streams per connection (`--max-concurrent-streams`). Clients block at this limit
+    /// until a stream ends, and some use one stream per watch, so the default is very high.
     pub streams_max: u32,
-    /// Requests and streams in flight on all connections together; more are refused.
+    /// Maximum number of requests and streams in flight across all connections; further ones are rejected.
     pub requests_max: usize,
-    /// Time for a request's headers, for the first bytes of a connection, and for what remains after a connection was
-    /// asked to end (`--client-header-timeout`).
+    /// Timeout for request headers, for the first bytes of a connection, and for draining a connection that is being
+    /// closed (`--client-header-timeout`).
     pub header_timeout: Duration,
-    /// Time for the rest of a message after its beginning has arrived (`--client-body-timeout`).
+    /// Timeout for receiving the rest of a partial message (`--client-body-timeout`).
     pub body_timeout: Duration,
     /// A connection with no request in flight for this long is closed (`--client-idle-timeout`).
     pub idle_timeout: Duration,
-    /// Bytes of one request's headers.
+    /// Maximum size of a request's headers.
     pub header_bytes_max: u32,
-    /// Watches on this member (`--max-watches`).
+    /// Maximum number of watches on this member (`--max-watches`).
     pub watches_max: usize,
-    /// Watches on one stream (`--max-watches-per-stream`).
+    /// Maximum number of watches per stream (`--max-watches-per-stream`).
     pub stream_watches_max: usize,
-    /// Leases in the store (`--max-leases`).
+    /// Maximum number of leases in the store (`--max-leases`).
     pub leases_max: usize,
-    /// Bytes that large responses of all clients may hold together, beside the store (`--max-answer-bytes`).
+    /// Maximum total memory for large responses, excluding the store (`--max-answer-bytes`).
     pub answer_bytes_max: usize,
-    /// Bytes of all messages that have not arrived whole (`--max-unfinished-bytes`).
+    /// Maximum total size of partially received messages (`--max-unfinished-bytes`).
     pub unfinished_bytes_max: usize,
-    /// Requests that a client may cancel per second on one connection, on average (`--max-cancelled-requests`).
+    /// Maximum average number of cancellations per second and connection (`--max-cancelled-requests`).
     pub cancelled_per_second_max: u32,
 }
 
-/// Requests that a client may cancel at the same moment, however few it may cancel per second: their deadlines often
-/// pass together.
+/// Burst allowance for cancellations, independent of the rate limit, because deadlines often expire together.
 const CANCELLED_AT_ONCE_MAX: u32 = 10_000;
 
 impl Limits {
-    /// The burst of cancellations that a connection allows beside those of a second: no more than there can be
-    /// requests.
+    /// Returns a connection's burst allowance for cancellations, capped at the number of possible requests.
     pub(crate) fn cancelled_at_once_max(&self) -> u32 {
         self.streams_max.min(CANCELLED_AT_ONCE_MAX)
     }
@@ -85,7 +83,7 @@ fn is_in_reserve(used: usize, max: usize) -> bool {
     used >= max - max / RESERVE_FRACTION
 }
 
-/// Whether a tenant that has `held` items may take one more.
+/// Returns whether a tenant that has `held` items may take one more.
 fn may_take(held: usize, used: usize, max: usize) -> bool {
     !is_in_reserve(used, max) || held * RESERVE_FRACTION < max.saturating_sub(used)
 }
@@ -97,7 +95,7 @@ fn release(counts: &mut BTreeMap<u64, usize>, tenant: u64) {
     }
 }
 
-/// Slots of one kind. Cheap to clone.
+/// A bounded pool of slots. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots(Arc<Inner>);
 
@@ -115,7 +113,7 @@ struct UsedSlots {
     by_tenant: BTreeMap<u64, usize>,
 }
 
-/// One slot, taken until it is dropped.
+/// An acquired slot, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct Slot {
     slots: Slots,
@@ -123,7 +121,7 @@ pub(crate) struct Slot {
 }
 
 impl Slots {
-    /// At most `max`; how many are taken and how often there was none is shown in the metrics.
+    /// Creates a pool of `max` slots that reports its usage and rejections to the given metrics.
     pub(crate) fn new(max: usize, gauge: Gauge, refused: Counter) -> Self {
         Self(Arc::new(Inner {
             max,
@@ -133,7 +131,7 @@ impl Slots {
         }))
     }
 
-    /// One more, if there is one. A `tenant` cannot take all of them.
+    /// Acquires a slot if one is free. A `tenant` cannot take all of them.
     pub(crate) fn take(&self, tenant: Option<u64>) -> Option<Slot> {
         let mut used = self.used();
         let held = tenant.and_then(|tenant| used.by_tenant.get(&tenant).copied());
@@ -156,13 +154,13 @@ impl Slots {
         self.0.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that one was refused for another reason.
+    /// Counts a rejection that was caused by another limit.
     pub(crate) fn refuse(&self) {
         self.0.refused.inc();
     }
 }
 
-/// History streams that may be open, for root and for all other users together. One more is rejected.
+/// Maximum number of History streams, separately for root and for all other users. Further ones are rejected.
 const HISTORY_STREAMS_MAX: usize = 128;
 
 /// The slots of History streams. Root has its own, so that other users cannot lock out a continuous backup.
@@ -207,7 +205,7 @@ mod tests {
     use crate::metrics::Metrics;
 
     #[test]
-    fn a_slot_is_free_again_when_it_is_dropped() {
+    fn dropping_slot_releases_it() {
         let bounds = Metrics::default().bounds;
         let slots = Slots::new(2, bounds.watches.clone(), bounds.watches_refused.clone());
         let taken = [slots.take(None), slots.take(None), slots.take(None)];
@@ -219,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn no_tenant_takes_all_slots() {
+    fn one_tenant_cannot_take_all_slots() {
         let slots = Slots::new(1000, Gauge::default(), Counter::default());
         let take_all = |tenant| Vec::from_iter(std::iter::from_fn(|| slots.take(tenant)));
         let taken = [Some(1), Some(2), None].map(take_all);

@@ -8,7 +8,7 @@ use almadia_proto::message;
 pub use almadia_proto::quota_preset::{KUBERNETES_PREFIX, kubernetes, named};
 use std::time::Duration;
 
-/// Between two checks whether this member can apply the initial quotas.
+/// Interval between checks whether this member can apply the initial quotas.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns once a quota has ever been set. Until then the leader proposes `quotas`, all in one log entry.

@@ -7,7 +7,7 @@ pub use crate::transport::connection_info::ConnectionInfo as Originated;
 #[doc(hidden)]
 pub use almadia_metrics::MetricsWriter as Sheet;
 
-/// The old place of [`almadia_snapshot::etcd`].
+/// The former path of [`almadia_snapshot::etcd`].
 #[doc(hidden)]
 pub mod snapshot {
     pub use almadia_snapshot::etcd::{

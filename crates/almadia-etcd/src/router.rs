@@ -35,10 +35,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
-/// A request that comes before the member has started waits for it this long.
+/// Maximum time that a request waits for the member to start.
 const START_MAX: Duration = Duration::from_secs(5);
 
-/// The edge of one member, as a tower service. Cheap to clone; every connection has one.
+/// The API layer of a member, as a tower service. Cheap to clone; every connection has one.
 pub struct Edge<B> {
     state: Arc<State<B>>,
     served: Served,
@@ -48,7 +48,7 @@ struct State<B> {
     /// Set once the member has started.
     shared: SetOnce<Arc<Shared<B>>>,
     startup: StartupStatus,
-    /// The body of `/version` until then.
+    /// The body of `/version` during startup.
     version_json: String,
     metrics: Arc<Metrics>,
     connections: ConnectionTable,
@@ -65,19 +65,19 @@ impl<B> Clone for Edge<B> {
 }
 
 impl<B: Backend> Edge<B> {
-    /// An edge over a member.
+    /// Creates the service for a running member.
     pub fn new(backend: Arc<B>, config: Config) -> Self {
         let edge = Self::starting(&config, Arc::new(|| (Phase::Starting, String::new())));
         edge.start(backend, config);
         edge
     }
 
-    /// An edge before its member has started: it answers probes, and lets other requests wait for [`Edge::start`].
+    /// Creates the service for a starting member. It serves probes, and other requests wait for [`Edge::start`].
     pub fn starting(config: &Config, status: StartupStatus) -> Self {
         Self::starting_traced(config, status, None)
     }
 
-    /// The same with distributed tracing, if there is a tracer.
+    /// Like [`Edge::starting`], with optional distributed tracing.
     pub(crate) fn starting_traced(
         config: &Config,
         status: StartupStatus,
@@ -98,7 +98,7 @@ impl<B: Backend> Edge<B> {
         }
     }
 
-    /// Serves this member from now on. Only the first call counts.
+    /// Starts serving the member. Later calls have no effect.
     pub fn start(&self, backend: Arc<B>, config: Config) {
         let (metrics, connections) = (Arc::clone(&self.state.metrics), self.state.connections.clone());
         let tracer = self.state.tracer.clone();
@@ -112,17 +112,17 @@ impl<B: Backend> Edge<B> {
         self.state.shared.wait().await;
     }
 
-    /// The protocol settings for connections.
+    /// Returns the protocol settings for connections.
     pub(crate) fn protocol(&self, config: &Config) -> Protocol {
         Protocol::new(config, self.state.metrics.bounds.clone())
     }
 
-    /// The open connections.
+    /// Returns the open connections.
     pub(crate) fn connections(&self) -> &ConnectionTable {
         &self.state.connections
     }
 
-    /// The same edge, restricted to what one listener serves.
+    /// Returns a clone that is restricted to the protocols of one listener.
     #[must_use]
     pub fn serving(&self, served: Served) -> Self {
         Self {
@@ -131,14 +131,14 @@ impl<B: Backend> Edge<B> {
         }
     }
 
-    /// Ends the streams of all connections, which would go on for ever; what comes later is served as before.
+    /// Terminates the streams of all connections. Later requests are still served.
     pub fn end_streams(&self) {
         if let Some(shared) = self.state.shared.get() {
             shared.stop.begin();
         }
     }
 
-    /// Answers a request that comes before the member has started: probes at once, others as soon as it has.
+    /// Serves a request during startup: probes immediately, and other requests once the member has started.
     async fn answer_early(
         mut self,
         request: http::Request<Body>,
@@ -171,7 +171,7 @@ impl<B: Backend> Service<http::Request<Body>> for Edge<B> {
         let working = under_way(request.extensions()).map(UnderWay::begin);
         let served = self.served;
         if !(served.has_grpc() && is_grpc(&request)) {
-            // In a future of its own, so that gRPC's is no larger for it.
+            // Boxed separately, so that it does not enlarge the gRPC future.
             return Box::pin(async move {
                 let response = web::serve(shared, served, request, answer_boxed).await;
                 drop(working);
@@ -185,7 +185,7 @@ impl<B: Backend> Service<http::Request<Body>> for Edge<B> {
     }
 }
 
-/// A service at work on a request: its response, or nothing where it has no such method.
+/// A future that resolves to a service's response, or to `None` for an unknown method.
 type Answering<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> + Send + 'a>>;
 
 /// [`answer`] for the JSON gateway, which must not import the router.
@@ -213,9 +213,10 @@ async fn answer_recorded<B: Backend>(
     Ok(shared.record_response(recording, response))
 }
 
-/// Answers a gRPC request, counts it and times it; the gateway's as well as those from a connection.
+/// Serves a gRPC request from a connection or the gateway, and records its metrics.
 ///
-/// One future for all of that: each level of them keeps its own copy of the request, and with many clients that memory misses the cache.
+/// This is a single future because each nested one would keep its own copy of the request, which causes cache misses
+/// with many clients.
 async fn answer<B: Backend>(
     shared: Arc<Shared<B>>,
     request: http::Request<Body>,
@@ -281,7 +282,7 @@ fn begin<B: Backend>(
     (method, parts.uri, call)
 }
 
-/// The service and the method that a path names.
+/// Returns the service and the method that a path names.
 fn names(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix('/')?.rsplit_once('/')
 }
@@ -331,7 +332,7 @@ fn is_for_learners(service: &str, method: &str) -> bool {
     }
 }
 
-/// An unknown method or service, in grpc-go's words.
+/// Returns grpc-go's error for an unknown method or service.
 fn unserved(path: &str) -> Status {
     let Some((service, method)) = names(path) else {
         return Status::unimplemented(format!("malformed method name: {path:?}"));

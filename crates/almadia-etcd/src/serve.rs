@@ -1,4 +1,4 @@
-//! Accepts connections for an [`Edge`] and stops it in order.
+//! Accepts connections for an [`Edge`] and shuts it down gracefully.
 //!
 //! It opens no socket and checks no certificate; the caller passes connections in.
 
@@ -24,10 +24,10 @@ use tokio::time::{Instant, timeout_at};
 use tonic::codegen::Service as _;
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 
-/// When no client has connected for so long, none is on its way any more.
+/// Time without a new connection after which the accept queue counts as drained.
 const QUIET_MIN: Duration = Duration::from_millis(20);
 
-/// Clients that connect while the member stops are accepted for so long at most.
+/// Maximum time for which new connections are accepted during shutdown.
 const LAST_CLIENTS_MAX: Duration = Duration::from_millis(200);
 
 /// Serves etcd's API on every connection of `incoming` until `shutdown` is done; then accepts no more, ends streams,
@@ -102,7 +102,7 @@ pub async fn serve_starting_traced<B, I, IO, E>(
 /// A connection of any kind for [`serve_member`], with what is known about its client.
 pub type Connection = ConnectionInfo<Box<dyn Transport>>;
 
-/// Bytes to and from a client.
+/// A bidirectional byte stream to a client.
 pub trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<IO: AsyncRead + AsyncWrite + Unpin + Send> Transport for IO {}
@@ -110,8 +110,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin + Send> Transport for IO {}
 /// The connections of a listener.
 pub type Connections = Pin<Box<dyn Stream<Item = Result<Connection, Infallible>> + Send>>;
 
-/// [`serve`] for a member. Nothing here is generic, so the whole edge is compiled with this crate, beside the server's,
-/// and not once more with the program's.
+/// [`serve`] for a member. It is not generic, so the API layer is compiled once in this crate, in parallel with the
+/// server crate, and not again in the binary.
 pub fn serve_member(
     member: Member,
     config: Config,
@@ -150,7 +150,7 @@ pub fn serve_starting_member_traced(
     ))
 }
 
-/// Serves `incoming` until `shutdown`, and ends in order. `tasks` work for as long as clients are accepted.
+/// Serves `incoming` until `shutdown`, then shuts down gracefully. `tasks` run while clients are accepted.
 async fn accept<B, I, IO, E>(
     edge: Edge<B>,
     config: &Config,
@@ -181,7 +181,7 @@ async fn accept<B, I, IO, E>(
             let Some(accepted) = accepted else { break };
             begin(accepted);
         }
-        // Clients that have connected by now may have sent a request, of which they could not tell whether it was carried out.
+        // Clients that have already connected may have sent a request, and could not know whether it was executed.
         let last = Instant::now() + LAST_CLIENTS_MAX;
         while let Ok(Some(accepted)) = timeout_at(last.min(Instant::now() + QUIET_MIN), incoming.next()).await
         {

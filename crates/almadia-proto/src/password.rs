@@ -4,10 +4,10 @@
 /// they are checked.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 
-/// The password in a file's content, without a byte order mark and the line's end.
+/// Extracts the password from a file's content, stripping a byte order mark and the line ending.
 ///
 /// # Errors
-/// The reason, which never contains the password.
+/// Returns a message that never contains the password.
 pub fn password_in(content: &[u8]) -> Result<&str, String> {
     let text = str::from_utf8(content).map_err(|_| "the password is not valid UTF-8")?;
     let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);

@@ -8,10 +8,10 @@ pub const KUBERNETES_PREFIX: &str = "/registry";
 /// About half a million events, which expire after an hour by default.
 const EVENT_BYTES_MAX: u64 = 512 << 20;
 
-/// The preset with this name, for its default prefix.
+/// Returns the named preset with its default prefix.
 ///
 /// # Errors
-/// Says which names exist.
+/// Lists the valid names if this one is unknown.
 pub fn named(name: &str) -> Result<Vec<Quota>, &'static str> {
     match name.trim() {
         "kubernetes" => Ok(kubernetes(KUBERNETES_PREFIX)),
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_prefix_is_normalized_as_by_the_api_server() {
+    fn prefix_normalization_matches_api_server() {
         for prefix in ["registry", "/registry/", "//registry"] {
             assert_eq!(kubernetes(prefix), kubernetes(KUBERNETES_PREFIX));
         }

@@ -29,7 +29,7 @@ pub const END_HEADERS: u8 = 4;
 /// The maximum size of a flow-control window.
 pub const WINDOW_MAX: u32 = 0x7fff_ffff;
 
-/// One frame.
+/// Encodes a frame.
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = (payload.len() as u32).to_be_bytes()[1..].to_vec();
     bytes.extend([kind, flags]);
@@ -43,7 +43,7 @@ fn spell(block: &mut Vec<u8>, text: &[u8]) {
     block.extend(text);
 }
 
-/// The header block of a POST without compression: names by number where HTTP/2 has one, all others in full.
+/// Returns the header block of a POST without compression: names by number where HTTP/2 has one, all others in full.
 pub fn post_block(path: &str, authority: &[u8]) -> Vec<u8> {
     // :method POST, :scheme http, then :path and :authority.
     let mut block = vec![0x83, 0x86, 0x04];
@@ -61,7 +61,7 @@ pub fn content_block(path: &str, authority: &[u8], content_type: &[u8]) -> Vec<u
     block
 }
 
-/// The header block of a gRPC call.
+/// Returns the header block of a gRPC call.
 pub fn header_block(path: &str, authority: &[u8], more: &[(&str, &[u8])]) -> Vec<u8> {
     let mut block = content_block(path, authority, b"application/grpc");
     for (name, value) in [("te", &b"trailers"[..])].iter().chain(more) {
@@ -83,19 +83,19 @@ pub fn initial_window(bytes: u32) -> Vec<u8> {
     [&[0, 4], &bytes.to_be_bytes()[..]].concat()
 }
 
-/// The first bytes of every connection; with the largest windows.
+/// Returns the connection preface, with the maximum window sizes.
 pub fn greeting() -> Vec<u8> {
     let mut bytes = preface(&initial_window(WINDOW_MAX));
     bytes.extend(frame(WINDOW_UPDATE, 0, 0, &(WINDOW_MAX - 65_535).to_be_bytes()));
     bytes
 }
 
-/// A message after its prefix.
+/// Encodes a message with gRPC's length prefix.
 pub fn payload(message: &impl Message) -> Vec<u8> {
     packed(0, &message.encode_to_vec())
 }
 
-/// Bytes after a prefix with this flag.
+/// Adds gRPC's length prefix with this compression flag.
 pub fn packed(flag: u8, bytes: &[u8]) -> Vec<u8> {
     let mut payload = vec![flag];
     payload.extend(u32::try_from(bytes.len()).expect("short").to_be_bytes());
@@ -103,7 +103,7 @@ pub fn packed(flag: u8, bytes: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// A complete request with one message.
+/// Returns a complete request with one message.
 pub fn request(stream: u32, block: &[u8], payload: &[u8]) -> Vec<u8> {
     let mut bytes = frame(HEADERS, END_HEADERS, stream, block);
     // Frames of the size that every peer accepts.
@@ -126,7 +126,7 @@ pub struct Frame {
     pub payload: Bytes,
 }
 
-/// The next frame; none when the server has closed the connection.
+/// Returns the next frame; `None` when the server has closed the connection.
 pub async fn hear(connection: &mut (impl AsyncRead + Unpin)) -> Option<Frame> {
     let mut head = [0; 9];
     connection.read_exact(&mut head).await.ok()?;
@@ -145,26 +145,26 @@ pub async fn hear(connection: &mut (impl AsyncRead + Unpin)) -> Option<Frame> {
 pub struct Wire(pub TcpStream);
 
 impl Wire {
-    /// Connected, with nothing sent.
+    /// Connects without sending anything.
     pub async fn silent(address: SocketAddr) -> Self {
         Self(TcpStream::connect(address).await.expect("the server listens"))
     }
 
-    /// Connected, with the preface sent.
+    /// Connects and sends the preface.
     pub async fn open(address: SocketAddr) -> Self {
         let mut wire = Self::silent(address).await;
         wire.say(&greeting()).await;
         wire
     }
 
-    /// Connected, with the preface sent, and with a very small window on each stream.
+    /// Connects and sends a preface with a very small stream window.
     pub async fn narrow(address: SocketAddr) -> Self {
         let mut wire = Self::open(address).await;
         wire.say(&frame(SETTINGS, 0, 0, &initial_window(1000))).await;
         wire
     }
 
-    /// Connected, with the preface sent, and with the server's window for as much as it accepts.
+    /// Connects, sends the preface, and waits for the server to open its window.
     pub async fn settled(address: SocketAddr) -> Self {
         let mut wire = Self::open(address).await;
         wire.hear_kind(SETTINGS).await.expect("the server greets");
@@ -184,12 +184,12 @@ impl Wire {
         let _ = self.0.write_all(bytes).await;
     }
 
-    /// The next frame; none when the server has closed the connection.
+    /// Returns the next frame; `None` when the server has closed the connection.
     pub async fn hear(&mut self) -> Option<Frame> {
         hear(&mut self.0).await
     }
 
-    /// The next frame of this kind.
+    /// Returns the next frame of this kind.
     pub async fn hear_kind(&mut self, kind: u8) -> Option<Frame> {
         loop {
             let frame = self.hear().await?;

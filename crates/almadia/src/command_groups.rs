@@ -27,7 +27,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Other commands", &["version", "completions"]),
 ];
 
-/// The commands of `program` by heading.
+/// Returns the commands of `program` by heading.
 pub fn of(program: &Command) -> impl Iterator<Item = (&'static str, Vec<&Command>)> {
     GROUPS.iter().map(|(heading, names)| {
         let commands = names.iter().filter_map(|name| program.find_subcommand(name));
@@ -64,7 +64,6 @@ mod tests {
     use super::*;
     use clap::CommandFactory;
 
-    /// Promise: no command is missing from the help.
     #[test]
     fn every_command_is_listed_once() {
         let program = crate::Program::command();

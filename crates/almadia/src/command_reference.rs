@@ -9,7 +9,7 @@ const INTRODUCTION: &str = "This page describes every `almadia` command. `almadi
 
 const SERVER_FLAGS: &str = "The [flag reference](flags.md) describes its flags.";
 
-/// The section of a command, followed by those of its subcommands.
+/// Returns the section of a command, followed by those of its subcommands.
 fn section(command: &Command) -> String {
     let name = command.get_bin_name().expect("the command is built");
     let mut text = format!("### `{name}`\n\n");
@@ -42,7 +42,7 @@ fn section(command: &Command) -> String {
     text
 }
 
-/// Whether every command has this flag.
+/// Returns whether every command has this flag.
 fn is_inherited(argument: &Arg) -> bool {
     let is_builtin =
         matches!(argument.get_long(), Some("help" | "version")) && !argument.get_action().takes_values();
@@ -109,7 +109,7 @@ fn argument(argument: &Arg) -> String {
     item(&parts.join(" "))
 }
 
-/// The text after the flags: its paragraphs, and its indented lines as code blocks.
+/// Returns the text after the flags: its paragraphs, and its indented lines as code blocks.
 fn notes(command: &Command) -> String {
     let notes = command.get_after_long_help().or(command.get_after_help());
     let notes = notes.map(ToString::to_string).unwrap_or_default();
@@ -141,7 +141,7 @@ fn sentence(text: &str) -> String {
 }
 
 #[test]
-fn the_command_reference_is_current() {
+fn command_reference_is_current() {
     let mut program = Program::command();
     program.build();
     let mut page = paragraph(INTRODUCTION);

@@ -111,9 +111,8 @@ mod tests {
         }
     }
 
-    /// Promise: bash offers the words that fit at the cursor.
     #[test]
-    fn bash_completes() {
+    fn bash_completes_words_at_cursor() {
         let script = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&script, script_for(Shell::Bash)).unwrap();
         for (line, expected) in [

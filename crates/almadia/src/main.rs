@@ -194,23 +194,21 @@ fn run(program: Program) -> ExitCode {
 mod tests {
     use super::*;
 
-    /// Promise: no two flags contradict each other.
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_valid() {
         Program::command().debug_assert();
         Etcdutl::command().debug_assert();
         command_line::lenient(Program::command(), Dialect::Etcd).debug_assert();
     }
 
     #[test]
-    fn the_workload_kube_does_not_abbreviate_the_command_kubernetes() {
+    fn kube_workload_is_not_parsed_as_kubernetes_command() {
         let words = ["bench".into(), "kube".into()];
         assert!(command_line::normalize(&Program::command(), &words, Dialect::Etcd).is_none());
     }
 
-    /// Promise: flags of the client may stand before or after the command.
     #[test]
-    fn client_flags_stand_anywhere() {
+    fn global_flags_work_before_and_after_command() {
         for line in ["almadia --timeout 1s get a", "almadia get a --timeout 1s"] {
             let program = Program::try_parse_from(line.split(' ')).expect("valid");
             assert_eq!(program.global.timeout, std::time::Duration::from_secs(1));

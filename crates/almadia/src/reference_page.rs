@@ -6,7 +6,7 @@ const COLUMNS_MAX: usize = 120;
 
 const REGENERATE: &str = "UPDATE=1 cargo test -p almadia --lib --bins reference";
 
-/// Fails unless the committed page is this one. With `UPDATE` in the environment, it writes the page instead.
+/// Asserts that the committed page matches the generated one, or rewrites it if `UPDATE` is set.
 pub fn check(file: &str, title: &str, body: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../docs/reference")

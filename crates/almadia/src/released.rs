@@ -3,7 +3,7 @@
 pub use almadia_bench as bench;
 pub use almadia_client::{cert, read};
 
-/// The old place of what the list of commands uses.
+/// Former paths of the helpers for client commands.
 pub mod commands {
     pub use almadia_client::fan_out as each;
     pub use almadia_client::*;
@@ -11,19 +11,19 @@ pub mod commands {
 
     pub use crate::{completions, usage};
 
-    /// The old place of the error classes.
+    /// Former path of the error classes.
     pub mod meaning {
         pub use almadia_client::error_class::{ErrorClass as Meaning, classify as meaning};
         pub use almadia_client::error_class::{is_refusal, refused, without_origin};
     }
 }
 
-/// The old place of what the demo shares with other clusters.
+/// Former paths of the demo's cluster helpers.
 pub mod demo {
     pub use almadia_testbed::demo::*;
     pub use almadia_testbed::local::new_directory;
 
-    /// Calls to one member.
+    /// A client for a single member.
     pub mod client {
         use almadia_etcd::proto::etcdserverpb::StatusResponse;
         pub use almadia_testbed::client::*;
@@ -40,7 +40,7 @@ pub mod demo {
         }
     }
 
-    /// Members as processes.
+    /// A cluster of local processes.
     pub mod cluster {
         pub use almadia_client::member_start::is_free;
         pub use almadia_testbed::local::*;
@@ -88,9 +88,8 @@ pub mod demo {
 
 #[cfg(test)]
 mod tests {
-    /// Promise: a program written against an earlier release compiles.
     #[test]
-    fn earlier_paths_are_there() {
+    fn released_paths_still_compile() {
         use crate::commands::{ClientCommand, each, finish, meaning::Meaning, usage};
         use crate::demo::{client::MemberClient, cluster::LocalCluster, watching, writer::Journal};
         use crate::{bench::BenchArguments, cert::CertCommand, read::duration};

@@ -70,7 +70,7 @@ pub fn flowing(command: clap::Command) -> clap::Command {
     with_truth(in_flow(command), &words)
 }
 
-/// Whether all words are commands and another one must follow.
+/// Returns whether the arguments are only commands, and a subcommand is missing.
 fn is_unfinished(command: &clap::Command, words: &[OsString]) -> bool {
     let last = words
         .iter()
@@ -185,9 +185,9 @@ fn in_one_line(block: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Promise: an empty variable counts as unset, and etcdctl's variables apply where ours are not set.
+    /// An empty variable counts as unset.
     #[test]
-    fn variables() {
+    fn etcdctl_variables_are_used_as_fallback() {
         let read = |own: Option<&str>, other: Option<&str>, is_deaf| {
             let variable = |name: &str| match name {
                 "ALMADIA_USER" => own.map(OsString::from),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_with_a_value() {
+    fn boolean_flags_accept_explicit_value() {
         let prefix = |word: &str| {
             let words = ["almadia", "get", word].map(OsString::from);
             let get = clap::Command::new("get").arg(
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_becomes_a_line() {
+    fn clap_error_is_condensed_to_one_line() {
         let cases = [
             (
                 "error: unexpected argument '--nam' found\n\n  tip: a similar argument exists: '--name'\n\nUsage: almadia server --name <NAME>\n\nFor more information, try '--help'.\n",

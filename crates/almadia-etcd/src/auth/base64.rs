@@ -5,17 +5,17 @@
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 
-/// Bytes from standard base64 with its padding.
+/// Decodes standard base64 with padding.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text).ok()
 }
 
-/// Bytes from the alphabet of URLs, without padding.
+/// Decodes URL-safe base64 without padding.
 pub(crate) fn decode_url(text: &str) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD.decode(text).ok()
 }
 
-/// In the alphabet of URLs, without padding.
+/// Encodes as URL-safe base64 without padding.
 pub(crate) fn encode_url(bytes: &[u8]) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
@@ -25,9 +25,9 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The vectors of RFC 4648, section 10, and what is not base64.
+    /// The test vectors are from RFC 4648, section 10.
     #[test]
-    fn standard() {
+    fn decodes_rfc_vectors_and_rejects_invalid_input() {
         let vectors = ["", "f", "fo", "foo", "foob", "fooba", "foobar"];
         let texts = ["", "Zg==", "Zm8=", "Zm9v", "Zm9vYg==", "Zm9vYmE=", "Zm9vYmFy"];
         for (bytes, text) in vectors.into_iter().zip(texts) {
@@ -50,7 +50,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn there_and_back(bytes in proptest::collection::vec(any::<u8>(), 0..50), text in "[A-Za-z0-9_-]{0,9}") {
+        fn encoding_round_trips(bytes in proptest::collection::vec(any::<u8>(), 0..50), text in "[A-Za-z0-9_-]{0,9}") {
             prop_assert_eq!(decode_url(&encode_url(&bytes)), Some(bytes));
             if let Some(bytes) = decode_url(&text) {
                 prop_assert_eq!(encode_url(&bytes), text);

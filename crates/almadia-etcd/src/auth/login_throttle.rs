@@ -15,30 +15,30 @@ use std::net::IpAddr;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The limits count the failures in this time, after which all are forgiven.
+/// Time window in which failures count towards the limits.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Names and addresses remembered at most.
+/// Maximum number of tracked user names and addresses.
 const REMEMBERED_MAX: usize = 16 * 1024;
 
-/// An address may fail this often for each user it may fail at: several clients may share one address.
+/// Multiplier for the failure limit of one address across all users, because clients may share an address.
 const PER_ADDRESS: u32 = 10;
 
-/// Failures for one user from all addresses, for each that one address may have: fewer would let any client lock the
-/// user out.
+/// Multiplier for the failure limit of one user across all addresses. A lower one would let any client lock the user
+/// out.
 const PER_USER: u32 = 100;
 
-/// Failed logins, lately.
+/// Tracks recent failed logins.
 #[derive(Debug)]
 pub(crate) struct LoginThrottle {
-    /// Failures of one user at one address in a minute; 0 is no bound.
+    /// Maximum failures per minute for one user from one address; 0 disables the limit.
     failures_max: u32,
     refused: Counter,
     recent: Mutex<BTreeMap<Key, Failures>>,
     fingerprint_key: OnceLock<hmac::Key>,
 }
 
-/// One login.
+/// A login attempt.
 pub(crate) struct LoginAttempt<'a> {
     user: &'a str,
     address: Option<IpAddr>,
@@ -55,7 +55,7 @@ enum Key {
     Repeated([u8; 16]),
 }
 
-/// Failures, each of which is forgiven with time.
+/// A failure count that decays over time.
 #[derive(Debug)]
 struct Failures {
     allowed: TokenBucket,
@@ -72,7 +72,7 @@ impl LoginThrottle {
         }
     }
 
-    /// Describes a login. With another `stored_hash` it is a different one, because the password may have become right.
+    /// Creates an attempt. `stored_hash` is part of its fingerprint, because a password change may make it valid.
     pub(crate) fn attempt<'a>(
         &self,
         user: &'a str,
@@ -132,7 +132,7 @@ impl LoginThrottle {
         Ok(())
     }
 
-    /// Notes a password that was wrong.
+    /// Records a failed login.
     pub(crate) fn note_wrong(&self, attempt: &LoginAttempt<'_>, now: Instant) {
         if self.failures_max == 0 {
             return;
@@ -177,7 +177,7 @@ impl Failures {
     }
 }
 
-/// Makes room: forgets failures older than a minute, or else the oldest quarter.
+/// Evicts failures older than a minute, or else the oldest quarter.
 fn forget(recent: &mut BTreeMap<Key, Failures>, now: Instant) {
     let age = |failures: &Failures| now.saturating_duration_since(failures.since);
     recent.retain(|_, failures| age(failures) < WINDOW);
@@ -188,7 +188,7 @@ fn forget(recent: &mut BTreeMap<Key, Failures>, now: Instant) {
     ages.sort_unstable();
     let oldest = ages[ages.len() / 4 * 3];
     recent.retain(|_, failures| age(failures) < oldest);
-    // All of one age: which go does not matter.
+    // The remaining entries have the same age, so any of them can be evicted.
     while recent.len() >= REMEMBERED_MAX {
         recent.pop_first();
     }
@@ -204,7 +204,7 @@ mod tests {
         LoginThrottle::new(failures_max, Metrics::default().bounds.logins_refused)
     }
 
-    /// A login with a password that was never tried.
+    /// Returns a login with a password that was never tried.
     fn guess(user: &str, address: Option<IpAddr>) -> LoginAttempt<'_> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let fingerprint = u128::from(NEXT.fetch_add(1, Ordering::Relaxed)).to_be_bytes();
@@ -215,7 +215,7 @@ mod tests {
         }
     }
 
-    /// Counts wrong passwords until one is refused unchecked.
+    /// Returns the number of wrong passwords that are checked before logins are throttled.
     fn wrong_until_refused(
         throttle: &LoginThrottle,
         user: &str,
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn guessing_is_slowed_down_and_others_are_not() {
+    fn throttles_guessing_without_affecting_other_clients() {
         let (throttle, start) = (throttle(10), Instant::now());
         let address = |last: u8| Some(IpAddr::from([10, 0, 0, last]));
         assert_eq!(wrong_until_refused(&throttle, "root", address(1), start), 10);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn many_names_from_one_address_and_one_name_from_many_are_slowed_down_too() {
+    fn throttles_per_address_and_per_user() {
         let (throttle, start) = (throttle(10), Instant::now());
         let address = Some(IpAddr::from([10, 0, 0, 1]));
         let names = (0..1000).take_while(|name| {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_has_a_bound() {
+    fn failure_table_is_bounded() {
         let (throttle, start) = (throttle(10), Instant::now());
         for number in 0..40_000u32 {
             throttle.note_wrong(

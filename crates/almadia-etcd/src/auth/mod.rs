@@ -19,17 +19,17 @@ use std::time::Duration;
 pub(crate) use token::{SECRET_USER, Tokens, now_ms};
 use tonic::Status;
 
-/// Bytes of the secret that tokens are signed with, as long as the code it makes.
+/// Length of the token signing secret, equal to the length of the MAC.
 const TOKEN_SECRET_BYTES: usize = 32;
 
-/// Settings of logins. Defaults are etcd's.
+/// Authentication settings. The defaults match etcd's.
 #[derive(Clone, Debug)]
 pub struct AuthConfig {
-    /// Which tokens are given out and taken (`--auth-token`).
+    /// The type of tokens to issue and accept (`--auth-token`).
     pub tokens: TokenKind,
     /// bcrypt's cost of new hashes, from 4 to 31 (`--bcrypt-cost`).
     pub bcrypt_cost: u32,
-    /// Wrong passwords of one user from one address in a minute (`--max-failed-logins`); 0 is no bound.
+    /// Maximum failed logins per minute, user and address (`--max-failed-logins`); 0 disables the limit.
     pub failed_logins_max: u32,
 }
 
@@ -63,7 +63,7 @@ impl Access {
     }
 }
 
-/// Draws the secret that signs tokens.
+/// Generates a random token signing secret.
 pub(crate) fn draw_secret() -> Result<AuthEnable, Status> {
     let mut secret = vec![0; TOKEN_SECRET_BYTES];
     aws_lc_rs::rand::fill(&mut secret).map_err(|_| {

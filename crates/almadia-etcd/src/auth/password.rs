@@ -1,6 +1,6 @@
-//! Hashes and checks passwords with bcrypt, on threads of their own.
+//! Hashes and verifies passwords with bcrypt on dedicated threads.
 //!
-//! Never where commands are applied or requests are served, and on half of the processors at most.
+//! Hashing uses at most half of the CPUs, and never the threads that apply commands or serve requests.
 
 use crate::error::ApiError;
 use crate::metrics::Bounds;
@@ -12,15 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Passwords that may wait for a processor; more are refused at once.
+/// Maximum number of queued hashing jobs; further ones are rejected immediately.
 const WAITING_MAX: usize = 256;
 
 /// A password check waits in the queue for up to this many request timeouts. etcd has no limit; in this time one
 /// processor works through a full queue, and a client that cancels frees its place.
 const TURNS: u32 = 8;
 
-/// Hashes that clients supplied may have this cost, or that of our own hashes: a higher one would keep a processor busy
-/// for minutes per login (at cost 31 for days).
+/// Maximum cost of a client-supplied hash, unless the configured cost is higher. A higher cost would keep a CPU busy
+/// for minutes per login (for days at cost 31).
 const FOREIGN_COST_MAX: u32 = 16;
 
 /// Earlier releases hashed every password in this bcrypt variant, also the empty one of a password change, which must lock the
@@ -28,7 +28,7 @@ const FOREIGN_COST_MAX: u32 = 16;
 /// release hash an empty password in the variant `$2a$`.
 const EARLIER_VARIANT: &[u8] = b"$2b$";
 
-/// Whether bcrypt treats the password as empty: it appends a zero byte and repeats the result.
+/// Returns whether bcrypt treats the password as empty: it appends a zero byte and repeats the result.
 fn is_blank(password: &str) -> bool {
     password.bytes().take(PASSWORD_BYTES_MAX).all(|byte| byte == 0)
 }
@@ -37,17 +37,17 @@ fn is_blank(password: &str) -> bool {
 #[derive(Debug)]
 pub(crate) struct Passwords {
     cost: u32,
-    /// Checked in the place of the hash that an unknown user does not have, so that its absence takes as long.
+    /// Dummy hash that is checked for unknown users, so that timing does not reveal whether a user exists.
     decoy: Bytes,
     waiting: Semaphore,
     at_work: Arc<Semaphore>,
     metrics: Bounds,
-    /// A request that waits longer is refused before any work on it has begun.
+    /// Maximum queueing time, after which a request is rejected without being processed.
     wait_max: Duration,
 }
 
 impl Passwords {
-    /// `cost` is bcrypt's, from 4 to 31: each step doubles the work.
+    /// Creates a hasher with a bcrypt `cost` from 4 to 31. Each increment doubles the work.
     pub(crate) fn new(cost: u32, wait_max: Duration, metrics: Bounds) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
         Self {
@@ -60,7 +60,7 @@ impl Passwords {
         }
     }
 
-    /// The hash of a new password.
+    /// Hashes a new password.
     pub(crate) async fn hash(&self, password: String) -> Result<Bytes, ApiError> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(ApiError::PasswordTooLong);
@@ -78,8 +78,8 @@ impl Passwords {
         Ok(hash.format_for_version(variant).into())
     }
 
-    /// Whether the password matches the hash. Without a hash it does not, and that takes as long to find out. `permit` is called only when
-    /// the request's turn has come: other logins may have failed while it waited.
+    /// Returns whether the password matches the hash. Without a hash, returns false after the same delay. `permit` is
+    /// called when the request leaves the queue, because other logins may have failed while it waited.
     pub(crate) async fn verify(
         &self,
         password: String,
@@ -123,12 +123,12 @@ impl Passwords {
             drop(slot);
             done
         });
-        // Only a runtime that goes down gives the work up.
+        // The task is cancelled only when the runtime shuts down.
         request_trace::hashing(done).await.map_err(|_| ApiError::Stopped)
     }
 }
 
-/// Counts as in progress until it is dropped, also by a cancelled request.
+/// Guard that counts a job as in progress until it is dropped, even if the request is cancelled.
 struct Counted<'a>(&'a Gauge);
 
 impl<'a> Counted<'a> {
@@ -153,9 +153,8 @@ mod tests {
         Passwords::new(4, Duration::from_secs(60), Metrics::default().bounds)
     }
 
-    /// B6.2 and B6.3; hashes that etcd or other programs made are valid too.
     #[tokio::test]
-    async fn hashed_and_checked() {
+    async fn verifies_own_and_externally_generated_hashes() {
         let passwords = passwords();
         for password in ["", "secret", "ünïcödé", &"x".repeat(72)] {
             let hash = passwords.hash(password.to_owned()).await.unwrap();
@@ -184,9 +183,9 @@ mod tests {
         }
     }
 
-    /// Promise: an empty password that an earlier release stored opens no account, in any spelling that bcrypt takes for it.
+    /// An empty password stored by an earlier release must not authenticate, in any form that bcrypt treats as empty.
     #[tokio::test]
-    async fn a_stored_empty_password_is_locked() {
+    async fn legacy_empty_password_locks_account() {
         let stored = bcrypt::hash("", 4).unwrap();
         for password in ["", "\0", &format!("{}x", "\0".repeat(72))] {
             assert!(bcrypt::verify(password, &stored).unwrap(), "{password:?}");
@@ -196,11 +195,11 @@ mod tests {
         }
     }
 
-    /// Checking it would take days.
+    /// A hash whose verification would take days.
     const DEAR: &str = "$2a$31$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
 
     #[tokio::test]
-    async fn nothing_that_is_no_hash_lets_anybody_in() {
+    async fn invalid_hashes_never_match() {
         for hash in [
             None,
             Some(""),
@@ -228,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn too_long_to_be_set() {
+    async fn rejects_overlong_password() {
         let refused = passwords().hash("x".repeat(73)).await;
         assert_eq!(refused, Err(ApiError::PasswordTooLong));
     }
@@ -236,7 +235,7 @@ mod tests {
     /// Requests are served while passwords are hashed, on a runtime with one thread. Beyond the queue's bound, logins are rejected at once;
     /// those that wait too long are rejected, not reported as undecided.
     #[tokio::test(start_paused = true)]
-    async fn hashing_delays_no_request() {
+    async fn hashing_does_not_block_requests() {
         let passwords = Arc::new(passwords());
         let slots = passwords.at_work.available_permits();
         let all = Arc::clone(&passwords.at_work)

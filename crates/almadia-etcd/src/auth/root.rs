@@ -10,7 +10,7 @@ use almadia_store::View;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Between two attempts, while there is no leader.
+/// Retry interval while there is no leader.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The password of `--root-password-file`, hashed.
@@ -20,10 +20,10 @@ pub struct RootPassword {
 }
 
 impl RootPassword {
-    /// Reads a file's content.
+    /// Hashes the password in a file's content.
     ///
     /// # Errors
-    /// The reason, which never contains the password.
+    /// Returns a message that never contains the password.
     pub fn read(content: &[u8], bcrypt_cost: u32) -> Result<Self, String> {
         let password = password_in(content)?;
         Ok(Self {
@@ -39,7 +39,7 @@ impl RootPassword {
         self.enforce_if(backend, |_| true).await;
     }
 
-    /// Like [`RootPassword::enforce`], but leaves a store open that has been used: its clients may have no password.
+    /// Like [`RootPassword::enforce`], but skips a store that is already in use, whose clients may have no password.
     pub async fn enforce_if_new(&self, backend: &impl Backend) {
         self.enforce_if(backend, is_new).await;
     }
@@ -85,8 +85,8 @@ impl RootPassword {
     }
 }
 
-/// Whether no key was ever written and authentication was never enabled. Users do not count, because a member may have
-/// stopped after adding root.
+/// Returns whether no key was ever written and authentication was never enabled. Users do not count, because a member
+/// may have stopped after adding root.
 fn is_new(view: &View) -> bool {
     view.revision().get() <= 1 && view.auth().token_secret().is_empty() && !view.has_import()
 }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_one_password_whichever_editor_saved_it() {
+    fn password_file_ignores_bom_and_line_endings() {
         for content in ["p:ß word", "p:ß word\n", "\u{feff}p:ß word\r\n"] {
             let hash = RootPassword::read(content.as_bytes(), 4).unwrap().hash;
             assert!(bcrypt::verify("p:ß word", str::from_utf8(&hash).unwrap()).unwrap());

@@ -10,7 +10,7 @@ pub(super) struct Usage {
     compacted: Revision,
     /// The index still has versions that the last compaction has dropped.
     is_compacting: bool,
-    /// The files still have them.
+    /// The segment files still contain compacted versions.
     is_reclaiming: bool,
     /// Bytes on disk.
     history_bytes: u64,
@@ -53,7 +53,8 @@ impl Usage {
         self.index_bytes > self.budget_bytes / 4 * 3 && self.old_versions > self.keys / 16
     }
 
-    /// Why history must give up disk space, if that helps: it is not compacted because something else has filled a volume.
+    /// Returns the reason to compact for disk space, if compaction would help. It does not if other data fills the
+    /// volume.
     fn disk_cause(&self) -> Option<&'static str> {
         let is_much = self.history_bytes > self.volume_bytes / 20;
         if is_much && self.free_bytes < self.volume_bytes / 4 && self.history_bytes > self.free_bytes {
@@ -74,13 +75,13 @@ impl Usage {
 /// The schedule of [`super::AutoCompaction::WhenFull`]. It reads no clock and proposes nothing.
 #[derive(Debug, Default)]
 pub(super) struct WhenFull {
-    /// The compacted revision whose space was already back at the last check. The sizes on disk are measured less than one check ago, so
-    /// only the next check can trust them.
+    /// The compacted revision whose space had been reclaimed at the last check. Disk sizes lag by up to one check, so
+    /// only the next check can rely on them.
     reclaimed: Option<Revision>,
 }
 
 impl WhenFull {
-    /// The revision to compact to, if any: the middle of the history.
+    /// Returns the revision to compact to, if any: the middle of the history.
     pub(super) fn due(&mut self, usage: &Usage) -> Option<Revision> {
         let reclaimed = (!usage.is_compacting && !usage.is_reclaiming).then_some(usage.compacted);
         let was_reclaimed = std::mem::replace(&mut self.reclaimed, reclaimed) == Some(usage.compacted);
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn history_is_given_up_only_when_that_keeps_puts_going() {
+    fn compacts_only_when_it_keeps_writes_available() {
         let is_full = |history, free| disk(0, history, free).disk_cause().is_some();
         assert!(is_full(70, 24) && !is_full(70, 25));
         assert!(
@@ -139,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn space_for_a_snapshot_of_the_live_data_is_kept() {
+    fn reserves_space_for_snapshot_of_live_data() {
         let is_full = |live, history, free| disk(live, history, free).disk_cause().is_some();
         assert!(is_full(30, 31, 39) && !is_full(30, 30, 40));
         assert!(!is_full(55, 10, 35), "the live data alone is too much");
     }
 
     #[test]
-    fn space_is_made_for_a_follower_only_if_the_live_data_fits() {
+    fn compacts_for_follower_only_if_live_data_fits() {
         let compacts = |max| {
             let usage = Usage {
                 snapshot_bytes_max: Some(max),
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_waits_for_the_space_of_the_last() {
+    fn waits_until_previous_compaction_is_reclaimed() {
         let (mut schedule, mut usage) = (WhenFull::default(), disk(0, 70, 10));
         schedule.due(&usage);
         assert_eq!(schedule.due(&usage), Some(Revision(50)));

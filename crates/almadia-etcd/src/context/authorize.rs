@@ -34,7 +34,7 @@ impl RootPermit {
         &self.permit
     }
 
-    /// The encoded author, which the leader checks again.
+    /// Returns the encoded author, which the leader checks again.
     pub(super) fn author(&self) -> Bytes {
         self.author.clone()
     }
@@ -137,13 +137,13 @@ impl<B: Backend> Shared<B> {
         self.faults.as_deref()
     }
 
-    /// The peers that the member is isolated from; `None` unless fault injection is enabled.
+    /// Returns the peers that the member is isolated from; `None` unless fault injection is enabled.
     pub(crate) fn cut_off(&self) -> Option<CutOff> {
         self.faults.as_deref().map(FaultSwitch::cut_off)
     }
 }
 
-/// The freshness of a read with etcd's `serializable` field.
+/// Returns the freshness of a read with etcd's `serializable` field.
 pub(crate) fn read_freshness(serializable: bool) -> Freshness {
     match serializable {
         true => Freshness::Serializable,

@@ -1,4 +1,4 @@
-//! Reads a call's request and encodes its response, for every service alike.
+//! Reads a call's request and encodes its response, forevery service alike.
 
 use super::{Caller, Shared};
 use crate::backend::Backend;
@@ -19,10 +19,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{self, HeaderName};
 
-/// Request metadata: the client wants an error from a member without a leader.
+/// Request metadata that makes the call fail if the member has no leader.
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
-/// A request on its way to its method, with what its headers and its connection say.
+/// An incoming request with its metadata and connection information.
 pub(crate) struct Call {
     body: Body,
     encoding: Encoding,
@@ -34,7 +34,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// The request of a method of the gRPC services.
+    /// Creates a call from a gRPC request.
     pub(crate) fn new(headers: &http::HeaderMap, extensions: &http::Extensions, body: Body) -> Self {
         Self {
             body,
@@ -47,12 +47,12 @@ impl Call {
         }
     }
 
-    /// The requests in flight on its connection.
+    /// Returns the connection's counter of in-flight requests.
     pub(crate) fn connection(&self) -> Option<&UnderWay> {
         self.activity.as_ref().map(Activity::under_way)
     }
 
-    /// Where its connection comes from.
+    /// Returns the client's address.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.caller.address
     }
@@ -62,22 +62,22 @@ impl Call {
         self.connection().map(UnderWay::begin)
     }
 
-    /// Whether the client wants an error from a member without a leader.
+    /// Returns whether the request must fail if the member has no leader.
     pub(crate) fn wants_leader(&self) -> bool {
         self.wants_leader
     }
 
-    /// Whether the client is `almadia`: every release of it asks for log positions, and no client of etcd does.
+    /// Returns whether the client is `almadia`: every release of it asks for log positions, and no client of etcd does.
     pub(crate) fn is_from_almadia(&self) -> bool {
         self.wants_position
     }
 
-    /// Whether the client is `almadia backup`.
+    /// Returns whether the client is `almadia backup`.
     pub(crate) fn is_from_backup_job(&self) -> bool {
         self.is_from_backup_job
     }
 
-    /// The identity that the request claims.
+    /// Returns the identity that the request claims.
     pub(crate) fn caller(&self) -> Caller {
         self.caller.clone()
     }
@@ -122,7 +122,7 @@ impl Call {
         }
     }
 
-    /// The request of a method that responds with a stream.
+    /// Reads the request of a server-streaming method.
     pub(crate) async fn message<B: Backend, M: Message + Default + 'static>(
         self,
         shared: &Shared<B>,
@@ -133,7 +133,7 @@ impl Call {
         read.inspect(|message| spans::describe(message))
     }
 
-    /// The messages of a method that takes a stream.
+    /// Returns the request messages of a client-streaming method.
     pub(crate) fn messages<B: Backend, M: Message + Default>(self, shared: &Arc<Shared<B>>) -> Messages<M> {
         let caller = self.caller();
         let asked = shared.clone();
@@ -162,7 +162,7 @@ pub(crate) struct Replied<A> {
 }
 
 impl<A> Replied<A> {
-    /// A response without a log position.
+    /// Returns a response without a log position.
     pub(crate) fn unlogged(answer: A) -> Self {
         Self {
             answer,
@@ -172,7 +172,7 @@ impl<A> Replied<A> {
 }
 
 impl<B: Backend> Shared<B> {
-    /// The HTTP response: whole, or chunked for a large one.
+    /// Builds the HTTP response, which is chunked if it is large.
     fn respond<A: Answer>(&self, answer: A, connection: Option<&Activity>) -> http::Response<Body> {
         if answer.encoded_len() <= PIECE_BYTES {
             return wire::respond(answer);

@@ -28,12 +28,12 @@ pub(crate) struct Caller {
     token: Option<String>,
     /// Ignored when there is a token.
     certificate: Option<String>,
-    /// Where the connection comes from.
+    /// The client's address.
     pub(super) address: Option<SocketAddr>,
     connection: Option<ClientConnection>,
 }
 
-/// Written by hand, so that no token gets into a log.
+/// Implemented manually to keep tokens out of logs.
 impl fmt::Debug for Caller {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -46,12 +46,12 @@ impl fmt::Debug for Caller {
 }
 
 impl Caller {
-    /// From a request's metadata and connection. HTTP clients send the token as `authorization`. `Bearer` may precede it.
+    /// Extracts the caller from a request. HTTP clients send the token as `authorization`, optionally after `Bearer`.
     pub(crate) fn of(headers: &HeaderMap, extensions: &Extensions) -> Self {
         let authorization = || headers.get(AUTHORIZATION)?.to_str().ok();
         let bearer = |value: &str| value.strip_prefix("Bearer ").unwrap_or(value).to_owned();
         let token = match headers.get(TOKEN) {
-            // A token that is no text is invalid; ignoring it would make the request anonymous instead.
+            // A token that is not UTF-8 is invalid; ignoring it would make the request anonymous instead.
             Some(token) => Some(bearer(&String::from_utf8_lossy(token.as_bytes()))),
             None => authorization().map(bearer),
         };
@@ -68,7 +68,7 @@ impl Caller {
         }
     }
 
-    /// Where it comes from, if that is an address.
+    /// Returns the client's IP address, if it has one.
     pub(crate) fn address(&self) -> Option<IpAddr> {
         self.address.map(|address| address.ip())
     }
@@ -89,19 +89,19 @@ impl Caller {
         self.token.is_some()
     }
 
-    /// Whether the caller claims any identity.
+    /// Returns whether the caller claims any identity.
     pub(crate) fn has_name(&self) -> bool {
         self.token.is_some() || self.certificate.is_some()
     }
 }
 
 impl<B: Backend> Shared<B> {
-    /// The caller's user, by `view`; none while auth is disabled. Its permissions are another question
-    /// ([`View::permits`]).
+    /// Authenticates the caller against `view`; `None` while auth is disabled. [`View::permits`] checks permissions
+    /// separately.
     ///
     /// # Errors
-    /// An invalid token; [`AuthRefusal::OldRevision`] also for one that is newer than `view`, which the methods below
-    /// retry.
+    /// Fails for an invalid token. A token newer than `view` gives [`AuthRefusal::OldRevision`], which the methods
+    /// below retry.
     pub(super) fn actor(&self, caller: &Caller, view: &View) -> Result<Option<Actor>, ApiError> {
         let auth = view.auth();
         if !auth.is_enabled() {
@@ -117,7 +117,7 @@ impl<B: Backend> Shared<B> {
         }))
     }
 
-    /// The caller's principal by the current view. A caller with an invalid token has no user.
+    /// Returns the caller's principal in the current view. A caller with an invalid token has no user.
     pub(crate) fn principal(&self, caller: &Caller) -> Arc<Principal> {
         let actor = self.actor(caller, &self.backend.unchecked.view()).ok().flatten();
         caller.principal(actor.as_ref())
@@ -135,10 +135,10 @@ impl<B: Backend> Shared<B> {
         self.pacer.pace(self.principal(caller).client, response)
     }
 
-    /// Whether auth is enabled and the caller has not proved an identity.
+    /// Returns whether auth is enabled and the caller has not proved an identity.
     pub(crate) fn is_unauthenticated(&self, caller: &Caller) -> bool {
         let view = self.backend.unchecked.view();
-        // A token that is newer than the view is one: only another member can have given it out.
+        // A token that is newer than the view counts, because only another member can have issued it.
         let is_known = match self.actor(caller, &view) {
             Ok(actor) => actor.is_some(),
             Err(error) => matches!(error, ApiError::Auth(AuthRefusal::OldRevision)),
@@ -146,8 +146,8 @@ impl<B: Backend> Shared<B> {
         view.auth().is_enabled() && !is_known
     }
 
-    /// The user for a command, whose permissions are checked at apply. A token that another member has just issued is
-    /// checked again once this one has caught up. (etcd waits for the token's log entry.)
+    /// Returns the user for a command, whose permissions are checked at apply. A token that another member has just
+    /// issued is checked again once this one has caught up. (etcd waits for the token's log entry.)
     pub(super) async fn known_actor(&self, caller: &Caller) -> Result<Option<Actor>, ApiError> {
         let member = &self.backend.unchecked;
         let knows_auth_state = member.knows_auth_state();
@@ -158,7 +158,7 @@ impl<B: Backend> Shared<B> {
         self.confirmed_actor(caller).await
     }
 
-    /// The caller's user by the newest state.
+    /// Authenticates the caller against the latest state.
     pub(super) async fn confirmed_actor(&self, caller: &Caller) -> Result<Option<Actor>, ApiError> {
         self.read_barrier().await?;
         self.actor(caller, &self.backend.unchecked.view())
@@ -193,9 +193,8 @@ mod tests {
         (token.map(str::to_owned), certificate.map(str::to_owned))
     }
 
-    /// B6.2 and B6.7: where a request may carry a token, and when a certificate counts.
     #[test]
-    fn what_a_request_says() {
+    fn extracts_token_and_certificate_name_from_request() {
         assert_eq!(caller(&[], None), names(None, None));
         assert_eq!(
             caller(&[("token", "t"), ("authorization", "a")], None),

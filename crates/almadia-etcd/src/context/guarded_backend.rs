@@ -117,13 +117,13 @@ impl<B: Backend> GuardedBackend<B> {
         active_alarms(&self.unchecked.status(), &self.unchecked.view())
     }
 
-    /// The client URLs of all members, for the content security policy of the console's login page.
+    /// Returns the client URLs of all members, for the content security policy of the console's login page.
     pub(crate) fn client_urls(&self) -> Vec<String> {
         let members = self.unchecked.status().members.into_iter();
         members.flat_map(|member| member.info.client_urls).collect()
     }
 
-    /// The etcd version that a downgrade is prepared to; empty if there is none.
+    /// Returns the etcd version that a downgrade is prepared to; empty if there is none.
     pub(crate) fn downgrade_target(&self) -> String {
         self.unchecked.view().downgrade().target().to_owned()
     }

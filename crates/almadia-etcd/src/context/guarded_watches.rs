@@ -25,13 +25,13 @@ pub(crate) struct GuardedWatches<B> {
 pub(crate) struct CheckedDelivery {
     /// The watchers that were removed because the caller may no longer read their keys.
     pub(crate) revoked: Vec<(WatchSlot, ApiError)>,
-    /// `None` if it had events for one of them.
+    /// `None` if the message had events for a revoked watcher.
     pub(crate) delivery: Option<Delivery>,
-    /// For the response header.
+    /// The term for the response header.
     pub(crate) term: Term,
 }
 
-/// The permission that watching a range needs.
+/// Returns the permission that watching a range needs.
 pub(crate) fn need_to_watch(range: &KeyRange) -> Need<'_> {
     Need::Read {
         key: range.key(),
@@ -68,7 +68,7 @@ impl<B: Backend> GuardedWatches<B> {
         self.watches.ask_progress(slot);
     }
 
-    /// The first key of a watcher's range.
+    /// Returns the first key of a watcher's range.
     pub(crate) fn key(&self, slot: WatchSlot) -> Option<&[u8]> {
         self.permits.get(&slot).map(|(_, range)| range.key())
     }
@@ -92,7 +92,7 @@ impl<B: Backend> GuardedWatches<B> {
         }))
     }
 
-    /// The next message, or an error as soon as any watcher is revoked.
+    /// Returns the next message, or an error as soon as any watcher is revoked.
     pub(crate) async fn next(&mut self) -> Result<Told, ApiError> {
         let told = std::future::poll_fn(|context| self.watches.poll_next(context)).await;
         match self.remove_revoked().0.pop() {

@@ -11,7 +11,7 @@ use std::time::Instant;
 use tonic::Status;
 
 impl<B: Backend> Shared<B> {
-    /// Whether auth is enabled. Open to all, as in etcd 3.7, but not with an invalid token.
+    /// Returns whether auth is enabled. Open to all, as in etcd 3.7, but not with an invalid token.
     pub(crate) async fn auth_status(&self, caller: &Caller) -> Result<pb::AuthStatusResponse, ApiError> {
         self.read_barrier().await?;
         let view = self.backend.unchecked.view();
@@ -23,10 +23,10 @@ impl<B: Backend> Shared<B> {
         })
     }
 
-    /// Returns a token, by the newest state: a password that was changed before the call is rejected.
+    /// Issues a token after checking the password against the latest state, so an outdated password is rejected.
     ///
-    /// If the password changes while it is being checked, the token is invalid from the start, since it carries the
-    /// revision at which the password was right.
+    /// If the password changes during the check, the token is invalid from the start, because it carries the revision
+    /// at which the password was correct.
     pub(crate) async fn log_in(
         &self,
         caller: &Caller,
@@ -57,7 +57,7 @@ impl<B: Backend> Shared<B> {
             throttle.note_wrong(&attempt, Instant::now());
             return Err(ApiError::AuthenticationFailed.into());
         }
-        // Changes of others since must not end a JSON Web Token at once.
+        // Concurrent changes to other users must not invalidate a new JWT immediately.
         let now = self.auth_table();
         let is_same = now.is_enabled() && now.honours(name, auth.revision());
         let auth = if is_same { now } else { auth };
@@ -85,7 +85,7 @@ impl<B: Backend> Shared<B> {
         Ok(())
     }
 
-    /// Without the view, because a login may wait long for a processor.
+    /// Returns the auth table without holding a view, because a login may wait long for a CPU.
     fn auth_table(&self) -> AuthTable {
         self.backend.unchecked.view().auth().clone()
     }

@@ -47,10 +47,10 @@ use tokio::sync::{Semaphore, watch};
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
-/// Snapshots in etcd's format that are written at the same time; further ones wait.
+/// Maximum number of concurrent snapshot exports in etcd's format; further ones wait.
 const EXPORTS_MAX: usize = 4;
 
-/// The state behind every request.
+/// State shared by all requests.
 pub(crate) struct Shared<B> {
     pub(crate) backend: GuardedBackend<B>,
     /// Taken out of `config`, so that using it needs a permit.
@@ -82,7 +82,7 @@ pub(crate) struct Shared<B> {
 }
 
 impl<B: Backend> Shared<B> {
-    /// For a member that has started; connections may have been open before.
+    /// Creates the state once the member has started. Connections may already be open.
     pub(crate) fn new(
         backend: Arc<B>,
         mut config: Config,
@@ -144,17 +144,17 @@ impl<B: Backend> Shared<B> {
         }
     }
 
-    /// A header with revision and term of the same view, so that a response never mixes two states.
+    /// Returns a header with revision and term of the same view, so that a response never mixes two states.
     pub(crate) fn read_header(&self, view: &View) -> pb::ResponseHeader {
         self.header(view.revision(), view.applied().1)
     }
 
-    /// The header of a response that is not read from a view.
+    /// Returns the header of a response that is not read from a view.
     pub(crate) fn current_header(&self) -> pb::ResponseHeader {
         self.read_header(&self.backend.unchecked.view())
     }
 
-    /// The header of a response.
+    /// Returns the header of a response.
     pub(crate) fn header(&self, revision: Revision, term: Term) -> pb::ResponseHeader {
         let identity = self.backend.identity();
         pb::ResponseHeader {
@@ -165,8 +165,8 @@ impl<B: Backend> Shared<B> {
         }
     }
 
-    /// Returns when a healthy stream must end all the same: the server stops, the member is in quarantine, or, for
-    /// clients that asked for one, there has been no leader for too long.
+    /// Resolves when a stream must be terminated: on shutdown, on quarantine or, with `wants_leader`, after too long
+    /// without a leader.
     pub(crate) fn cut(&self, wants_leader: bool) -> Pin<Box<dyn Future<Output = ApiError> + Send>> {
         let (stop, fenced) = (self.stop.begun(), self.backend.unchecked.fenced());
         if !wants_leader {
@@ -245,7 +245,7 @@ impl<B: Backend> Shared<B> {
             .transpose()
     }
 
-    /// Why a stream cannot even begin.
+    /// Returns the error for new streams, if they must be rejected.
     pub(crate) fn refuses_streams(&self) -> Option<ApiError> {
         self.backend.unchecked.is_fenced().then_some(ApiError::Unhealthy)
     }
@@ -259,7 +259,7 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-/// Whether the server stops. Cheap to clone.
+/// The shutdown signal. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Stop(watch::Sender<bool>);
 
@@ -270,17 +270,17 @@ impl Default for Stop {
 }
 
 impl Stop {
-    /// From now on.
+    /// Signals shutdown.
     pub(crate) fn begin(&self) {
         self.0.send_replace(true);
     }
 
-    /// Returns when the server stops.
+    /// Waits for the shutdown signal.
     pub(crate) fn begun(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut stop = self.0.subscribe();
         async move {
             if stop.wait_for(|begun| *begun).await.is_err() {
-                // The edge was dropped without a stop; the connections end by themselves.
+                // The service was dropped without a shutdown, so the connections close on their own.
                 std::future::pending().await
             }
         }

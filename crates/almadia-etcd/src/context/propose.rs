@@ -19,17 +19,17 @@ use tonic::Status;
 /// length of the request. A value of 1 572 000 bytes passes the default limit, as in etcd.
 const ENTRY_OVERHEAD_BYTES: usize = 18;
 
-/// Proposals of one command at most, while users and roles change faster than it is applied.
+/// Maximum number of attempts to propose a command while the auth revision keeps changing.
 const TRIES_MAX: usize = 4;
 
 /// Rejecting a write takes about as long as sending this many bytes.
 const REJECTION_TURN_BYTES: u64 = 64 * 1024;
 
-/// A new cluster raises its version just after its first election. A control command waits for that in so many steps.
+/// Number of times a control command polls for the version that a new cluster sets after its first election.
 const NEW_CLUSTER_CHECKS: u32 = 40;
 const NEW_CLUSTER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Whether a command was refused because its actor was found before users and roles changed.
+/// Returns whether a command was rejected because of an outdated auth revision.
 fn is_outdated(applied: &Applied) -> bool {
     use AuthRefusal::{OldRevision, UserEmpty};
     matches!(
@@ -38,8 +38,8 @@ fn is_outdated(applied: &Applied) -> bool {
     )
 }
 
-/// Whether the store rejects the command if its token was verified by outdated users. For the other commands, a member
-/// that lags must catch up first, or it would accept a token from before a password change.
+/// Returns whether the store rejects the command if its token was verified by outdated users. For the other commands, a
+/// member that lags must catch up first, or it would accept a token from before a password change.
 fn checks_auth_revision(command: &Command) -> bool {
     matches!(
         command.kind,
@@ -47,7 +47,7 @@ fn checks_auth_revision(command: &Command) -> bool {
     )
 }
 
-/// A command that was applied and not refused.
+/// A successfully applied command.
 pub(crate) struct Written {
     pub(crate) answer: Answer,
     pub(crate) header: pb::ResponseHeader,
@@ -69,7 +69,7 @@ impl WriteError {
         Self { error, cause }
     }
 
-    /// Whether a rate limit or an overload rejected the write.
+    /// Returns whether a rate limit or an overload rejected the write.
     pub(crate) fn is_busy(&self) -> bool {
         self.error == ApiError::TooManyRequests
     }
@@ -112,7 +112,7 @@ impl<B: Backend> Shared<B> {
         written.map_err(|failure| failure.error)
     }
 
-    /// The same for a command that writes keys: an error names the prefix that caused it.
+    /// Proposes a command that writes keys. A quota error names the prefix that caused it.
     pub(crate) fn write_keys(
         &self,
         caller: &Caller,
@@ -253,7 +253,7 @@ impl<B: Backend> Shared<B> {
         self.within_timeout(proposed, ProposeError::TimedOut.into()).await
     }
 
-    /// Waits for the member within the request timeout. A member that keeps to it needs no second timer.
+    /// Applies the request timeout, unless the backend already enforces it.
     async fn within_timeout<T, E>(
         &self,
         answer: Pin<&mut impl Future<Output = Result<T, E>>>,
@@ -287,7 +287,7 @@ impl<B: Backend> Shared<B> {
         request_trace::queued(recovered).await.is_ok()
     }
 
-    /// Returns when the view holds everything acknowledged so far.
+    /// Waits until the view contains every acknowledged write.
     pub(crate) async fn read_barrier(&self) -> Result<(), ApiError> {
         Ok(self.traced_read_barrier().await?)
     }

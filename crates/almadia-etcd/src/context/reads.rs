@@ -13,7 +13,7 @@ use bytes::Bytes;
 use std::pin::pin;
 use tonic::Status;
 
-/// When large responses are at their bound together, a transaction may still read all keys this many times.
+/// A transaction that exceeds the response budget may still read the whole keyspace this many times.
 const ALL_KEYS_TIMES_MAX: u64 = 4;
 
 /// One request may delete a key for so many bytes of the memory budget. Until the next checkpoint a deleted key takes about 200 bytes,
@@ -27,16 +27,16 @@ const PACED_KEY_BYTES: u64 = 128;
 /// A read whose keys have multiplied by more than this while it waited reserves its memory again.
 const GROWTH_FACTOR_MAX: u64 = 2;
 
-/// The reads of one request; of a transaction, those of all branches.
+/// The reads of a request, including all branches of a transaction.
 #[derive(Default)]
 pub(crate) struct Reads {
     /// An upper bound of the keys that they visit or return.
     keys: u64,
-    /// The keys in the ranges that it compares. They take time, but no memory.
+    /// Number of keys in compared ranges, which cost time but no memory.
     compared: u64,
-    /// The keys in the ranges that it deletes, if values are evicted.
+    /// Number of keys in deleted ranges, if values are evicted.
     deleted: u64,
-    /// Those that may load evicted records.
+    /// The ranges that may load evicted records.
     loading: Vec<Range>,
 }
 
@@ -56,7 +56,7 @@ impl<'a> From<ReadRequest<'a>> for Requirement<'a> {
     }
 }
 
-/// A read whose turn has come.
+/// A read that has passed admission control.
 pub(crate) struct AdmittedRead {
     pub(crate) view: AuthorizedView,
     /// An upper bound of the keys that it visits or returns.
@@ -139,7 +139,7 @@ impl Reads {
         self.keys.saturating_add(self.compared)
     }
 
-    /// Whether the reads need neither a turn nor reserved memory.
+    /// Returns whether the reads need neither a turn nor reserved memory.
     fn is_tiny(&self, view: &View) -> bool {
         let loaded = self
             .loading
@@ -153,7 +153,7 @@ impl Reads {
     fn of_txn<B: Backend>(shared: &Shared<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
         let mut reads = Self::default();
         reads.add_txn(view, txn);
-        // Everything there is gets counted only for the few that read much.
+        // The total number of keys is computed only for large transactions.
         let keys = reads.visited();
         if keys > shared.budget.keys_max() && keys > ALL_KEYS_TIMES_MAX * view.keys_ever(&[0], &[0]) {
             return Err(ApiError::TooMuchToRead);
@@ -188,7 +188,7 @@ impl Reads {
         Ok((client, shared.budget.acquire(client, keys, bytes).await?))
     }
 
-    /// The bytes of evicted records that the reads load.
+    /// Returns the bytes of evicted records that the reads load.
     async fn loaded_bytes<B: Backend>(self, shared: &Shared<B>, client: ClientId) -> Result<u64, Status> {
         if self.loading.is_empty() {
             return Ok(0);
@@ -211,8 +211,8 @@ impl Reads {
         Ok(bytes)
     }
 
-    /// The same for a write. Before it is proposed, by the current view: once it is applied it is too late to wait. Keys written in
-    /// between are not counted.
+    /// Reserves response memory for a write before it is proposed, because it cannot wait once it is applied. The
+    /// estimate uses the current view, and misses keys written in between.
     pub(crate) async fn permit_for_change<B: Backend>(
         self,
         shared: &Shared<B>,
@@ -280,15 +280,15 @@ impl Reads {
     }
 }
 
-/// An upper bound of the keys that a read visits or returns, without visiting them. Deleted keys count: at an old
-/// revision they exist.
+/// Returns an upper bound of the keys that a read visits or returns, without visiting them. Deleted keys count: at an
+/// old revision they exist.
 fn keys_of(view: &View, range: &Range) -> u64 {
     // Sorting by anything but the key visits all of them, whatever the limit.
     let is_by_key = range.sort_target == SortTarget::Key as i32;
     let limit = u64::try_from(range.limit)
         .ok()
         .filter(|limit| *limit > 0 && is_by_key);
-    // The present is counted without looking.
+    // Counting at the current revision visits no keys.
     if range.range_end.is_empty() || range.count_only && range.revision <= 0 {
         return 1;
     }

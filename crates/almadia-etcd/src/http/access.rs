@@ -14,8 +14,8 @@ const ANY: &str = "*";
 const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
-/// The response to a request for a host name that is not allowed here. Such requests come from a page of another site that has pointed its
-/// own name at this address ("DNS rebinding").
+/// Returns the response to a request for a host name that is not allowed here. Such requests come from a page of
+/// another site that has pointed its own name at this address ("DNS rebinding").
 pub(super) fn misdirected(parts: &Parts, hosts: &[String]) -> Option<Response<Body>> {
     if hosts.is_empty() || hosts.iter().any(|host| host == ANY) {
         return None;
@@ -40,7 +40,7 @@ pub(super) fn misdirected(parts: &Parts, hosts: &[String]) -> Option<Response<Bo
     Some(text_response(StatusCode::MISDIRECTED_REQUEST, text))
 }
 
-/// A host without its port.
+/// Strips the port from a host.
 fn name_of(host: &str) -> &str {
     if host.starts_with('[') {
         // An IPv6 address has colons of its own.
@@ -52,7 +52,7 @@ fn name_of(host: &str) -> &str {
     }
 }
 
-/// The origin that may read the response, for its header.
+/// Returns the value for `Access-Control-Allow-Origin`, if the origin is allowed.
 pub(super) fn origin(headers: &HeaderMap, allowed: &[String]) -> Option<HeaderValue> {
     if allowed.iter().any(|origin| origin == ANY) {
         return Some(HeaderValue::from_static(ANY));
@@ -68,7 +68,7 @@ pub(super) fn origin(headers: &HeaderMap, allowed: &[String]) -> Option<HeaderVa
 /// Allows pages of this origin to read the response.
 pub(super) fn allow(headers: &mut HeaderMap, origin: HeaderValue) {
     if origin != ANY {
-        // Caches must not show it to pages of others.
+        // Caches must not serve the response to other origins.
         headers.append(header::VARY, HeaderValue::from_static("Origin"));
     }
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn b8_8_names_with_and_without_ports() {
+    fn host_whitelist_ignores_ports() {
         for (host, hosts) in [
             ("evil.example", &[][..]),
             ("evil.example", &["a", "*"]),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn b8_8_origins() {
+    fn cors_allows_only_configured_origins() {
         let found = |given: Option<&str>, allowed: &[&str]| {
             let mut headers = HeaderMap::new();
             if let Some(given) = given {

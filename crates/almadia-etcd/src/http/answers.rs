@@ -17,7 +17,7 @@ use std::time::Duration;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// Messages from this length on are long ones.
+/// Size from which a message counts as large.
 const LONG_BYTES: usize = PIECE_BYTES;
 
 /// Memory for each byte of a message: the message, its JSON, which is mostly base64, and the spare capacity of a
@@ -30,17 +30,17 @@ pub(super) struct Answers {
     pub(super) route: &'static Route,
     pub(super) budget: Arc<ResponseBudget>,
     pub(super) connection: Option<Activity>,
-    /// A client that reads nothing of a long response for this time loses it.
+    /// Time after which a large response is dropped if the client does not read.
     pub(super) patience: Duration,
     /// The received part of the next message.
     pub(super) gathered: BytesMut,
 }
 
 impl Answers {
-    /// The only message.
+    /// Converts a unary response.
     ///
     /// # Errors
-    /// The error that the method responded with.
+    /// The error that the method returned.
     pub(super) async fn one(mut self) -> Result<Body, Status> {
         let shown = self.next("", "").await?;
         let shown = shown.ok_or_else(|| Status::internal("the gRPC method returned no response"))?;
@@ -63,7 +63,7 @@ impl Answers {
         }))
     }
 
-    /// The next line, and the rest of the stream.
+    /// Returns the next line and the rest of the stream.
     async fn line(mut self) -> Option<(Body, Option<Self>)> {
         match self.result().await {
             Ok(shown) => shown.map(|line| (line, Some(self))),
@@ -75,7 +75,7 @@ impl Answers {
         self.next("{\"result\":", "}\n").await
     }
 
-    /// The next one as JSON between `before` and `behind`. A long one waits for its turn before it is gathered.
+    /// Returns the next message as JSON between `before` and `behind`. A large message first waits for memory.
     async fn next(&mut self, before: &str, behind: &str) -> Result<Option<Body>, Status> {
         let mut permit = None;
         loop {
@@ -127,7 +127,7 @@ impl Answers {
         }
     }
 
-    /// The next message, if it has arrived whole.
+    /// Returns the next message if it is complete.
     fn message(&mut self, len: usize) -> Option<Bytes> {
         let end = PREFIX_BYTES + len;
         if self.gathered.len() < end {
@@ -142,7 +142,7 @@ impl Answers {
     }
 }
 
-/// The error in a response's trailers.
+/// Returns the error in a response's trailers.
 fn refused_by(frame: &Frame<Bytes>) -> Result<(), Status> {
     match frame.trailers_ref().and_then(Status::from_header_map) {
         Some(status) if status.code() != Code::Ok => Err(status),
@@ -152,10 +152,10 @@ fn refused_by(frame: &Frame<Bytes>) -> Result<(), Status> {
 
 type NextLine = Pin<Box<dyn Future<Output = Option<(Body, Option<Answers>)>> + Send>>;
 
-/// The lines of a stream, one after the other.
+/// A response body of newline-delimited JSON.
 struct Lines {
     line: Body,
-    /// None after the last one.
+    /// `None` after the last line.
     next: Option<NextLine>,
 }
 

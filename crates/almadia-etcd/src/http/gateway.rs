@@ -24,7 +24,7 @@ use tonic::{Code, Status};
 /// Prefix of HTTP headers that carry gRPC metadata, in requests and responses.
 const METADATA: &str = "grpc-metadata-";
 
-/// Headers that mean the same without it.
+/// Headers that are forwarded as metadata without that prefix.
 const PLAIN: [&str; 6] = [
     "authorization",
     "token",
@@ -34,15 +34,15 @@ const PLAIN: [&str; 6] = [
     "tracestate",
 ];
 
-/// JSON around a message's values: names, brackets, blanks.
+/// Allowance for JSON syntax: field names, brackets and whitespace.
 const JSON_OVERHEAD_BYTES: usize = 64 * 1024;
 
-/// A path below one of the gateway's prefixes.
+/// Strips the gateway's version prefix from a path.
 pub(super) fn below_prefix(path: &str) -> Option<&str> {
     PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))
 }
 
-/// Answers a request to a path below the prefix.
+/// Serves a gateway request.
 pub(super) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     path: &str,
@@ -86,25 +86,25 @@ pub(super) async fn serve<B: Backend>(
     }
 }
 
-/// Bytes of JSON that a message of up to `message_bytes_max` may take: most of the largest is base64.
+/// Returns the maximum JSON size for a message of `message_bytes_max`, allowing for base64 expansion.
 fn json_bytes_max(message_bytes_max: usize) -> usize {
     message_bytes_max
         .saturating_add(message_bytes_max / 3)
         .saturating_add(JSON_OVERHEAD_BYTES)
 }
 
-/// The one message of a request; without a body an empty one. Bytes after it are ignored, as in etcd.
+/// Reads a unary request. An empty body gives an empty message, and trailing bytes are ignored, as in etcd.
 async fn single(mut objects: Objects, route: &Route) -> Result<Body, Status> {
     let message = match objects.next().await? {
         Some(message) => message,
         None => frame(b"{}", route)?,
     };
-    // Read all the same: after an unread request a connection cannot have another.
+    // Drain the body so that the connection can be reused.
     let _ = objects.next().await;
     Ok(whole(message))
 }
 
-/// The messages of a stream, the first of which is there.
+/// Waits for the first message, and returns the request stream.
 async fn stream_of(mut objects: Objects) -> Result<Body, Status> {
     let first = objects.next().await?;
     Ok(Body::new(Calls {
@@ -117,7 +117,7 @@ fn whole(message: bytes::Bytes) -> Body {
     Body::new(Whole::new(message))
 }
 
-/// The gRPC request for a gateway's request, from the same connection and caller.
+/// Returns the gRPC request for a gateway's request, from the same connection and caller.
 fn translate(extensions: Extensions, headers: HeaderMap, body: Body, route: &Route) -> Request<Body> {
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
@@ -134,7 +134,7 @@ fn translate(extensions: Extensions, headers: HeaderMap, body: Body, route: &Rou
     request
 }
 
-/// The metadata for HTTP headers, as in etcd's gateway.
+/// Returns the metadata for HTTP headers, as in etcd's gateway.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_that_are_metadata() {
+    fn headers_are_converted_to_metadata() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("authorization", "a"),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_below_a_prefix() {
+    fn version_prefix_is_stripped_from_path() {
         assert_eq!(below_prefix("/v3/kv/put"), Some("kv/put"));
         assert_eq!(below_prefix("/v3beta/kv/put"), Some("kv/put"));
         for other in [

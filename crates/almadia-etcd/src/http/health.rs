@@ -1,6 +1,6 @@
-//! Serves `/health`, `/livez` and `/readyz` for load balancers and supervisors (B8.3, B8.4).
+//! Serves `/health`, `/livez` and `/readyz` for load balancers and supervisors.
 //!
-//! Each request runs the checks again, and waits no longer than any request.
+//! Each request runs the checks again, within the request timeout.
 
 use super::{TEXT, respond, text_response};
 use crate::backend::{Backend, HealthProblem};
@@ -27,14 +27,13 @@ static READY: [Check; 6] = [
     Check::NonLearner,
 ];
 
-/// Something that is right or not.
+/// A single health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     NotStopping,
-    /// Whether its disk works about as well as those of a majority.
+    /// The disk performs about as well as those of a majority.
     Disk,
-    /// Whether it can read its own state. Independent of a majority: a supervisor must not restart a member for the
-    /// lack of one.
+    /// The member can read its own state. This needs no quorum, because quorum loss must not trigger a restart.
     View,
     DataCorruption,
     SerializableRead,
@@ -52,7 +51,7 @@ pub(super) enum Question {
 }
 
 impl Question {
-    /// The question of this path, if it is a health check's.
+    /// Returns the health endpoint for a path, if any.
     pub(super) fn of(path: &str) -> Option<Self> {
         if path == "/health" {
             return Some(Self::Health);
@@ -69,7 +68,7 @@ impl Question {
         Some(Self::Checks(kind, std::slice::from_ref(one)))
     }
 
-    /// Finds out.
+    /// Runs the checks and builds the response.
     pub(super) async fn answer<B: Backend>(self, shared: &Shared<B>, query: Option<&str>) -> Response<Body> {
         let query = Query(query.unwrap_or_default());
         match self {
@@ -79,7 +78,7 @@ impl Question {
     }
 }
 
-/// Parameters of a URL; those that mean something here have values of plain letters.
+/// A query string. The relevant parameters need no percent-decoding.
 #[derive(Clone, Copy)]
 struct Query<'a>(&'a str);
 
@@ -109,7 +108,7 @@ async fn health<B: Backend>(shared: &Shared<B>, query: Query<'_>) -> Response<Bo
 
 pub(super) fn answer(is_healthy: bool, reason: &str) -> Response<Body> {
     let text = json!({ "health": is_healthy.to_string(), "reason": reason }).to_string();
-    // JSON that etcd calls text, and ends with a line when it is bad news.
+    // Like etcd, send the JSON as plain text, with a trailing newline on failure.
     if is_healthy {
         respond(StatusCode::OK, TEXT, text)
     } else {
@@ -117,7 +116,7 @@ pub(super) fn answer(is_healthy: bool, reason: &str) -> Response<Body> {
     }
 }
 
-/// The reason why the member is unhealthy, in etcd's words.
+/// Returns the reason why the member is unhealthy, in etcd's words.
 async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializable: bool) -> Option<String> {
     let alarms = shared.backend.active_alarms();
     let raised = alarms
@@ -142,7 +141,7 @@ async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializabl
     (!serializable && shared.backend.awaits_vote()).then(|| AWAITS_VOTE.to_owned())
 }
 
-/// The problem that makes the member unready, if it has one.
+/// Returns the problem that makes the member unready, if it has one.
 fn disk_problem<B: Backend>(shared: &Shared<B>) -> Option<HealthProblem> {
     let health = shared.backend.health();
     health.problem.filter(|_| !health.is_ready())
@@ -203,7 +202,7 @@ impl Check {
         }
     }
 
-    /// Whether it is so; if not, why.
+    /// Runs the check, and returns the reason if it fails.
     async fn look<B: Backend>(self, shared: &Shared<B>) -> Result<(), String> {
         let text = |error: ApiError| error.code_and_text().1.to_owned();
         match self {

@@ -1,4 +1,4 @@
-//! Serves `/metrics`: all that is counted at this edge, in the member, and beside them.
+//! Serves `/metrics` for the API layer, the member and any additional sources.
 
 use crate::backend::Backend;
 use crate::context::Shared;
@@ -9,7 +9,7 @@ use almadia_metrics::MetricsWriter;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Response, header};
 
-/// The response to a scrape.
+/// Returns the response to a scrape.
 pub(super) fn respond<B: Backend>(shared: &Shared<B>) -> Response<Body> {
     let mut writer = MetricsWriter::default();
     shared.metrics.write_edge(&mut writer);
@@ -28,7 +28,7 @@ pub(super) fn respond<B: Backend>(shared: &Shared<B>) -> Response<Body> {
     response(writer)
 }
 
-/// The response to a scrape before the member has started: its phase, and what is counted at this edge.
+/// Responds to a scrape during startup with the member's phase and the API layer's metrics.
 pub(super) fn respond_starting(metrics: &Metrics, phase: Phase) -> Response<Body> {
     let mut writer = MetricsWriter::default();
     metrics.write_edge(&mut writer);
@@ -52,7 +52,7 @@ fn write_connections<B: Backend>(shared: &Shared<B>, writer: &mut MetricsWriter)
     writer.gauge("almadia_client_requests_busiest_connection", "Number of requests and streams in flight on the busiest client connection.", busiest);
 }
 
-/// Writes the member's metrics, and the etcd version and alarms that only the edge knows.
+/// Writes the member's metrics, and the etcd version and alarms that only the API layer knows.
 #[rustfmt::skip] // One metric a line.
 fn write_member<B: Backend>(shared: &Shared<B>, writer: &mut MetricsWriter) {
     shared.backend.write_metrics(writer);

@@ -31,13 +31,13 @@ use tonic::codegen::http::{HeaderValue, Method, Request, Response, StatusCode, h
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// A gRPC response on its way to the gateway.
+/// A future that resolves to the gRPC response for the gateway.
 pub(crate) type GrpcResponse = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
-/// Answers a gRPC request: the router, which the gateway must not import.
+/// The gRPC handler, passed as a function because the gateway must not import the router.
 pub(crate) type Grpc<B> = fn(Arc<Shared<B>>, Request<Body>) -> GrpcResponse;
 
-/// Answers a request that is not gRPC's.
+/// Serves a non-gRPC request.
 pub(crate) async fn serve<B: Backend>(
     shared: Arc<Shared<B>>,
     served: Served,
@@ -155,7 +155,7 @@ fn respond(status: StatusCode, kind: HeaderValue, text: String) -> Response<Body
     response
 }
 
-/// A body that is there already.
+/// An in-memory response body.
 struct Whole(Option<Bytes>);
 
 impl Whole {
@@ -191,7 +191,7 @@ fn version<B: Backend>(shared: &Shared<B>) -> Response<Body> {
     json_response(StatusCode::OK, version_json(&shared.config.version, version))
 }
 
-/// The body of `/version`.
+/// Returns the body of `/version`.
 pub(crate) fn version_json(server: &str, cluster: &str) -> String {
     // In this order, because scripts search the text.
     format!(

@@ -24,16 +24,16 @@ const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIEN
 const VARINT: u32 = 0;
 const LENGTH_DELIMITED: u32 = 2;
 
-/// Beyond this, a number that was written with a point or an exponent may not be the one that was meant.
+/// Largest magnitude up to which a 64-bit float represents every integer exactly.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Characters of an invalid value that an error quotes.
 const SHOWN_CHARACTERS: usize = 40;
 
-/// The encoded message that `json` describes.
+/// Converts `json` to an encoded message.
 ///
 /// # Errors
-/// One line with the reason and its place.
+/// Returns a one-line message with the reason and the position.
 pub(super) fn message(json: &[u8], kind: &MessageDescriptor) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(json);
@@ -81,12 +81,12 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
 struct Fields<'a> {
     kind: &'a MessageDescriptor,
     into: &'a mut Vec<u8>,
-    /// Numbers of the fields that stood there.
+    /// Numbers of the fields seen so far.
     seen: BTreeSet<u32>,
 }
 
 impl Fields<'_> {
-    /// Reads an object's members; inside the object around a choice, only those of that choice.
+    /// Reads an object's fields. Inside a `oneof` wrapper, reads only the variants of that `oneof`.
     fn read<'de, A: MapAccess<'de>>(
         &mut self,
         mut map: A,
@@ -122,7 +122,7 @@ impl Fields<'_> {
         Ok(())
     }
 
-    /// A field may occur once, and so may one member of a choice.
+    /// Records a field, and rejects duplicate fields and multiple variants of a `oneof`.
     fn note<E: Error>(&mut self, field: &FieldDescriptor) -> Result<(), E> {
         if !self.seen.insert(field.number()) {
             return Err(E::custom(format!("duplicate field \"{}\"", field.name())));
@@ -144,7 +144,7 @@ impl Fields<'_> {
     }
 }
 
-/// Reads the object around the members of a choice.
+/// Reads the wrapper object of a `oneof`.
 struct ChoiceSeed<'a, 'b> {
     fields: &'a mut Fields<'b>,
     choice: &'a OneofDescriptor,
@@ -251,7 +251,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
         write!(formatter, "{what} for field \"{}\"", self.field.name())
     }
 
-    /// `null` is what a field has that is not there; a list has no such elements.
+    /// `null` means an absent field, and is invalid as a list element.
     fn visit_unit<E: Error>(self) -> Result<(), E> {
         if self.is_element {
             return Err(self.wrong("null"));
@@ -341,7 +341,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
     }
 }
 
-/// Whether it is a whole number that a 64-bit float holds exactly.
+/// Returns whether it is a whole number that a 64-bit float holds exactly.
 fn is_whole(value: f64) -> bool {
     value.fract() == 0.0 && value.abs() <= EXACT_MAX
 }
@@ -350,7 +350,7 @@ fn enum_number(kind: &EnumDescriptor, name: &str) -> Option<i32> {
     kind.get_value_by_name(name).map(|value| value.number())
 }
 
-/// Both alphabets. Line ends do not count, as in Go's decoder: `base64` and others write them.
+/// Decodes either base64 alphabet. Like Go's decoder, ignores line breaks, which tools such as `base64` insert.
 fn from_base64(text: &str) -> Option<Vec<u8>> {
     if text.contains(['\r', '\n']) {
         return from_base64(&text.replace(['\r', '\n'], ""));
@@ -371,8 +371,8 @@ fn put_varint(into: &mut Vec<u8>, mut bits: u64) {
     into.push(bits as u8);
 }
 
-/// Whether two spellings mean the same name of a choice (`oneof`) or its member: as in the protocol file (`request_put`), in camel case
-/// (`requestPut`), or as Go calls it (`RequestPut`).
+/// Returns whether two spellings mean the same name of a choice (`oneof`) or its member: as in the protocol file
+/// (`request_put`), in camel case (`requestPut`), or as Go calls it (`RequestPut`).
 fn same_name(one: &str, other: &str) -> bool {
     letters(one).eq(letters(other))
 }

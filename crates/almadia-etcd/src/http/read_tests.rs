@@ -1,4 +1,4 @@
-//! Decodes what the JSON reader encodes with the generated messages.
+//! Tests the JSON reader by decoding its output with the generated message types.
 
 use super::super::routes;
 use super::*;
@@ -31,7 +31,7 @@ fn request(key: &'static [u8]) -> pb::RangeRequest {
 }
 
 #[test]
-fn b8_1_names_numbers_enums_bytes() {
+fn parses_field_names_numbers_enums_and_bytes() {
     assert_eq!(range("{}"), pb::RangeRequest::default());
     assert_eq!(range(r#"{"key":"Zm9v"}"#), request(b"foo"));
     assert_eq!(
@@ -85,9 +85,8 @@ fn b8_1_names_numbers_enums_bytes() {
     );
 }
 
-/// Old and new gateways' forms of a choice mean the same.
 #[test]
-fn b8_1_choices_in_both_forms() {
+fn parses_flat_and_wrapped_oneof() {
     let flat = r#"{"compare":[{"target":"CREATE","key":"Zm9v","create_revision":"2"},{"target":"VALUE","value":"AQ=="},{"version":0}],
         "success":[{"request_put":{"key":"Zm9v","value":"YmFy"}},{"request_txn":{"failure":[{"request_range":{"key":"YQ=="}}]}}]}"#;
     let wrapped = r#"{"compare":[{"target":1,"key":"Zm9v","TargetUnion":{"CreateRevision":2}},{"target":"VALUE","target_union":{"value":"AQ=="}},
@@ -122,7 +121,7 @@ fn b8_1_choices_in_both_forms() {
     );
 }
 
-/// Path, JSON, and how the complaint begins.
+/// Each case is a path, a JSON body and the start of the expected error.
 const REFUSED: &[(&str, &str, &str)] = &[
     ("kv/range", r#"{"key":"Zm9v""#, "EOF while parsing an object"),
     (
@@ -239,9 +238,9 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Errors are one line with reason and place.
+/// Each error is a single line with the reason and the position.
 #[test]
-fn b8_1_what_is_refused() {
+fn rejects_invalid_json() {
     for &(path, json, expected) in REFUSED {
         let found = refused(path, json);
         assert!(found.starts_with(expected), "{json}: {found}");
@@ -265,9 +264,8 @@ fn b8_1_what_is_refused() {
 }
 
 proptest! {
-    /// Any message survives the way through JSON.
     #[test]
-    fn any_values(key: Vec<u8>, limit: i64, id: u64, flag: bool, order in 0..3i32) {
+    fn arbitrary_values_round_trip(key: Vec<u8>, limit: i64, id: u64, flag: bool, order in 0..3i32) {
         let key64 = STANDARD.encode(&key);
         let json = format!(
             r#"{{"key":"{key64}","limit":"{limit}","revision":{limit},"keys_only":{flag},"sort_order":{order}}}"#
@@ -280,9 +278,8 @@ proptest! {
         prop_assert_eq!(remove.id, id);
     }
 
-    /// Any bytes give a message or an error, and never more bytes than the JSON has.
     #[test]
-    fn any_bytes(json: Vec<u8>) {
+    fn output_never_exceeds_arbitrary_input(json: Vec<u8>) {
         let route = routes::find("kv/txn").unwrap();
         if let Ok(bytes) = message(&json, &route.input) {
             prop_assert!(bytes.len() <= json.len());
@@ -291,7 +288,7 @@ proptest! {
 }
 
 #[test]
-fn spellings() {
+fn oneof_names_match_in_any_case_style() {
     for other in ["request_put", "requestPut", "RequestPut", "REQUEST_PUT"] {
         assert!(same_name("request_put", other), "{other}");
     }

@@ -8,7 +8,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode, header};
 use tonic::{Code, Status};
 
-/// The response for a refusal.
+/// Builds the HTTP response for a gRPC error.
 pub(super) fn respond(status: &Status) -> Response<Body> {
     let text = json!({
         "error": status.message(),
@@ -18,12 +18,12 @@ pub(super) fn respond(status: &Status) -> Response<Body> {
     super::json_response(http_status(status.code()), text.to_string())
 }
 
-/// There is nothing at this path.
+/// Builds the response for an unknown path.
 pub(super) fn no_such_path() -> Response<Body> {
     respond(&Status::not_found("Not Found"))
 }
 
-/// The gateway's paths take POST alone; the code is etcd's.
+/// Builds the response for a method other than POST, with etcd's error code.
 pub(super) fn only_post() -> Response<Body> {
     let mut response = respond(&Status::unimplemented("Method Not Allowed"));
     let post = header::HeaderValue::from_static("POST");
@@ -31,7 +31,7 @@ pub(super) fn only_post() -> Response<Body> {
     response
 }
 
-/// The line that ends a stream.
+/// Formats an error as the last line of a stream.
 pub(super) fn line(status: &Status) -> String {
     let http = http_status(status.code());
     let code = status.code() as i32;
@@ -45,7 +45,7 @@ pub(super) fn line(status: &Status) -> String {
     format!("{}\n", json!({ "error": error }))
 }
 
-/// As a stream that ends before it has begun.
+/// Builds the response for a stream that fails before its first message.
 pub(super) fn stream(status: &Status) -> Response<Body> {
     super::json_response(http_status(status.code()), line(status))
 }

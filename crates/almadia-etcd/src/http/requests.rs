@@ -19,12 +19,12 @@ pub(super) struct Objects {
     route: &'static Route,
     bytes_max: usize,
     scan: Scan,
-    /// Asked when an object arrives in parts: unauthenticated clients may leave only little unfinished.
+    /// Called for partially received objects, because unauthenticated clients have a lower buffer limit.
     is_unauthenticated: Box<dyn Fn() -> bool + Send>,
 }
 
 impl Objects {
-    /// Objects of up to `bytes_max` bytes of JSON each.
+    /// Creates a reader for JSON objects of up to `bytes_max` bytes each.
     pub(super) fn new(
         reader: MessageReader,
         route: &'static Route,
@@ -40,7 +40,7 @@ impl Objects {
         }
     }
 
-    /// The next object as a framed gRPC message; `None` at the end.
+    /// Returns the next object as a framed gRPC message; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }
@@ -65,10 +65,10 @@ impl Objects {
     }
 }
 
-/// One object as a framed gRPC message.
+/// Converts a JSON object to a framed gRPC message.
 ///
 /// # Errors
-/// Why it is no such message.
+/// Fails if the object is not a valid request for the route.
 pub(super) fn frame(json: &[u8], route: &Route) -> Result<Bytes, Status> {
     let message = read::message(json, &route.input).map_err(Status::invalid_argument)?;
     let len =
@@ -80,7 +80,7 @@ pub(super) fn frame(json: &[u8], route: &Route) -> Result<Bytes, Status> {
     Ok(bytes.freeze())
 }
 
-/// The body of a stream's call: the first message, which had to be read to check it, and then the others.
+/// A streaming request body that yields the already validated first message, and then the rest.
 pub(super) struct Calls {
     pub(super) first: Option<Bytes>,
     pub(super) others: Objects,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_cut_apart_however_they_arrive() {
+    fn objects_are_split_regardless_of_chunking() {
         let text = "{} \n{\"a\":{\"b\":[1,2,\"}\"]}}\t{\"c\":\"\\\\\\\"}\"}{\"d\":";
         let expected = [
             "{}",

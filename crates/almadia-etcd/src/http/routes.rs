@@ -7,7 +7,7 @@ use prost_reflect::{DescriptorPool, MessageDescriptor, MethodDescriptor};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// Where the gateway's paths begin: today's name and the two that it had before.
+/// The current path prefix of the gateway and its two legacy prefixes.
 pub(super) const PREFIXES: [&str; 3] = ["/v3/", "/v3beta/", "/v3alpha/"];
 
 /// A method with its paths below the prefix.
@@ -97,7 +97,7 @@ const PATHS: [(&str, &[Paths]); 8] = [
     ),
 ];
 
-/// A method that is reached by a path.
+/// A gRPC method that the gateway exposes.
 pub(super) struct Route {
     /// gRPC's path of the method.
     pub(super) method: String,
@@ -109,7 +109,7 @@ pub(super) struct Route {
 
 static ROUTES: LazyLock<HashMap<&'static str, Route>> = LazyLock::new(build);
 
-/// The method of a path below the prefix.
+/// Looks up a route by its path without the version prefix.
 pub(super) fn find(path: &str) -> Option<&'static Route> {
     ROUTES.get(path)
 }
@@ -146,7 +146,7 @@ impl Route {
     }
 }
 
-/// The protocol files compiled into the program, each after those it imports.
+/// Returns the protocol files compiled into the program, each after those it imports.
 fn pool() -> DescriptorPool {
     let mut pool = DescriptorPool::new();
     for bytes in reflection::files() {
@@ -162,9 +162,9 @@ mod tests {
     use crate::proto::METHODS;
     use prost_reflect::Kind;
 
-    /// B8.1: every method that etcd's gateway has, and no other. RangeStream has no path there either.
+    /// The routes match those of etcd's gateway, which has none for RangeStream either.
     #[test]
-    fn b8_1_every_method_has_a_path() {
+    fn every_method_has_a_route() {
         for &(service, methods) in METHODS {
             for (name, _) in methods {
                 let grpc = format!("/{service}/{name}");
@@ -177,9 +177,8 @@ mod tests {
         assert_eq!(ROUTES.len(), 51, "three methods have two paths");
     }
 
-    /// Every field of every request has a kind that the JSON reader knows.
     #[test]
-    fn requests_have_fields_that_can_be_read() {
+    fn json_reader_supports_all_request_field_types() {
         let mut left: Vec<MessageDescriptor> = ROUTES.values().map(|route| route.input.clone()).collect();
         let mut seen = Vec::new();
         while let Some(message) = left.pop() {

@@ -1,4 +1,4 @@
-//! Answers probes and refuses requests while the member has not started.
+//! Serves probes and rejects other requests while the member is starting.
 
 use super::{JSON, TEXT, health, respond};
 use crate::metrics::Metrics;
@@ -9,12 +9,12 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Method, Request, Response, StatusCode};
 
-/// Returns a starting member's phase, and in one line why it does not serve yet.
+/// Returns a starting member's phase and a one-line reason why it is not serving yet.
 pub type StartupStatus = Arc<dyn Fn() -> (Phase, String) + Send + Sync>;
 
-/// The answer to a probe or a collector of metrics; `None` for any other request.
+/// Responds to a probe or a metrics scrape; `None` for any other request.
 ///
-/// `/livez` is ok: a supervisor that restarted a member for waiting could only make it wait longer.
+/// `/livez` succeeds, because restarting a waiting member would only delay it.
 pub(crate) fn probe(
     request: &Request<Body>,
     status: &StartupStatus,
@@ -36,7 +36,7 @@ pub(crate) fn probe(
     })
 }
 
-/// The answer to a request that has waited in vain.
+/// Rejects a request that timed out waiting for startup.
 pub(crate) fn refuse(is_grpc: bool, status: &StartupStatus) -> Response<Body> {
     let refusal = Status::unavailable(status().1);
     match is_grpc {

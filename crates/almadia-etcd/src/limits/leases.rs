@@ -8,7 +8,7 @@ use almadia_store::LeaseTable;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Each grant checks this many of its user's remembered leases for their end.
+/// Number of a user's tracked leases that each grant checks for expiry.
 const CHECKS_PER_GRANT: usize = 64;
 
 /// The limit as one member enforces it. Concurrent grants on several members can exceed it.
@@ -91,7 +91,7 @@ impl Ledger {
     }
 }
 
-/// A grant that was cancelled or has timed out may be applied all the same, so its lease is remembered too.
+/// A grant that was cancelled or has timed out may be applied anyway, so its lease is remembered too.
 impl Drop for PendingGrant<'_> {
     fn drop(&mut self) {
         let mut ledger = self.limit.ledger();
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_that_leaks_leases_leaves_some_for_the_others() {
+    fn one_user_cannot_exhaust_lease_limit() {
         let (store, limit) = (&mut Store::empty(), &LeaseLimit::new(1000));
         assert_eq!(leak(store, limit, Some(1), 1), 889);
         assert_eq!(leak(store, limit, Some(2), 1000), 13);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_grants_count() {
+    fn pending_grants_count_towards_limit() {
         let (view, limit) = (Store::empty().publish(), LeaseLimit::new(1000));
         let pending =
             Vec::from_iter((1..2000).map_while(|id| limit.admit(view.leases(), Some(1), LeaseId(id))));

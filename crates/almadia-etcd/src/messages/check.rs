@@ -1,7 +1,7 @@
-//! Checks the form of requests, with etcd's errors in etcd's order.
+//! Validates requests, returning the same errors in the same order as etcd.
 //!
-//! Pure functions over the message alone. Errors that depend on the data (a missing key, a revision) come from applying
-//! the command.
+//! These are pure functions of the message. Errors that depend on the data, such as a missing key or revision, come
+//! from applying the command.
 
 use crate::error::ApiError;
 use crate::proto::etcdserverpb::{
@@ -12,15 +12,15 @@ use crate::proto::etcdserverpb::{
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Transactions inside transactions at most. etcd's rule alone would allow 127; the message decoder here reads only a
-/// hundred messages inside each other (two for each transaction), so that hostile bytes cannot exhaust the stack, and
-/// a command in the log must be readable by every member. Deeper ones are "too many operations".
+/// Maximum nesting depth of transactions; deeper ones fail with "too many operations". etcd's rule would allow 127, but
+/// every member must be able to decode a command in the log, and the decoder protects its stack with a limit of 100
+/// nested messages (two per transaction).
 pub const NESTED_TXN_MAX: usize = 46;
 
-/// Whether a read is well formed.
+/// Validates a range request.
 ///
 /// # Errors
-/// An empty key, then an order or a sort target that does not exist.
+/// Fails for an empty key, then for an unknown sort order or target.
 pub fn range(request: &RangeRequest) -> Result<(), ApiError> {
     if request.key.is_empty() {
         return Err(ApiError::EmptyKey);
@@ -32,10 +32,10 @@ pub fn range(request: &RangeRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether a write is well formed.
+/// Validates a put request.
 ///
 /// # Errors
-/// An empty key, then a value or a lease beside the wish to keep the present one.
+/// Fails for an empty key, then for a value with `ignore_value` or a lease with `ignore_lease`.
 pub fn put(request: &PutRequest) -> Result<(), ApiError> {
     if request.key.is_empty() {
         return Err(ApiError::EmptyKey);
@@ -49,10 +49,10 @@ pub fn put(request: &PutRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether a removal is well formed.
+/// Validates a delete request.
 ///
 /// # Errors
-/// An empty key.
+/// Fails for an empty key.
 pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), ApiError> {
     if request.key.is_empty() {
         Err(ApiError::EmptyKey)
@@ -61,11 +61,11 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), ApiError> {
     }
 }
 
-/// Whether a transaction is well formed, both branches, taken or not.
+/// Validates a transaction, including both branches.
 ///
 /// # Errors
-/// The number of operations, an empty compare key, each operation of success and then of failure, depth first;
-/// last, two writes to one key.
+/// Checks the number of operations, the compare keys, the success and then the failure operations (depth first), and
+/// finally duplicate writes.
 pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), ApiError> {
     txn_operations(request, operations_max, NESTED_TXN_MAX)?;
     writes(&request.success)?;
@@ -73,7 +73,7 @@ pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// A nested transaction is allowed what its parent's longest list leaves of the parent's allowance.
+/// The operation limit of a nested transaction is its parent's limit minus the length of the parent's longest list.
 fn txn_operations(request: &TxnRequest, operations_max: usize, nested_max: usize) -> Result<(), ApiError> {
     let longest = request
         .compare
@@ -145,7 +145,7 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Takes over what the branches of a nested transaction write.
+    /// Merges the writes of both branches of a nested transaction.
     fn take_branches(&mut self, success: Self, failure: Self) -> Result<(), ApiError> {
         for &key in &success.puts {
             self.add_put(key)?;
@@ -164,19 +164,19 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// Keys that deletes cover: spans that do not overlap, by their first key. A hostile transaction has a hundred
-/// thousand deletes, so asking must not look at each.
+/// The deleted keys as sorted, disjoint intervals. A malicious transaction can have 100,000 deletes, so lookups must
+/// not be linear.
 #[derive(Default)]
 struct Spans<'a> {
     ends: BTreeMap<&'a [u8], End<'a>>,
 }
 
-/// Where a span ends.
+/// The end bound of an interval.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End<'a> {
-    /// After this key: the key itself belongs to the span.
+    /// An inclusive bound.
     Including(&'a [u8]),
-    /// Before this key.
+    /// An exclusive bound.
     Before(&'a [u8]),
 }
 
@@ -188,7 +188,7 @@ impl End<'_> {
         }
     }
 
-    /// Orders ends by what they cover: the end of `k` alone comes right after the end before `k`.
+    /// Returns a sort key in which an inclusive bound directly follows the exclusive bound of the same key.
     fn rank(&self) -> (&[u8], bool) {
         match self {
             Self::Before(end) => (end, false),
@@ -226,7 +226,7 @@ impl<'a> Spans<'a> {
         }
     }
 
-    /// Adds a span and swallows those it overlaps.
+    /// Adds an interval, merging it with any that it overlaps.
     fn add_span(&mut self, mut start: &'a [u8], mut end: End<'a>) {
         if let Some((&before, &its_end)) = self.ends.range(..=start).next_back()
             && its_end.covers(start)

@@ -1,9 +1,9 @@
-//! Compares the check for duplicate writes with a slow one that follows etcd's words.
+//! Compares duplicate write detection with a naive reference model of etcd's rule.
 
 use super::*;
 use proptest::prelude::*;
 
-/// Keys that a list of operations writes, each deletion by itself.
+/// The keys that a list of operations writes, with unmerged deletions.
 #[derive(Default)]
 struct SlowWrites {
     puts: Vec<Bytes>,
@@ -101,15 +101,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn b1_14_duplicates_are_found_as_the_slow_twin_finds_them(
+    fn duplicate_detection_matches_reference_model(
         operations in proptest::collection::vec(operation(), 0..6),
     ) {
         prop_assert_eq!(writes(&operations).is_ok(), slow_writes(&operations).is_some());
     }
 
-    /// Spans cover exactly the keys that one of the deletes covers, however they overlap.
     #[test]
-    fn spans_cover_what_the_deletes_cover(
+    fn merged_spans_cover_exactly_the_deleted_keys(
         deletes in proptest::collection::vec((key(), prop_oneof![Just(Bytes::new()), key()]), 0..8),
         asked in key(),
     ) {
@@ -121,9 +120,8 @@ proptest! {
     }
 }
 
-/// A hostile transaction is refused or accepted in time that grows with its size, not with its square.
 #[test]
-fn b1_14_a_hundred_thousand_deletes_are_checked_quickly() {
+fn checking_many_deletes_is_not_quadratic() {
     let delete = |number: u32| {
         let (key, range_end) = (Bytes::from(number.to_be_bytes().to_vec()), Bytes::new());
         let request = DeleteRangeRequest {
@@ -151,7 +149,7 @@ fn b1_14_a_hundred_thousand_deletes_are_checked_quickly() {
 }
 
 #[test]
-fn a_command_of_the_deepest_transaction_can_be_read_back() {
+fn maximally_nested_txn_can_be_decoded() {
     let put = PutRequest {
         key: Bytes::from_static(b"k"),
         ..Default::default()

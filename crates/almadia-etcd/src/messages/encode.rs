@@ -19,11 +19,11 @@ const HEADER: u32 = 1;
 /// The response to a read.
 #[derive(Debug)]
 pub struct RangeReply {
-    /// Names the member, its revision and term.
+    /// The response header.
     pub header: ResponseHeader,
     /// The records found.
     pub answer: RangeAnswer,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
     /// Memory reserved for a large response.
     pub permit: Option<ResponsePermit>,
@@ -32,20 +32,20 @@ pub struct RangeReply {
 /// The response to a put.
 #[derive(Debug)]
 pub struct PutReply {
-    /// Names the member, its revision and term.
+    /// The response header.
     pub header: ResponseHeader,
-    /// The earlier record, if asked for.
+    /// The previous record, if requested.
     pub prev: Option<Record>,
 }
 
 /// The response to a deletion.
 #[derive(Debug)]
 pub struct DeleteRangeReply {
-    /// Names the member, its revision and term.
+    /// The response header.
     pub header: ResponseHeader,
-    /// Keys removed.
+    /// The number of deleted keys.
     pub deleted: i64,
-    /// The deleted records, if asked for.
+    /// The deleted records, if requested.
     pub prev: Vec<Record>,
     /// Memory reserved for a large response.
     pub permit: Option<ResponsePermit>,
@@ -54,20 +54,20 @@ pub struct DeleteRangeReply {
 /// The response to a transaction.
 #[derive(Debug)]
 pub struct TxnReply {
-    /// Names the member, its revision and term.
+    /// The response header.
     pub header: ResponseHeader,
     /// The outcome.
     pub answer: TxnAnswer,
-    /// Which of its reads want no values.
+    /// The `keys_only` flags of the transaction's reads.
     pub values: ValueWishes,
     /// Memory reserved for a large response.
     pub permit: Option<ResponsePermit>,
 }
 
-/// Reads of a transaction that asked for no values, which its outcome does not say.
+/// The `keys_only` flags of a transaction's reads, which the outcome does not record.
 #[derive(Debug, Default)]
 pub struct ValueWishes {
-    /// Absent when every read wants values, which is nearly always.
+    /// `None` in the common case that no read is `keys_only`.
     branches: Option<Box<[Vec<Wish>; 2]>>,
 }
 
@@ -80,7 +80,7 @@ enum Wish {
 }
 
 impl ValueWishes {
-    /// Reads from a request which reads want no values.
+    /// Extracts the flags from a request.
     pub fn of(request: &pb::TxnRequest) -> Self {
         let [success, failure] = [&request.success, &request.failure].map(|list| {
             let wishes: Vec<Wish> = list.iter().map(Wish::of).collect();
@@ -199,7 +199,7 @@ impl Reply for TxnReply {
     }
 }
 
-/// The segments of a large response: records stay where they are, the bytes between them are encoded.
+/// The segments of a large response. Records are referenced, and only the bytes between them are encoded.
 #[derive(Default)]
 pub(crate) struct Segments {
     done: VecDeque<Segment>,
@@ -228,7 +228,7 @@ impl Segments {
         });
     }
 
-    /// Items that are encoded one by one, when the client reads them.
+    /// Appends items that are encoded lazily, as the client reads them.
     pub(crate) fn each<T>(
         &mut self,
         mut things: impl Iterator<Item = T> + Send + 'static,
@@ -338,7 +338,7 @@ fn operation_body_len(operation: &OpAnswer, wish: Option<&Wish>) -> usize {
     }
 }
 
-/// An operation's response up to its content.
+/// Encodes the part of an operation's response that precedes its content.
 fn put_operation_head(operation: &OpAnswer, wish: Option<&Wish>, into: &mut impl BufMut) {
     let header = operation_header(operation);
     let field = match &operation.answer {
@@ -395,7 +395,7 @@ fn put_records(field: u32, records: &[Record], keys_only: bool, into: &mut impl 
     }
 }
 
-/// A record as a field of a message.
+/// Encodes a record as a message field.
 pub(crate) fn put_record(field: u32, record: &Record, keys_only: bool, into: &mut impl BufMut) {
     put_message(field, record_len(record, keys_only), into);
     if keys_only {
@@ -416,7 +416,7 @@ pub(crate) fn record_len(record: &Record, keys_only: bool) -> usize {
     }
 }
 
-/// A record's bytes before and behind its value: the value is the last field but one, the lease the last.
+/// Returns a record's bytes before and after its value. Only the lease field follows the value.
 fn without_value(record: &Record) -> (&[u8], &[u8]) {
     let encoded = record.encoded();
     let value = record.value().len();
@@ -482,13 +482,13 @@ pub trait Item: Send + 'static {
     fn encode(&self, into: &mut impl BufMut);
 }
 
-/// The items of a response that may have very many.
+/// A repeated field that may be very long.
 pub struct List<T> {
     items: Vec<T>,
     encoded_len: usize,
 }
 
-/// A message without its list, and the list.
+/// A message whose repeated field is encoded separately.
 pub struct Listed<M, T> {
     pub(crate) message: M,
     pub(crate) list: List<T>,

@@ -30,13 +30,13 @@ pub const LEADER_NAME: HeaderName = HeaderName::from_static("almadia-leader-name
 /// The position of a command in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Its entry's index.
+    /// The entry's log index.
     pub index: LogIndex,
-    /// Its entry's term.
+    /// The entry's term.
     pub term: Term,
 }
 
-/// Whether a request asks for its position.
+/// Returns whether a request asks for its position.
 pub fn is_asked_for(headers: &HeaderMap) -> bool {
     headers.get(ASKED).is_some_and(|value| value == "1")
 }

@@ -8,7 +8,7 @@ use almadia_command::{
 };
 use almadia_proto::message;
 
-/// The quota as it is written to the log.
+/// Returns the quota as it is written to the log.
 pub(crate) fn quota(quota: &almadia_v1::Quota) -> Quota {
     message!(Quota {
         prefix: quota.prefix.clone(),
@@ -19,7 +19,7 @@ pub(crate) fn quota(quota: &almadia_v1::Quota) -> Quota {
     })
 }
 
-/// A read; whether it is linearizable is not part of it.
+/// Converts a range request, ignoring its consistency level.
 pub fn range(request: pb::RangeRequest) -> Range {
     Range {
         key: request.key,
@@ -37,7 +37,7 @@ pub fn range(request: pb::RangeRequest) -> Range {
     }
 }
 
-/// A write.
+/// Converts a put request.
 pub fn put(request: pb::PutRequest) -> Put {
     Put {
         key: request.key,
@@ -49,7 +49,7 @@ pub fn put(request: pb::PutRequest) -> Put {
     }
 }
 
-/// A removal.
+/// Converts a delete request.
 pub fn delete_range(request: pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange {
         key: request.key,
@@ -58,7 +58,7 @@ pub fn delete_range(request: pb::DeleteRangeRequest) -> DeleteRange {
     }
 }
 
-/// A compaction.
+/// Converts a compaction request.
 pub fn compact(request: &pb::CompactionRequest) -> Compact {
     Compact {
         revision: request.revision,
@@ -66,7 +66,7 @@ pub fn compact(request: &pb::CompactionRequest) -> Compact {
     }
 }
 
-/// A transaction with everything inside it.
+/// Converts a transaction recursively.
 pub fn txn(request: pb::TxnRequest) -> Txn {
     Txn {
         compares: request.compare.into_iter().map(compare).collect(),
@@ -124,10 +124,9 @@ fn compare_target(target: i32, union: Option<pb::compare::TargetUnion>) -> Optio
     })
 }
 
-/// Whether a read-only transaction may be answered from stale state: if all its reads are serializable. Compares cannot
-/// say so. etcd takes a transaction without operations for serializable all the same, and a client that checks by one
-/// whether it still holds a lock gets a stale "yes" from a member that is behind. Here it is linearizable, as in etcd
-/// one with a nested transaction is.
+/// Returns whether a read-only transaction may be served from stale state, which requires all its reads to be
+/// serializable. etcd also treats a compare-only transaction as serializable, so a lagging member can wrongly confirm
+/// that a client still holds a lock. Here it is linearizable, as a nested transaction is in etcd.
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
     use pb::request_op::Request;
     let may_be_old = |operation: &pb::RequestOp| match &operation.request {

@@ -1,4 +1,4 @@
-//! Counts what the limits of the edge admit and refuse.
+//! Tracks usage and rejections for the API layer's limits.
 
 use crate::transport::activity::Ending;
 use almadia_metrics::{Counter, Family, Gauge, metrics};
@@ -50,7 +50,7 @@ metrics! {
 }
 
 impl Bounds {
-    /// Counts a connection that this side ends.
+    /// Counts a connection that the server closes.
     pub(crate) fn note_ended(&self, why: Ending) {
         self.connections_ended.with(&[ENDINGS[why as usize]]).inc();
     }

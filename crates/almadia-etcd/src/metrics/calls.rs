@@ -38,7 +38,7 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// A call that its client gave up.
+/// The code of a call that the client cancelled.
 const CANCELED: usize = 1;
 
 const UNARY: &str = "unary";
@@ -54,7 +54,7 @@ metrics! {
     }
 }
 
-/// The default buckets of Prometheus' libraries.
+/// Returns the default buckets of Prometheus' libraries.
 fn usual_buckets() -> Histogram {
     let ms = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
     Histogram::with_bounds(ms.map(Duration::from_millis))
@@ -68,7 +68,7 @@ pub(super) struct Calls {
     by_path: HashMap<String, Method>,
 }
 
-/// One method.
+/// The metrics of one method.
 pub(crate) struct Method {
     is_stream: bool,
     started: Counter,
@@ -76,7 +76,7 @@ pub(crate) struct Method {
     /// Response times, allocated at the first response: most methods are never called.
     took: OnceLock<Histogram>,
     all_took: Family<Histogram>,
-    /// The same in finer buckets for reads and writes; for some others, what etcd times apart.
+    /// An additional histogram: finer buckets for reads and writes, or etcd's dedicated metric for the method.
     took_apart: Option<Histogram>,
     timed: Option<Timed>,
     labels: [&'static str; 3],
@@ -129,7 +129,7 @@ impl Calls {
         writer.gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", open("/etcdserverpb.Watch/Watch"));
     }
 
-    /// The durations of reads and of writes.
+    /// Returns the durations of reads and of writes.
     pub(super) fn latency(&self) -> [Spread; 2] {
         self.latency.read()
     }
@@ -144,19 +144,19 @@ impl Method {
         self.started.inc();
     }
 
-    /// The numbers of successful and of failed calls.
+    /// Returns the numbers of successful and of failed calls.
     pub(super) fn handled(&self) -> (u64, u64) {
         let (well, others) = self.handled.split_first().expect("there are codes");
         (well.get(), others.iter().map(Counter::get).sum())
     }
 
-    /// Its service and its own name.
+    /// Returns the service and method names.
     pub(crate) fn name(&self) -> (&'static str, &'static str) {
         let [name, service, _] = self.labels;
         (service, name)
     }
 
-    /// Notes how long the answer took.
+    /// Records the response time.
     pub(crate) fn note_time(&self, took: Duration) {
         let histogram = self.took.get_or_init(|| self.all_took.with(&self.labels));
         histogram.note(took);
@@ -165,8 +165,8 @@ impl Method {
         }
     }
 
-    /// Notes a request that was answered, and how long that took. What was asked to wait, for a lock or an election, says nothing about
-    /// this member: etcd's alert of slow requests would fire as long as a client waits in line.
+    /// Records a completed request and its duration. Intentional waits, such as for a lock or an election, are not
+    /// timed, because they would trigger etcd's alert for slow requests.
     pub(crate) fn note_answer(
         &self,
         response: &http::Response<Body>,
@@ -182,17 +182,17 @@ impl Method {
         }
     }
 
-    /// Whether it answers with a stream.
+    /// Returns whether the method is server-streaming.
     pub(crate) fn is_stream(&self) -> bool {
         self.is_stream
     }
 
-    /// A call of it from now until its answer.
+    /// Returns a guard for a call that has no response yet.
     pub(crate) fn unanswered(&self) -> Unanswered<'_> {
         Unanswered(Some(self))
     }
 
-    /// Notes how a call went: at once, or for a stream when it is over; `guard` lasts as long.
+    /// Records a call's status. For a stream, records it and drops `guard` when the stream ends.
     pub(crate) fn note(
         &self,
         response: http::Response<Body>,
@@ -215,11 +215,11 @@ impl Method {
     }
 }
 
-/// A call that has no answer yet. Given up before it has one, it counts as cancelled, as etcd counts it.
+/// Guard for a pending call. If it is dropped early, the call counts as cancelled, as in etcd.
 pub(crate) struct Unanswered<'a>(Option<&'a Method>);
 
 impl Unanswered<'_> {
-    /// It has one, which is counted by what it says.
+    /// Disarms the guard, because the call has a response with its own status.
     pub(crate) fn end(mut self) {
         self.0 = None;
     }
@@ -233,10 +233,10 @@ impl Drop for Unanswered<'_> {
     }
 }
 
-/// The body of a stream, which is counted by how it ends.
+/// A stream body that records its final status.
 struct Counted<G> {
     body: Body,
-    /// None once it was counted.
+    /// `None` once the status has been recorded.
     handled: Option<[Counter; CODES.len()]>,
     _guard: G,
 }
@@ -282,7 +282,7 @@ impl<G> Drop for Counted<G> {
     }
 }
 
-/// OK when nothing is said; beyond all codes when it is none.
+/// Returns the status code: OK if it is absent, and an out-of-range value if it is invalid.
 fn code_of(headers: &HeaderMap) -> usize {
     let number = |status: &HeaderValue| status.to_str().ok().and_then(|text| text.parse().ok());
     headers
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn methods_have_the_types_of_the_protocol_files() {
+    fn method_types_match_proto_files() {
         let calls = Calls::default();
         for (path, kind) in [
             ("/almadia.v1.Admin/ReportBackup", UNARY),
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn time_is_counted_unless_it_was_asked_for() {
+    async fn intentional_waits_are_not_timed() {
         let calls = Calls::default();
         let lock = calls.find("/v3lockpb.Lock/Lock").unwrap();
         let (response, now) = (http::Response::new(Body::empty()), Instant::now());
@@ -342,9 +342,8 @@ mod tests {
         assert_eq!(lock.took.get().unwrap().read().count(), 1);
     }
 
-    /// A stream counts when it is over: as refused, as it says itself, or as given up.
     #[tokio::test]
-    async fn streams_are_counted_by_their_end() {
+    async fn streams_are_counted_by_final_status() {
         let calls = Calls::default();
         let watch = calls.find("/etcdserverpb.Watch/Watch").unwrap();
         let counts = || [0, CANCELED, 9, 14].map(|code| watch.handled[code].get());

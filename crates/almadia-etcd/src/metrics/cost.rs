@@ -9,7 +9,7 @@ use tonic::codegen::http::{self, HeaderMap, HeaderName, HeaderValue};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 
-/// The headers that etcd's clients send with each call.
+/// Returns the headers that etcd's clients send with each call.
 fn headers() -> HeaderMap {
     HeaderMap::from_iter([(
         HeaderName::from_static("client-api-version"),
@@ -49,7 +49,7 @@ fn measured(name: &str, calls: u32, mut once: impl FnMut()) {
 }
 
 #[test]
-fn cost_of_counting_a_call() {
+fn measure_call_counting_overhead() {
     let calls = calls();
     let (metrics, headers) = (Metrics::default(), headers());
     let method = metrics.begin(PUT).expect("it is a method");

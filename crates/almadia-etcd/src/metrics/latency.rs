@@ -19,16 +19,16 @@ fn buckets() -> Histogram {
     Histogram::doubling(Duration::from_micros(25), 20)
 }
 
-/// A histogram's counts at one moment, cumulated.
+/// A snapshot of a histogram's cumulative counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Spread {
-    /// Upper bound in seconds, and how many took as long or less.
+    /// Upper bound in seconds and cumulative count of each bucket.
     pub(crate) up_to: Vec<(f64, u64)>,
     pub(crate) count: u64,
 }
 
 impl Latency {
-    /// The histogram for a method's calls, if they are reads or writes.
+    /// Returns the histogram for a method's calls, if they are reads or writes.
     pub(super) fn of(&self, path: &str) -> Option<Histogram> {
         let kind = match path {
             "/etcdserverpb.KV/Range" => "read",
@@ -38,7 +38,7 @@ impl Latency {
         Some(self.took.with(&[kind]))
     }
 
-    /// The counts of reads and of writes.
+    /// Returns the counts of reads and of writes.
     pub(crate) fn read(&self) -> [Spread; 2] {
         ["read", "write"].map(|kind| Spread::of(&self.took.with(&[kind])))
     }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_and_writes_are_told_apart_and_others_are_left_out() {
+    fn only_reads_and_writes_are_timed_separately() {
         let latency = Latency::default();
         for (path, us) in [
             ("/etcdserverpb.KV/Range", 30),

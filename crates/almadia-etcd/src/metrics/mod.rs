@@ -1,6 +1,6 @@
-//! Counts what happens at this edge, under etcd's names where etcd has one.
+//! Defines the API layer's metrics, using etcd's names where they exist.
 //!
-//! Each group declares its metrics beside the code that counts them. `http/metrics.rs` writes them all at a scrape.
+//! Each group declares its metrics next to the code that updates them. `http/metrics.rs` writes them all on a scrape.
 
 mod bounds;
 mod calls;
@@ -26,7 +26,7 @@ use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 use versions::Versions;
 
-/// Metrics of what is below and beside the edge.
+/// Metric sources outside the API layer.
 #[derive(Clone, Default)]
 pub struct Sources(pub Vec<Arc<dyn Source>>);
 
@@ -37,7 +37,7 @@ impl fmt::Debug for Sources {
 }
 
 metrics! {
-    /// Everything that is counted at this edge.
+    /// All metrics of the API layer.
     pub(crate) struct Metrics {
         calls: Calls;
         versions: Versions;
@@ -52,15 +52,14 @@ metrics! {
 }
 
 impl Metrics {
-    /// Counts the begin of a call of the method with this path. Paths that are no method leave no trace: they come from
-    /// outside and have no end.
+    /// Counts the start of a call. Unknown paths are ignored, because clients could otherwise create unbounded labels.
     pub(crate) fn begin(&self, path: &str) -> Option<&Method> {
         let method = self.calls.find(path)?;
         method.begin();
         Some(method)
     }
 
-    /// The method with this path.
+    /// Returns the method with this path.
     pub(crate) fn method(&self, path: &str) -> Option<&Method> {
         self.calls.find(path)
     }
@@ -70,7 +69,7 @@ impl Metrics {
         self.calls.find(path).map_or((0, 0), Method::handled)
     }
 
-    /// The durations of reads and of writes.
+    /// Returns the durations of reads and of writes.
     pub(crate) fn latency(&self) -> [Spread; 2] {
         self.calls.latency()
     }
@@ -78,12 +77,12 @@ impl Metrics {
     /// Counts a call by the API version of its client.
     ///
     /// # Errors
-    /// etcd's, for one that is no text.
+    /// Returns etcd's error if the version is not valid UTF-8.
     pub(crate) fn note_version(&self, headers: &HeaderMap, is_stream: bool) -> Result<(), Status> {
         self.versions.note(headers, is_stream).map_err(Status::from)
     }
 
-    /// Writes everything that is counted at this edge.
+    /// Writes all metrics of the API layer.
     pub(crate) fn write_edge(&self, writer: &mut MetricsWriter) {
         self.write(writer, &[]);
         self.calls.write(writer);

@@ -27,7 +27,7 @@ metrics! {
 }
 
 impl Probes {
-    /// Counts an answer of `/health`.
+    /// Counts a `/health` response.
     pub(crate) fn note_health(&self, is_healthy: bool) {
         if is_healthy {
             self.healthy.inc();
@@ -46,7 +46,8 @@ impl Probes {
         begins_to_fail
     }
 
-    /// Counts a snapshot that was sent whole, in this time. A job's snapshot is a backup only when the job has stored it.
+    /// Records a completed snapshot transfer. A backup job's snapshot counts as a backup only once the job has stored
+    /// it.
     pub(crate) fn note_backup(&self, took: Duration, is_for_job: bool) {
         self.backups.note(took);
         if !is_for_job {
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_begins_to_fail_once_until_it_has_passed_again() {
+    fn failure_is_reported_once_until_check_recovers() {
         let probes = Probes::default();
         let begins = [false, false, true, true, false, false]
             .map(|is_right| probes.note_check("readyz", "disk", is_right));
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_and_backups_are_noted() {
+    fn health_checks_and_backups_are_recorded() {
         let probes = Probes::default();
         probes.note_health(true);
         probes.note_health(false);

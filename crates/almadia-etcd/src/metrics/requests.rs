@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A transaction that changes nothing has a type of its own.
+/// The type label for read-only transactions.
 const READONLY_TXN: &str = "ReadonlyTxn";
 
 metrics! {
@@ -28,17 +28,17 @@ metrics! {
     }
 }
 
-/// Where the times of one method are counted.
+/// The duration histograms of one method.
 pub(super) struct Timed {
     families: Requests,
     kind: &'static str,
-    /// Of failures and successes, once there was one.
+    /// Histograms for failures and successes, created on first use.
     took: [OnceLock<Histogram>; 2],
     read: [OnceLock<Histogram>; 2],
 }
 
 impl Requests {
-    /// The histogram of a method that etcd times separately, whatever its result.
+    /// Returns the histogram of a method that etcd times separately, whatever its result.
     pub(super) fn apart(&self, path: &str) -> Option<Histogram> {
         match path {
             "/etcdserverpb.Maintenance/Hash" => Some(self.hashes.clone()),
@@ -48,7 +48,7 @@ impl Requests {
         }
     }
 
-    /// None for what etcd does not count as a request: what needs neither its log nor its store.
+    /// Returns a method's histograms; `None` if it uses neither the log nor the store, because etcd does not time it.
     pub(super) fn of(&self, path: &str) -> Option<Timed> {
         Some(Timed {
             families: self.clone(),
@@ -60,7 +60,7 @@ impl Requests {
 }
 
 impl Timed {
-    /// Notes a request that was answered.
+    /// Records a completed request.
     pub(super) fn note(&self, trace: &RequestTrace, begun: Instant, answered: Instant, is_success: bool) {
         let took = |since: Instant| answered.saturating_duration_since(since);
         let at = usize::from(is_success);
@@ -79,7 +79,7 @@ impl Timed {
     }
 }
 
-/// etcd's name of what a method asks for.
+/// Returns etcd's request type label for a method.
 fn kind(path: &str) -> Option<&'static str> {
     Some(match path.strip_prefix("/etcdserverpb.")? {
         "KV/Range" => "Range",
@@ -117,9 +117,9 @@ mod tests {
     use crate::slow::request_trace::{confirmed, decided, followed};
     use almadia_command::LogIndex;
 
-    /// Types are etcd's; reading begins when it is confirmed that it reads the newest.
+    /// The type labels match etcd's. Read time starts after the read barrier.
     #[tokio::test(start_paused = true)]
-    async fn requests_are_told_apart_by_type_and_outcome() {
+    async fn requests_are_labelled_by_type_and_outcome() {
         let requests = Requests::default();
         let begun = Instant::now();
         let (_, trace) = followed(async {

@@ -20,8 +20,8 @@ metrics! {
 }
 
 impl SlowCounters {
-    /// Counts a slow request, and the parts that alone took as long as one. `is_confirmed` if it waited for nothing but a read's
-    /// confirmation.
+    /// Counts a slow request, and each phase that alone exceeded the threshold. `is_confirmed` means that the request
+    /// waited only for a read barrier.
     pub(crate) fn note(&self, parts: &Parts, threshold: Duration, is_confirmed: bool) {
         self.by_part.with(&[parts.longest()]).inc();
         // etcd counts reading a range as applying, too.
@@ -40,7 +40,7 @@ impl SlowCounters {
         }
     }
 
-    /// The slow requests by part.
+    /// Returns the slow requests by part.
     pub(crate) fn read(&self) -> [(Part, u64); PARTS.len()] {
         PARTS.map(|part| (part, self.by_part.with(&[part]).get()))
     }
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_calls_slow() {
+    fn slow_counters_follow_etcd_definitions() {
         let ms = Duration::from_millis;
         let nothing = Parts::default();
         check(

@@ -1,4 +1,4 @@
-//! Counts calls by the API version that their client names in a header (row B9.3).
+//! Counts calls by their `client-api-version` header.
 
 use crate::error::ApiError;
 use almadia_metrics::{Counter, Family, MetricsWriter, metrics};
@@ -8,7 +8,7 @@ use tonic::codegen::http::{HeaderMap, HeaderName};
 /// etcd's name of the header.
 const HEADER: HeaderName = HeaderName::from_static("client-api-version");
 
-/// Versions told apart, and how long their text may be: what clients say must not grow the list for ever.
+/// Limits on the number and length of version labels, so that clients cannot grow the list without bound.
 const VERSIONS_MAX: usize = 32;
 const VERSION_BYTES_MAX: usize = 32;
 
@@ -23,13 +23,13 @@ metrics! {
 pub(super) struct Versions {
     metrics: VersionMetrics,
     unknown: Counters,
-    /// Versions that there was no room for.
+    /// Counters for the versions that exceed the limits.
     other: Counters,
-    /// In the order in which they were first met.
+    /// Counters per version, in order of first appearance.
     met: [OnceLock<(String, Counters)>; VERSIONS_MAX],
 }
 
-/// Calls of one version with one answer, and streams.
+/// The unary and stream call counters of one version.
 struct Counters {
     unary: Counter,
     stream: Counter,
@@ -55,7 +55,7 @@ impl Versions {
     /// Counts a call.
     ///
     /// # Errors
-    /// A version that is no text.
+    /// Fails if the version is not valid UTF-8.
     pub(super) fn note(&self, headers: &HeaderMap, is_stream: bool) -> Result<(), ApiError> {
         let counters = match headers.get(HEADER) {
             None => &self.unknown,
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn b9_3_versions_are_counted_up_to_a_bound_and_no_text_is_refused() {
+    fn version_labels_are_bounded_and_must_be_utf8() {
         let versions = Versions::default();
         for _ in 0..2 {
             versions.note(&headers(b"3.5.30"), false).unwrap();

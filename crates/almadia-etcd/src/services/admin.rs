@@ -19,7 +19,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -41,7 +41,7 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-/// A piece of the asked member's log. Entries above the commit index may still change.
+/// Returns a page of this member's log. Entries after the commit index may still change.
 pub(crate) async fn log<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -68,7 +68,7 @@ pub(crate) async fn log<B: Backend>(
     })))
 }
 
-/// The cluster as its leader sees it, for callers that may list the members.
+/// Returns the cluster as its leader sees it, for callers that may list the members.
 pub(crate) async fn cluster<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -94,13 +94,13 @@ pub(crate) async fn cluster<B: Backend>(
     })))
 }
 
-/// The latest slow requests of the asked member, and their number by cause.
+/// Returns this member's recent slow requests and their counts by cause.
 pub(crate) async fn slow<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::SlowRequest,
 ) -> Result<Replied<Plain<pb::SlowResponse>>, Status> {
-    // They show keys.
+    // Slow requests reveal keys.
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     let slow = shared.slow_log(&root);
     let counts = slow.counts().map(|(part, count)| pb::SlowCount {

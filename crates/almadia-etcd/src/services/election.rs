@@ -22,10 +22,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Proclamations that wait for one client at most; then they are read from the store when it takes more.
+/// Maximum number of queued proclamations per client. Later ones are read from the store when the client catches up.
 const PROCLAMATIONS_MAX: usize = 16;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -42,7 +42,7 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-/// Returns when the caller's lease leads. A caller that goes away before takes its key along.
+/// Waits until the caller's lease is the leader. If the caller cancels first, its key is deleted.
 async fn campaign<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
@@ -59,7 +59,7 @@ async fn campaign<B: Backend>(
     Ok(Replied::unlogged(Plain(won)))
 }
 
-/// Continues after the caller has gone, because it must delete the key that it has put.
+/// Runs the campaign. It outlives a cancelled call, because it must delete the key that it created.
 async fn stand<B: Backend>(
     queue: Queue<B>,
     request: pb::CampaignRequest,
@@ -84,7 +84,7 @@ async fn stand<B: Backend>(
             lease: place.lease,
         }),
     });
-    // After an error the place is kept, as in etcd: the same lease will ask again.
+    // As in etcd, the key is kept after an error, because the client will retry with the same lease.
     if give.send(won).is_err() {
         queue.give_up(&place).await;
     }
@@ -103,7 +103,7 @@ async fn win<B: Backend>(queue: &Queue<B>, place: &Place, value: &Bytes) -> Resu
     Ok(())
 }
 
-/// Sets a leader's value again.
+/// Updates a leader's value.
 async fn set<B: Backend>(
     queue: &Queue<B>,
     key: &Bytes,
@@ -129,7 +129,7 @@ async fn set<B: Backend>(
     }
 }
 
-/// A leader sets its value.
+/// Sets the value if the caller is the leader.
 async fn proclaim<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
@@ -147,7 +147,7 @@ async fn proclaim<B: Backend>(
     })))
 }
 
-/// The current leader.
+/// Returns the current leader.
 async fn leader<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
@@ -159,7 +159,7 @@ async fn leader<B: Backend>(
     Ok(Replied::unlogged(told(header, first)))
 }
 
-/// A leader steps down; one that led no more changes nothing.
+/// Gives up leadership. Has no effect if the caller is no longer the leader.
 async fn resign<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
@@ -173,7 +173,7 @@ async fn resign<B: Backend>(
     })))
 }
 
-/// Each leader, and each of its values, as they come.
+/// Streams every change of the leader or its value.
 async fn observe<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
     let caller = call.caller();
     let wants_leader = call.wants_leader();
@@ -207,7 +207,7 @@ struct Observer<B> {
 }
 
 impl<B: Backend> Observer<B> {
-    /// Never ends but by an error.
+    /// Runs until an error occurs.
     async fn run(&self) -> Result<std::convert::Infallible, ApiError> {
         loop {
             let (first, header) = self.queue.first().await?;
@@ -230,7 +230,7 @@ impl<B: Backend> Observer<B> {
         }
     }
 
-    /// Sends each value of a leader until it leads no more, or until the watch is compacted and the key must be read
+    /// Sends a leader's values until it loses leadership, or until the watch is compacted and the key must be read
     /// again.
     async fn follow(&self, leader: &Record, told: Revision) -> Result<(), ApiError> {
         let mut watches = self.queue.follow(Some(leader.key()), told, true, true).await?;
@@ -248,7 +248,7 @@ impl<B: Backend> Observer<B> {
         }
     }
 
-    /// The next changes; `None` when they are compacted.
+    /// Returns the next changes; `None` when they are compacted.
     async fn next(&self, watches: &mut GuardedWatches<B>) -> Result<Option<Vec<Record>>, ApiError> {
         loop {
             match watches.next().await? {
@@ -271,7 +271,7 @@ impl<B: Backend> Observer<B> {
     }
 }
 
-/// A leader as the response of a read: a `LeaderResponse` has the fields of a `RangeResponse` with one record.
+/// Encodes a leader. A `LeaderResponse` has the same fields as a `RangeResponse` with one record.
 fn told(header: etcdserverpb::ResponseHeader, record: Record) -> RangeReply {
     RangeReply {
         header,

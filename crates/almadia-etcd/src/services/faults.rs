@@ -1,7 +1,7 @@
-//! Isolates, heals and crashes a member on request, for exercises and tests.
+//! Isolates, heals and crashes a member on request, for drills and tests.
 //!
-//! This can take a cluster's majority away: a member refuses unless it was started with `--enable-fault-injection`, and
-//! with auth enabled only root may. The program's [`FaultSwitch`] carries it out.
+//! This can break the quorum, so it requires `--enable-fault-injection` and, if auth is enabled, the role root. The
+//! binary's [`FaultSwitch`] injects the faults.
 
 use crate::backend::{Backend, CutOff, FaultSwitch};
 use crate::context::{Caller, Replied, RootPermit, Shared};
@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::Status;
 
-/// Longest isolation: a day. Longer than any exercise, and timers can hold it.
+/// Maximum duration of an isolation. It exceeds any drill and does not overflow timers.
 const HEAL_AFTER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Peers that a request may name: more than a cluster has.
+/// Maximum number of peers in a request, which exceeds any cluster size.
 const PEERS_MAX: usize = 64;
 
 /// Shown in a status while fault injection is enabled.
@@ -26,7 +26,7 @@ pub(crate) const CUT_OFF: &str = "cut off from peers by fault injection";
 
 type Answer = Result<Replied<Plain<pb::FaultsResponse>>, Status>;
 
-/// Cuts the asked member off.
+/// Isolates this member from its peers.
 pub(crate) async fn isolate<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -68,7 +68,7 @@ pub(crate) async fn isolate<B: Backend>(
     Ok(answer(shared, &root))
 }
 
-/// Ends what [`isolate`] began.
+/// Reverts [`isolate`].
 pub(crate) async fn heal<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -79,7 +79,7 @@ pub(crate) async fn heal<B: Backend>(
     Ok(answer(shared, &root))
 }
 
-/// The state of fault injection. Read-only, but it names the member's peers: for root.
+/// Returns the state of fault injection. Requires root, because it lists the member's peers.
 pub(crate) async fn faults<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -89,7 +89,7 @@ pub(crate) async fn faults<B: Backend>(
     Ok(answer(shared, &root))
 }
 
-/// Kills the asked member's process.
+/// Kills this member's process.
 pub(crate) async fn crash<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -100,7 +100,7 @@ pub(crate) async fn crash<B: Backend>(
     Ok(answer(shared, &root))
 }
 
-/// The switch, for callers that may use it.
+/// Returns the fault injector, or an error if fault injection is disabled.
 fn switch<'a, B: Backend>(shared: &'a Shared<B>, root: &RootPermit) -> Result<&'a dyn FaultSwitch, Status> {
     shared.fault_switch(root).ok_or_else(|| {
         Status::failed_precondition(

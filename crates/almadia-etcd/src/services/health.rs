@@ -1,6 +1,6 @@
-//! Serves gRPC health checks (B9.1): serving needs a leader and a working disk.
+//! Serves gRPC health checks.
 //!
-//! That holds for the empty service name, the only one that etcd knows. The name `liveness` is independent of both.
+//! The empty service name, the only one in etcd, requires a leader and a working disk. `liveness` requires neither.
 
 use crate::backend::Backend;
 use crate::context::{Call, Caller, Replied, Shared};
@@ -19,13 +19,13 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 use tonic::codegen::tokio_stream::Stream;
 
-/// Interval at which watched health is checked.
+/// Polling interval for health watches.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The service name for liveness probes: restarting a member does not bring a quorum back.
 const LIVENESS: &str = "liveness";
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,

@@ -21,7 +21,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service. Each has its own box, so that a get does not move the future of a transaction.
+/// Dispatches a call. Each method's future is boxed separately, so that a get does not pay for the size of a
+/// transaction's future.
 pub(crate) fn serve<'a, B: Backend>(
     shared: &'a Arc<Shared<B>>,
     method: &str,

@@ -30,16 +30,16 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 use tonic::codegen::tokio_stream::Stream;
 
-/// Seconds that a lease may live at most, as in etcd.
+/// Maximum lease TTL in seconds, as in etcd.
 const TTL_MAX: i64 = 9_000_000_000;
 
-/// Random ids tried for one lease at most. Two in a row that are in use already mean that the randomness is broken.
+/// Maximum attempts to generate an unused lease ID. Even two collisions in a row indicate a broken RNG.
 const DRAWS_MAX: usize = 8;
 
-/// Renewals of one stream that wait for the leader at most; then the client waits.
+/// Maximum number of pending renewals per stream, after which backpressure applies.
 const RENEWALS_MAX: usize = 256;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -116,7 +116,7 @@ pub(crate) async fn write_grant<B: Backend>(
     }
 }
 
-/// Ends a lease and deletes its keys.
+/// Revokes a lease and deletes its keys.
 pub(crate) async fn revoke<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -139,7 +139,7 @@ pub(crate) async fn revoke<B: Backend>(
     })
 }
 
-/// The remaining time of a lease, and its keys if asked for.
+/// Returns the remaining time of a lease, and its keys if requested.
 pub(crate) async fn time_to_live<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -150,7 +150,7 @@ pub(crate) async fn time_to_live<B: Backend>(
         true => Need::ReadLease(lease),
         false => Need::User,
     };
-    // Keys are read from a view that knows what the leader knows; without them the leader's word is enough.
+    // Listing the keys needs an up-to-date view. Otherwise the leader's response is enough.
     let freshness = match request.keys {
         true => Freshness::Linearizable,
         false => Freshness::CurrentAuth,
@@ -164,7 +164,7 @@ pub(crate) async fn time_to_live<B: Backend>(
             (List::of([]), None)
         }
     };
-    // Asked last: a request that waited for its memory would get an old time.
+    // Queried last, so that the TTL is not stale after a wait for memory.
     let left = async { Ok(shared.backend.lease_time_left(&access, lease).await?) };
     let (ttl, granted_ttl) = match shared.in_time(left).await? {
         Some(TimeLeft { granted, left }) => (i64::try_from(left.as_secs()).unwrap_or(i64::MAX), granted),
@@ -178,7 +178,7 @@ pub(crate) async fn time_to_live<B: Backend>(
             granted_ttl,
             keys: Vec::new(),
         },
-        // One that has ended has none.
+        // An expired lease has no keys.
         list: if ttl < 0 { List::of([]) } else { keys },
         permit,
     }))
@@ -224,7 +224,7 @@ impl Item for AttachedKey {
     }
 }
 
-/// All leases, soonest to expire first; only for callers that may read every key on them.
+/// Returns all leases, soonest to expire first; only for callers that may read every key on them.
 pub(crate) async fn leases<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -270,7 +270,7 @@ impl Item for LeaseId {
 }
 
 impl<B: Backend> Shared<B> {
-    /// The leader's answer, or "timed out".
+    /// Awaits the leader's response within the request timeout.
     async fn in_time<T>(&self, answer: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         let answer = tokio::time::timeout(self.config.request_timeout, answer);
         request_trace::on_leader(answer)
@@ -297,7 +297,7 @@ impl<B: Backend> Shared<B> {
         }
     }
 
-    /// Gives a lease its whole time again on a caller's behalf.
+    /// Renews a lease on behalf of a caller.
     pub(crate) async fn renew(
         &self,
         caller: &Caller,
@@ -312,10 +312,10 @@ impl<B: Backend> Shared<B> {
                     .await?
             }
         };
-        // The member keeps the time: a second timer for each renewal would cost more than the rest of it.
+        // The member enforces the timeout. A second timer would cost more than the renewal itself.
         let ttl = self.backend.keep_lease_alive(&permit, LeaseId(lease)).await?;
         self.note_renewal(ttl);
-        // Taken afterwards: right after a start, the member waits until its views are what they were before.
+        // The header is read afterwards, because right after a start the renewal waits for recovery.
         Ok(pb::LeaseKeepAliveResponse {
             header: Some(self.current_header()),
             id: lease,
@@ -356,7 +356,7 @@ fn keep_alive<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body>
 
 type Renewed = Result<pb::LeaseKeepAliveResponse, ApiError>;
 
-/// A renewal that was asked for.
+/// A requested renewal.
 enum Renewal {
     UnderWay(Pin<Box<dyn Future<Output = Renewed> + Send>>),
     Done(Renewed),
@@ -367,23 +367,23 @@ enum Renewal {
 struct Conversation<B> {
     shared: Arc<Shared<B>>,
     caller: Arc<Caller>,
-    /// None once the client has said all.
+    /// `None` once the client has closed its side.
     messages: Option<Messages<pb::LeaseKeepAliveRequest>>,
-    /// In the order of the requests.
+    /// Pending renewals, in request order.
     under_way: VecDeque<Renewal>,
     /// The error in the client's messages; sent after the responses to earlier ones.
     failure: Option<Status>,
-    /// Why the stream ends although nothing is wrong with it.
+    /// Resolves when the server must terminate the stream.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
     is_over: bool,
     /// Marks the stream as busy, so that its connection's responses leave together.
     working: Option<Working>,
-    /// Of everything that is waited for.
+    /// Wake flag shared by all event sources.
     wake: WakeFlag,
 }
 
 impl<B: Backend> Conversation<B> {
-    /// Takes what the client has said, as far as there is room.
+    /// Reads requests until none is ready or the queue is full.
     fn take_requests(&mut self, context: &mut Context<'_>) {
         while self.under_way.len() < RENEWALS_MAX
             && let Some(messages) = &mut self.messages
@@ -406,7 +406,7 @@ impl<B: Backend> Conversation<B> {
             }
         }
         if self.messages.is_some() {
-            // The client's further requests are still unread: to be read when there is room.
+            // The remaining requests are read once the queue has capacity.
             self.wake.raise();
         }
     }

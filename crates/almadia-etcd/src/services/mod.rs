@@ -1,4 +1,4 @@
-//! Implements the methods of the gRPC services, one module a service.
+//! Implements the gRPC services, with one module per service.
 
 pub(crate) mod admin;
 pub(crate) mod auth;

@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -82,7 +82,7 @@ async fn delete<B: Backend>(
     })
 }
 
-/// All quotas with their usage. The read is linearizable, because clients change a quota based on it.
+/// Returns all quotas with their usage. The read is linearizable, because clients change a quota based on it.
 pub(crate) async fn list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -1,8 +1,8 @@
-//! Serves RangeStream (B1.10, etcd 3.7): a read in chunks, never held as a whole.
+//! Serves etcd 3.7's RangeStream, which returns a range in chunks.
 //!
-//! All chunks are of one revision, but no view is held between them: a slow client keeps nothing in memory, and gets an
-//! error when its revision is compacted meanwhile, as on etcd. Only results in another order than the key's are held
-//! until the client has read them, within the budget of large responses.
+//! All chunks are read at one revision, but no view is held between them. A slow client therefore pins no memory, and
+//! gets an error if its revision is compacted, as in etcd. Only results that are not sorted by key are buffered, within
+//! the budget for large responses.
 
 use crate::backend::Backend;
 use crate::context::{Call, Caller, ReadRequest, Shared, read_freshness};
@@ -32,17 +32,17 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 use tonic::codegen::tokio_stream::Stream;
 
-/// Keys of the first piece at most; later ones have twice or half of that, until a piece has about the size of the largest
-/// request.
+/// Maximum number of keys in the first chunk. The limit then doubles or halves until a chunk is about the maximum
+/// request size.
 const FIRST_KEYS_MAX: i64 = 10;
 
-/// Keys in one chunk at most: it holds no more than a small response.
+/// Maximum number of keys per chunk, equal to that of a small response.
 const KEYS_MAX: i64 = SMALL_KEYS_MAX as i64;
 
-/// Bytes that a chunk of several keys loads from disk at most: only its stream holds them.
+/// Maximum number of bytes that a chunk with several keys loads from disk, which the stream then holds.
 const LOADED_BYTES_MAX: u64 = 256 * 1024;
 
-/// Answers a request for a stream.
+/// Serves a RangeStream call.
 pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
     let caller = call.caller();
     let begun = async {
@@ -158,7 +158,7 @@ impl Sorted {
         Ok((sorted, read.view))
     }
 
-    /// The next records, `limit` at most.
+    /// Returns up to `limit` further records.
     fn next(&self, limit: i64) -> RangeAnswer {
         let left = &self.answer.records[self.taken..];
         let len = usize::try_from(limit).map_or(left.len(), |limit| limit.min(left.len()));
@@ -180,22 +180,22 @@ struct Pieces<B> {
     header: ResponseHeader,
     /// The rest of the read, from the next key on.
     range: Range,
-    /// Where the records come from instead, when their order is not that of the keys.
+    /// The buffered records, if the result is not sorted by key.
     sorted: Option<Sorted>,
     keys_only: bool,
-    /// Keys of the whole range.
+    /// Number of keys in the whole range.
     count: i64,
-    /// Keys that the limit still allows.
+    /// Number of keys remaining under the request's limit.
     left: i64,
-    /// Keys of the next piece at most.
+    /// Maximum number of keys in the next chunk.
     keys_max: i64,
-    /// A piece was read: others on this thread come first.
+    /// Set after reading a chunk, to yield to other tasks.
     rests: bool,
     is_over: bool,
 }
 
 impl<B: Backend> Pieces<B> {
-    /// Keeps as many keys as make a message of about the usual size, one at least: how long they are is seen only now.
+    /// Truncates a chunk to about the target size, keeping at least one key. Sizes are known only after the read.
     fn cut(&mut self, answer: &mut RangeAnswer) {
         let bytes_max = 2 * self.shared.config.request_bytes_max;
         let mut bytes = 0;

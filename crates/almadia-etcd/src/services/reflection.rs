@@ -1,6 +1,6 @@
-//! Serves gRPC reflection (B9.2): describes the services to clients without their protocol files.
+//! Serves gRPC reflection, so that clients need no protocol files.
 //!
-//! The files are compiled into the program.
+//! The descriptors are compiled into the binary.
 
 use crate::backend::Backend;
 use crate::context::{Call, Shared};
@@ -20,12 +20,12 @@ use tonic::codegen::http::Response;
 use tonic::codegen::tokio_stream::Stream;
 use tonic::{Code, Status};
 
-/// The encoded protocol files, each after those it imports.
+/// Returns the encoded protocol files, each after those it imports.
 pub(crate) fn files() -> impl Iterator<Item = &'static [u8]> {
     FILES.iter().map(|file| file.bytes)
 }
 
-/// Serves a method, if it is one of this service. The older `v1alpha` has the same messages.
+/// Dispatches a call; returns `None` for an unknown method. `v1alpha` uses the same messages.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -105,7 +105,7 @@ fn services() -> MessageResponse {
     })
 }
 
-/// The file that is wanted and all that it needs, itself first.
+/// Returns the matching file, followed by its dependencies.
 fn files_with(is_wanted: impl Fn(&ProtoFile) -> bool) -> Option<MessageResponse> {
     let mut files = vec![FILES.iter().find(|file| is_wanted(file))?];
     let mut at = 0;

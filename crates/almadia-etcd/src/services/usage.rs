@@ -23,7 +23,7 @@ const ROWS_DEFAULT: usize = 50;
 /// A higher limit is reduced to this one.
 const ROWS_MAX: usize = 100_000;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -71,7 +71,7 @@ pub(crate) async fn disk_usage<B: Backend>(
     Ok(Replied::unlogged(Plain(response)))
 }
 
-/// The busiest prefixes, keys and clients of this member in the last few seconds.
+/// Returns the busiest prefixes, keys and clients of this member in the last few seconds.
 pub(crate) async fn top<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -1,8 +1,8 @@
-//! Logs slow requests with where their time went, counts them and keeps the latest.
+//! Logs slow requests with a time breakdown, counts them and keeps the most recent.
 //!
-//! A request that is not slow costs a few words of memory; its details are looked up only if it was slow. Streams are
-//! not traced, since they last, nor are requests that were asked to wait: for a lock, an election, or the space that a
-//! compaction or defragmentation frees.
+//! A fast request costs a few words of memory, because details are looked up only for slow ones. Streams are not
+//! traced, nor are requests that wait by design: for a lock, an election, or the space that a compaction or
+//! defragmentation frees.
 
 mod parts;
 pub(crate) mod request_trace;
@@ -28,33 +28,33 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Slow requests kept for later queries.
+/// Maximum number of slow requests retained.
 const RECENT_MAX: usize = 128;
 
 /// The stages of one in this many writes are measured: looking them up takes five locks.
 const STAGE_SAMPLING: u64 = 16;
 
-/// Bytes of a key that are logged.
+/// Maximum number of key bytes logged.
 const KEY_BYTES_MAX: usize = 100;
 
 /// A request that was slow.
 #[derive(Clone, Debug)]
 pub struct SlowRequest {
-    /// When it was over.
+    /// Completion time.
     pub at: SystemTime,
-    /// Its method, as in `etcdserverpb.KV/Put`.
+    /// The gRPC method, such as `etcdserverpb.KV/Put`.
     pub method: String,
-    /// Its key, or the first of them, escaped and cut.
+    /// The request's first key, escaped and truncated.
     pub key: String,
-    /// Whence it came, if that is known.
+    /// The client's address, if known.
     pub client: String,
-    /// All it took.
+    /// Total duration.
     pub took: Duration,
-    /// Where that went.
+    /// Breakdown of the duration.
     pub parts: Parts,
 }
 
-/// The slow requests so far.
+/// The log of slow requests.
 #[derive(Debug)]
 pub(crate) struct SlowLog {
     threshold: Option<Duration>,
@@ -65,7 +65,7 @@ pub(crate) struct SlowLog {
 }
 
 impl SlowLog {
-    /// Without a threshold nothing is slow.
+    /// Creates the log, which is disabled if there is no threshold.
     pub(crate) fn new(threshold: Option<Duration>, counters: SlowCounters) -> Self {
         Self {
             threshold,
@@ -76,7 +76,7 @@ impl SlowLog {
         }
     }
 
-    /// From which time on a request is slow; none where nothing is.
+    /// Returns the slow request threshold; `None` if the log is disabled.
     pub(crate) fn threshold(&self) -> Option<Duration> {
         self.threshold
     }
@@ -89,12 +89,12 @@ impl SlowLog {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last of them, the newest first.
+    /// Returns the most recent slow requests, newest first.
     pub(crate) fn recent(&self) -> Vec<SlowRequest> {
         self.lock_recent().iter().rev().cloned().collect()
     }
 
-    /// The number of slow requests since the start, by the part that took longest.
+    /// Returns the number of slow requests since the start, by the part that took longest.
     pub(crate) fn counts(&self) -> [(Part, u64); PARTS.len()] {
         self.counters.read()
     }
@@ -114,7 +114,7 @@ impl SlowLog {
     }
 }
 
-/// A request that was answered, until it is known whether it was slow.
+/// A request whose response is ready, and which may turn out to be slow.
 pub(crate) struct Answered {
     /// Service and method.
     pub(crate) method: (&'static str, &'static str),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_are_kept_and_all_are_counted() {
+    fn keeps_recent_requests_and_counts_all() {
         let log = SlowLog::new(Some(Duration::from_millis(100)), Metrics::default().slow);
         for ms in 1..=RECENT_MAX as u64 + 5 {
             log.note(request(Duration::from_millis(ms)), false);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_shown_escaped_and_cut() {
+    fn keys_are_escaped_and_truncated() {
         assert_eq!(shown(b"a\x00\n"), "a\\x00\\n");
         assert_eq!(shown(&[b'x'; 101]).chars().count(), 101);
     }

@@ -8,20 +8,20 @@ use almadia_member::Stages;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The parts of a request's time; together they are all of it.
+/// The breakdown of a request's duration. The parts sum to the total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parts {
     /// Waiting for this member: in its proposal queue, until it had caught up after its start, or for response memory.
     pub queue: Duration,
-    /// Until its entry was synced on this member's disk.
+    /// Waiting for the entry to be synced to this member's disk.
     pub disk: Duration,
-    /// Until a majority had the entry or confirmed the leader, or until the leader had answered.
+    /// Waiting for a quorum to replicate the entry or confirm the leader, or for the leader's response.
     pub quorum: Duration,
-    /// Until it was applied.
+    /// Waiting for the entry to be applied.
     pub apply: Duration,
     /// Reading the data.
     pub read: Duration,
-    /// Hashing a password, and waiting for a processor to do it on.
+    /// Hashing a password, including the wait for a CPU.
     pub password: Duration,
     /// Changing the membership or the leader.
     pub change: Duration,
@@ -29,16 +29,16 @@ pub struct Parts {
     pub send: Duration,
 }
 
-/// A part, by its name in logs and metrics.
+/// The name of a part in logs and metrics.
 pub type Part = &'static str;
 
-/// All parts, in the order in which they come.
+/// All parts, in chronological order.
 pub const PARTS: [Part; 8] = [
     "queue", "disk", "quorum", "apply", "read", "password", "change", "send",
 ];
 
 impl Parts {
-    /// The parts of a write that is in the log.
+    /// Returns the parts of a write that is in the log.
     pub(super) fn of_write(begun: Instant, stages: &Stages, ended: Instant) -> Self {
         let [queue, forward, disk, replication, apply, send] = stage_times(begun, stages, ended);
         Self {
@@ -51,7 +51,7 @@ impl Parts {
         }
     }
 
-    /// The parts of a read; `answered` is when its response was ready.
+    /// Returns the parts of a read; `answered` is when its response was ready.
     pub(super) fn of_read(
         begun: Instant,
         confirmed: (Instant, Instant),
@@ -67,7 +67,7 @@ impl Parts {
         }
     }
 
-    /// The parts of a request that was neither logged nor confirmed: it waited for a majority, or read at once.
+    /// Returns the parts of a request that was neither logged nor confirmed: it waited for a majority, or read at once.
     pub(super) fn of_other(begun: Instant, answered: Instant, ended: Instant, failed: bool) -> Self {
         let until_answered = answered.saturating_duration_since(begun);
         let send = ended.saturating_duration_since(answered);
@@ -103,7 +103,7 @@ impl Parts {
         self
     }
 
-    /// Each with its name, in order.
+    /// Returns each part with its name, in order.
     pub fn each(&self) -> [(Part, Duration); PARTS.len()] {
         let times = [
             self.queue,
@@ -118,7 +118,7 @@ impl Parts {
         std::array::from_fn(|at| (PARTS[at], times[at]))
     }
 
-    /// The longest.
+    /// Returns the name of the longest part.
     pub fn longest(&self) -> Part {
         let longest = self.each().into_iter().max_by_key(|(_, time)| *time);
         longest.map_or(PARTS[0], |(part, _)| part)
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_write() {
+    fn write_duration_is_split_by_stage() {
         check(
             [Some(5), Some(5), Some(25), Some(125), Some(126)],
             130,
@@ -198,16 +198,16 @@ mod tests {
             432,
             [5, 5, 420, 1, 0, 1],
         );
-        // An unknown moment counts with the next one.
+        // A stage without a timestamp is attributed to the next one.
         check(
             [None, None, None, Some(100), Some(101)],
             102,
             [0, 0, 100, 1, 0, 1],
         );
         check([None, None, None, None, None], 50, [0, 0, 50, 0, 0, 0]);
-        // A long apply backlog has displaced the earlier moments.
+        // A long apply backlog has evicted the earlier timestamps.
         check([None, None, None, None, Some(6000)], 6001, [0, 0, 0, 6000, 0, 1]);
-        // The batch it belongs to was begun before it came.
+        // The request's batch started before the request arrived.
         check(
             [Some(0), Some(0), Some(0), Some(2), Some(400)],
             401,
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_read() {
+    fn read_duration_is_split_by_stage() {
         let begun = Instant::now();
         let at = |after| begun + ms(after);
         let parts = Parts::of_read(begun, (at(1), at(51)), at(52), at(60));
@@ -232,7 +232,7 @@ mod tests {
 
     /// Other work of a request is not blamed on disks, majorities or reads, and no time is lost or counted twice.
     #[test]
-    fn what_was_spent_otherwise_is_told_as_that() {
+    fn hashing_and_membership_changes_are_attributed_separately() {
         let begun = Instant::now();
         let at = |after| begun + ms(after);
         let spent = |password, change, leader| Spent {
@@ -256,20 +256,20 @@ mod tests {
         };
         let user = Parts::of_write(begun, &stages, at(156)).but_for(spent(150, 0, 0));
         assert_eq!(times(user), [1, 2, 2, 0, 0, 150, 0, 1].map(ms));
-        // A change of the cluster, made and refused.
+        // A membership change, both successful and rejected.
         for failed in [false, true] {
             let change = Parts::of_other(begun, at(500), at(501), failed).but_for(spent(0, 500, 0));
             assert_eq!(times(change), [0, 0, 0, 0, 0, 0, 500, 1].map(ms));
         }
         let left = Parts::of_other(begun, at(300), at(300), false).but_for(spent(0, 0, 299));
         assert_eq!(times(left), [0, 0, 299, 0, 1, 0, 0, 0].map(ms));
-        // No more than the time there was.
+        // The parts never exceed the total duration.
         let more = Parts::of_other(begun, at(5), at(5), false).but_for(spent(9, 9, 9));
         assert_eq!(times(more), [0, 0, 0, 0, 0, 5, 0, 0].map(ms));
     }
 
     #[test]
-    fn waiting_is_not_reading() {
+    fn queue_time_is_not_counted_as_read_time() {
         let begun = Instant::now();
         let at = |after| begun + ms(after);
         let spent = Spent {
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_has_words_of_its_own() {
+    fn every_part_has_distinct_description() {
         let words: std::collections::BTreeSet<_> = PARTS.into_iter().map(in_words).collect();
         assert_eq!(words.len(), PARTS.len());
     }

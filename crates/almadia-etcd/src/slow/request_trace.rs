@@ -14,38 +14,38 @@ tokio::task_local! {
     static TRACE: RefCell<RequestTrace>;
 }
 
-/// The trail of one request.
+/// The timing trace of one request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestTrace {
-    /// Its key, or the first of them.
+    /// The request's first key.
     pub(super) key: Bytes,
     /// The log index of its command.
     pub(super) index: Option<LogIndex>,
-    /// It waited for the confirmation that it reads the newest from then until then.
+    /// Start and end of the wait for the read barrier.
     pub(super) confirmed: Option<(Instant, Instant)>,
-    /// Its response is chunked.
+    /// Whether the response is chunked.
     pub(super) is_large: bool,
-    /// Time with a name that the log's timestamps do not give.
+    /// Time spent in phases that the log's timestamps do not cover.
     pub(super) spent: Spent,
     /// Time in bcrypt, which is slow on purpose; the wait for a turn is not part of it.
     pub(super) hashing: Duration,
-    /// It was asked to wait, for a turn or for space: that says nothing about this member.
+    /// Whether the request waits by design, for a lock or for space, and so never counts as slow.
     pub(crate) waits: bool,
 }
 
 impl RequestTrace {
-    /// Whether its command is in the log.
+    /// Returns whether its command is in the log.
     pub(crate) fn is_logged(&self) -> bool {
         self.index.is_some()
     }
 
-    /// Since when it could read the newest, if it had that confirmed.
+    /// Returns when the read barrier completed, if there was one.
     pub(crate) fn confirmed_at(&self) -> Option<Instant> {
         self.confirmed.map(|(_, at)| at)
     }
 }
 
-/// Time that a request spent on something that is neither a place in the log nor a confirmation.
+/// Time that a request spent outside of replication and read barriers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Spent {
     /// Hashing a password.
@@ -69,7 +69,7 @@ pub(crate) struct Progress {
     pub(crate) waits: bool,
 }
 
-/// The progress of the current request so far.
+/// Returns the progress of the current request so far.
 pub(crate) fn progress() -> Progress {
     let read = |trace: &RequestTrace| Progress {
         index: trace.index,
@@ -80,7 +80,7 @@ pub(crate) fn progress() -> Progress {
     TRACE.try_with(|trace| read(&trace.borrow())).unwrap_or_default()
 }
 
-/// Carries a request's trail while it is answered.
+/// Runs a request's future with a task-local trace, and returns the result with the trace.
 pub(crate) async fn followed<A>(answer: impl Future<Output = A>) -> (A, RequestTrace) {
     TRACE
         .scope(RefCell::default(), async {
@@ -95,62 +95,62 @@ fn note(change: impl FnOnce(&mut RequestTrace)) {
     let _ = TRACE.try_with(|trace| change(&mut trace.borrow_mut()));
 }
 
-/// The request is about this key.
+/// Records the request's key.
 pub(crate) fn about(key: &Bytes) {
     note(|trace| trace.key = key.clone());
 }
 
-/// Its command was applied.
+/// Records the log index of the applied command.
 pub(crate) fn decided(index: LogIndex) {
     note(|trace| trace.index = Some(index));
 }
 
-/// Its read was confirmed just now.
+/// Records that the read barrier has just completed.
 pub(crate) fn confirmed(since: Instant) {
     note(|trace| trace.confirmed = Some((since, Instant::now())));
 }
 
-/// The response is chunked.
+/// Marks the response as chunked.
 pub(crate) fn is_large() {
     note(|trace| trace.is_large = true);
 }
 
-/// It waits because it was asked to, and is not slow however long that takes.
+/// Marks the request as waiting by design, so that it never counts as slow.
 pub(crate) fn waits() {
     note(|trace| trace.waits = true);
 }
 
-/// Spends its time on a password.
+/// Attributes the future's duration to password handling.
 pub(crate) async fn on_password<A>(work: impl Future<Output = A>) -> A {
     timed(work, |trace| &mut trace.spent.password).await
 }
 
-/// Spends its time in bcrypt.
+/// Attributes the future's duration to bcrypt.
 pub(crate) async fn hashing<A>(work: impl Future<Output = A>) -> A {
     timed(work, |trace| &mut trace.hashing).await
 }
 
-/// Spends its time on a change of the cluster.
+/// Attributes the future's duration to a membership or leader change.
 pub(crate) async fn on_change<A>(work: impl Future<Output = A>) -> A {
     timed(work, |trace| &mut trace.spent.change).await
 }
 
-/// Spends its time on a request to the leader or another member.
+/// Attributes the future's duration to a request to the leader or another member.
 pub(crate) async fn on_leader<A>(work: impl Future<Output = A>) -> A {
     timed(work, |trace| &mut trace.spent.leader).await
 }
 
-/// Spends its time waiting until this member can serve it.
+/// Attributes the future's duration to queueing on this member.
 pub(crate) fn queued<F: Future>(wait: Pin<&mut F>) -> impl Future<Output = F::Output> {
     timed_if_pending(wait, |spent| &mut spent.queued)
 }
 
-/// Spends its time waiting for the client.
+/// Attributes the future's duration to waiting for the client.
 pub(crate) fn receiving<F: Future>(wait: Pin<&mut F>) -> impl Future<Output = F::Output> {
     timed_if_pending(wait, |spent| &mut spent.receiving)
 }
 
-/// For waits that most requests pass at once: those requests read no clock, and their future does not grow.
+/// Times a future only if it is pending, so that most requests read no clock and their future does not grow.
 fn timed_if_pending<F: Future>(
     mut wait: Pin<&mut F>,
     part: fn(&mut Spent) -> &mut Duration,
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_trail_belongs_to_its_request() {
+    async fn trace_is_scoped_to_its_request() {
         about(&Bytes::from_static(b"nobody's"));
         let (answer, trace) = followed(async {
             about(&Bytes::from_static(b"k"));

@@ -29,7 +29,7 @@ struct Summary {
     slowest_method: String,
 }
 
-/// What the log adds to a [`SlowRequest`].
+/// Details that are logged in addition to a [`SlowRequest`].
 #[derive(Debug)]
 pub(super) struct LogDetails {
     /// The part of the quorum's time until the entry was in this member's log.

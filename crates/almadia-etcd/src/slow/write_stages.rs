@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// The stages, in their order.
 pub(crate) const WRITE_STAGES: [&str; 6] = ["queue", "forward", "sync", "replication", "apply", "response"];
 
-/// The time of each of [`WRITE_STAGES`]. A stage whose end is unknown counts towards a neighbour.
+/// Returns the time of each of [`WRITE_STAGES`]. A stage whose end is unknown counts towards a neighbour.
 pub(crate) fn stage_times(begun: Instant, stages: &Stages, ended: Instant) -> [Duration; WRITE_STAGES.len()] {
     let applied = stages.applied.unwrap_or(ended).min(ended);
     let committed = match (stages.committed, stages.applied) {

@@ -35,9 +35,9 @@ pub struct Span {
     pub name: Cow<'static, str>,
     /// The position of its parent, which is before its own. `None` for the span of the gRPC call.
     pub parent: Option<usize>,
-    /// When it began.
+    /// Start time.
     pub start: SystemTime,
-    /// When it ended; never before `start`.
+    /// End time, which is never before `start`.
     pub end: SystemTime,
     /// Its attributes, under etcd's names where etcd has them.
     pub attributes: Vec<(&'static str, AttributeValue)>,
@@ -46,7 +46,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// A span without attributes or an error.
+    /// Returns a span without attributes or an error.
     pub fn new(
         name: impl Into<Cow<'static, str>>,
         parent: Option<usize>,
@@ -85,7 +85,7 @@ impl AttributeValue {
 /// Bytes of a key or an error message in a span. The rest is replaced by `…`, which bounds the memory of queued spans.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// Cuts a text, and escapes the bytes that are not UTF-8, which OTLP does not allow in a string.
+/// Truncates a string and escapes invalid UTF-8, which OTLP does not allow.
 fn bounded_text(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes[..bytes.len().min(TEXT_BYTES_MAX)].utf8_chunks() {
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_valid_and_bounded() {
+    fn strings_are_escaped_and_truncated() {
         assert_eq!(bounded_text("/größe".as_bytes()), "/größe");
         assert_eq!(bounded_text(b"a\xff\xc3"), "a\\xff\\xc3");
         let longest = "k".repeat(TEXT_BYTES_MAX);

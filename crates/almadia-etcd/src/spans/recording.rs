@@ -49,7 +49,7 @@ impl Observer for &mut Recording {
 }
 
 impl Recording {
-    /// Begins now. `method` is the service and the name of the gRPC method.
+    /// Starts recording. `method` is the service and the name of the gRPC method.
     pub(crate) fn begin(
         sink: Box<dyn SpanSink>,
         method: (&'static str, &'static str),

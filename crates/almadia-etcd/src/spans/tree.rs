@@ -42,7 +42,7 @@ const SERVER_ERRORS: [Code; 6] = [
     Code::DataLoss,
 ];
 
-/// What is known about a sampled call so far.
+/// The data recorded for a sampled call.
 pub(super) struct CallRecord {
     method: (&'static str, &'static str),
     is_stream: bool,
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stages_of_a_write_cover_its_operation() {
+    fn write_stages_cover_operation_span() {
         let mut call = answered_call("put", 130);
         let at = |ms| Some(after(&call, ms));
         call.stages = Some(Stages {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_follows_its_confirmation_unless_that_failed() {
+    fn read_span_follows_successful_read_barrier() {
         let read = |status| {
             let mut call = answered_call("range", 52);
             call.progress.confirmed = Some((after(&call, 1), after(&call, 50)));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_lock_is_no_stage() {
+    fn lock_wait_has_no_stage_spans() {
         let mut call = answered_call("", 9000);
         (call.operation, call.stages, call.progress.waits) = (None, Some(Stages::default()), true);
         assert_eq!(outline(call, 9000), [">KV/Call 0..9000"]);

@@ -25,14 +25,14 @@ pub struct Activity(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Bytes of the connection so far.
+    /// Total bytes read from the connection.
     read: AtomicU64,
     written: AtomicU64,
     /// Bytes at the beginning that match HTTP/2's preface.
     preface: AtomicUsize,
     /// Requests with complete headers.
     begun: AtomicU64,
-    /// Cancellations that the client has left; none where they are not counted.
+    /// The client's remaining cancellation budget; `None` if unlimited.
     cancellable: Option<Mutex<Bucket>>,
     last_pause: LastPause,
     under_way: UnderWay,
@@ -41,18 +41,18 @@ struct Inner {
     told: Notify,
 }
 
-/// Why this side ends a connection that its client has not closed.
+/// The reason why the server closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// Its client cancels requests faster than allowed.
+    /// The client exceeded the cancellation rate limit.
     Cancelled,
-    /// Another client needs its place.
+    /// The connection was evicted to admit a new one.
     Evicted,
-    /// Headers that do not come to an end, or no first byte.
+    /// The headers or the first byte did not arrive in time.
     SlowHeaders,
-    /// Nothing in flight for a long time.
+    /// The idle timeout expired.
     Idle,
-    /// Its client reads nothing of the responses.
+    /// The client stopped reading responses.
     Untaken,
 }
 
@@ -66,7 +66,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    /// One less; false if there is none.
+    /// Takes a token; returns false if the bucket is empty.
     fn take(&mut self, now: Instant) -> bool {
         let grown = now.saturating_duration_since(self.since).as_secs_f64() * self.per_second;
         self.left = (self.left + grown).min(self.max) - 1.0;
@@ -79,7 +79,7 @@ impl Bucket {
     }
 }
 
-/// The counters at one moment.
+/// A snapshot of the counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) read: u64,
@@ -90,7 +90,7 @@ pub(super) struct Seen {
 }
 
 impl Activity {
-    /// For a connection with a client that may cancel `per_second` requests each second, and `burst` more at once.
+    /// Creates counters that allow `per_second` cancellations per second, plus a `burst`.
     pub(super) fn limited(per_second: u32, burst: u32, last_pause: LastPause) -> Self {
         let max = f64::from(per_second) + f64::from(burst);
         let bucket = Bucket {
@@ -106,7 +106,7 @@ impl Activity {
         }))
     }
 
-    /// Notes bytes that came in.
+    /// Records received bytes.
     pub(crate) fn note_read(&self, bytes: &[u8]) {
         let before = self.0.read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         if let Some(expected) = usize::try_from(before)
@@ -134,17 +134,17 @@ impl Activity {
         }
     }
 
-    /// The pause after many resets, which takes turns with those of the other connections.
+    /// Returns the throttle for stream resets, which is coordinated across connections.
     pub(super) fn reset_pause(&self) -> ResetPause {
         ResetPause::new(self.0.last_pause.clone())
     }
 
-    /// Notes bytes that went out.
+    /// Records sent bytes.
     pub(crate) fn note_written(&self, count: usize) {
         self.0.written.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    /// Bytes that went out so far.
+    /// Returns the total number of bytes sent.
     pub(crate) fn written(&self) -> u64 {
         self.0.written.load(Ordering::Relaxed)
     }
@@ -162,7 +162,7 @@ impl Activity {
         self.0.connection.last_client()
     }
 
-    /// Which requests are in flight.
+    /// Returns the counter of in-flight requests.
     pub(crate) fn under_way(&self) -> &UnderWay {
         &self.0.under_way
     }
@@ -184,7 +184,7 @@ impl Activity {
         self.0.told.notify_one();
     }
 
-    /// Returns when the connection must end.
+    /// Waits until the connection must be closed.
     pub(super) async fn ended(&self) -> Ending {
         loop {
             if let Some(why) = self.0.over.get() {
@@ -237,12 +237,12 @@ impl Drop for Begun {
     }
 }
 
-/// The requests in flight on the connection of a request, where there is one.
+/// Returns the in-flight counter of a request's connection, if it has one.
 pub(crate) fn under_way(request: &Extensions) -> Option<&UnderWay> {
     request.get::<Activity>().map(Activity::under_way)
 }
 
-/// The connection of a request. A request without an [`Activity`] may carry it by itself.
+/// Returns the connection of a request. A request without an [`Activity`] may carry it by itself.
 pub(crate) fn connection_of(request: &Extensions) -> Option<&ClientConnection> {
     let activity = request.get::<Activity>();
     activity.map(Activity::connection).or_else(|| request.get())
@@ -256,7 +256,7 @@ pub struct UnderWay(Arc<Counts>);
 #[derive(Debug, Default)]
 struct Counts {
     now: AtomicUsize,
-    /// Two or more were in flight at the same time since this was last asked.
+    /// Whether requests have overlapped since the flag was last read.
     met: AtomicBool,
     /// Open streams, busy or not.
     streams: AtomicUsize,
@@ -264,16 +264,16 @@ struct Counts {
     unfinished_bytes: AtomicUsize,
 }
 
-/// One stream that is open.
+/// Guard for an open stream.
 #[derive(Debug)]
 pub(crate) struct Open(UnderWay);
 
-/// One request that is being worked on.
+/// Guard for a request that is being processed.
 #[derive(Debug)]
 pub struct Working(UnderWay);
 
 impl UnderWay {
-    /// One more, until the guard is dropped.
+    /// Counts a request as in flight until the guard is dropped.
     pub fn begin(&self) -> Working {
         if self.0.now.fetch_add(1, Ordering::Relaxed) > 0 {
             self.0.met.store(true, Ordering::Relaxed);
@@ -281,7 +281,7 @@ impl UnderWay {
         Working(self.clone())
     }
 
-    /// Some bytes more are held for the connection; returns how many now are.
+    /// Adds to the bytes buffered for the connection, and returns the new total.
     pub(crate) fn hold(&self, bytes: usize) -> usize {
         self.0.unfinished_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
     }
@@ -291,30 +291,30 @@ impl UnderWay {
         self.0.unfinished_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// One more stream, until the guard is dropped.
+    /// Counts a stream as open until the guard is dropped.
     pub(crate) fn open(&self) -> Open {
         self.0.streams.fetch_add(1, Ordering::Relaxed);
         Open(self.clone())
     }
 
-    /// The number of requests and streams in flight.
+    /// Returns the number of requests and streams in flight.
     pub(crate) fn count(&self) -> usize {
         self.0.now.load(Ordering::Relaxed) + self.0.streams.load(Ordering::Relaxed)
     }
 
-    /// Whether any request or stream is.
+    /// Returns whether any request or stream is in flight.
     pub(crate) fn is_any(&self) -> bool {
         self.count() > 0
     }
 
-    /// Whether two requests were in flight at the same time since the last call.
+    /// Returns whether two requests were in flight at the same time since the last call.
     pub(super) fn have_met(&self) -> bool {
         self.0.met.load(Ordering::Relaxed) && self.0.met.swap(false, Ordering::Relaxed)
     }
 }
 
 impl Working {
-    /// A stream has something to send: others may have now, too.
+    /// Signals that a stream has data to send, so that it can be coalesced with that of other streams.
     pub fn speaks(&self) {
         let counts = &self.0.0;
         if counts.now.load(Ordering::Relaxed) > 1 {

@@ -47,7 +47,7 @@ struct Counted {
 }
 
 impl Backlog {
-    /// For a stream of a member with this memory plan.
+    /// Creates a stream's backlog, with limits from the memory plan.
     pub(crate) fn new(total: Arc<TotalBacklog>, plan: MemoryPlan) -> Self {
         Self {
             counts: Arc::new(Counts {
@@ -60,7 +60,7 @@ impl Backlog {
         }
     }
 
-    /// The size of the next frame, once the stream may make one. It waits only for its own client.
+    /// Returns the size of the next frame, once the stream may make one. It waits only for its own client.
     pub(crate) fn poll_frame_bytes(&self, context: &Context<'_>) -> Poll<usize> {
         let counts = &self.counts;
         if counts.total.0.load(SeqCst) <= self.total_bytes_max {
@@ -119,7 +119,7 @@ mod tests {
     use std::task::Waker;
 
     #[test]
-    fn above_the_share_a_stream_waits_for_its_own_client_only() {
+    fn over_budget_stream_waits_only_for_its_own_client() {
         let (total, context) = (Arc::<TotalBacklog>::default(), Context::from_waker(Waker::noop()));
         let [stalled, healthy] = [(); 2].map(|()| Backlog::new(total.clone(), MemoryPlan::new(0)));
         let mut unread = Vec::new();

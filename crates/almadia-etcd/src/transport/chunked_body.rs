@@ -57,7 +57,7 @@ impl Drop for Pieces {
     }
 }
 
-/// The HTTP response for a large message; cut off when the client reads nothing for `patience`.
+/// Returns the HTTP response for a large message; cut off when the client reads nothing for `patience`.
 pub(crate) fn respond(
     mut answer: impl Answer,
     connection: Option<Activity>,
@@ -76,7 +76,7 @@ pub(crate) fn respond(
     grpc_response(body(rest, permit, connection, patience))
 }
 
-/// A body that is encoded as its client reads it, and cut off when the client reads nothing for `patience`.
+/// Returns a body that is encoded as its client reads it, and cut off when the client reads nothing for `patience`.
 pub(crate) fn body(
     rest: Rest,
     permit: Option<ResponsePermit>,
@@ -158,14 +158,14 @@ impl http_body::Body for Pieces {
 }
 
 impl Rest {
-    /// Gives back the memory of what has been handed out.
+    /// Releases the buffer of data that has been sent.
     pub(crate) fn give_back(&mut self) {
         if self.encoded.bytes.is_empty() {
             self.encoded.bytes = BytesMut::new();
         }
     }
 
-    /// A text.
+    /// Wraps already encoded text.
     pub(crate) fn of_text(text: Bytes) -> Self {
         Self {
             segments: [Segment::Bytes(text)].into(),
@@ -189,19 +189,19 @@ impl Rest {
         }
     }
 
-    /// Whether this many bytes are ready, or any part of a large response.
+    /// Returns whether this many bytes are ready, or any part of a large response.
     pub(crate) fn has(&self, bytes: usize) -> bool {
         self.encoded.bytes.len() >= bytes || !self.encoded.whole.is_empty() || !self.segments.is_empty()
     }
 
-    /// The next piece; none when there are no more.
+    /// Returns the next chunk, or `None` at the end.
     pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
         let encoded = &mut self.encoded;
         while encoded.whole.is_empty() && encoded.bytes.len() < FRAMES_BYTES {
             let is_over = match self.segments.front_mut() {
                 None => break,
                 Some(Segment::Bytes(bytes)) => {
-                    // Copied: a part that the connection still holds must not keep all of it.
+                    // Copied, so that a slice that the connection holds does not pin the whole buffer.
                     let room = FRAMES_BYTES - encoded.bytes.len();
                     let part = bytes.split_to(bytes.len().min(room));
                     encoded.bytes.extend_from_slice(&part);
@@ -230,7 +230,7 @@ mod tests {
     use http_body::Body as _;
 
     #[tokio::test(start_paused = true)]
-    async fn a_response_leaves_no_task_behind() {
+    async fn response_does_not_leak_timer_task() {
         let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
         let text = || Rest::of_text(vec![0; 3 * PIECE_BYTES].into());
         let [mut read, unread] = [(); 2].map(|()| body(text(), None, None, Duration::from_secs(60)));

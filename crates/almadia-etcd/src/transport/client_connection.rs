@@ -34,7 +34,7 @@ pub(crate) struct Principal {
 }
 
 impl ClientConnection {
-    /// A connection from `address`. `id` must differ from that of every other open connection.
+    /// Returns a connection from `address`. `id` must differ from that of every other open connection.
     pub fn new(id: u64, address: Option<SocketAddr>) -> Self {
         Self(Arc::new(Inner {
             id: Some(id),
@@ -51,13 +51,13 @@ impl ClientConnection {
         self.0.address
     }
 
-    /// The connection with the user of its last write or large read.
+    /// Returns the connection with the user of its last write or large read.
     pub(crate) fn last_client(&self) -> ClientId {
         let client = self.cached().as_ref().map(|principal| principal.client);
         client.unwrap_or(ClientId::new("", self.id()))
     }
 
-    /// The principal for a request of this connection. The certificate counts only if there is no user.
+    /// Returns the principal for a request of this connection. The certificate counts only if there is no user.
     pub(crate) fn principal(
         &self,
         user: Option<&str>,
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_author_is_built_once_for_each_user_in_a_row() {
+    fn author_is_cached_until_user_changes() {
         let (connection, address) = (ClientConnection::default(), "[::ffff:10.0.0.1]:7".parse().ok());
         let cases = [
             (None, None, Author::client("", "", "10.0.0.1:7")),

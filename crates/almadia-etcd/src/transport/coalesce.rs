@@ -25,8 +25,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-/// Bytes buffered at most before the socket must take some. Large enough for a turn's responses, small enough that
-/// hundreds of clients that do not read cost little.
+/// Maximum number of buffered bytes before a write goes to the socket. It fits the responses of one turn, and keeps
+/// hundreds of stalled clients cheap.
 pub const BUFFER_BYTES_MAX: usize = 256 * 1024;
 
 /// A drained buffer larger than this is given back, so that connections which were busy once do not keep memory.
@@ -148,7 +148,7 @@ impl<IO: AsyncWrite + Unpin> Coalesced<IO> {
         Poll::Ready(Ok(()))
     }
 
-    /// The same for a writer that has more: the buffer keeps its memory.
+    /// Drains the buffer but keeps its allocation, for a writer that has more data.
     fn poll_make_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.buffer.len() {
             let count = ready!(Pin::new(&mut self.io).poll_write(cx, &self.buffer[self.written..]))?;

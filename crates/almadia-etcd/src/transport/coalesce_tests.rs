@@ -12,11 +12,11 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::Instant;
 
-/// A socket that takes as much as a test allows, and nothing to read.
+/// A fake socket with a configurable write capacity and no input.
 #[derive(Debug, Default)]
 struct Socket {
     taken: Vec<u8>,
-    /// Bytes it still takes; then it is full.
+    /// Remaining write capacity in bytes.
     room: usize,
     writes: usize,
     is_shut_down: bool,
@@ -69,7 +69,7 @@ fn flush(transport: &mut Transport) -> Poll<io::Result<()>> {
     Pin::new(transport).poll_flush(&mut Context::from_waker(Waker::noop()))
 }
 
-/// The beginning of each turn of the connection's task.
+/// Simulates the start of a poll of the connection's task.
 fn turn(transport: &mut Transport) {
     let mut nothing = [0; 1];
     let mut into = ReadBuf::new(&mut nothing);
@@ -85,7 +85,7 @@ fn shut_down(transport: &mut Transport) -> Poll<io::Result<()>> {
 }
 
 #[test]
-fn a_turns_answers_are_one_write() {
+fn responses_of_one_poll_are_coalesced() {
     let mut transport = transport(usize::MAX);
     drop((
         transport.activity.under_way().begin(),
@@ -103,7 +103,7 @@ fn a_turns_answers_are_one_write() {
 }
 
 #[test]
-fn a_lone_answer_is_written_at_once() {
+fn single_response_is_written_immediately() {
     let mut transport = transport(usize::MAX);
     drop(transport.activity.under_way().begin());
     assert!(write(&mut transport, b"an answer").is_ready());
@@ -112,7 +112,7 @@ fn a_lone_answer_is_written_at_once() {
 }
 
 #[test]
-fn the_frames_of_a_lone_large_answer_are_gathered() {
+fn frames_of_large_response_are_coalesced() {
     let mut transport = transport(usize::MAX);
     for _ in 0..4 * BUFFER_BYTES_MAX / FRAME_BYTES {
         assert!(write(&mut transport, &[7; FRAME_BYTES]).is_ready());
@@ -126,7 +126,7 @@ fn the_frames_of_a_lone_large_answer_are_gathered() {
 }
 
 #[test]
-fn a_connection_is_busy_for_a_while_after_two_requests_met() {
+fn connection_stays_busy_after_concurrent_requests() {
     let mut transport = transport(usize::MAX);
     drop((
         transport.activity.under_way().begin(),
@@ -146,7 +146,7 @@ fn a_connection_is_busy_for_a_while_after_two_requests_met() {
 }
 
 #[test]
-fn a_lone_answer_that_the_socket_does_not_take_is_written_later() {
+fn blocked_response_is_written_later() {
     let mut transport = transport(2);
     assert!(write(&mut transport, b"an answer").is_ready());
     assert!(flush(&mut transport).is_ready());
@@ -156,7 +156,7 @@ fn a_lone_answer_that_the_socket_does_not_take_is_written_later() {
 }
 
 #[test]
-fn what_is_not_flushed_waits() {
+fn unflushed_data_stays_buffered() {
     let mut transport = transport(usize::MAX);
     assert!(write(&mut transport, b"half a frame").is_ready());
     turn(&mut transport);
@@ -164,7 +164,7 @@ fn what_is_not_flushed_waits() {
 }
 
 #[test]
-fn a_full_socket_stops_the_writer_at_the_bound() {
+fn full_socket_blocks_writer_at_buffer_limit() {
     let mut transport = transport(0);
     let block = vec![1; 100_000];
     let mut accepted = 0;
@@ -182,7 +182,7 @@ fn a_full_socket_stops_the_writer_at_the_bound() {
 }
 
 #[test]
-fn shutting_down_writes_what_is_left_first() {
+fn shutdown_flushes_buffer() {
     let mut transport = transport(3);
     assert!(write(&mut transport, b"the last words").is_ready());
     assert!(shut_down(&mut transport).is_pending());
@@ -192,7 +192,7 @@ fn shutting_down_writes_what_is_left_first() {
 }
 
 #[test]
-fn a_large_buffer_is_given_back() {
+fn large_buffer_is_released() {
     let mut transport = transport(usize::MAX);
     assert!(write(&mut transport, &[0; 200_000]).is_ready());
     assert!(flush(&mut transport).is_ready());
@@ -224,7 +224,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn bytes_arrive_in_order_and_the_bound_holds(steps in proptest::collection::vec(step(), 0..60)) {
+    fn order_and_buffer_limit_are_preserved(steps in proptest::collection::vec(step(), 0..60)) {
         let mut transport = transport(0);
         let (mut sent, mut others) = (Vec::new(), Vec::new());
         for step in steps {
@@ -255,7 +255,7 @@ proptest! {
 /// The frame that resets stream 1.
 const RESET: [u8; 13] = [0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8];
 
-/// Reads a connection on which so many resets have arrived.
+/// Reads from a connection that has received this number of resets.
 async fn read_resets(resets: usize, activity: Activity) {
     let sent = [PREFACE, &RESET.repeat(resets)].concat();
     let (mut client, socket) = tokio::io::duplex(sent.len());
@@ -268,15 +268,15 @@ async fn read_resets(resets: usize, activity: Activity) {
 
 /// Each reset that is passed on costs a task until the pause is over, so the bound must hold within a single read too.
 #[tokio::test(start_paused = true)]
-async fn a_read_ends_at_the_bound_of_resets() {
+async fn read_stops_at_reset_limit() {
     let begun = Instant::now();
     read_resets(10 * RESETS_AT_ONCE + 1, Activity::default()).await;
     assert_eq!(begun.elapsed(), 10 * PAUSE_MIN);
 }
 
-/// With a pause of its own each, 25 connections kept more than a core busy.
+/// With independent pauses, 25 connections could keep more than a core busy.
 #[tokio::test(start_paused = true)]
-async fn many_connections_reset_no_faster_than_a_few() {
+async fn reset_rate_is_limited_across_connections() {
     for count in [10, 25, 250] {
         let table = ConnectionTable::new(&Limits::default(), Metrics::default().bounds);
         let slots: Vec<_> = (0..count).map(|_| table.enter(Pool::Clients).unwrap()).collect();
@@ -294,7 +294,7 @@ async fn many_connections_reset_no_faster_than_a_few() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_resets_now_and_then_never_pauses() {
+async fn occasional_resets_are_not_throttled() {
     let (mut client, socket) = tokio::io::duplex(PREFACE.len());
     let mut connection = Coalesced::new(socket, Activity::default());
     for frame in std::iter::once(PREFACE).chain([RESET.as_slice(); 10 * RESETS_AT_ONCE]) {

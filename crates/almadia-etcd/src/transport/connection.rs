@@ -34,20 +34,20 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
 
-/// Bytes that HTTP/1 reads ahead: room for the largest headers.
+/// Minimum size of the HTTP/1 read buffer, which must fit the largest headers.
 const HTTP1_BUFFER_BYTES_MIN: usize = 8 * 1024;
 
 /// Response bytes per stream that HTTP/2 buffers ahead of the client: a few chunks of a large one.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Requests that are cancelled before they were accepted. `--max-cancelled-requests` bounds all cancellations, and only
-/// so many are read at a time: the library's own bound, 20, must be above that.
+/// Maximum number of streams reset before they are accepted. `--max-cancelled-requests` limits all cancellations, so
+/// this replaces the library's default of 20 with more than is read at a time.
 const UNSEEN_RESETS_MAX: usize = 4096;
 
-/// Errors of a connection's client that cost it one stream each, in the life of the connection.
+/// Maximum number of stream errors that a client may cause during a connection's lifetime.
 const STREAM_ERRORS_MAX: usize = 10_000;
 
-/// A connection is held back for this long at most: its client may reach another member meanwhile.
+/// Maximum time for which a connection is held during startup, while its client may use another member.
 const HELD_MAX: Duration = Duration::from_secs(5);
 
 /// The time in which a connection beyond the connection limit must send its probe.
@@ -69,7 +69,7 @@ pub(crate) struct Protocol {
 }
 
 impl Protocol {
-    /// As the settings have it.
+    /// Builds the protocol settings from the configuration.
     pub(crate) fn new(config: &Config, metrics: Bounds) -> Self {
         let limits = &config.limits;
         let stream_limit = StreamLimit::new(limits.requests_max, metrics);
@@ -83,7 +83,7 @@ impl Protocol {
             // Otherwise hyper copies each frame into a buffer that is outside the memory budget and never shrinks.
             .writev(true)
             .max_buf_size(header_bytes.max(HTTP1_BUFFER_BYTES_MIN));
-        // One message as large as can be arrives without waiting, and a connection's client can make this member hold two.
+        // The stream window fits one message of the maximum size, and the connection window fits two.
         let window = u32::try_from(config.message_bytes_max()).unwrap_or(u32::MAX >> 1);
         builder
             .http2()
@@ -158,7 +158,7 @@ impl Protocol {
                 () = look.as_mut() => {
                     let now = Instant::now().into_std();
                     match timer.look(activity.seen(), now) {
-                        // It was asked to end, and nothing has come of it.
+                        // A graceful shutdown was already requested and has not completed.
                         Some(why) if is_asked_to_end || why == Ending::SlowHeaders => return slot.ended(why),
                         Some(why) => {
                             is_asked_to_end = true;
@@ -213,10 +213,10 @@ async fn after_first_words(stop: impl Future<Output = ()>, activity: &Activity) 
     }
 }
 
-/// Answers a request: the router, which a connection does not know.
+/// The request handler, which decouples connections from the router.
 pub(crate) type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
 
-/// A response on its way.
+/// A response future.
 pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 
 /// The requests of one connection.
@@ -231,7 +231,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Of a connection from there, served by this protocol.
+    /// Creates the request service for a connection.
     pub(crate) fn new(
         handler: Handler,
         protocol: &Protocol,
@@ -290,7 +290,7 @@ impl Service<http::Request<Incoming>> for Requests {
     }
 }
 
-/// For one request too many.
+/// Builds the response for a request that exceeds the limit.
 fn refusal(is_grpc: bool) -> http::Response<Body> {
     let mut response = Status::from(ApiError::TooManyRequests).into_http();
     if !is_grpc {
@@ -299,7 +299,7 @@ fn refusal(is_grpc: bool) -> http::Response<Body> {
     response
 }
 
-/// A request that is being answered.
+/// A request that is being served.
 pub(crate) struct Answering {
     begun: Begun,
     pending: Option<PendingResponse>,

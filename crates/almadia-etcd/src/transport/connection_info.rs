@@ -1,6 +1,6 @@
-//! Describes a connection's client: its address, certificate, and what it is served.
+//! Describes a client connection: its address, certificate and permitted protocols.
 //!
-//! The transport has proved all of it; no certificate is checked here.
+//! The transport has already verified the certificate.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,29 +9,27 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-/// Where a request came from.
+/// The remote address of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct From(pub(crate) SocketAddr);
 
-/// The user name in the certificate that a client has proved to own. The listener that checked it puts it into the
-/// extensions of each request.
+/// The user name from a verified client certificate. The listener adds it to the extensions of each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateName(pub String);
 
-/// A connection that knows its client.
+/// A connection that provides information about its client.
 pub trait Origin {
-    /// The address it came from; none on a unix socket or in a test.
+    /// Returns the remote address; `None` for a Unix socket or in a test.
     fn address(&self) -> Option<SocketAddr> {
         None
     }
 
-    /// The services of its listener.
+    /// Returns the protocols that the connection's listener serves.
     fn served(&self) -> Served {
         Served::Everything
     }
 
-    /// The name in the certificate that the other end has proved to own, where the server asked for one and takes it for a
-    /// user's name.
+    /// Returns the user name from the verified client certificate, if certificate authentication is enabled.
     fn certificate(&self) -> Option<CertificateName> {
         None
     }
@@ -47,7 +45,7 @@ impl Origin for UnixStream {}
 
 impl Origin for DuplexStream {}
 
-/// A connection of a foreign type, with what is known about its client.
+/// Wraps a connection with information about its client.
 #[derive(Debug)]
 pub struct ConnectionInfo<IO> {
     io: IO,
@@ -57,7 +55,7 @@ pub struct ConnectionInfo<IO> {
 }
 
 impl<IO> ConnectionInfo<IO> {
-    /// `io` comes from `address` and has proved to own `certificate`.
+    /// Wraps `io` with its remote `address` and verified `certificate` name.
     pub fn new(io: IO, address: Option<SocketAddr>, certificate: Option<CertificateName>) -> Self {
         Self {
             io,
@@ -67,7 +65,7 @@ impl<IO> ConnectionInfo<IO> {
         }
     }
 
-    /// The same for an entrance where no more than this is served.
+    /// Restricts the connection to the given protocols.
     #[must_use]
     pub fn serving(self, served: Served) -> Self {
         Self { served, ..self }
@@ -128,32 +126,32 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for ConnectionInfo<IO> {
     }
 }
 
-/// The services of a listener: a member can have one for all, or one for gRPC, one for HTTP, and one for supervisors.
+/// The protocols that a listener serves. A member can have separate listeners for gRPC, HTTP and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Served {
     /// gRPC and HTTP.
     #[default]
     Everything,
-    /// gRPC alone.
+    /// gRPC only.
     Grpc,
-    /// HTTP alone.
+    /// HTTP only.
     Http,
-    /// Metrics and health alone.
+    /// Metrics and health checks only.
     Metrics,
 }
 
 impl Served {
-    /// Whether gRPC is.
+    /// Returns whether gRPC is served.
     pub(crate) fn has_grpc(self) -> bool {
         matches!(self, Self::Everything | Self::Grpc)
     }
 
-    /// Whether all of HTTP is.
+    /// Returns whether all HTTP endpoints are served.
     pub(crate) fn has_http(self) -> bool {
         matches!(self, Self::Everything | Self::Http)
     }
 
-    /// Whether metrics and health are.
+    /// Returns whether metrics and health checks are served.
     pub(crate) fn has_metrics(self) -> bool {
         self != Self::Grpc
     }
@@ -164,9 +162,8 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    /// Bytes pass through, and the client's data is returned.
     #[tokio::test]
-    async fn a_connection_identifies_its_client() {
+    async fn wrapper_forwards_io_and_reports_client() {
         let (near, mut far) = tokio::io::duplex(64);
         assert_eq!((near.address(), near.certificate()), (None, None));
         let address: SocketAddr = "10.0.0.1:7".parse().unwrap();

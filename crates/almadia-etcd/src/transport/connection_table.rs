@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Between two warnings that there are too many connections.
+/// Minimum interval between warnings about the connection limit.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Connections of [`Pool::Metrics`] and of [`Pool::Overflow`], each. It is below what the listeners accept, so that
@@ -20,9 +20,9 @@ const PROBE_CONNECTIONS_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pool {
     Clients,
-    /// Those of `--listen-metrics-urls`.
+    /// Connections to `--listen-metrics-urls`.
     Metrics,
-    /// Those that arrive while [`Pool::Clients`] is full. They are short-lived and serve only probes.
+    /// Connections that arrive while [`Pool::Clients`] is full. They are short-lived and serve only probes.
     Overflow,
 }
 
@@ -57,7 +57,7 @@ struct Entry {
     quiet_since_ms: Arc<AtomicU64>,
 }
 
-/// One connection's place.
+/// A connection's slot in the table.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     table: ConnectionTable,
@@ -80,8 +80,8 @@ impl ConnectionTable {
         }))
     }
 
-    /// A slot for one more connection. At the bound the one that is idle for longest is closed; if none is idle, there
-    /// is no slot.
+    /// Allocates a slot. At the limit, evicts the connection that has been idle longest, or returns `None` if none is
+    /// idle.
     pub(crate) fn enter(&self, pool: Pool) -> Option<ConnectionSlot> {
         let inner = &self.0;
         let mut open = inner.open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -130,7 +130,7 @@ impl ConnectionTable {
         })
     }
 
-    /// Requests and streams in flight: of all connections, and of the one that has most.
+    /// Returns the number of in-flight requests and streams: the total, and the maximum per connection.
     pub(crate) fn requests(&self) -> (usize, usize) {
         let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
         let counts = open.entries().map(|entry| entry.activity.under_way().count());
@@ -148,8 +148,8 @@ impl Open {
         self.pools.iter().flat_map(BTreeMap::values)
     }
 
-    /// Ends the connection that has been idle for longest; false when all have something in flight. It leaves at once,
-    /// so that no second one is ended for the same newcomer.
+    /// Closes the connection that has been idle longest; returns false if all are busy. The entry is removed
+    /// immediately, so that one new connection cannot evict two.
     fn evict(&mut self, pool: Pool) -> bool {
         let idle = self.pools[pool as usize]
             .iter()
@@ -165,7 +165,7 @@ impl Open {
         true
     }
 
-    /// Keeps what a connection has had.
+    /// Adds a closed connection's traffic to the totals.
     fn leave(&mut self, entry: &Entry) {
         let seen = entry.activity.seen();
         self.past.0 += seen.read;
@@ -196,12 +196,12 @@ impl ConnectionSlot {
         self.pool == Pool::Overflow
     }
 
-    /// Notes since when nothing is in flight on the connection.
+    /// Records when the connection became idle.
     pub(super) fn note_quiet_since(&mut self, at: Instant) {
         self.quiet_since_ms.store(self.table.ms(at), Ordering::Relaxed);
     }
 
-    /// Notes that this side ends the connection, and why.
+    /// Records why the server closes the connection.
     pub(super) fn ended(&mut self, why: Ending) {
         // An overflow connection has been counted as refused.
         if !self.is_overflow() {
@@ -233,9 +233,8 @@ mod tests {
         ConnectionTable::new(&limits, Metrics::default().bounds)
     }
 
-    /// The connection that is idle for longest makes room; busy ones stay.
     #[tokio::test]
-    async fn a_newcomer_takes_the_place_of_the_idlest() {
+    async fn new_connection_evicts_longest_idle() {
         let table = table(3);
         let mut places: Vec<ConnectionSlot> = (0..3)
             .map(|_| table.enter(Pool::Clients).expect("there is room"))

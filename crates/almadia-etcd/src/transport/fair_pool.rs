@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// A named user that holds this many times what is free gets no more, however many connections it has.
+/// A named user is limited to this multiple of the free capacity, across all connections.
 const USER_FREE_FACTOR: u64 = 7;
 
 /// The lowest cost of a request in the queue. It keeps all requests of a connection in one size class, and so in order.
@@ -24,7 +24,7 @@ const COST_MIN: u64 = 96 * 1024;
 struct Grant {
     client: ClientId,
     amount: u64,
-    /// It passed a client that held nothing and had to wait.
+    /// Whether the grant overtook a waiting client that held nothing.
     has_overtaken: bool,
 }
 
@@ -37,7 +37,7 @@ struct Ledger<W> {
     used: u64,
     /// The part of `used` in grants that have overtaken.
     overtaken: u64,
-    /// What each connection and each user holds, unless that is nothing.
+    /// The amount held by each connection and each user, if non-zero.
     held: BTreeMap<ClientId, u64>,
     held_by_user: BTreeMap<u64, u64>,
     waiting: FairQueue<Request<W>>,
@@ -152,15 +152,15 @@ fn subtract<K: Ord>(amounts: &mut BTreeMap<K, u64>, key: K, amount: u64) {
 #[derive(Clone, Debug)]
 pub(crate) struct FairPool(Arc<Mutex<Ledger<oneshot::Sender<Share>>>>);
 
-/// A part of a pool, until it is dropped.
+/// A share of a pool, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct Share {
     pool: FairPool,
-    /// `None` once it was given back.
+    /// `None` once released.
     grant: Option<Grant>,
 }
 
-/// A request in the queue, until it is dropped.
+/// A queued request, which is withdrawn on drop.
 struct Queued<'a> {
     pool: &'a FairPool,
     client: ClientId,
@@ -189,7 +189,7 @@ impl FairPool {
                 .is_some_and(|heaviest| heaviest.user == client.user)
     }
 
-    /// Waits for a share. A caller that gives up leaves nothing behind.
+    /// Waits for a share. Cancel safe.
     pub(crate) async fn acquire(&self, client: ClientId, amount: u64) -> Share {
         let (tx, rx) = oneshot::channel();
         let ticket = self.update(|ledger| ledger.request(client, amount, tx));
@@ -201,7 +201,7 @@ impl FairPool {
         rx.await.expect("a request stays queued until it is granted")
     }
 
-    /// Changes the ledger, then grants what has become possible.
+    /// Updates the ledger, then grants the requests that can proceed.
     fn update<T>(&self, change: impl FnOnce(&mut Ledger<oneshot::Sender<Share>>) -> T) -> T {
         let mut ledger = self.ledger();
         let result = change(&mut ledger);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_leaves_half_and_several_leave_some() {
+    fn clients_cannot_exhaust_pool() {
         let mut ledger = Ledger::new(100, 1);
         assert_eq!(ask(&mut ledger, &[(1, 10); 20]).len(), 5);
         assert_eq!(ask(&mut ledger, &[(2, 10); 20]).len(), 3);
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_take_turns_however_much_one_has_queued() {
+    fn clients_alternate_regardless_of_queue_length() {
         let mut ledger = Ledger::new(10, 1);
         let mut held = ask(&mut ledger, &[(1, 10), (1, 10), (1, 10), (2, 10), (3, u64::MAX)]);
         let mut order = Vec::new();
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn small_requests_pass_a_large_one_but_do_not_starve_it() {
+    fn small_requests_overtake_large_one_without_starving_it() {
         let mut ledger = Ledger::new(100, 1);
         let first = ask(&mut ledger, &[(1, 50)]);
         let passing = ask(&mut ledger, &[(2, 80), (3, 10), (4, 10), (5, 10)]);
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_with_many_connections_leaves_some_and_waits_behind_other_users() {
+    fn user_with_many_connections_gets_only_its_share() {
         let mut ledger = Ledger::new(100, 1);
         for connection in 0..100 {
             ledger.request(ClientId::new("flood", connection), 5, ());
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_caller_that_gives_up_leaves_nothing_behind() {
+    async fn cancelled_acquire_does_not_leak() {
         use futures_util::FutureExt;
         let pool = FairPool::new(10, 1);
         let all = pool.acquire(ClientId::new("", 1), 10).await;

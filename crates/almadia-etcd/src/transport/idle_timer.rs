@@ -5,20 +5,19 @@
 use super::activity::{Ending, Seen};
 use std::time::{Duration, Instant};
 
-/// The state of a connection since its last sign of life.
+/// Tracks the header and idle timeouts of a connection.
 #[derive(Debug)]
 pub(super) struct IdleTimer {
     header_timeout: Duration,
     idle_timeout: Duration,
     last: Seen,
-    /// Since when a request's headers are waited for: from the first byte of a connection, and from the first look at
-    /// which some of them had come.
+    /// Start of the header timeout: the start of the connection, or the first check that saw partial headers.
     head_since: Option<Instant>,
     quiet_since: Instant,
 }
 
 impl IdleTimer {
-    /// For a connection that begins now.
+    /// Creates the timer for a new connection.
     pub(super) fn new(header_timeout: Duration, idle_timeout: Duration, now: Instant) -> Self {
         Self {
             header_timeout,
@@ -29,12 +28,12 @@ impl IdleTimer {
         }
     }
 
-    /// Time until the next check: headers are cut off at most that much too late.
+    /// Returns the check interval, which is also the precision of the header timeout.
     pub(super) fn pause(&self) -> Duration {
         self.header_timeout.min(self.idle_timeout) / 2
     }
 
-    /// Since when nothing was in flight.
+    /// Returns when the connection became idle.
     pub(super) fn quiet_since(&self) -> Instant {
         self.quiet_since
     }
@@ -47,7 +46,7 @@ impl IdleTimer {
             self.quiet_since = now;
             return None;
         }
-        // HTTP/2 mixes headers with everything else: there an unfinished one is one of a connection without requests.
+        // HTTP/2 multiplexes headers with other frames, so incomplete headers fall under the idle timeout.
         if seen.is_http2 {
             self.head_since = None;
         } else if seen.read != last.read && self.head_since.is_none() {
@@ -93,22 +92,22 @@ mod tests {
     }
 
     #[test]
-    fn silence_and_headers_byte_by_byte_end_in_time() {
+    fn missing_or_slow_headers_time_out() {
         assert_eq!(watch([seen(0, 0); 100]), Some((10, Ending::SlowHeaders)));
         assert_eq!(
             watch((0..100).map(|second| seen(second, 0))),
             Some((10, Ending::SlowHeaders))
         );
-        // After a request: from the first byte of the next.
+        // After a request, the timeout starts at the first byte of the next one.
         let next = (0..100).map(|second: u64| seen(50 + second.saturating_sub(20), 1));
         assert_eq!(watch(next), Some((32, Ending::SlowHeaders)));
-        // Bytes now and then are no new beginning.
+        // Occasional bytes do not reset the timeout.
         let seldom = (0..100).map(|second: u64| seen(50 + second / 7, 1));
         assert_eq!(watch(seldom), Some((18, Ending::SlowHeaders)));
     }
 
     #[test]
-    fn requests_under_way_keep_a_connection() {
+    fn in_flight_requests_keep_connection_open() {
         let working = Seen {
             is_working: true,
             ..seen(50, 1)
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_without_requests_is_idle() {
+    fn connection_without_requests_times_out() {
         assert_eq!(watch([seen(50, 1); 100]), Some((61, Ending::Idle)));
         let http2 = |read| Seen {
             is_http2: true,

@@ -82,7 +82,7 @@ mod tests {
     use tokio::task::JoinHandle;
     use tokio::time::Instant;
 
-    /// A client that has read the end of file, and the task that closes the server's side.
+    /// Returns a client that has read the end of file, and the task that closes the server's side.
     async fn closing(is_enabled: bool) -> (DuplexStream, JoinHandle<()>) {
         let (mut client, server) = duplex(16);
         let mut server = Lingering::new(server, Arc::new(is_enabled.into()));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn late_input_is_discarded_until_the_client_closes() {
+    async fn late_input_is_discarded_until_client_closes() {
         let start = Instant::now();
         let (mut client, closed) = closing(true).await;
         client.write_all(&[0; 1000]).await.unwrap();
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_keeps_sending_does_not_extend_the_deadline() {
+    async fn client_that_keeps_sending_does_not_extend_deadline() {
         let start = Instant::now();
         let (mut client, _) = closing(true).await;
         while client.write_all(&[0]).await.is_ok() {

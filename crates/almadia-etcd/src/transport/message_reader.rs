@@ -25,14 +25,14 @@ use tonic::body::Body;
 use tonic::codegen::Body as _;
 use tonic::codegen::http::{HeaderMap, HeaderName};
 
-/// Bounds that the messages of all requests share.
+/// Limits shared by the messages of all requests.
 #[derive(Debug)]
 pub(crate) struct MessageBounds {
-    /// Bytes of one message, unpacked or not.
+    /// Maximum message size, both before and after decompression.
     pub(crate) message_bytes_max: usize,
-    /// Time for the rest of a message.
+    /// Timeout for receiving the rest of a partial message.
     pub(crate) body_timeout: Duration,
-    /// Bytes of all unfinished messages together, unless their share of the memory budget is less.
+    /// Maximum total size of partial messages, unless their share of the memory budget is lower.
     pub(crate) unfinished_bytes_max: usize,
     pub(crate) paging: Option<Arc<Paging>>,
     pub(crate) unfinished_bytes: AtomicUsize,
@@ -67,22 +67,22 @@ pub(crate) struct MessageReader {
     connection: Option<UnderWay>,
     gathered: BytesMut,
     held: Held,
-    /// Until the rest of a message must have come.
+    /// Deadline for the rest of the current message.
     patience: Option<Pin<Box<Sleep>>>,
-    /// A message is due although nothing of it has arrived.
+    /// Whether the timeout applies even before the first byte of a message.
     is_awaited: bool,
 }
 
-/// Bytes that count as unfinished until this is dropped.
+/// Guard that counts bytes towards the limit on partial messages.
 struct Held {
     bounds: Arc<MessageBounds>,
-    /// Set where the connection's own share counts.
+    /// Set if the per-connection limit applies.
     connection: Option<UnderWay>,
     bytes: usize,
 }
 
 impl MessageReader {
-    /// Of a request with this body; `is_awaited` when its first message must come in time.
+    /// Creates a reader for a request body. With `is_awaited`, the timeout for the first message starts immediately.
     pub(crate) fn new(
         encoding: Encoding,
         body: Body,
@@ -106,12 +106,12 @@ impl MessageReader {
         }
     }
 
-    /// The next message, decompressed; none at the end. `is_unauthenticated` is asked when a message arrives in parts:
-    /// unauthenticated clients may leave only little unfinished.
+    /// Polls for the next message and decompresses it; `None` at the end. `is_unauthenticated` is called for partial
+    /// messages, because unauthenticated clients have a lower buffer limit.
     ///
     /// # Errors
-    /// A message beyond its bound, as soon as its length is known; an unknown compression; a truncated or late message;
-    /// no memory for unfinished ones.
+    /// Fails for an oversized message (as soon as its length is known), an unknown compression, a truncated or late
+    /// message, or a lack of buffer memory.
     pub(crate) fn poll_message(
         &mut self,
         context: &mut Context<'_>,
@@ -142,11 +142,11 @@ impl MessageReader {
         }
     }
 
-    /// The next bytes up to the end that `cut` finds, for messages without gRPC's framing; none at the end, complete or
-    /// not. Bounded as [`MessageReader::poll_message`] is, except that one may have `bytes_max` bytes.
+    /// Polls for a message without gRPC framing, whose end `cut` finds; `None` at the end of the body, even within a
+    /// message. The limits are those of [`MessageReader::poll_message`], except that the maximum size is `bytes_max`.
     ///
     /// # Errors
-    /// Those of `cut`, or a bound.
+    /// Fails if `cut` fails or a limit is exceeded.
     pub(crate) fn poll_cut(
         &mut self,
         context: &mut Context<'_>,
@@ -173,10 +173,10 @@ impl MessageReader {
         }
     }
 
-    /// Returns at the end of the request.
+    /// Polls for the end of the request.
     ///
     /// # Errors
-    /// Another message.
+    /// Fails if another message follows.
     pub(crate) fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Status>> {
         self.is_awaited = true;
         if self.gathered.is_empty() && ready!(self.poll_data(context))?.is_none() {
@@ -199,7 +199,7 @@ impl MessageReader {
         Ok(())
     }
 
-    /// The next non-empty bytes, or none at the end.
+    /// Returns the next non-empty bytes, or none at the end.
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
             match Pin::new(&mut self.body).poll_frame(context) {
@@ -221,7 +221,7 @@ impl MessageReader {
         }
     }
 
-    /// Returns when the client has taken too long.
+    /// Polls the body timeout.
     fn poll_patience(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.gathered.is_empty() && !self.is_awaited {
             self.patience = None;
@@ -234,7 +234,7 @@ impl MessageReader {
         patience.as_mut().poll(context)
     }
 
-    /// Bytes of prefix and message together, or of the prefix alone as long as it is not complete.
+    /// Returns the length of the framed message, or of the prefix while that is incomplete.
     fn wanted_len(&self, start: &[u8]) -> Result<usize, Status> {
         let Some((&flag, mut rest)) = start.split_first() else {
             return Ok(PREFIX_BYTES);
@@ -266,7 +266,7 @@ impl MessageReader {
         Ok(PREFIX_BYTES + len)
     }
 
-    /// A whole message without its prefix, unpacked.
+    /// Strips the prefix from a complete message and decompresses it.
     fn finish(&mut self, whole: Bytes) -> Result<Bytes, Status> {
         self.patience = None;
         self.is_awaited = false;
@@ -280,7 +280,7 @@ impl MessageReader {
     }
 }
 
-/// Decompresses gzip. Allocates what really comes out, and stops at the bound.
+/// Decompresses gzip, allocating only for the actual output and stopping at the limit.
 fn unpack(packed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     let mut unpacked = Vec::new();
     let mut decoder = GzDecoder::new(packed).take(bytes_max as u64 + 1);
@@ -334,10 +334,10 @@ impl Drop for Held {
     }
 }
 
-/// Reads the one message of a unary request.
+/// Reads the message of a unary request.
 ///
 /// # Errors
-/// As [`MessageReader::poll_message`]; none or more than one; bytes that are not the message.
+/// As [`MessageReader::poll_message`], or if the body is not exactly one valid message.
 pub(crate) async fn read_one<M: Message + Default>(
     reader: &mut MessageReader,
     is_unauthenticated: impl Fn() -> bool,
@@ -348,10 +348,10 @@ pub(crate) async fn read_one<M: Message + Default>(
     decode(message)
 }
 
-/// Decodes a message; bytes fields are slices of `bytes`.
+/// Decodes a message, whose bytes fields are slices of `bytes`.
 ///
 /// # Errors
-/// grpc-go's text, when the bytes are not the message.
+/// Returns grpc-go's error for a malformed message.
 pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| {
         let text = error.to_string();
@@ -366,13 +366,13 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
 /// The messages of a request, in order.
 pub struct Messages<M> {
     reader: MessageReader,
-    /// Asked when a message does not arrive whole.
+    /// Called when a message is only partially received.
     is_unauthenticated: Box<dyn Fn() -> bool + Send + Sync>,
     message: PhantomData<fn() -> M>,
 }
 
 impl<M: Message + Default> Messages<M> {
-    /// The messages that `intake` reads.
+    /// Creates a stream that decodes the messages of `reader`.
     pub fn new(reader: MessageReader, is_unauthenticated: Box<dyn Fn() -> bool + Send + Sync>) -> Self {
         Self {
             reader,
@@ -381,10 +381,10 @@ impl<M: Message + Default> Messages<M> {
         }
     }
 
-    /// The next message, or `None` at the end. Cancel safe: nothing is lost when the call is dropped.
+    /// Returns the next message, or `None` at the end. Cancel safe.
     ///
     /// # Errors
-    /// As [`MessageReader::poll_message`]; bytes that are no message of this kind.
+    /// As [`MessageReader::poll_message`], or if the message is malformed.
     pub async fn next(&mut self) -> Result<Option<M>, Status> {
         let next = poll_fn(|context| self.reader.poll_message(context, &self.is_unauthenticated));
         next.await?.map(decode).transpose()

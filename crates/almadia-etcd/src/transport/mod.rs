@@ -1,4 +1,4 @@
-//! Serves client connections within bounds: bytes in, requests; responses, bytes out.
+//! Manages client connections, message framing and their resource limits.
 
 pub(crate) mod activity;
 pub(crate) mod authority;

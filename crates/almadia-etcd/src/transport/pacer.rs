@@ -5,7 +5,7 @@
 //! *lap* of bytes each time the runtime has run its other tasks. A lap never waits for a client.
 //!
 //! That alone keeps every core busy, and a small request then waits for a core at each of its thread switches. So while
-//! another user makes small requests and there is work for every thread, there is a pause between two laps.
+//! another user makes small requests and there is work forevery thread, there is a pause between two laps.
 
 use almadia_command::Priority;
 use almadia_member::ClientId;
@@ -59,7 +59,7 @@ struct Laps {
 }
 
 impl Pacer {
-    /// For a runtime with this many threads.
+    /// Creates a pacer for a runtime with this many threads.
     pub(crate) fn new(threads: usize) -> Self {
         let laps = Laps {
             threads,
@@ -75,7 +75,7 @@ impl Pacer {
         }
     }
 
-    /// Notes a request that takes no turn. `client` is called only under load.
+    /// Records an unpaced request. `client` is called only under load.
     pub(crate) fn note_request(&self, client: impl FnOnce() -> ClientId) {
         if self.is_saturated.load(Ordering::Relaxed) {
             let (user, mut laps) = (client().user, self.laps());
@@ -85,7 +85,7 @@ impl Pacer {
         }
     }
 
-    /// Waits for the turn of work that is worth `bytes`.
+    /// Waits until work with a cost of `bytes` is scheduled.
     pub(crate) async fn turn(&self, client: ClientId, bytes: u64) {
         if let Some(turn) = self.request(client, bytes) {
             // The sender is only dropped with the runtime.
@@ -93,7 +93,7 @@ impl Pacer {
         }
     }
 
-    /// Makes the body of a response take turns.
+    /// Applies fair pacing to a response body.
     pub(crate) fn pace(&self, client: ClientId, response: Response<Body>) -> Response<Body> {
         response.map(|body| {
             Body::new(PacedBody {
@@ -171,7 +171,7 @@ struct PacedBody {
     body: Body,
     pacer: Pacer,
     client: ClientId,
-    /// Since the last turn.
+    /// Bytes sent since the last turn.
     sent_bytes: u64,
     turn: Option<oneshot::Receiver<()>>,
 }
@@ -220,7 +220,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     #[tokio::test(start_paused = true)]
-    async fn laps_pause_only_for_a_while_after_a_request_of_another_user() {
+    async fn pauses_only_shortly_after_request_of_another_user() {
         for (user, streams, pauses) in [("flood", 8, false), ("quiet", 8, true), ("quiet", 1, false)] {
             let (pacer, flood, started_at) = (Pacer::new(2), ClientId::new("flood", 0), Instant::now());
             pacer.turn(flood, 2 * LAP_BYTES_PER_THREAD).await;
@@ -235,9 +235,9 @@ mod tests {
         }
     }
 
-    /// Promise: a user's streams together get the same share as the single stream of another user.
+    /// All streams of one user together get the same share as a single stream of another user.
     #[tokio::test]
-    async fn one_stream_does_not_wait_for_all_streams_of_another_user() {
+    async fn streams_are_scheduled_fairly_per_user() {
         const STREAM_BYTES: usize = 2 << 20;
         let (pacer, text) = (Pacer::new(1), Bytes::from(vec![0; STREAM_BYTES]));
         let (mut streams, flood_bytes) = (JoinSet::new(), Arc::new(Mutex::new(0)));

@@ -11,8 +11,8 @@ const END_STREAM: u8 = 1;
 /// A client that sends more than this before its first request is treated as a gRPC client.
 const READ_AHEAD_BYTES_MAX: usize = 1024;
 
-/// Whether a connection that begins with these bytes may carry gRPC; `None` until that is known. It does not if it is
-/// HTTP/1, or if its first request has no body, like the probes that curl and Go send over HTTP/2.
+/// Returns whether a connection that begins with these bytes may carry gRPC; `None` until that is known. It does not if
+/// it is HTTP/1, or if its first request has no body, like the probes that curl and Go send over HTTP/2.
 pub(super) fn may_be_grpc(first: &[u8]) -> Option<bool> {
     let Some(mut frames) = first.strip_prefix(PREFACE) else {
         return (!PREFACE.starts_with(first)).then_some(false);

@@ -12,16 +12,16 @@ use tokio::time::{Instant, Sleep};
 /// Streams that a client may reset within [`COUNTED_FOR`] before a pause.
 pub(super) const RESETS_AT_ONCE: usize = 64;
 
-/// A client that resets a stream now and then never pauses.
+/// Time window in which resets are counted, so that occasional resets never cause a pause.
 pub(super) const COUNTED_FOR: Duration = Duration::from_secs(1);
 
 /// The shortest pause: thousands of deadlines that pass together are still read within a second.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// The longest pause, well below the time in which a client expects the answer to a ping.
+/// The longest pause, well below the time in which a client expects the response to a ping.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Between the ends of two pauses: all connections together reset 21,000 streams a second, or 64 each if that is more.
+/// Interval between the ends of pauses. It allows 21,000 resets per second in total, or 64 per connection if higher.
 pub(super) const PAUSES_APART: Duration = Duration::from_millis(3);
 
 /// The end of the last pause of all connections. Cheap to clone.

@@ -10,11 +10,11 @@ const HEAD_BYTES: usize = 9;
 
 const RST_STREAM: u8 = 3;
 
-/// Where in its frames a connection is.
+/// The frame parser state of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Resets {
     is_other: bool,
-    /// Bytes of the preface and of the next frame's head that were there.
+    /// Number of bytes received of the preface and of the next frame header.
     preface: usize,
     head: [u8; HEAD_BYTES],
     head_len: usize,
@@ -61,9 +61,8 @@ impl Resets {
 mod tests {
     use super::*;
 
-    /// However the bytes are cut.
     #[test]
-    fn resets_are_counted_and_nothing_else() {
+    fn counts_only_reset_frames_regardless_of_chunking() {
         let mut said = PREFACE.to_vec();
         // A payload that looks like resets, and an empty frame.
         for (kind, payload) in [

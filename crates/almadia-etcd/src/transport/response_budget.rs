@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// one chunk ([`crate::transport::chunked_body`]).
 pub(crate) const SMALL_KEYS_MAX: u64 = 2 * 1024;
 
-/// The same for the bytes of records that a response loads from disk.
+/// Responses that load up to this many bytes from disk need no permit.
 pub(crate) const TINY_LOAD_BYTES_MAX: u64 = 32 * 1024;
 
 /// A response is small up to this many bytes, and whatever its size if it has no more keys than a transaction with a read of one key in
@@ -26,7 +26,7 @@ pub(crate) const TINY_LOAD_BYTES_MAX: u64 = 32 * 1024;
 const SMALL_BYTES_MAX: u64 = 256 * 1024;
 const SINGLE_KEYS_MAX: u64 = 2;
 
-/// The same for a response that is buffered as text, which takes four times the bytes of its message.
+/// Maximum size of a small response that is buffered as text, which takes four times the size of its message.
 const SMALL_TEXT_BYTES_MAX: u64 = 384 * 1024;
 
 /// Beside their share of the memory plan, small responses are limited to a quarter of `--max-answer-bytes`, or to this.
@@ -48,8 +48,8 @@ const QUICK_KEYS_MAX: u64 = 16 * 1024;
 /// Bytes for a reference to a record, with the spare capacity of a growing list.
 const KEY_BYTES: u64 = 16;
 
-/// Responses that may wait in one pool; more are refused, but only for the user that waits for the most, on connections that have
-/// one waiting.
+/// Maximum number of waiting responses per pool. Further ones are rejected, but only for the user with the largest
+/// demand, on connections that already have one waiting.
 const WAITING_MAX: usize = 4096;
 
 /// The budget of all responses.
@@ -60,8 +60,8 @@ pub(crate) struct ResponseBudget {
     /// The memory budget, which may be the lower bound, and may change.
     paging: Option<Arc<Paging>>,
     messages: Pools,
-    /// The same again for responses that are buffered as text. Apart, since they hold a permit of the other while they
-    /// wait for this.
+    /// Pools for responses that are buffered as text. They are separate because such a response already holds a permit
+    /// from the other pools.
     texts: Pools,
     /// Limits how many large responses are built at the same time.
     building: FairPool,
@@ -74,7 +74,7 @@ struct Pools {
     large: FairPool,
 }
 
-/// A part of the budget, until it is dropped.
+/// A reservation from the budget, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct ResponsePermit {
     _share: Share,
@@ -82,7 +82,7 @@ pub(crate) struct ResponsePermit {
 }
 
 impl Pools {
-    /// They get their size when they are used.
+    /// Creates the pools, which are sized on use.
     fn new() -> Self {
         Self {
             small: FairPool::new(0, SMALL_RESERVE_FACTOR),
@@ -104,17 +104,17 @@ impl ResponseBudget {
         }
     }
 
-    /// The shares of the current memory budget.
+    /// Returns the shares of the current memory budget.
     pub(crate) fn plan(&self) -> MemoryPlan {
         MemoryPlan::of(self.paging.as_deref())
     }
 
-    /// Whether any response is waiting for a permit.
+    /// Returns whether any response is waiting for a permit.
     pub(crate) fn has_waiters(&self) -> bool {
         self.metrics.answers_waiting.get() > 0
     }
 
-    /// Keys that all large responses may hold together.
+    /// Returns the maximum total number of keys in large responses.
     pub(crate) fn keys_max(&self) -> u64 {
         self.bytes_max / KEY_BYTES
     }
@@ -124,11 +124,11 @@ impl ResponseBudget {
         (self.plan().budget_bytes() / LOAD_BUDGET_SHARE).clamp(LOAD_BYTES.0, LOAD_BYTES.1)
     }
 
-    /// A permit for a response of this many keys that also holds `loaded_bytes`, unless it is tiny; waits for its turn. One that exceeds
-    /// its whole pool gets all of it.
+    /// Waits for a permit for a response with this many keys and `loaded_bytes`. A tiny response needs none, and one
+    /// that exceeds its pool gets the whole pool.
     ///
     /// # Errors
-    /// Too many wait.
+    /// Fails if too many responses are waiting.
     pub(crate) async fn acquire(
         &self,
         client: ClientId,
@@ -153,15 +153,15 @@ impl ResponseBudget {
         Ok(Some(self.take(pool, client, bytes).await))
     }
 
-    /// A permit for a response that is buffered whole, as JSON is, with this many bytes; waits for its turn. One that
-    /// exceeds its whole pool gets all of it.
+    /// Returns a permit for a response that is buffered whole, as JSON is, with this many bytes; waits for its turn.
+    /// One that exceeds its whole pool gets all of it.
     pub(crate) async fn acquire_for_text(&self, client: ClientId, bytes: u64) -> ResponsePermit {
         let share_bytes = self.plan().bytes(MemoryShare::JsonResponses) / 2;
         let (pool, bytes) = self.pool(&self.texts, bytes <= SMALL_TEXT_BYTES_MAX, share_bytes, bytes);
         self.take(pool, client, bytes).await
     }
 
-    /// One of the two pools, sized by its current share, and what a response of `bytes` takes from it.
+    /// Selects and resizes the pool for a response of `bytes`, and returns it with the amount to reserve.
     fn pool<'a>(
         &self,
         pools: &'a Pools,
@@ -226,7 +226,7 @@ impl ResponseBudget {
             drop(slot);
             built
         });
-        // Only a runtime that goes down gives the work up.
+        // The task is cancelled only when the runtime shuts down.
         built.await.map_err(|_| ApiError::Stopped)
     }
 }
@@ -260,7 +260,7 @@ mod tests {
         ResponseBudget::new(256 << 20, Some(paging), Metrics::default().bounds)
     }
 
-    /// The permits that a client gets without waiting, of 100 that it asks for.
+    /// Returns the permits that a client gets without waiting, of 100 that it asks for.
     fn take_all(budget: &ResponseBudget, client: u64, keys: u64, bytes: u64) -> Vec<ResponsePermit> {
         let take = |_| {
             budget
@@ -271,7 +271,7 @@ mod tests {
         (0..100).map_while(take).collect()
     }
 
-    /// Promise: clients that do not read their lists delay neither another client's get nor, if there is only one, its list.
+    /// Clients that do not read their lists must not delay other gets. A single such client must not delay other lists.
     #[test]
     fn unread_lists_leave_memory_for_others() {
         let budget = budget(64 * MIB);

@@ -13,7 +13,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{http, tokio_stream::Stream};
 
-/// Bytes that a stream encodes at most before it hands them to the connection.
+/// Maximum number of bytes that a stream encodes before passing them to the connection.
 const ANSWER_BUFFER_BYTES: usize = 8 * 1024;
 
 /// The body of a response stream.
@@ -70,7 +70,7 @@ impl<A: Answer, S: Stream<Item = Result<A, Status>> + Unpin> http_body::Body for
     }
 }
 
-/// The HTTP response for a stream; an error ends it with that status.
+/// Returns the HTTP response for a stream; an error ends it with that status.
 pub fn respond<A: Answer>(
     answers: impl Stream<Item = Result<A, Status>> + Send + Unpin + 'static,
 ) -> http::Response<Body> {

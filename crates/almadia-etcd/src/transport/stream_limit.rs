@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Between two warnings that there are too many.
+/// Minimum interval between warnings about the stream limit.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Streams beyond the limit that only probes may use; more are refused.
@@ -28,11 +28,11 @@ struct Inner {
     metrics: Bounds,
 }
 
-/// A stream until it is over.
+/// Guard for an open stream.
 struct Open(StreamLimit);
 
 impl StreamLimit {
-    /// At most `max`.
+    /// Creates a limit of `max` streams.
     pub(super) fn new(max: usize, metrics: Bounds) -> Self {
         Self(Arc::new(Inner {
             max,
@@ -42,7 +42,7 @@ impl StreamLimit {
         }))
     }
 
-    /// Whether one more must be refused; counts it.
+    /// Returns whether a new stream must be rejected, and counts the rejection.
     pub(super) fn refuses(&self, is_probe: impl FnOnce() -> bool) -> bool {
         let inner = &self.0;
         let open = inner.open.load(Ordering::Relaxed);
@@ -81,7 +81,7 @@ where
 {
     fn execute(&self, stream: F) {
         let open = self.enter();
-        // An async block would have room for the stream twice.
+        // An async block would store the stream twice.
         tokio::spawn(stream.map(move |_| drop(open)));
     }
 }

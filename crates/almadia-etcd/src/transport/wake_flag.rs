@@ -32,7 +32,7 @@ impl Default for WakeFlag {
 }
 
 impl WakeFlag {
-    /// From now on this task is woken when a sign is given. To be called before each look.
+    /// Registers the task to wake when the flag is raised. Call this before each check.
     pub(crate) fn register(&self, context: &Context<'_>) {
         let mut task = self.shared.task();
         match &mut *task {
@@ -41,10 +41,10 @@ impl WakeFlag {
         }
     }
 
-    /// Whether the flag was raised since the last call. The caller must then poll until every source is pending with
-    /// [`WakeFlag::waker`].
+    /// Returns whether the flag was raised since the last call. The caller must then poll until every source is pending
+    /// with [`WakeFlag::waker`].
     pub(crate) fn take(&self) -> bool {
-        // Seen without a write at first: mostly there is none.
+        // Load before swapping, because the flag is usually not raised.
         self.shared.is_raised.load(Ordering::Acquire) && self.shared.is_raised.swap(false, Ordering::AcqRel)
     }
 
@@ -53,7 +53,7 @@ impl WakeFlag {
         self.shared.is_raised.store(true, Ordering::Release);
     }
 
-    /// The waker for the source. Owned, so that the flag's holder can be borrowed meanwhile.
+    /// Returns the waker for the source. Owned, so that the flag's holder can be borrowed meanwhile.
     pub(crate) fn waker(&self) -> Waker {
         self.waker.clone()
     }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sign_is_taken_once_and_wakes_whoever_listened_last() {
+    fn flag_is_taken_once_and_wakes_last_registered_task() {
         let flag = WakeFlag::default();
         assert!(flag.take(), "at first there is something to look at");
         assert!(!flag.take());

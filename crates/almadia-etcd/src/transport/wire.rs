@@ -1,6 +1,6 @@
 //! Encodes responses in gRPC's framing, into one buffer of exactly their size.
 //!
-//! By hand where etcd's texts or speed ask for it. Knows nothing of what the messages mean.
+//! The framing is implemented here for speed and to match etcd's errors. It is independent of the message types.
 
 use crate::transport::response_budget::ResponsePermit;
 use almadia_store::Record;
@@ -14,7 +14,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
 
-/// Where a response says how the call went: in its headers when it is nothing but a refusal, else behind its messages.
+/// The gRPC status, which is in the headers of an error-only response and otherwise in the trailers.
 pub(crate) const STATUS: http::HeaderName = http::HeaderName::from_static("grpc-status");
 
 /// Compression flag and length, before each message.
@@ -34,12 +34,12 @@ pub trait Answer: Send + 'static {
     /// Writes the message.
     fn encode(&self, into: &mut impl BufMut);
 
-    /// The memory reserved for a large response, to be held until it ends.
+    /// Returns the memory reserved for a large response, to be held until it ends.
     fn take_permit(&mut self) -> Option<ResponsePermit> {
         None
     }
 
-    /// The same in parts, for a large one.
+    /// Splits the encoding of a large message into segments.
     fn into_segments(self) -> VecDeque<Segment>
     where
         Self: Sized,
@@ -52,7 +52,7 @@ pub trait Answer: Send + 'static {
 
 /// A part of a message's encoding.
 pub(crate) enum Segment {
-    /// As it is.
+    /// Already encoded bytes.
     Bytes(Bytes),
     /// Encodes the next item; false at the end.
     Each(Box<dyn FnMut(&mut EncodeBuffer) -> bool + Send>),
@@ -61,9 +61,9 @@ pub(crate) enum Segment {
 /// Encoded bytes that are not sent yet.
 #[derive(Default)]
 pub(crate) struct EncodeBuffer {
-    /// Comes first, in chunks.
+    /// Complete chunks, which are sent first.
     pub(super) whole: VecDeque<Bytes>,
-    /// Comes after it.
+    /// The bytes that follow `whole`.
     pub(crate) bytes: BytesMut,
 }
 
@@ -83,14 +83,14 @@ impl EncodeBuffer {
         self.whole.push_back(Bytes::from_owner(RecordBytes(record)));
     }
 
-    /// Up to so many bytes of what comes behind.
+    /// Splits off up to `bytes_max` bytes from `bytes`.
     pub(super) fn split(&mut self, bytes_max: usize) -> Option<Bytes> {
         let bytes = self.bytes.len().min(bytes_max);
         (bytes > 0).then(|| self.bytes.split_to(bytes).freeze())
     }
 }
 
-/// A record's bytes where they are.
+/// Exposes a record's bytes without copying them.
 struct RecordBytes(Record);
 
 impl AsRef<[u8]> for RecordBytes {
@@ -136,14 +136,14 @@ impl http_body::Body for Single {
     }
 }
 
-/// The trailers of a response without an error.
+/// Returns the trailers of a response without an error.
 pub(super) fn success() -> Frame<Bytes> {
     let mut trailers = http::HeaderMap::with_capacity(1);
     trailers.insert(STATUS, const { http::HeaderValue::from_static("0") });
     Frame::trailers(trailers)
 }
 
-/// The HTTP response for one message, which must be shorter than 4 GiB.
+/// Returns the HTTP response for one message, which must be shorter than 4 GiB.
 pub fn respond<A: Answer>(answer: A) -> http::Response<Body> {
     let len = answer.encoded_len();
     let mut message = Vec::with_capacity(PREFIX_BYTES + len);
@@ -156,7 +156,7 @@ pub fn respond<A: Answer>(answer: A) -> http::Response<Body> {
     }))
 }
 
-/// A response that carries gRPC messages.
+/// Returns a response that carries gRPC messages.
 pub fn grpc_response(body: Body) -> http::Response<Body> {
     let mut response = http::Response::new(body);
     let grpc = const { http::HeaderValue::from_static("application/grpc") };
@@ -164,8 +164,8 @@ pub fn grpc_response(body: Body) -> http::Response<Body> {
     response
 }
 
-/// Whether a request is gRPC's. A web page can make a browser send anything else to a member, so only clear gRPC may
-/// reach a service.
+/// Returns whether a request is gRPC's. A web page can make a browser send anything else to a member, so only clear
+/// gRPC may reach a service.
 pub(crate) fn is_grpc<T>(request: &http::Request<T>) -> bool {
     request.version() == http::Version::HTTP_2
         && request

@@ -27,7 +27,7 @@ pub(crate) struct RecentRequests {
     samplers: [Sampler<Sample>; 3],
 }
 
-/// What a request did.
+/// The type of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
     Write,

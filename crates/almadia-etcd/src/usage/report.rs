@@ -15,7 +15,7 @@ type Sums = [f64; 6];
 #[derive(Default)]
 struct Table(BTreeMap<Bytes, Sums>);
 
-/// The `limit` busiest prefixes, keys and clients by each measure.
+/// Returns the `limit` busiest prefixes, keys and clients by each measure.
 pub(crate) fn report(samples: &[(Sample, f64)], limit: usize) -> pb::TopResponse {
     let [mut total, mut prefixes, mut keys, mut clients] = <[Table; 4]>::default();
     for (sample, scale) in samples {
@@ -69,7 +69,7 @@ impl Table {
         sums.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
     }
 
-    /// The rows that are among the first `limit` by any measure, in the order of their names.
+    /// Returns the rows that are among the first `limit` by any measure, in the order of their names.
     fn busiest(&self, limit: usize) -> Vec<pb::Activity> {
         let (mut rows, mut chosen) = (Vec::from_iter(&self.0), BTreeSet::new());
         for measure in 0..Sums::default().len() {

@@ -53,8 +53,8 @@ impl<T> Second<T> {
         }
     }
 
-    /// The next second. After a full one it starts near its threshold; otherwise it would take several times as many
-    /// items as it keeps. The estimates stay unbiased, because the threshold does not depend on the new items.
+    /// Returns the next second. After a full one it starts near its threshold; otherwise it would take several times as
+    /// many items as it keeps. The estimates stay unbiased, because the threshold does not depend on the new items.
     fn successor(&self, number: u64) -> Self {
         let is_busy = self.number + 1 == number && self.items.len() == ITEMS_MAX;
         let share = if is_busy { INHERITED_SHARE } else { 0.0 };
@@ -93,7 +93,7 @@ impl<T: Clone> Sampler<T> {
         self.newest.store(second, Ordering::Release);
     }
 
-    /// The items of the window that ends with `second`, each with the number of items that it stands for.
+    /// Returns the items of the window that ends with `second`, each with the number of items that it stands for.
     pub(super) fn window(&self, second: u64) -> Vec<(T, f64)> {
         let seconds = self.seconds.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = seconds.iter().filter(|kept| kept.number + SECONDS > second);
@@ -105,7 +105,7 @@ impl<T: Clone> Sampler<T> {
     }
 }
 
-/// A number above 0 and at most 1, from SplitMix64. Nothing depends on it being unpredictable.
+/// Returns a number above 0 and at most 1, from SplitMix64. Nothing depends on it being unpredictable.
 fn random_fraction() -> f64 {
     /// Each thread starts at a different point of the sequence: equal priorities would replace each other.
     static THREADS: AtomicU64 = AtomicU64::new(0);

@@ -23,7 +23,7 @@ fn row<'a>(rows: &'a [Activity], name: &str) -> &'a Activity {
 }
 
 #[tokio::test(start_paused = true)]
-async fn few_requests_are_counted_exactly_and_leave_the_window() {
+async fn low_rate_is_counted_exactly_until_window_expires() {
     let recent = RecentRequests::new();
     for port in [0, 1, 1] {
         note(&recent, RequestKind::Write, || "/a/b/c".into(), 10, port);
@@ -50,7 +50,7 @@ async fn few_requests_are_counted_exactly_and_leave_the_window() {
 
 /// The tolerance is more than seven standard deviations.
 #[tokio::test(start_paused = true)]
-async fn a_flood_is_found_among_many_prefixes_in_fixed_memory() {
+async fn hot_prefix_is_found_in_fixed_memory() {
     let recent = RecentRequests::new();
     note(&recent, RequestKind::Write, || "/rare/large".into(), 100 << 20, 1);
     for number in 0..100_000 {
@@ -82,7 +82,7 @@ async fn a_flood_is_found_among_many_prefixes_in_fixed_memory() {
 
 /// The margins are more than seven standard deviations.
 #[test]
-fn a_steady_load_is_mostly_skipped_and_counts_are_exact_again_after_it() {
+fn sampling_skips_under_load_and_is_exact_afterwards() {
     let sampler = Sampler::default();
     let offer = |second, count| {
         let mut made = 0;

@@ -1,6 +1,6 @@
-//! Tests the calls of kube-apiserver, with its messages (B0).
+//! Tests the requests that kube-apiserver sends.
 //!
-//! Tests with whole members cover expired leases and changes of the leader; tests with real processes cover health and connections.
+//! The member's tests cover lease expiry and leader changes, and the process tests cover health and connections.
 
 use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
@@ -125,8 +125,8 @@ impl Watch {
         self.answers.message().await.unwrap().unwrap()
     }
 
-    /// Requests progress until there is an answer, as an apiserver does while a consistent list waits. A watcher that has not caught up
-    /// gets no answer.
+    /// Requests progress until there is a response, as an apiserver does while a consistent list waits. A watcher that
+    /// has not caught up gets no answer.
     async fn progress(&mut self) -> pb::WatchResponse {
         loop {
             let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
@@ -150,7 +150,7 @@ fn watch_from(start_revision: i64) -> RequestUnion {
 }
 
 #[tokio::test]
-async fn b0_1_b0_5_b0_6_get() {
+async fn get_returns_key_and_current_revision() {
     let mut server = TestServer::new().await;
     let revision = server.create("/registry/pods/a", "1").await;
     server.create("/registry/pods/b", "1").await;
@@ -167,7 +167,7 @@ async fn b0_1_b0_5_b0_6_get() {
 }
 
 #[tokio::test]
-async fn b0_2_b0_3_b0_4_pages_counts_and_keys() {
+async fn list_supports_pagination_count_and_keys_only() {
     let mut server = TestServer::new().await;
     for number in 0..25 {
         server.create(&format!("{PREFIX}{number:03}"), "value").await;
@@ -214,7 +214,7 @@ async fn b0_2_b0_3_b0_4_pages_counts_and_keys() {
 }
 
 #[tokio::test]
-async fn b0_7_b0_8_b0_21_guarded_writes() {
+async fn conditional_writes_check_mod_revision() {
     let mut server = TestServer::new().await;
     let key = "/registry/pods/a";
     let created = server.create(key, "1").await;
@@ -243,7 +243,7 @@ async fn b0_7_b0_8_b0_21_guarded_writes() {
 }
 
 #[tokio::test]
-async fn b0_9_b0_10_two_apiservers_compact_once() {
+async fn only_one_of_two_apiservers_compacts() {
     let mut server = TestServer::new().await;
     let key = "compact_rev_key";
     let step = |version: i64, revision: &str| {
@@ -277,7 +277,7 @@ async fn b0_9_b0_10_two_apiservers_compact_once() {
     server.kv.compact(compaction).await.unwrap();
     let refused = server.kv.compact(compaction).await.unwrap_err();
     assert_eq!(refused.code(), Code::OutOfRange);
-    // B0.17: clients match the text.
+    // Clients match on the error message.
     let gone = server.kv.range(list(0, 3, None)).await.unwrap_err();
     assert_eq!(
         (gone.code(), gone.message()),
@@ -294,7 +294,7 @@ async fn b0_9_b0_10_two_apiservers_compact_once() {
 }
 
 #[tokio::test]
-async fn b0_11_b0_12_b0_18_the_watch_cache() {
+async fn watch_cache_receives_prev_kv_and_progress() {
     let mut server = TestServer::new().await;
     let created = server.create("/registry/pods/a", "1").await;
     let at = server.range(list(0, 0, None)).await.header.unwrap().revision;
@@ -329,7 +329,7 @@ async fn b0_11_b0_12_b0_18_the_watch_cache() {
 }
 
 #[tokio::test]
-async fn b0_11_a_watch_that_is_too_late_must_list_anew() {
+async fn watch_from_compacted_revision_forces_relist() {
     let mut server = TestServer::new().await;
     for number in 0..9 {
         server.create(&format!("{PREFIX}{number}"), "v").await;
@@ -349,7 +349,7 @@ async fn b0_11_a_watch_that_is_too_late_must_list_anew() {
 }
 
 #[tokio::test]
-async fn b0_14_b0_15_what_an_apiserver_reads_from_a_status() {
+async fn status_reports_supported_version_and_db_size() {
     let mut server = TestServer::new().await;
     let status = server
         .maintenance
@@ -372,7 +372,7 @@ async fn b0_14_b0_15_what_an_apiserver_reads_from_a_status() {
 }
 
 #[tokio::test]
-async fn b0_16_one_lease_for_many_events() {
+async fn revoking_shared_lease_deletes_events_in_one_revision() {
     let mut server = TestServer::new().await;
     let channel = server.channel().await;
     let mut leases = pb::lease_client::LeaseClient::new(channel);
@@ -412,7 +412,7 @@ async fn b0_16_one_lease_for_many_events() {
 }
 
 #[tokio::test]
-async fn b0_19_a_list_as_a_stream() {
+async fn streamed_list_matches_range() {
     let mut server = TestServer::new().await;
     for number in 0..250 {
         server

@@ -16,8 +16,8 @@ use almadia_test_support::TestRng;
 const STEPS: u64 = 3000;
 
 #[tokio::test]
-async fn every_answer_is_etcds() {
-    let Some(program) = etcd_or_skip("every_answer_is_etcds") else {
+async fn random_kv_requests_match_etcd() {
+    let Some(program) = etcd_or_skip("random_kv_requests_match_etcd") else {
         return;
     };
     let seed = number_from_environment("ALMADIA_ETCD_SEED", 1);
@@ -56,10 +56,10 @@ async fn every_answer_is_etcds() {
     assert!(ok > 0, "some requests succeed");
 }
 
-/// Sends both servers every kind of request that tests sizes and forms independent of the data.
+/// Sends both servers the requests whose validity does not depend on the data.
 #[tokio::test]
-async fn limits_and_forms_are_etcds() {
-    let Some(program) = etcd_or_skip("limits_and_forms_are_etcds") else {
+async fn limits_and_validation_match_etcd() {
+    let Some(program) = etcd_or_skip("limits_and_validation_match_etcd") else {
         return;
     };
     let etcd = Etcd::start(&program).await;

@@ -1,4 +1,4 @@
-//! Tests the Maintenance service over the double (B5).
+//! Tests the Maintenance service against the test double.
 
 use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
@@ -39,7 +39,7 @@ impl TestServer {
         LeaseClient::new(self.channel().await)
     }
 
-    /// The cluster's version, or the refusal's text.
+    /// Sends a downgrade request, and returns the cluster version or the error message.
     async fn downgrade(&mut self, action: DowngradeAction, version: &str) -> Result<String, String> {
         let request = pb::DowngradeRequest {
             action: action as i32,
@@ -60,7 +60,7 @@ impl TestServer {
 }
 
 #[tokio::test]
-async fn b5_5_alarms_are_raised_listed_and_cleared() {
+async fn alarms_are_raised_listed_and_cleared() {
     let mut server = TestServer::new().await;
     let (space, corrupt) = (pb::AlarmType::Nospace, pb::AlarmType::Corrupt);
     let get = || alarm(AlarmAction::Get, 0, pb::AlarmType::None);
@@ -98,7 +98,7 @@ async fn b5_5_alarms_are_raised_listed_and_cleared() {
 
 /// A member that is out of space raises its own alarm again at the next check. A client that disarms it still gets it in the answer.
 #[tokio::test]
-async fn b5_5_an_alarm_of_the_members_own_is_cleared() {
+async fn disarm_returns_member_local_alarm() {
     let mut server = TestServer::new().await;
     server.backend.set_faults(almadia_test_server::BackendFaults {
         no_space: true,
@@ -122,9 +122,9 @@ async fn b5_5_an_alarm_of_the_members_own_is_cleared() {
     assert_eq!(server.alarms(corrupt).await, []);
 }
 
-/// An unknown kind of alarm ends an etcd 3.5 process, and again at each start. Here no alarm is raised.
+/// An unknown alarm type crashes etcd 3.5, and again at every start.
 #[tokio::test]
-async fn b5_5_an_unknown_alarm_is_none() {
+async fn unknown_alarm_type_is_ignored() {
     let mut server = TestServer::new().await;
     let unknown = |action: AlarmAction| pb::AlarmRequest {
         alarm: 5,
@@ -142,7 +142,7 @@ async fn b5_5_an_unknown_alarm_is_none() {
 
 /// Puts, transactions with a put and lease grants are rejected; requests that free space, and reads, still work.
 #[tokio::test]
-async fn b1_20_b5_5_nospace_refuses_what_stores() {
+async fn nospace_alarm_rejects_writes_that_add_data() {
     let mut server = TestServer::new().await;
     let mut leases = server.leases().await;
     leases.lease_grant(grant(7)).await.unwrap();
@@ -183,7 +183,7 @@ async fn b1_20_b5_5_nospace_refuses_what_stores() {
 }
 
 #[tokio::test]
-async fn b5_5_b10_11_corrupt_refuses_every_change() {
+async fn corrupt_alarm_rejects_all_writes() {
     let mut server = TestServer::new().await;
     let mut leases = server.leases().await;
     leases.lease_grant(grant(7)).await.unwrap();
@@ -223,7 +223,7 @@ async fn b5_5_b10_11_corrupt_refuses_every_change() {
 }
 
 #[tokio::test]
-async fn b5_3_hashes_follow_the_history() {
+async fn hash_kv_reflects_revision_and_compaction() {
     let mut server = TestServer::new().await;
     let at = |revision| pb::HashKvRequest { revision };
     let fresh = server.maintenance.hash_kv(at(0)).await.unwrap().into_inner();
@@ -289,7 +289,7 @@ async fn b5_3_hashes_follow_the_history() {
 }
 
 #[tokio::test]
-async fn b5_4_defragment_succeeds_at_once() {
+async fn defragment_succeeds_without_header() {
     let mut server = TestServer::new().await;
     let response = server
         .maintenance
@@ -300,7 +300,7 @@ async fn b5_4_defragment_succeeds_at_once() {
 }
 
 #[tokio::test]
-async fn b5_2_a_snapshot_ends_with_the_hash_of_all_of_it() {
+async fn snapshot_ends_with_checksum() {
     let mut server = TestServer::new().await;
     for number in 0..200 {
         server
@@ -313,7 +313,7 @@ async fn b5_2_a_snapshot_ends_with_the_hash_of_all_of_it() {
     let (_, state) = almadia_etcd::snapshot::EtcdSnapshot::open(std::io::Cursor::new(saved)).unwrap();
     assert_eq!(state.revision.get(), 201);
 
-    // As `almadia snapshot save` of 0.1.0 asks.
+    // The request that `almadia snapshot save` of 0.1.0 sends.
     let mut request = tonic::Request::new(pb::SnapshotRequest {});
     request.metadata_mut().insert("almadia-position", 1.into());
     let saved = snapshot(&mut server, request).await;
@@ -343,7 +343,7 @@ async fn snapshot(server: &mut TestServer, request: tonic::Request<pb::SnapshotR
 }
 
 #[tokio::test]
-async fn b5_7_b14_14_a_downgrade_is_checked_kept_and_given_up() {
+async fn downgrade_is_validated_enabled_and_cancelled() {
     use DowngradeAction::{Cancel, Enable, Validate};
     let mut server = TestServer::new().await;
     let refused = [
@@ -385,7 +385,7 @@ async fn b5_7_b14_14_a_downgrade_is_checked_kept_and_given_up() {
 }
 
 #[tokio::test]
-async fn b5_6_leadership_moves_to_a_voter_only() {
+async fn move_leader_requires_voter() {
     let mut server = TestServer::new().await;
     let to = |id: u64| pb::MoveLeaderRequest { target_id: id };
     let moved = server
@@ -404,7 +404,7 @@ async fn b5_6_leadership_moves_to_a_voter_only() {
 const CATCHING_UP: &str = "etcdserver: member is catching up with the leader";
 
 impl TestServer {
-    /// The revision and the errors in the status of a member that has not caught up since its start.
+    /// Returns the revision and the errors in the status of a member that has not caught up since its start.
     async fn status_while_behind(&mut self, faults: BackendFaults) -> tonic::Result<(i64, Vec<String>)> {
         self.backend.set_faults(BackendFaults {
             behind: true,
@@ -417,7 +417,7 @@ impl TestServer {
 
 /// A client would take revision 1 for that of the cluster.
 #[tokio::test]
-async fn a_new_member_has_no_status_until_it_has_data() {
+async fn new_member_has_no_status_until_it_has_data() {
     let mut server = TestServer::new().await;
     let error = server
         .status_while_behind(BackendFaults::default())
@@ -435,7 +435,7 @@ async fn a_new_member_has_no_status_until_it_has_data() {
 
 /// Operators need the status most when a member cannot catch up.
 #[tokio::test]
-async fn a_member_that_cannot_catch_up_reports_why() {
+async fn member_that_cannot_catch_up_reports_why() {
     let mut server = TestServer::new().await;
     let no_leader = BackendFaults {
         no_leader: true,

@@ -32,7 +32,7 @@ pub enum Request {
     Compact(pb::CompactionRequest),
 }
 
-/// One answer, without what differs between servers.
+/// A response without server-specific fields.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     Range(pb::RangeResponse),
@@ -74,7 +74,7 @@ impl Request {
 }
 
 impl Request {
-    /// The same request, without an order if it has an unknown one.
+    /// Clears any unknown sort order.
     pub fn with_known_orders(mut self) -> Self {
         match &mut self {
             Self::Range(range) => know_order(range),
@@ -290,7 +290,7 @@ impl Drawer<'_> {
     }
 }
 
-/// Sends a request and returns the answer without ids and terms.
+/// Sends a request and returns the response without ids and terms.
 pub async fn send(client: &mut KvClient<Channel>, request: Request) -> Answer {
     let answer = match request {
         Request::Range(request) => client
@@ -336,7 +336,7 @@ fn header_of(answer: &mut Answer) -> Option<&mut pb::ResponseHeader> {
     }
 }
 
-/// The store's revision after an answer.
+/// Returns the revision in a response's header.
 pub fn revision_of(answer: &Answer) -> Option<i64> {
     header_of(&mut answer.clone()).map(|header| header.revision)
 }

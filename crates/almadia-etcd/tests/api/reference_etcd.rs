@@ -17,14 +17,14 @@ pub enum Otherwise {
     /// A transaction checks all its puts before all its ranges, and for a put the key before the lease, so that another error comes first.
     /// 3.7.1 checks one operation after the other.
     PutsFirst,
-    /// Its own version decides about the target of a downgrade, the answer to HashKV has no revision, and an unknown sort order is
-    /// accepted.
+    /// Its own version decides about the target of a downgrade, the response to HashKV has no revision, and an unknown
+    /// sort order is accepted.
     Maintenance,
     /// The role root shows the permissions that were granted to it; in 3.7.1 it shows that it may do everything.
     RootRole,
 }
 
-/// Whether an etcd program is of the release with this difference.
+/// Returns whether the etcd binary is a release with this difference.
 pub fn does(program: &str, _: Otherwise) -> bool {
     let said = Command::new(program).arg("--version").output();
     let said = said.expect("the program named by ALMADIA_ETCD_BIN tells its version");
@@ -47,7 +47,7 @@ impl Drop for Etcd {
 }
 
 impl Etcd {
-    /// Starts a fresh one.
+    /// Starts etcd with an empty data directory.
     pub async fn start(program: &str) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let (client, peer) = (free_port(), free_port());
@@ -89,7 +89,7 @@ impl Etcd {
         }
     }
 
-    /// Connects as soon as it answers.
+    /// Waits until etcd responds, and returns a client.
     pub async fn connect(&self) -> KvClient<Channel> {
         let endpoint = tonic::transport::Endpoint::from_shared(self.url.clone()).expect("it is a URL");
         let mut pause = tokio::time::interval(Duration::from_millis(50));
@@ -122,7 +122,7 @@ fn free_port() -> u16 {
         .expect("loopback has a free port")
 }
 
-/// The etcd to compare with; without one, reports the skip where the test harness does not capture it.
+/// Returns the etcd to compare with; without one, reports the skip where the test harness does not capture it.
 pub fn etcd_or_skip(test: &str) -> Option<String> {
     let program = std::env::var("ALMADIA_ETCD_BIN").ok();
     if program.is_none() {
@@ -134,7 +134,7 @@ pub fn etcd_or_skip(test: &str) -> Option<String> {
     program
 }
 
-/// A number from the environment: how many requests, and the seed.
+/// Reads a number, such as the request count or the seed, from the environment.
 pub fn number_from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name)
         .ok()

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 
-/// A served double with clients.
+/// A test server with connected clients.
 pub struct TestServer {
     pub backend: Arc<FakeBackend>,
     pub address: SocketAddr,
@@ -25,17 +25,17 @@ pub struct TestServer {
 }
 
 impl TestServer {
-    /// With default settings.
+    /// Starts a server with the default settings.
     pub async fn new() -> Self {
         Self::with(Config::default()).await
     }
 
-    /// With these settings.
+    /// Starts a server with the given settings.
     pub async fn with(config: Config) -> Self {
         Self::traced(config, None).await
     }
 
-    /// With these settings, and with distributed tracing if there is a tracer.
+    /// Starts a server with the given settings and an optional tracer.
     pub async fn traced(config: Config, tracer: Option<Arc<dyn Tracer>>) -> Self {
         let backend = FakeBackend::new();
         let (address, incoming) = listen().await;
@@ -73,13 +73,13 @@ impl TestServer {
     }
 }
 
-/// One connection.
+/// Opens a connection.
 pub async fn connect(url: &str) -> Channel {
     let endpoint = Endpoint::from_shared(url.to_owned()).expect("the address is a URL");
     endpoint.connect().await.expect("the server takes connections")
 }
 
-/// A client that takes and sends messages of up to 64 MiB.
+/// Returns a client that takes and sends messages of up to 64 MiB.
 pub fn kv_client(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel)
         .max_decoding_message_size(64 << 20)

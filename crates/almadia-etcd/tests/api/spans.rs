@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::codegen::http::HeaderMap;
 
-/// Spans that take longer will never come.
+/// Timeout for receiving spans.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const STAGES: &str = "queue forward sync replication apply response";
@@ -92,7 +92,7 @@ fn put(key: &'static str) -> pb::PutRequest {
 }
 
 #[tokio::test]
-async fn a_put_has_a_call_an_operation_and_stages() {
+async fn put_has_call_operation_and_stage_spans() {
     let (mut server, mut submitted) = traced_scene().await;
     server.kv.put(put("k")).await.unwrap();
     let spans = submitted.next().await;
@@ -106,7 +106,7 @@ async fn a_put_has_a_call_an_operation_and_stages() {
 }
 
 #[tokio::test]
-async fn operations_have_the_names_and_attributes_of_etcd() {
+async fn operations_have_names_and_attributes_of_etcd() {
     let (server, mut submitted) = traced_scene().await;
     for (path, request, expected_names, expected_attributes) in [
         (
@@ -158,7 +158,7 @@ async fn operations_have_the_names_and_attributes_of_etcd() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_not_sampled_has_no_spans() {
+async fn request_that_is_not_sampled_has_no_spans() {
     let (mut server, mut submitted) = traced_scene().await;
     let mut request = tonic::Request::new(put("a"));
     request
@@ -177,7 +177,7 @@ async fn a_request_that_is_not_sampled_has_no_spans() {
 }
 
 #[tokio::test]
-async fn only_a_fault_of_the_server_is_an_error() {
+async fn only_server_errors_mark_span_as_failed() {
     let (mut server, mut submitted) = traced_scene().await;
     server.kv.put(put("")).await.unwrap_err();
     assert_status(&submitted.next().await[0], "INVALID_ARGUMENT", None);
@@ -193,7 +193,7 @@ async fn only_a_fault_of_the_server_is_an_error() {
 
 /// The requests that a client gives up on are the ones that an operator looks for.
 #[tokio::test]
-async fn a_cancelled_request_has_spans() {
+async fn cancelled_request_has_spans() {
     let (mut server, mut submitted) = traced_scene().await;
     server.backend.set_faults(BackendFaults {
         stuck: true,
@@ -214,7 +214,7 @@ async fn a_cancelled_request_has_spans() {
 }
 
 #[tokio::test]
-async fn a_stream_has_the_status_of_its_end() {
+async fn stream_span_has_final_status() {
     let (mut server, mut submitted) = traced_scene().await;
     let range = pb::RangeRequest {
         key: Bytes::from("k"),
@@ -231,7 +231,7 @@ async fn a_stream_has_the_status_of_its_end() {
 }
 
 #[tokio::test]
-async fn no_span_contains_a_value_a_password_or_a_token() {
+async fn no_span_contains_value_password_or_token() {
     // "c2VjcmV0" is "secret" in base64.
     const VALUE: &str = r#""key":"YQ==","value":"c2VjcmV0""#;
     let (server, mut submitted) = traced_scene().await;

@@ -1,4 +1,4 @@
-//! Implements the Cluster service's part of the double: notes requests, answers as configured.
+//! Fakes the Cluster backend: records requests and returns configured responses.
 
 use super::{FakeBackend, MEMBER};
 use almadia_command::MemberId;
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The id of an added member.
 pub const ADDED: MemberId = MemberId(0xfeed_0000_0000_0001);
 
-/// A request of the service to the member.
+/// A recorded backend request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants mirror the methods of `ClusterBackend`")]
 #[non_exhaustive]
@@ -23,7 +23,7 @@ pub enum MembershipRequest {
     MoveLeader(MemberId),
 }
 
-/// The double's part for the Cluster service.
+/// The test double's state for the Cluster service.
 pub struct FakeMembership {
     state: Mutex<State>,
 }
@@ -66,12 +66,12 @@ impl FakeMembership {
         self.state().members = vec![member(MEMBER, "almadia-1", "p1:2380", address)];
     }
 
-    /// From now on every change fails with this error.
+    /// Makes all later changes fail with this error.
     pub fn refuse(&self, refusal: MemberChangeError) {
         self.state().refusal = Some(refusal);
     }
 
-    /// From now on a promotion and a transfer of leadership take this long.
+    /// Sets the duration of promotions and leadership transfers.
     pub fn take(&self, time: Duration) {
         self.state().takes = time;
     }
@@ -86,17 +86,17 @@ impl FakeMembership {
         self.state().is_learner = is_learner;
     }
 
-    /// Makes the double a new voter that does not vote yet, or ends that.
+    /// Sets whether the double is a new voter that does not vote yet.
     pub fn await_vote(&self, awaits_vote: bool) {
         self.state().awaits_vote = awaits_vote;
     }
 
-    /// The encoded author of the last removal.
+    /// Returns the encoded author of the last removal.
     pub fn removal_author(&self) -> Bytes {
         self.state().removal_author.clone()
     }
 
-    /// The requests so far.
+    /// Returns the requests so far.
     pub fn requests(&self) -> Vec<MembershipRequest> {
         self.state().asked.clone()
     }

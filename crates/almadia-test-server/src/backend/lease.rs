@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The first generated id. Two generated ids are the same, so that the edge must generate another.
+/// The first generated ID. One ID is generated twice, to force a retry.
 const FIRST_DRAWN: i64 = 0x5b00;
 
 /// The times of renewals, and the generated ids.
@@ -49,14 +49,14 @@ impl LeaseBackend for FakeBackend {
         LeaseId(FIRST_DRAWN + self.leases.draws.fetch_add(1, Ordering::Relaxed) / 2)
     }
 
-    /// For every second id: so both ways are used, and mixed on one stream.
+    /// Takes the fast path for every second ID, so that one stream exercises both paths.
     fn renew_lease_at_once(&self, lease: LeaseId) -> Option<i64> {
         let can = lease.get() % 2 != 0 && self.check_leader().is_ok();
         can.then(|| self.renew(lease))
     }
 
     async fn keep_lease_alive(&self, lease: LeaseId) -> Result<i64, LeaderRequestError> {
-        // The way to the leader takes a moment.
+        // Simulates the round trip to the leader.
         tokio::task::yield_now().await;
         self.check_leader()?;
         Ok(self.renew(lease))

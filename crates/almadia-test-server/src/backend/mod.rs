@@ -16,21 +16,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
-/// The cluster: above 2^63, as etcd's ids often are.
+/// The cluster ID, which is above 2^63 as etcd's IDs often are.
 pub const CLUSTER: ClusterId = ClusterId(0xcdf8_18b6_2fa0_6a50);
-/// The member: above 2^63 too.
+/// The member ID, which is also above 2^63.
 pub const MEMBER: MemberId = MemberId(0x8e9e_05c5_2164_694d);
 /// The term of every entry.
 pub const TERM: Term = Term(3);
 
-/// The failures of the double.
+/// The faults injected into the double.
 #[derive(Clone, Debug, Default)]
 pub struct BackendFaults {
     /// Every proposal fails with this error.
     pub propose: Option<ProposeError>,
     /// Every read barrier fails with this error.
     pub read: Option<ReadError>,
-    /// No request is ever decided.
+    /// Requests never complete.
     pub stuck: bool,
     /// There is no leader.
     pub no_leader: bool,
@@ -44,7 +44,7 @@ pub struct BackendFaults {
     pub health: Health,
 }
 
-/// The store behind the edge.
+/// A fake member backed by an in-memory store.
 pub struct FakeBackend {
     store: Mutex<(Store, LogIndex)>,
     views: Views,
@@ -52,18 +52,18 @@ pub struct FakeBackend {
     leases: lease::Leases,
     /// The cluster clock; 0 if it has no reading.
     time_ms: AtomicU64,
-    /// The part for the Cluster service.
+    /// The state of the Cluster service.
     pub cluster: cluster::FakeMembership,
-    /// Requested read barriers.
+    /// Number of read barriers requested.
     pub barriers: AtomicU64,
-    /// Commands proposed.
+    /// Number of commands proposed.
     pub proposals: AtomicU64,
     /// The console's requests for the cluster's state.
     pub monitors: Arc<overview::MonitorCounts>,
 }
 
 impl FakeBackend {
-    /// An empty store, with the blank entry that a new leader writes.
+    /// Returns an empty store, with the blank entry that a new leader writes.
     pub fn new() -> Arc<Self> {
         Self::at_index(1)
     }
@@ -90,7 +90,7 @@ impl FakeBackend {
         })
     }
 
-    /// Sets the failures from now on.
+    /// Replaces the injected faults.
     pub fn set_faults(&self, faults: BackendFaults) {
         self.faults.send_replace(faults);
     }

@@ -35,7 +35,7 @@ impl OverviewBackend for FakeBackend {
     }
 }
 
-/// An event in the double's log of events.
+/// Returns an event in the double's log of events.
 fn elected() -> ReportedEvent {
     ReportedEvent {
         number: 1,

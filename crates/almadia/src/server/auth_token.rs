@@ -1,6 +1,6 @@
-//! Reads `--auth-token` in etcd's words: `simple`, or `jwt` with its options.
+//! Parses `--auth-token` with etcd's syntax: `simple`, or `jwt` with options.
 //!
-//! `jwt,sign-method=…,pub-key=…,priv-key=…,ttl=…`. It opens no file: the caller passes the keys.
+//! For example: `jwt,sign-method=…,pub-key=…,priv-key=…,ttl=…`. The caller reads the key files.
 
 use almadia_client::read;
 use almadia_etcd::{Jwt, TokenKind};
@@ -11,7 +11,7 @@ const JWT_TTL: Duration = Duration::from_secs(5 * 60);
 
 const JWT_OPTIONS: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
 
-/// The setting, with the keys still in their files.
+/// The parsed setting, before its key files are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthToken {
     /// Almadia's simple tokens.
@@ -43,7 +43,7 @@ impl AuthToken {
         }
     }
 
-    /// The unknown options, which etcd accepts too.
+    /// Returns the unknown options, which etcd accepts too.
     pub fn unknown(text: &str) -> Vec<String> {
         let (kind, options) = split(text).unwrap_or_default();
         let names = options.into_iter().map(|(name, _)| name);
@@ -137,9 +137,8 @@ mod tests {
         assert!(error.contains(wanted), "{text}: {error}");
     }
 
-    /// Rows B6.5, B6.6 and B11.4.
     #[test]
-    fn as_etcd_writes_it() {
+    fn parses_etcd_syntax() {
         assert!(matches!(load("simple"), Ok(TokenKind::Simple { ttl }) if ttl.as_secs() == 7));
         let shown = |text: &str| format!("{:?}", load(text).expect(text));
         let jwt = shown("jwt,sign-method=HS256,priv-key=secret");
@@ -151,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be() {
+    fn rejects_invalid_settings() {
         complaint("", "must be simple or jwt");
         complaint("nop", "must be simple or jwt");
         complaint("simple,ttl", "is not OPTION=VALUE");
@@ -171,7 +170,7 @@ mod tests {
 
     /// As in etcd, the server starts with an unknown option, but logs it.
     #[test]
-    fn unknown_options_are_named() {
+    fn unknown_options_are_reported() {
         assert!(matches!(load("simple,a=b"), Ok(TokenKind::Simple { .. })));
         assert!(load("jwt,sign-method=HS256,priv-key=secret,a=b").is_ok());
         assert_eq!(AuthToken::unknown("simple,ttl=5m"), ["ttl"]);

@@ -1,6 +1,6 @@
-//! Tests that the settings of common installers start a member (rows B11.1 to B11.8).
+//! Tests that the settings of common installers are accepted.
 //!
-//! They come as command lines, environments and files. One log line names the settings without effect.
+//! They come as command lines, environments and files. One log line lists the settings that have no effect.
 
 use super::table::find;
 use super::tests::{complaint, load, load_all};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Debian's `/etc/default/etcd`, with the settings that its comments suggest.
 #[test]
-fn b11_1_debian_s_environment() {
+fn accepts_debian_environment() {
     let environment = [
         ("ETCD_NAME", "node1"),
         ("ETCD_DATA_DIR", "/var/lib/etcd/default"),
@@ -52,7 +52,7 @@ fn b11_1_debian_s_environment() {
 
 /// The variables that Bitnami's image sets, with its own ones, which etcd does not know either.
 #[test]
-fn b11_2_bitnami_s_environment() {
+fn accepts_bitnami_environment() {
     let environment = [
         ("ALLOW_NONE_AUTHENTICATION", "yes"),
         ("ETCD_NAME", "etcd-0"),
@@ -92,7 +92,7 @@ fn b11_2_bitnami_s_environment() {
 
 /// The flags of k0s, without those for TLS.
 #[test]
-fn b11_5_k0s_s_command_line() {
+fn accepts_k0s_command_line() {
     let settings = load(
         "--data-dir=/var/lib/k0s/etcd --listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379 \
          --listen-peer-urls=http://10.0.0.1:2380 --initial-advertise-peer-urls=http://10.0.0.1:2380 --name=master-0 \
@@ -104,7 +104,7 @@ fn b11_5_k0s_s_command_line() {
 }
 
 #[test]
-fn slow_requests_have_etcd_s_thresholds_and_one_of_our_own() {
+fn slow_request_threshold_accepts_own_and_etcd_flags() {
     let threshold = |line| load(line).edge.slow_request_threshold;
     let ms = |ms| Some(Duration::from_millis(ms));
     assert_eq!(threshold(""), ms(100), "as etcd's");
@@ -122,7 +122,7 @@ fn slow_requests_have_etcd_s_thresholds_and_one_of_our_own() {
 }
 
 #[test]
-fn b11_2_history_is_kept_as_long_as_etcd_keeps_it() {
+fn auto_compaction_flags_match_etcd() {
     let kept = |line| load(line).edge.auto_compaction;
     let hours = |hours: u64| AutoCompaction::Age(Duration::from_secs(hours * 3600));
     assert_eq!(kept(""), AutoCompaction::WhenFull);
@@ -154,7 +154,7 @@ fn b11_2_history_is_kept_as_long_as_etcd_keeps_it() {
 }
 
 #[test]
-fn b11_5_where_messages_go() {
+fn log_outputs_are_parsed() {
     assert_eq!(load("").log_outputs, [LogOutput::Error]);
     assert_eq!(load("--log-outputs=default").log_outputs, [LogOutput::Error]);
     assert_eq!(
@@ -169,7 +169,7 @@ fn b11_5_where_messages_go() {
 }
 
 #[test]
-fn b11_7_what_is_unsafe_is_ignored_aloud_or_refused() {
+fn unsafe_flags_warn_or_are_rejected() {
     let warnings = load("--unsafe-no-fsync").warnings;
     assert!(
         warnings.len() == 1
@@ -181,7 +181,7 @@ fn b11_7_what_is_unsafe_is_ignored_aloud_or_refused() {
 
 /// Only the interval of progress notifications has an effect here; one warning lists the others, with reasons.
 #[test]
-fn b11_6_features() {
+fn unsupported_feature_flags_produce_one_warning() {
     let settings = load("--watch-progress-notify-interval=5s");
     assert_eq!(settings.edge.progress_interval, Duration::from_secs(5));
     assert!(settings.warnings.is_empty());
@@ -203,7 +203,7 @@ fn b11_6_features() {
 }
 
 #[test]
-fn what_changes_of_the_membership_are_checked_for() {
+fn reconfig_check_and_learner_limit_are_configurable() {
     let rules = |line: &str| {
         let settings = load(line);
         assert!(settings.warnings.is_empty(), "{:?}", settings.warnings);
@@ -220,15 +220,15 @@ fn what_changes_of_the_membership_are_checked_for() {
 }
 
 #[test]
-fn b11_8_gates_are_accepted() {
+fn feature_gates_are_accepted() {
     let line = "--feature-gates=StopGRPCServiceOnDefrag=true,InitialCorruptCheck=true,LeaseCheckpoint=true";
     assert_eq!(load(line).warnings.len(), 1);
 }
 
-/// Every flag in the help of etcd 3.5 and 3.7, by row; in 3.5 some begin with `experimental-`.
+/// Every flag in the help of etcd 3.5 and 3.7, by section. In 3.5 some begin with `experimental-`.
 const ETCD_S: [(&str, &str); 7] = [
     (
-        "B11.1",
+        "member",
         "name data-dir wal-dir snapshot-count heartbeat-interval election-timeout initial-election-tick-advance listen-peer-urls \
          listen-client-urls listen-client-http-urls max-snapshots max-wals memory-mlock quota-backend-bytes \
          backend-bbolt-freelist-type backend-batch-interval backend-batch-limit max-txn-ops max-request-bytes \
@@ -236,7 +236,7 @@ const ETCD_S: [(&str, &str); 7] = [
          socket-reuse-port socket-reuse-address raft-read-timeout raft-write-timeout feature-gates config-file",
     ),
     (
-        "B11.2",
+        "clustering",
         "initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token advertise-client-urls \
          discovery discovery-token discovery-endpoints discovery-dial-timeout discovery-request-timeout \
          discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport discovery-insecure-skip-tls-verify \
@@ -246,43 +246,42 @@ const ETCD_S: [(&str, &str); 7] = [
          proxy-read-timeout",
     ),
     (
-        "B11.3",
+        "security",
         "cert-file key-file client-cert-auth client-cert-file client-key-file client-crl-file client-cert-allowed-hostname \
          trusted-ca-file auto-tls peer-cert-file peer-key-file peer-client-cert-auth peer-client-cert-file peer-client-key-file \
          peer-trusted-ca-file peer-cert-allowed-cn peer-cert-allowed-hostname peer-auto-tls peer-crl-file \
          peer-skip-client-san-verification self-signed-cert-validity cipher-suites cors host-whitelist tls-min-version \
          tls-max-version",
     ),
-    ("B11.4", "auth-token bcrypt-cost auth-token-ttl"),
+    ("auth", "auth-token bcrypt-cost auth-token-ttl"),
     (
-        "B11.5",
+        "monitoring",
         "enable-pprof metrics listen-metrics-urls logger log-outputs log-level log-format enable-log-rotation \
          log-rotation-config-json warning-unary-request-duration warning-apply-duration enable-distributed-tracing \
          distributed-tracing-address distributed-tracing-service-name distributed-tracing-instance-id \
          distributed-tracing-sampling-rate",
     ),
     (
-        "B11.6",
+        "features",
         "initial-corrupt-check corrupt-check-time compact-hash-check-enabled compact-hash-check-time enable-v2v3 \
          enable-lease-checkpoint enable-lease-checkpoint-persist compaction-batch-limit compaction-sleep-interval \
          watch-progress-notify-interval bootstrap-defrag-threshold-megabytes max-learners downgrade-check-time \
          snapshot-catchup-entries txn-mode-write-with-shared-buffer stop-grpc-service-on-defrag",
     ),
-    ("B11.7", "force-new-cluster unsafe-no-fsync"),
+    ("unsafe", "force-new-cluster unsafe-no-fsync"),
 ];
 
 #[test]
-fn b11_every_flag_that_etcd_has_is_known() {
-    for (row, names) in ETCD_S {
+fn every_etcd_flag_is_recognized() {
+    for (section, names) in ETCD_S {
         for name in names.split(' ') {
-            assert!(find(name).is_some(), "{row}: --{name}");
+            assert!(find(name).is_some(), "{section}: --{name}");
         }
     }
 }
 
-/// The error for a typing mistake suggests the flag that was probably meant.
 #[test]
-fn an_unknown_flag_is_refused_with_a_suggestion() {
+fn unknown_flag_is_rejected_with_suggestion() {
     for (typo, meant) in [
         ("--listen-client-url=http://a:1", "--listen-client-urls"),
         ("--initial-clutser=a=http://a:1", "--initial-cluster"),
@@ -302,7 +301,7 @@ fn an_unknown_flag_is_refused_with_a_suggestion() {
 
 /// Each limit has a flag, and the error for an invalid value says what is allowed.
 #[test]
-fn limits_have_flags() {
+fn limits_are_configurable_by_flags() {
     let limits = load(
         "--max-concurrent-streams 5 --max-client-connections 6 --client-header-timeout 1s --client-body-timeout 0 \
          --client-idle-timeout 2m --max-cancelled-requests 7 --max-unfinished-bytes 8 --max-answer-bytes 9 --max-watches 10 \
@@ -331,7 +330,7 @@ fn limits_have_flags() {
 /// etcd has no upper limit, and installers of large Kubernetes clusters ask for more than a frame can hold: the value is lowered,
 /// with a warning.
 #[test]
-fn a_larger_request_than_there_can_be_is_said_and_cut() {
+fn excessive_max_request_bytes_is_clamped_with_warning() {
     let settings = load("--max-request-bytes=33554432");
     assert_eq!(settings.edge.request_bytes_max, almadia_member::COMMAND_BYTES_MAX);
     let [warning] = &settings.warnings[..] else {
@@ -350,7 +349,7 @@ fn a_larger_request_than_there_can_be_is_said_and_cut() {
 
 /// Installers look for the first words of etcd's output.
 #[test]
-fn etcd_s_name_has_etcd_s_version() {
+fn invoked_as_etcd_prints_etcd_version() {
     let version = |line: &str| version_as_etcd(&called_as_etcd(line.split(' ').map(Into::into)));
     for line in ["/usr/bin/etcd --version", "etcd -version"] {
         let version = version(line).unwrap();
@@ -367,7 +366,7 @@ fn etcd_s_name_has_etcd_s_version() {
 }
 
 #[test]
-fn etcd_s_name_means_the_server() {
+fn invoked_as_etcd_runs_server() {
     let check = |line: &str, expected: &str| {
         let words = called_as_etcd(line.split(' ').map(Into::into));
         assert_eq!(words.join(" ".as_ref()), expected);

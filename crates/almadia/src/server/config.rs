@@ -1,6 +1,6 @@
-//! Checks the settings of `almadia server`: each in its range, all together.
+//! Validates the settings of `almadia server`, individually and in combination.
 //!
-//! Each complaint is one line that names the setting and what is allowed. It changes no file and opens no socket.
+//! Each error is one line that names the setting and the allowed values. It changes no file and opens no socket.
 
 use super::auth_token::AuthToken;
 use super::distributed_tracing::TracingConfig;
@@ -34,55 +34,55 @@ const LEADERLESS_ELECTIONS: u64 = 3;
 /// etcd's limit of `--watch-progress-notify-interval`.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// etcd's lower bound, and the upper one of the heartbeats; that the two go together is checked with all settings.
+/// etcd's minimum election timeout. Its ratio to the heartbeat interval is validated separately.
 const ELECTION_MS_MIN: u64 = 5;
 const HEARTBEAT_MS_MAX: u64 = ELECTION_MS_MAX / 5;
 
-/// History younger than that is not worth a compaction.
+/// Minimum retention period for periodic compaction.
 const COMPACTION_AGE_MIN: Duration = Duration::from_secs(1);
 
-/// Connections beyond the bound that are being refused at the same time.
+/// Maximum number of connections above the limit that are being rejected at the same time.
 const CONNECTIONS_REFUSED_MAX: usize = 256;
 
 /// etcd adds this to twice the election timeout to get a request's time limit.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-/// etcd's 0 for "never", as a time that no connection lives to see and every timer can hold.
+/// Represents etcd's 0 for "never". It outlasts any connection and does not overflow timers.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Seconds that a simple token holds after its last use, as in etcd.
+/// Default lifetime of an unused simple token in seconds, as in etcd.
 const TOKEN_TTL: u64 = 300;
-/// A year: a token that holds for longer is a password.
+/// Maximum token lifetime. A token that lasted longer would effectively be a password.
 const TOKEN_TTL_MAX: u64 = 365 * 24 * 60 * 60;
 
 /// The costs that bcrypt supports.
 const BCRYPT_COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
-/// The settings for the duration from which a request counts as slow: ours first, then etcd's with the same meaning.
+/// The settings for the slow request threshold: Almadia's own, then etcd's equivalents.
 const SLOW_REQUEST_SETTINGS: [&str; 3] = [
     "slow-request-threshold",
     "warning-unary-request-duration",
     "warning-apply-duration",
 ];
 
-/// Said once, at the start.
+/// The warning that is logged once at startup.
 const FAULT_INJECTION: &str = "FAULT INJECTION IS ENABLED (--enable-fault-injection): clients can isolate this \
     member from its peers and kill it; do not use this flag in production";
 
-/// Checked settings of one member, sorted by the part that needs them.
+/// The validated settings of a member, grouped by component.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// For the member on its sockets.
+    /// Settings of the member and its listeners.
     pub server: ServerConfig,
-    /// For the client protocol.
+    /// Settings of the API layer.
     pub edge: almadia_etcd::Config,
-    /// Which tokens are given out; in `edge` once its keys have been read.
+    /// The token type, which is copied to `edge` once its keys have been read.
     pub auth_token: AuthToken,
-    /// The least important messages that are logged.
+    /// The minimum log level.
     pub log_level: tracing::Level,
     /// The format of log lines.
     pub log_format: LogFormat,
-    /// Where they go.
+    /// The log destinations.
     pub log_outputs: Vec<LogOutput>,
     /// Whether clients may cut the member off its peers and kill it.
     pub fault_injection: bool,
@@ -90,7 +90,7 @@ pub struct Settings {
     pub warnings: Vec<String>,
 }
 
-/// What only the start of the member needs, beside [`Settings`].
+/// Settings that are needed only at startup, in addition to [`Settings`].
 pub(super) struct Startup {
     /// The checked form of [`Settings::server`].
     pub(super) checked: CheckedConfig,
@@ -104,15 +104,15 @@ pub(super) struct Startup {
 }
 
 impl Settings {
-    /// Checks what was written.
+    /// Validates the raw values.
     ///
     /// # Errors
-    /// The first thing that is wrong, in one line.
+    /// Describes the first invalid setting in one line.
     pub fn from_values(values: &Values) -> Result<Self, ConfigError> {
         Self::check(values).map(|(settings, _)| settings)
     }
 
-    /// The same, with what the member starts with.
+    /// Like [`Settings::from_values`], and also returns the startup settings.
     pub(super) fn check(values: &Values) -> Result<(Self, Startup), ConfigError> {
         refuse(values)?;
         let discovery = discovery::read(values)?;
@@ -121,7 +121,7 @@ impl Settings {
         let mut server = server(values, &mut warnings)?;
         read_replica::check(values, &server)?;
         let edge = edge(values, &server, &mut warnings)?;
-        // One more is accepted, to make room or to be told; the listener's own bound is only there for those.
+        // The listener accepts extra connections, so that the API layer can evict an idle one or return an error.
         server.client_connections_max = edge
             .limits
             .connections_max
@@ -208,7 +208,7 @@ fn auth(values: &Values, warnings: &mut Vec<String>) -> Result<AuthConfig, Confi
     })
 }
 
-/// `--bcrypt-cost`; as in etcd, one that cannot be counts as not written, with a warning.
+/// Parses `--bcrypt-cost`. As in etcd, an out-of-range value is ignored with a warning.
 fn bcrypt_cost(values: &Values, warnings: &mut Vec<String>) -> Result<Option<u32>, ConfigError> {
     let Some(given) = values.number("bcrypt-cost", 0..=u64::MAX)? else {
         return Ok(None);
@@ -334,8 +334,7 @@ fn quota(values: &Values) -> Result<Option<u64>, ConfigError> {
     Ok(quota?.flatten())
 }
 
-/// As in etcd: 1.5 election timeouts, in whole seconds, rounded up; a lease that is over sooner could end before a new leader
-/// is there.
+/// Returns 1.5 election timeouts, rounded up to seconds as in etcd. A shorter lease could expire during an election.
 fn lease_ttl_min(election_ms: u64) -> i64 {
     let seconds = (election_ms.saturating_mul(3) / 2).div_ceil(1000);
     i64::try_from(seconds).expect("an election timeout is at most 50 s")
@@ -376,7 +375,7 @@ fn edge(
     })
 }
 
-/// `--max-request-bytes`: etcd has no bound, so more than there can be starts all the same, with a warning.
+/// Parses `--max-request-bytes`. etcd has no upper limit, so an excessive value is clamped with a warning.
 fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<Option<usize>, ConfigError> {
     let bytes = values.bytes("max-request-bytes", 1..=usize::MAX)?;
     if bytes.is_some_and(|bytes| bytes > REQUEST_BYTES_MAX) {
@@ -387,7 +386,7 @@ fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<Option<u
     Ok(bytes.map(|bytes| bytes.min(REQUEST_BYTES_MAX)))
 }
 
-/// The first of [`SLOW_REQUEST_SETTINGS`] that is written; `None` for 0, which switches the messages off.
+/// Returns the first of [`SLOW_REQUEST_SETTINGS`] that is set; `None` for 0, which disables the log.
 fn slow_request_threshold(
     values: &Values,
     default: Option<Duration>,
@@ -399,7 +398,7 @@ fn slow_request_threshold(
     Ok(threshold.filter(|time| !time.is_zero()))
 }
 
-/// Which history is dropped by itself: `8`, `30m` by age (a bare number is hours), `1000` by revisions; `0` none.
+/// Parses the retention: an age such as `30m` or `8` (hours), a number of revisions, or `0` to disable compaction.
 fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
     let (mode, retention) = ("auto-compaction-mode", "auto-compaction-retention");
     let by_revision = match values.written(mode).unwrap_or("periodic") {
@@ -410,7 +409,7 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
     let Some(text) = values.written(retention) else {
         return Ok(AutoCompaction::WhenFull);
     };
-    // Hours and revisions are decimal in etcd, so that "08" is one.
+    // Hours and revisions are decimal in etcd, so "08" is valid.
     let number: Option<i64> = text.parse().or_else(|_| read::signed(text)).ok();
     let number = number.filter(|number| *number >= 0);
     // As in etcd, a duration counts as nanoseconds where revisions are asked for.
@@ -480,7 +479,7 @@ fn refuse(values: &Values) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The warning about settings that have no effect, if any are written.
+/// Returns a warning that lists the configured settings without effect, if any.
 fn ignored(values: &Values) -> Option<String> {
     let ignored: Vec<String> = table::settings()
         .filter(|setting| {
@@ -526,8 +525,7 @@ fn urls(values: &Values, name: &str, default: &[String]) -> Vec<String> {
         .map_or_else(|| default.to_vec(), read::split_urls)
 }
 
-/// Where others reach this member, from where it listens: instead of all addresses of the machine the one of its default route, as etcd
-/// does.
+/// Derives advertised URLs from listen URLs. As in etcd, a wildcard becomes the address of the default route.
 fn reachable(values: &Values, listen: &[String]) -> Vec<String> {
     let host = values.host.as_deref().unwrap_or("localhost");
     let named = |text: &String| match Url::parse(text) {
@@ -541,7 +539,8 @@ fn reachable(values: &Values, listen: &[String]) -> Vec<String> {
     listen.iter().map(named).collect()
 }
 
-/// As written; else as the cluster's list has it; else where it listens, unless only the system knows the port.
+/// Returns the advertised peer URLs from the flag, else the initial cluster, else the listen URLs if their port is
+/// fixed.
 fn advertise_peer(
     values: &Values,
     own_name: &str,
@@ -558,14 +557,14 @@ fn advertise_peer(
     urls(values, "initial-advertise-peer-urls", &default)
 }
 
-/// `--watch-progress-notify-interval`; as in etcd 0 is the default, and less than there can be counts as that.
+/// Parses `--watch-progress-notify-interval`. As in etcd, 0 selects the default and low values are clamped.
 fn progress_interval(values: &Values, default: Duration) -> Result<Duration, ConfigError> {
     let interval = values.duration("watch-progress-notify-interval")?;
     let interval = interval.filter(|interval| !interval.is_zero());
     Ok(interval.map_or(default, |interval| interval.max(PROGRESS_INTERVAL_MIN)))
 }
 
-/// After which silence a client is asked for a sign of life, and how long it may take; a 0 for either means that none is asked.
+/// Returns the keepalive interval and timeout. A 0 for either disables keepalive pings.
 fn keepalive(values: &Values, defaults: &almadia_etcd::Config) -> Result<(Duration, Duration), ConfigError> {
     let interval = values
         .duration("grpc-keepalive-interval")?
@@ -581,7 +580,7 @@ fn keepalive(values: &Values, defaults: &almadia_etcd::Config) -> Result<(Durati
 }
 
 fn log_level(values: &Values) -> Result<tracing::Level, ConfigError> {
-    // etcd takes capitals as well.
+    // etcd accepts uppercase too.
     match values
         .written("log-level")
         .unwrap_or("info")

@@ -85,7 +85,7 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     #[test]
-    fn the_default_follows_the_data() {
+    fn default_path_prefers_directory_with_data() {
         let place = tempfile::tempdir().unwrap();
         let name = place.path().join("m1").display().to_string();
         let (ours, theirs) = (place.path().join("m1.almadia"), place.path().join("m1.etcd"));

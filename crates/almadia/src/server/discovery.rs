@@ -1,4 +1,4 @@
-//! Reads the settings of DNS discovery. It asks no name server.
+//! Parses the DNS discovery settings, without performing any lookup.
 
 use super::ConfigError;
 use super::values::Values;
@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 const DNS_PORT: u16 = 53;
 
-/// The other ways to name the members.
+/// The settings that are mutually exclusive with DNS discovery.
 const ALTERNATIVES: [&str; 3] = ["initial-cluster", "peer-domain", "peer-pattern"];
 
 /// `None` without `--discovery-srv`.

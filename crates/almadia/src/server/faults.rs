@@ -1,6 +1,6 @@
 //! Isolates, heals and kills this member on request (`--enable-fault-injection`).
 //!
-//! The edge decides which clients may ask.
+//! The API layer authorizes the requests.
 
 use almadia_etcd::{CutOff, FaultSwitch};
 use almadia_member::Member;
@@ -101,9 +101,8 @@ mod tests {
         }))
     }
 
-    /// Promise: a timed isolation ends by itself, and does not end a later one.
     #[tokio::test(start_paused = true)]
-    async fn a_cut_ends_by_itself() {
+    async fn timed_isolation_expires_without_ending_later_one() {
         let switch = switch();
         let second = Duration::from_secs(1);
         switch.cut(CutOff::All, Some(second));

@@ -19,14 +19,14 @@ pub struct Entry {
     pub name: String,
     /// The key as written, inside its section.
     pub typed: String,
-    /// The value as written; the items of a list are joined with commas. `None` for something that is no value.
+    /// The value as written, with list items joined by commas. `None` if it is not a valid value.
     pub text: Option<String>,
 }
 
-/// Reads the settings of a file in their order, without those that have no value.
+/// Returns a file's settings in order, skipping those without a value.
 ///
 /// # Errors
-/// Says in one line why this is no list of settings.
+/// Returns a one-line message if the file is not a mapping of settings.
 pub fn read(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     let document = decode(bytes)?;
     let settings = match yaml::read(&document) {
@@ -115,7 +115,7 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
     text.ok_or_else(|| "the file is not valid UTF-8; save it as UTF-8".to_owned())
 }
 
-/// The parser's message; when a tab indents a line, the message says so instead.
+/// Returns the parser's message; when a tab indents a line, the message says so instead.
 fn explain(document: &str, error: &yaml_serde::Error) -> String {
     let is_indented_by_tab = |line: &str| {
         let indent = &line[..line.len() - line.trim_start().len()];
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_become_flags() {
+    fn keys_map_to_flag_names() {
         check(
             "name: 1.10\nHeartbeat-Interval: 1_00\npre-vote: yes\n",
             &[
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn sections_have_the_flags_names() {
+    fn sections_are_flattened_to_flag_names() {
         let document = "client-transport-security:\n  cert-file: a\n  Client-Cert-Auth: true\nPEER-transport-security:\n  cert-file: b\n  \
                         auto-tls: false\n  allowed-cn: [m0, m1]\n  allowed-hostname: h\nsocket-options:\n  reuse-port: true\n\
                         discovery-config:\n  token: t\n";
@@ -187,9 +187,9 @@ mod tests {
         check("socket-options: {}\n", &[]);
     }
 
-    /// As Windows editors save it.
+    /// Windows editors produce these encodings.
     #[test]
-    fn marks_wide_characters_and_line_ends_do_not_matter() {
+    fn accepts_bom_utf16_and_crlf() {
         let document = "name: mémo\r\ncors: a\r\n";
         let expected = [("name", "mémo"), ("cors", "a")];
         check(document, &expected);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_list_of_settings_is_refused_in_one_line() {
+    fn malformed_file_gives_one_line_error() {
         for (document, words) in [
             ("- a\n- b\n", "`name: value`"),
             ("just text", "`name: value`"),

@@ -6,8 +6,8 @@ use super::table::{self, Treatment, Value};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-/// Flags of the client commands, which clap accepts for every command: their IDs, their names, and the server's settings instead.
-/// If the server ignored them, it could serve in plain text although TLS was wanted.
+/// Flags of the client commands, which clap accepts forevery command: their IDs, their names, and the server's settings
+/// instead. If the server ignored them, it could serve in plain text although TLS was wanted.
 const OF_CLIENTS: [(&str, &str, &str); 8] = [
     ("tls_cert", "cert", "use --cert-file for the server certificate"),
     ("tls_key", "key", "use --key-file for the server's private key"),
@@ -46,7 +46,7 @@ const OF_CLIENTS: [(&str, &str, &str); 8] = [
 /// The given flags and their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// By the name of the setting.
+    /// The values by setting name.
     pub given: BTreeMap<&'static str, String>,
 }
 
@@ -121,7 +121,7 @@ fn argument(setting: &'static table::Setting) -> clap::Arg {
         .help_heading(section.map(|(heading, _)| *heading))
 }
 
-/// Installers and manifests start the program under the name `etcd`: then it is the server.
+/// Inserts the `server` command if the binary was invoked as `etcd`, as installers and manifests do.
 pub fn called_as_etcd(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
     let program = arguments.first().map(std::path::Path::new);
@@ -131,7 +131,7 @@ pub fn called_as_etcd(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
     arguments
 }
 
-/// The output for a program that asks `etcd` for its version, as installers do.
+/// Returns the output for a program that asks `etcd` for its version, as installers do.
 pub fn version_as_etcd(arguments: &[OsString]) -> Option<String> {
     let is_asked = arguments
         .get(2)
@@ -174,7 +174,7 @@ pub fn with_two_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsS
     result
 }
 
-/// The setting that an argument names with one dash or two, and the value after the equals sign.
+/// Returns the setting that an argument names with one dash or two, and the value after the equals sign.
 fn known_flag(argument: &str) -> Option<(&'static table::Setting, Option<&str>)> {
     let name = argument
         .strip_prefix("--")
@@ -191,9 +191,9 @@ mod tests {
     use almadia_client::{global::Global, login::LoginArguments};
     use clap::{Args, FromArgMatches};
 
-    /// Promise: the server does not start without TLS or logins when a client's flag asked for them.
+    /// Ignoring them could start the server without the TLS or authentication that the operator intended.
     #[test]
-    fn a_client_s_flags_are_refused_with_the_server_s() {
+    fn client_flags_are_rejected_with_server_equivalent() {
         let server = Flags::augment_args(clap::Command::new("server"));
         let command = LoginArguments::augment_args(Global::augment_args(clap::Command::new("almadia")))
             .subcommand(server);

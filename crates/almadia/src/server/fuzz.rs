@@ -13,7 +13,7 @@ const FILES: &[&str] = &[
 ];
 
 #[test]
-fn config_file() {
+fn mutated_config_file_never_panics() {
     let valid = FILES.iter().map(|file| file.as_bytes().to_vec()).collect();
     almadia_test_support::fuzz("config file", valid, |bytes| match load_file(bytes) {
         Ok(_) => true,

@@ -4,7 +4,7 @@
 
 use std::net::Ipv4Addr;
 
-/// The address; none without a default route.
+/// Returns this machine's address; `None` without a default route.
 pub fn own_address(read: impl Fn(&str) -> Option<String>) -> Option<String> {
     let routes = read("/proc/net/route")?;
     let addresses = read("/proc/net/fib_trie")?;
@@ -31,7 +31,7 @@ impl<'a> Route<'a> {
     }
 }
 
-/// The first address of this machine in a network of the interface with the default route.
+/// Returns the first address of this machine in a network of the interface with the default route.
 fn chosen(routes: &str, addresses: &str) -> Option<Ipv4Addr> {
     let routes: Vec<Route> = routes.lines().skip(1).filter_map(Route::parse).collect();
     let default = routes.iter().find(|route| route.mask == 0)?;
@@ -70,14 +70,14 @@ mod tests {
 
     #[cfg(target_endian = "little")]
     #[test]
-    fn the_address_on_the_way_out_is_taken() {
+    fn picks_address_of_default_route() {
         assert_eq!(chosen(ROUTES, ADDRESSES), Some(Ipv4Addr::new(192, 0, 2, 7)));
         let without_default: String = ROUTES.lines().take(2).map(|line| format!("{line}\n")).collect();
         assert_eq!(chosen(&without_default, ADDRESSES), None);
     }
 
     #[test]
-    fn nonsense_is_no_address() {
+    fn malformed_input_gives_no_address() {
         assert_eq!(chosen("", ""), None);
         assert_eq!(chosen("Iface\neth0 zz\n", ADDRESSES), None);
         assert_eq!(own_address(|_| None), None);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 const ALLOWED: &str = "must be an integer from 0 to 4294967295, or a list such as m0=10,m1=5";
 
-/// The priority of the member with this name; 0 if it has none.
+/// Returns the priority of the member with this name; 0 if it has none.
 pub(super) fn read(values: &Values, own_name: &str) -> Result<u32, ConfigError> {
     let priority = values.parsed("leader-priority", |text| parse(text, own_name))?;
     Ok(priority.unwrap_or(0))
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_takes_the_number_or_its_own_entry_of_the_list() {
+    fn parses_single_priority_or_per_member_list() {
         for (text, expected) in [
             ("7", 7),
             ("4294967295", u32::MAX),

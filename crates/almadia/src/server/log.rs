@@ -24,7 +24,7 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// At the end the process waits at most this long for unwritten messages.
+/// Timeout for flushing the log at exit.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// As in etcd, this output switches all others off.
@@ -33,9 +33,9 @@ const NOWHERE: &str = "/dev/null";
 /// The format of log messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// Lines for people. etcd's format instead when the program was started as `etcd` and has no terminal.
+    /// Human-readable lines, or etcd's format if the binary was invoked as `etcd` without a terminal.
     AsStarted,
-    /// Lines for people.
+    /// Human-readable lines.
     Console,
     /// One JSON object per line, as etcd writes it.
     Json,
@@ -44,7 +44,7 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// The format from the setting, or from `--logger`: etcd's logger writes JSON.
+    /// Returns the format from the setting, or from `--logger`: etcd's logger writes JSON.
     ///
     /// # Errors
     /// The format is unknown; one line.
@@ -66,7 +66,7 @@ impl LogFormat {
     }
 }
 
-/// One output for messages.
+/// A log destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogOutput {
     /// Standard error.
@@ -292,9 +292,9 @@ mod tests {
         assert_eq!(LogFormat::of(&values.unwrap()).ok(), expected);
     }
 
-    /// Promise: the settings of etcd's logger select its format, and the formats of earlier releases still work.
+    /// The format names of earlier releases must keep working.
     #[test]
-    fn a_format_is_chosen_by_name_or_by_etcd_s_logger() {
+    fn format_is_selected_by_name_or_logger_flag() {
         check(&[], Some(LogFormat::AsStarted));
         check(&[("logger", "zap")], Some(LogFormat::Json));
         check(

@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit};
 pub struct ProcessMetrics {
     pub member: Member,
     pub server: ServerMetrics,
-    /// Knows from which peers the member is isolated on request.
+    /// Provides the peers that fault injection has isolated the member from.
     pub who: LocalPeer,
 }
 
@@ -25,7 +25,7 @@ impl Source for ProcessMetrics {
     }
 }
 
-/// Writes what the system says of this process; what cannot be read is left out.
+/// Writes the process metrics, skipping any that cannot be read.
 #[rustfmt::skip] // One metric a line.
 fn write_process(writer: &mut MetricsWriter) {
     let read = |path| std::fs::read_to_string(path).ok();
@@ -83,7 +83,7 @@ impl Stat {
     }
 }
 
-/// Bytes in and out, from the kernel's lines of names and values. They are those of the process's network namespace, as in etcd.
+/// Parses the received and sent bytes. As in etcd, they cover the process's whole network namespace.
 fn network_bytes(text: &str) -> Option<(u64, u64)> {
     let mut lines = text.lines().filter_map(|line| line.strip_prefix("IpExt: "));
     let (names, values) = (lines.next()?, lines.next()?);
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_s_line_is_read_whatever_the_name() {
+    fn parses_proc_stat_with_any_process_name() {
         let line = "42 (a) b) (c) S 1 42 42 0 -1 4194560 100 0 0 0 70 30 0 0 20 0 9 0 12345 1000000 250 18446744073709551615";
         let expected = Stat {
             cpu_ticks: 100,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_the_network_are_found_by_name() {
+    fn parses_network_bytes_by_column_name() {
         let text =
             "TcpExt: A InOctets\nTcpExt: 1 2\nIpExt: InNoRoutes InOctets OutOctets New\nIpExt: 3 4 5 6\n";
         assert_eq!(network_bytes(text), Some((4, 5)));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_numbers() {
+    fn reads_stats_of_current_process() {
         let text = std::fs::read_to_string("/proc/self/stat").unwrap();
         assert!(Stat::read(&text).unwrap().resident_pages > 0);
         assert!(open_files().unwrap() > 2);

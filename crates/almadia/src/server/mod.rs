@@ -78,7 +78,7 @@ fn load_for_start(flags: &Flags) -> Result<(Settings, Startup, Option<RootSettin
     Ok((settings, startup, password))
 }
 
-/// An object in the namespace of this process's pod.
+/// Returns an object in the namespace of this process's pod.
 pub(crate) fn object_beside_pod(name: &str) -> Result<ApiObject, &'static str> {
     values::Pod::of(&environment()).object(name)
 }

@@ -1,6 +1,6 @@
-//! Reads the settings of a member of a set: pattern, ordinal, target size.
+//! Parses the settings of a self-managed cluster: peer pattern, ordinal and target size.
 //!
-//! It checks their form and that they fit together; it resolves no names and reads no files.
+//! It validates them without resolving names or reading files.
 
 use super::values::Values;
 use super::{ConfigError, read_replica};
@@ -13,15 +13,15 @@ use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};
 const PEER_PORT: u16 = 2380;
 const CLIENT_PORT: u16 = 2379;
 
-/// Settings that only work in a set.
+/// Settings that require a self-managed cluster.
 const OF_A_SET: [&str; 3] = ["cluster-size", "peer-port", "target-size"];
 
-/// A member of a set.
+/// The settings of a member of a self-managed cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Set {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// The other members, and how many there are.
+    /// The peer pattern and the cluster size.
     pub ordinals: Ordinals,
     /// The default addresses to listen on.
     pub listen: Listen,
@@ -32,17 +32,17 @@ pub struct Set {
     is_tls_for_clients: bool,
 }
 
-/// Listens on every address of the machine: other members connect by a name, which may mean any of them.
+/// Wildcard listen addresses, because the member's DNS name may resolve to any address of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listen {
-    /// For peers.
+    /// The peer listen URLs.
     pub peer: Vec<String>,
-    /// For clients.
+    /// The client listen URLs.
     pub client: Vec<String>,
 }
 
 impl Set {
-    /// The members that this one contacts at its first start, and itself.
+    /// Returns the members that this one contacts at its first start, and itself.
     pub(super) fn initial_cluster(&self) -> Vec<InitialPeer> {
         let Some(replica) = &self.replica else {
             return self.ordinals.initial_cluster();
@@ -55,7 +55,7 @@ impl Set {
         peers
     }
 
-    /// The URL for clients of this member: the host of its peer URL, and the first port that it listens on.
+    /// Returns the URL for clients of this member: the host of its peer URL, and the first port that it listens on.
     pub fn client_url(&self, listen: &[String]) -> String {
         let net = listen.iter().find_map(|text| match ClientUrl::parse(text) {
             Ok(ClientUrl::Net(url)) if url.port != 0 => Some(url),
@@ -69,10 +69,10 @@ impl Set {
     }
 }
 
-/// Reads the settings of a set; `None` when the members are listed one by one.
+/// Parses the settings of a self-managed cluster; `None` for a static member list.
 ///
 /// # Errors
-/// The first invalid setting, in one line.
+/// Describes the first invalid setting in one line.
 pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigError> {
     let Some((setting, pattern)) = pattern(values, tls)? else {
         let stray = OF_A_SET.into_iter().find(|name| values.written(name).is_some());
@@ -120,7 +120,7 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
     }))
 }
 
-/// The pattern of the members' peer URLs, and the setting that it comes from.
+/// Returns the pattern of the members' peer URLs, and the setting that it comes from.
 fn pattern(values: &Values, tls: &TlsSettings) -> Result<Option<(&'static str, String)>, ConfigError> {
     let (domain, pattern) = (values.written("peer-domain"), values.written("peer-pattern"));
     match (domain, pattern) {
@@ -159,7 +159,7 @@ fn scheme(is_tls: bool) -> &'static str {
     if is_tls { "https" } else { "http" }
 }
 
-/// The name in the settings, else the pod's.
+/// Returns the configured member name, or else the pod name.
 fn own_name(values: &Values) -> Result<String, ConfigError> {
     let name = values.written("name").or(values.pod.name.as_deref());
     let missing = "--name is required when neither POD_NAME nor HOSTNAME is set in the environment";
@@ -206,7 +206,7 @@ pub fn leader_label(values: &Values) -> Result<Option<ApiObject>, ConfigError> {
     api_object(values, name, pod).map(Some)
 }
 
-/// An API object in the pod's own namespace, for this setting.
+/// Returns an API object in the pod's own namespace, for this setting.
 fn api_object(values: &Values, setting: &str, name: &str) -> Result<ApiObject, ConfigError> {
     values
         .pod
@@ -242,9 +242,8 @@ mod tests {
         );
     }
 
-    /// M1.12, M5.2: the pod's name and the domain determine all other settings.
     #[test]
-    fn a_pod_s_name_and_a_domain_are_enough() {
+    fn settings_are_derived_from_pod_name_and_domain() {
         let config = load("--peer-domain almadia.stores.svc.cluster.local --cluster-size 3").server;
         assert_eq!(
             (config.name.as_str(), config.data_dir.to_str()),
@@ -268,7 +267,7 @@ mod tests {
     const REPLICA: &str = "--read-replica --initial-advertise-peer-urls http://own:7000";
 
     #[test]
-    fn a_read_replica_finds_the_voters_by_its_name() {
+    fn read_replica_finds_voters_by_its_name() {
         for (set, voter) in [
             ("--peer-domain d --cluster-size 1", "http://a-0.d:2380"),
             ("--peer-pattern http://a%d:1 --cluster-size 9", "http://a0:1"),
@@ -283,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_settings_of_a_read_replica_are_rejected() {
+    fn invalid_settings_of_read_replica_are_rejected() {
         let set = "--peer-pattern http://a-%d:1 --cluster-size 3";
         for (flags, words) in [
             ("--name a-0", "expected a-replica-%d"),
@@ -311,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_names_hosts_ports_and_addresses() {
+    fn peer_pattern_expands_hosts_ports_and_addresses() {
         let config = load("--peer-pattern http://almadia-%d.peers:7000 --cluster-size 5 --listen-client-urls http://0.0.0.0:1234").server;
         assert_eq!(config.advertise_peer_urls, ["http://almadia-1.peers:7000"]);
         assert_eq!(config.listen_peer_urls, ["http://[::]:7000"]);
@@ -331,9 +330,9 @@ mod tests {
         assert_eq!(tls.advertise_client_urls, ["https://almadia-1.d:2379"]);
     }
 
-    /// Promise: the flag, the variable and the key of earlier releases still work.
+    /// Covers the flag, the environment variable and the config file key.
     #[test]
-    fn the_earlier_name_of_the_target_size_is_taken() {
+    fn legacy_target_size_name_is_accepted() {
         let set = "--peer-domain d --cluster-size 3";
         let file = "peer-domain: d\ncluster-size: 3\nwished-size: file:/size";
         let earlier = ("ALMADIA_WISHED_SIZE", "file:/size");
@@ -371,10 +370,9 @@ mod tests {
         }
     }
 
-    /// A member with an ordinal beyond the founding members joins if the size can grow; else the error says that there is no such
-    /// member.
+    /// If the cluster cannot grow, such an ordinal is an error.
     #[test]
-    fn a_member_beyond_the_first_ones_joins() {
+    fn ordinal_beyond_bootstrap_size_joins() {
         let config = load("--peer-domain d --cluster-size 1 --target-size statefulset").server;
         assert_eq!(config.initial_state, InitialState::Existing);
         let statefulset = ApiObject {
@@ -394,9 +392,9 @@ mod tests {
         );
     }
 
-    /// D2: it works with a list of members as with a set.
+    /// The flag works with both a static member list and a self-managed cluster.
     #[test]
-    fn the_leader_s_label_is_for_pods() {
+    fn leader_label_requires_pod() {
         let pod = load("--leader-label").server.leader_label.unwrap();
         assert_eq!(
             (pod.namespace.as_str(), pod.name.as_str()),
@@ -411,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_in_one_line() {
+    fn inconsistent_settings_give_one_line_error() {
         for (line, words) in [
             ("--peer-domain d", "--cluster-size is required"),
             ("--peer-domain d --cluster-size 10", "--cluster-size=10"),

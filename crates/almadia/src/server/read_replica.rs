@@ -8,7 +8,7 @@ use almadia_server::config::ServerConfig;
 
 const FLAG: &str = "read-replica";
 
-/// The name and peer URLs of a set's read replica; `None` for any other member of the set.
+/// Returns the name and peer URLs of a read replica in a self-managed cluster; `None` for other members.
 pub(super) fn own_peer(values: &Values, name: &str) -> Result<Option<InitialPeer>, ConfigError> {
     if !values.switch(FLAG, false)? {
         return Ok(None);

@@ -53,7 +53,7 @@ fn unsupported(reason_of: fn(Treatment) -> Option<&'static str>) -> String {
 }
 
 #[test]
-fn the_flag_reference_is_current() {
+fn flag_reference_is_current() {
     let mut page = INTRODUCTION.map(paragraph).concat();
     for (heading, settings) in SECTIONS {
         page += &format!("## {heading}\n\n");
@@ -77,9 +77,9 @@ fn the_flag_reference_is_current() {
     check("flags.md", "Server flags", &page);
 }
 
-/// Promise: passing the default that the help states changes nothing.
+/// Passing a documented default explicitly must change nothing.
 #[test]
-fn the_stated_defaults_are_the_real_ones() {
+fn documented_defaults_match_actual_defaults() {
     for setting in
         table::settings().filter(|setting| !setting.default.is_empty() && !setting.default.contains(' '))
     {

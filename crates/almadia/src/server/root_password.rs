@@ -9,7 +9,8 @@ const FLAG: &str = "--root-password-file";
 const FLAG_VARIABLE: &str = "ALMADIA_ROOT_PASSWORD_FILE";
 const FILE_VARIABLE: &str = "ETCD_ROOT_PASSWORD_FILE";
 
-/// They are not in the table of settings, whose values may be printed. The first one wins, as in Bitnami's image.
+/// The password variables, in the precedence order of Bitnami's image. They are kept out of the settings table, whose
+/// values may be printed.
 pub(super) const VARIABLES: [&str; 2] = [FILE_VARIABLE, "ETCD_ROOT_PASSWORD"];
 
 /// The hashed password, and the setting that it comes from.

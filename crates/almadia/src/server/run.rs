@@ -30,8 +30,8 @@ use tonic::codegen::tokio_stream::Stream;
 /// The exit code for invalid settings, as clap uses it for unknown flags.
 const EXIT_USAGE: u8 = 2;
 
-/// Files reserved for everything except served clients: the log, the store, peers, and connections that are being refused.
-/// Of a high limit an eighth is reserved: the store keeps each segment open.
+/// Files reserved foreverything except served clients: the log, the store, peers, and connections that are being
+/// refused. Of a high limit an eighth is reserved: the store keeps each segment open.
 const FILES_SPARED: u64 = 512;
 
 /// The pause between two checks whether a member without a leader can serve.
@@ -83,14 +83,14 @@ fn prepare(settings: &Settings, mut startup: Startup) -> Result<CheckedConfig, B
     Ok(startup.checked)
 }
 
-/// Logs the reason for the end in one line, for the reader of the log's end.
+/// Logs a fatal error as the last line, and returns the exit code.
 fn complain(error: &dyn Error, code: ExitCode) -> ExitCode {
     let line = almadia_client::output::without_controls(&format!("almadia server: {error}"));
     log::end(Some(&line));
     code
 }
 
-/// Serves clients from the first moment until a stop is requested.
+/// Serves clients from the beginning of startup until shutdown.
 async fn serve(
     starting: Starting,
     edge: almadia_etcd::Config,
@@ -165,7 +165,7 @@ fn addresses(clients: &ClientListener) -> String {
     clients.urls(Entrance::Clients).join(",")
 }
 
-/// The services for a connection of this listener.
+/// Returns the services for a connection of this listener.
 fn served(clients: &ClientListener, entrance: Entrance) -> Served {
     match entrance {
         Entrance::Metrics => Served::Metrics,
@@ -175,7 +175,7 @@ fn served(clients: &ClientListener, entrance: Entrance) -> Served {
     }
 }
 
-/// The other listeners, for the line that reports readiness.
+/// Returns the other listeners, for the line that reports readiness.
 fn others(clients: &ClientListener) -> String {
     let all = [("http", Entrance::Http), ("metrics", Entrance::Metrics)];
     all.into_iter()

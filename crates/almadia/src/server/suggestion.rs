@@ -1,6 +1,4 @@
-//! Finds the setting that an unknown name probably means.
-//!
-//! It only compares names; the caller decides what follows.
+//! Suggests the closest known setting for a misspelled name.
 
 use super::file::SECTIONS;
 use super::table;
@@ -13,12 +11,12 @@ const SAFETY: [&str; 11] = [
     "tls", "cert", "auth", "crl", "trusted", "secur", "cipher", "allowed", "ca-file", "key-file", "passw",
 ];
 
-/// Whether a setting with this name restricts access or encrypts.
+/// Returns whether a setting with this name restricts access or encrypts.
 pub fn concerns_safety(name: &str) -> bool {
     SAFETY.iter().any(|part| name.contains(part))
 }
 
-/// The setting, or section of the config file, with a name at most `typos_max` changes away. A change adds, removes or replaces one
+/// Returns the setting or config section within an edit distance of `typos_max`. An edit inserts, deletes or replaces a
 /// letter, or swaps two.
 pub fn meant(name: &str, typos_max: usize) -> Option<&'static str> {
     let name = name.strip_prefix("experimental-").unwrap_or(name);
@@ -42,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_near_is_meant() {
+    fn suggests_closest_setting() {
         for (name, expected) in [
             ("client-cert-atuh", Some("client-cert-auth")),
             ("peer-client-cert-auht", Some("peer-client-cert-auth")),
@@ -61,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn access_restrictions_are_safety() {
+    fn identifies_security_settings() {
         for name in [
             "client-cert-auth",
             "peer-crl-file",

@@ -32,7 +32,7 @@ pub enum Prefix {
 }
 
 impl Prefix {
-    /// Without the underscore.
+    /// Returns the prefix without the trailing underscore.
     pub fn text(self) -> &'static str {
         match self {
             Self::Etcd => "ETCD",
@@ -57,24 +57,24 @@ pub enum Treatment {
     Used,
     /// Accepted without effect; a warning states this reason.
     Ignored(&'static str),
-    /// Rejected unless its value switches it off: ignoring it would be unsafe or break a promise.
+    /// Rejected unless its value disables it, because ignoring it would be unsafe or break a guarantee.
     Refused(&'static str),
 }
 
 impl Setting {
-    /// Whether a variable with this prefix sets it.
+    /// Returns whether a variable with this prefix sets it.
     pub fn has_prefix(&self, prefix: Prefix) -> bool {
         prefix == self.prefix || FORMERLY_ETCD_PREFIX.contains(&self.name)
     }
 
-    /// The environment variable: etcd's for etcd's settings, `ALMADIA_…` for our own.
+    /// Returns the environment variable: etcd's for etcd's settings, `ALMADIA_…` for our own.
     pub fn environment(&self) -> String {
         let prefix = self.prefix.text();
         format!("{prefix}_{}", self.name.to_uppercase().replace('-', "_"))
     }
 }
 
-/// All settings: the supported ones first, then etcd's others.
+/// Returns all settings: the supported ones first, then etcd's others.
 pub fn settings() -> impl Iterator<Item = &'static Setting> {
     let supported = SECTIONS.iter().flat_map(|(_, settings)| *settings);
     supported.chain(unsupported::SETTINGS)
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_stands_once() {
+    fn setting_names_are_unique() {
         let mut names = std::collections::BTreeSet::new();
         for setting in settings() {
             assert!(names.insert(setting.name), "{} is listed twice", setting.name);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn used_settings_say_what_they_do() {
+    fn only_supported_settings_have_help() {
         for setting in settings() {
             assert_eq!(
                 setting.treatment == Treatment::Used,
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_environment_are_etcd_s() {
+    fn names_and_variables_match_etcd() {
         let environment = |name| find(name).map(Setting::environment);
         assert_eq!(
             environment("initial-cluster").as_deref(),

@@ -24,7 +24,7 @@ fn load_bytes(line: &str, environment: &[(&str, &str)], document: &[u8]) -> Resu
     Settings::from_values(&gather(line, environment, document)?)
 }
 
-/// The unchecked values of a command line with this environment and this config file.
+/// Returns the unchecked values of a command line with this environment and this config file.
 pub(super) fn gather(
     line: &str,
     environment: &[(&str, &str)],
@@ -54,7 +54,7 @@ pub(super) fn load(line: &str) -> Settings {
     load_all(line, &[], "").unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
-/// The error for a command line, which must name `flag`.
+/// Returns the error for a command line, which must name `flag`.
 #[track_caller]
 pub(super) fn complaint(line: &str, flag: &str) -> String {
     let error = load_all(line, &[], "").expect_err(line).to_string();
@@ -63,7 +63,7 @@ pub(super) fn complaint(line: &str, flag: &str) -> String {
 }
 
 #[test]
-fn without_flags_it_is_a_cluster_of_one() {
+fn defaults_to_single_member_cluster() {
     let config = load("");
     assert_eq!(config.server.name, "default");
     assert_eq!(config.server.data_dir.to_str(), Some("default.almadia"));
@@ -85,7 +85,7 @@ fn without_flags_it_is_a_cluster_of_one() {
         (1_572_864, 128)
     );
     assert_eq!(config.edge.keepalive_interval, Duration::from_secs(7200));
-    assert_eq!(config.edge.progress_interval, Duration::from_secs(600), "B2.6");
+    assert_eq!(config.edge.progress_interval, Duration::from_secs(600));
     let progress = |line| load(line).edge.progress_interval;
     assert_eq!(
         progress("--watch-progress-notify-interval 1ms"),
@@ -94,9 +94,9 @@ fn without_flags_it_is_a_cluster_of_one() {
     assert_eq!(config.warnings, Vec::<String>::new());
 }
 
-/// B1.20: there is no quota by default; etcd's -1 means none too.
+/// etcd's -1 also disables the quota.
 #[test]
-fn a_quota_is_off_unless_set() {
+fn quota_is_disabled_by_default() {
     for (line, bytes) in [
         ("", None),
         ("--quota-backend-bytes 0", None),
@@ -118,7 +118,7 @@ fn a_quota_is_off_unless_set() {
 }
 
 #[test]
-fn etcd_s_own_three_member_example_starts() {
+fn accepts_etcd_three_member_example() {
     let config = load(
         "--name infra1 --data-dir /tmp/x --initial-advertise-peer-urls http://10.0.1.11:2380 \
          --listen-peer-urls http://10.0.1.11:2380 --listen-client-urls http://10.0.1.11:2379,http://127.0.0.1:2379 \
@@ -151,7 +151,7 @@ const KUBEADM: &str = "--data-dir=/var/lib/etcd --experimental-initial-corrupt-c
     --snapshot-count=10000";
 
 #[test]
-fn kubeadm_s_command_line_starts_once_its_tls_flags_are_gone() {
+fn accepts_kubeadm_flags_without_tls() {
     let config = load(KUBEADM);
     assert_eq!(config.server.name, "master-0");
     assert_eq!(config.edge.progress_interval, Duration::from_secs(5));
@@ -170,9 +170,8 @@ fn kubeadm_s_command_line_starts_once_its_tls_flags_are_gone() {
     }
 }
 
-/// Row B11.3: kubeadm's flags for TLS.
 #[test]
-fn tls_settings_have_etcd_s_names() {
+fn accepts_kubeadm_tls_flags() {
     let pki = "/etc/kubernetes/pki/etcd";
     let tls = format!(
         "--cert-file={pki}/server.crt --client-cert-auth=true --key-file={pki}/server.key --peer-cert-file={pki}/peer.crt \
@@ -202,9 +201,9 @@ fn tls_settings_have_etcd_s_names() {
     }
 }
 
-/// Row B11.3: an incomplete TLS configuration is an error; the server never falls back to plain text.
+/// The server must never fall back to plain text.
 #[test]
-fn tls_is_never_left_out() {
+fn incomplete_tls_configuration_is_rejected() {
     complaint(
         "--listen-client-urls https://127.0.0.1:2379",
         "--listen-client-urls",
@@ -265,7 +264,7 @@ grpc-keepalive-timeout: 10000000000
 ";
 
 #[test]
-fn k3s_s_config_file_starts() {
+fn accepts_k3s_config_file() {
     let config = load_all("--config-file etcd.yaml", &[], K3S).expect("k3s's file");
     assert_eq!(config.server.name, "server-0-1a2b3c4d");
     assert_eq!(
@@ -273,7 +272,7 @@ fn k3s_s_config_file_starts() {
         (500, 5000)
     );
     assert_eq!(config.edge.progress_interval, Duration::from_secs(5));
-    assert_eq!(config.edge.leaderless_max, Duration::from_secs(15), "B0.13");
+    assert_eq!(config.edge.leaderless_max, Duration::from_secs(15));
     assert_eq!(
         config.edge.keepalive_timeout,
         Duration::from_secs(10),
@@ -291,7 +290,7 @@ fn k3s_s_config_file_starts() {
 }
 
 #[test]
-fn a_config_file_replaces_flags_and_environment() {
+fn config_file_replaces_flags_and_environment() {
     let environment = [("ETCD_ELECTION_TIMEOUT", "3000")];
     let config = load_all(
         "--name flag --config-file a.yaml",
@@ -325,7 +324,7 @@ fn a_config_file_replaces_flags_and_environment() {
 
 /// A typing mistake must not switch off a protection: here, client certificates.
 #[test]
-fn a_typo_in_file_or_environment_is_refused_with_a_suggestion() {
+fn typo_in_file_or_environment_is_rejected_with_suggestion() {
     for (document, complaint) in [
         (
             "client-cert-atuh: true\n",
@@ -349,10 +348,10 @@ fn a_typo_in_file_or_environment_is_refused_with_a_suggestion() {
     assert!(load_all("", &bitnami, "").is_ok(), "its own, and ignored");
 }
 
-/// A key in another letter case, or a switch in YAML's words, is the same setting. Any other unknown text in a setting that
-/// restricts access is an error.
+/// Keys are case-insensitive, and switches accept YAML's booleans. Any other unknown text in a setting that restricts
+/// access is an error.
 #[test]
-fn what_keeps_others_out_is_never_ignored() {
+fn security_settings_are_never_ignored() {
     const TLS: &str = "  cert-file: /c\n  key-file: /k\n  trusted-ca-file: /t\n";
     let is_closed = |section: &str, line: &str| {
         let document = format!("{section}:\n{TLS}  {line}\n");
@@ -414,7 +413,7 @@ fn what_keeps_others_out_is_never_ignored() {
 
 /// Texts stay as written, numbers follow YAML 1.1, durations are nanoseconds or texts; the last of several values counts.
 #[test]
-fn values_of_a_config_file() {
+fn config_file_values_are_parsed_by_type() {
     let document = "name: 1.10\nquota-backend-bytes: 4_294_967_296\nelection-timeout: 0x7d0\nheartbeat-interval: 0144\n\
                     grpc-keepalive-timeout: 10000000000\ngrpc-keepalive-interval: 1h30m\nmax-txn-ops: 1\nmax-txn-ops: 100_000\n";
     let config = load_all("--config-file a.yaml", &[], document).expect("as etcd reads it");
@@ -435,7 +434,7 @@ fn values_of_a_config_file() {
 
 /// Kubernetes adds variables for its Services to every container, and images have their own: only etcd's names count.
 #[test]
-fn foreign_variables_are_ignored_in_one_line() {
+fn unrelated_variables_produce_one_warning() {
     let foreign = [
         ("ETCD_PEER_PORT", "tcp://10.0.0.1:2380"),
         ("ETCD_PORT_2379_TCP_ADDR", "10.0.0.1"),
@@ -459,9 +458,9 @@ fn foreign_variables_are_ignored_in_one_line() {
     load_all("", &beside[..1], "").expect_err("it may be meant for --cert-file");
 }
 
-/// etcd's request limit is 5 s and two election timeouts; the members and the edge in front of them use the same.
+/// As in etcd, the timeout is 5 s plus two election timeouts, for both the member and the API layer.
 #[test]
-fn a_request_may_take_as_long_as_an_election() {
+fn request_timeout_depends_on_election_timeout() {
     for (line, seconds) in [("", 7), ("--election-timeout 5000", 15)] {
         let settings = load(line);
         let limit = Duration::from_secs(seconds);
@@ -474,7 +473,7 @@ fn a_request_may_take_as_long_as_an_election() {
 }
 
 #[test]
-fn the_environment_stands_in_for_flags_and_flags_win() {
+fn flags_override_environment() {
     let environment = [
         ("ETCD_NAME", "m1"),
         ("ETCD_ELECTION_TIMEOUT", "2000"),
@@ -510,7 +509,7 @@ fn the_environment_stands_in_for_flags_and_flags_win() {
 }
 
 #[test]
-fn one_dash_does_as_well_as_two() {
+fn single_dash_flags_are_accepted() {
     let config = load("-name m0 -pre-vote -data-dir=-odd --election-timeout 2000 -election-timeout 3000");
     assert_eq!(
         (config.server.name.as_str(), config.server.election_ms),
@@ -530,7 +529,7 @@ fn one_dash_does_as_well_as_two() {
 }
 
 #[test]
-fn every_bad_value_is_one_line_that_names_its_flag() {
+fn invalid_value_error_names_its_flag() {
     for (line, flag) in [
         ("--name a=b", "--name a=b"),
         ("--group 1234", "--group=1234"),
@@ -601,7 +600,7 @@ fn every_bad_value_is_one_line_that_names_its_flag() {
 }
 
 #[test]
-fn addresses_that_were_left_out_follow_from_the_others() {
+fn omitted_addresses_are_derived() {
     let config = load(
         "--name m1 --listen-peer-urls http://0.0.0.0:2380 --initial-cluster m0=http://a:2380,m1=http://b:2380,m1=http://c:2380",
     );
@@ -627,7 +626,7 @@ fn addresses_that_were_left_out_follow_from_the_others() {
 /// etcd starts with a wildcard address, which other members cannot use. Without an advertised one it names the address of the
 /// default route.
 #[test]
-fn a_wildcard_is_no_address_to_come_to() {
+fn wildcard_address_is_not_advertised_by_default() {
     let config = load("--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://0.0.0.0:2379");
     assert_eq!(config.server.advertise_client_urls, ["http://0.0.0.0:2379"]);
     assert!(
@@ -646,9 +645,9 @@ fn a_wildcard_is_no_address_to_come_to() {
     assert_eq!(config.advertise_peer_urls, ["http://localhost:2380"]);
 }
 
-/// One address has many spellings, and people type lists with blanks.
+/// An address has many spellings, and lists may contain spaces.
 #[test]
-fn addresses_are_compared_by_what_they_mean() {
+fn addresses_are_normalized_before_comparison() {
     for line in [
         "--initial-advertise-peer-urls http://[::1]:1 --initial-cluster default=http://[0:0:0:0:0:0:0:1]:1",
         "--initial-advertise-peer-urls HTTP://Node:1/ --initial-cluster default=http://node:1",
@@ -666,9 +665,8 @@ fn addresses_are_compared_by_what_they_mean() {
     assert_eq!(config.initial_cluster[1].peer_urls, ["http://b:1"]);
 }
 
-/// Row B11.4: the settings of logins, and the errors for invalid ones.
 #[test]
-fn logins() {
+fn auth_settings_are_parsed_and_validated() {
     use almadia_etcd::TokenKind;
     let ttl_and_cost = |line: &str| {
         let auth = load(line).edge.auth;
@@ -700,9 +698,8 @@ fn logins() {
     );
 }
 
-/// B3.1: the shortest lease depends on the election timeout, as in etcd.
 #[test]
-fn the_shortest_lease_follows_the_election_timeout() {
+fn minimum_lease_ttl_depends_on_election_timeout() {
     for (line, seconds) in [
         ("", 2),
         ("--election-timeout 2000", 3),
@@ -712,9 +709,8 @@ fn the_shortest_lease_follows_the_election_timeout() {
     }
 }
 
-/// Row B8.8 and the switch of B8.1.
 #[test]
-fn b8_8_browsers_and_the_gateway() {
+fn cors_host_whitelist_and_gateway_are_configurable() {
     let edge = load("").edge;
     assert!(edge.json_gateway);
     assert_eq!(
@@ -735,9 +731,9 @@ fn b8_8_browsers_and_the_gateway() {
     assert!(settings.edge.json_gateway && settings.warnings.is_empty());
 }
 
-/// Rows B8.2 and B8.6: separate listeners for HTTP and for metrics, as kubeadm has one.
+/// kubeadm uses a separate metrics listener.
 #[test]
-fn b8_6_entrances() {
+fn http_and_metrics_listeners_are_configurable() {
     let server = load("").server;
     assert!(server.listen_client_http_urls.is_empty() && server.listen_metrics_urls.is_empty());
     let settings =

@@ -1,6 +1,6 @@
-//! Reads the settings of TLS and checks each one alone.
+//! Parses the TLS settings and validates each individually.
 //!
-//! The rest of the server's settings checks that they fit together. It opens no file.
+//! Their consistency is checked with the other server settings. It opens no file.
 
 use super::ConfigError;
 use super::values::Values;
@@ -33,7 +33,7 @@ const PEER: Names = Names {
     allowed_hosts: "peer-cert-allowed-hostname",
 };
 
-/// Reads all of them.
+/// Parses all TLS settings.
 pub fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<TlsSettings, ConfigError> {
     let defaults = TlsSettings::default();
     let (cipher_suites, weak) = values.parsed("cipher-suites", suites)?.unwrap_or_default();
@@ -89,7 +89,7 @@ fn version(values: &Values, name: &str, default: Version) -> Result<Version, Con
     Ok(values.parsed(name, parse)?.unwrap_or(default))
 }
 
-/// The offered cipher suites, and the requested ones that are not supported.
+/// Returns the offered cipher suites, and the requested ones that are not supported.
 fn suites(text: &str) -> Result<(Vec<CipherSuite>, Vec<String>), String> {
     let wrong = |what: &str| format!("{what}; the supported suites are {}", CipherSuite::names());
     let (suites, weak) =

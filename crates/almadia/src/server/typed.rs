@@ -1,6 +1,6 @@
-//! Parses the text of one setting into its type.
+//! Parses the text of a setting into its type.
 //!
-//! Each complaint names the setting as the operator wrote it, and what is allowed. `None` is a setting that was not written.
+//! Each error names the setting as the operator wrote it, and the allowed values. `None` means that it is unset.
 
 use super::ConfigError;
 use super::values::Values;
@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 impl Values {
-    /// The text of a setting; an empty one counts as not written, as in etcd.
+    /// Returns the text of a setting. An empty one counts as unset, as in etcd.
     pub(super) fn written(&self, name: &str) -> Option<&str> {
         self.text(name).filter(|text| !text.is_empty())
     }
@@ -19,7 +19,7 @@ impl Values {
         ConfigError::new(format!("{}: {allowed}", self.wording(name)))
     }
 
-    /// A setting read by `parse`, which returns what is allowed as its error.
+    /// Parses a setting with `parse`, whose error describes the allowed values.
     pub(super) fn parsed<T, E: Display>(
         &self,
         name: &str,
@@ -49,7 +49,7 @@ impl Values {
     }
 
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, ConfigError> {
-        // In etcd's config file a duration is a whole number of nanoseconds. A negative one means as little as 0.
+        // In etcd's config file a duration is an integer of nanoseconds. A negative one is treated as 0.
         let nanoseconds = self.parsed(name, |text| match read::signed(text) {
             Ok(nanoseconds) if self.is_from_file(name) => Ok(nanoseconds),
             _ => read::nanoseconds(text),

@@ -26,12 +26,12 @@ pub enum Place {
     File(String),
 }
 
-/// One value as written.
+/// An unparsed value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Given {
     /// The text; a switch is `true` or `false`.
     pub text: String,
-    /// Its source.
+    /// The source of the value.
     pub place: Place,
 }
 
@@ -49,7 +49,7 @@ pub struct Pod {
 /// All values that were set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Values {
-    /// The pod of this process. It is no setting, so it is read with a config file too.
+    /// This process's pod. It is not a setting, so it is read from the environment even with a config file.
     pub pod: Pod,
     /// The address by which others can probably reach this machine, if it has one.
     pub host: Option<String>,
@@ -62,7 +62,7 @@ pub struct Values {
 const ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 impl Pod {
-    /// An object in the pod's namespace; the error names what the environment lacks.
+    /// Returns an object in the pod's namespace; the error names what the environment lacks.
     pub(super) fn object(&self, name: &str) -> Result<ApiObject, &'static str> {
         Ok(ApiObject {
             namespace: self
@@ -169,8 +169,8 @@ impl Values {
         Ok(())
     }
 
-    /// Adds one setting of the file. As in etcd, an unknown one is ignored and the last of several counts; but an error instead
-    /// where that could admit clients or members that must be kept out.
+    /// Adds a setting from the file. As in etcd, unknown keys are ignored and the last duplicate wins, except where
+    /// that could weaken access control, which is an error.
     fn take_entry(&mut self, path: &str, entry: Entry) -> Result<(), ConfigError> {
         let Entry { name, typed, text } = entry;
         let Some(setting) = table::find(&name) else {
@@ -236,19 +236,19 @@ impl Values {
         self.given.insert(name, Given { text, place });
     }
 
-    /// The text of a setting, if it was set.
+    /// Returns the text of a setting, if it was set.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.given.get(name).map(|given| given.text.as_str())
     }
 
-    /// Whether the value comes from a config file, where durations are nanoseconds.
+    /// Returns whether the value comes from a config file, where durations are nanoseconds.
     pub fn is_from_file(&self, name: &str) -> bool {
         self.given
             .get(name)
             .is_some_and(|given| matches!(given.place, Place::File(_)))
     }
 
-    /// The setting and its value as the operator wrote them, for an error message.
+    /// Returns the setting and its value as the operator wrote them, for an error message.
     pub fn wording(&self, name: &str) -> String {
         let Some(given) = self.given.get(name) else {
             return format!("--{name}");
@@ -263,7 +263,7 @@ impl Values {
         }
     }
 
-    /// All values, with their settings.
+    /// Returns all values, with their settings.
     pub fn iter(&self) -> impl Iterator<Item = (&'static Setting, &str)> {
         self.given
             .iter()
@@ -271,7 +271,7 @@ impl Values {
     }
 }
 
-/// Whether a value switches the setting off: a switch that is false, an empty text.
+/// Returns whether a value switches the setting off: a switch that is false, an empty text.
 pub fn asks_for_nothing(setting: &Setting, text: &str) -> bool {
     text.is_empty() || (setting.value == Value::Switch && says_no(text))
 }

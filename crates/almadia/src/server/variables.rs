@@ -1,4 +1,4 @@
-//! Reads the environment, and decides what a variable that is not a setting leads to.
+//! Reads the environment, and handles variables that are not known settings.
 
 use super::suggestion::{self, concerns_safety};
 use super::table::{self, Prefix};
@@ -24,7 +24,7 @@ const CLIENT_VARIABLES: &[&str] = &[
     "ALMADIA_USER",
 ];
 
-/// The variables of this process that are valid UTF-8.
+/// Returns the variables of this process that are valid UTF-8.
 pub(super) fn environment() -> Vec<(String, String)> {
     let text = |text: std::ffi::OsString| text.into_string().ok();
     std::env::vars_os()
@@ -47,7 +47,7 @@ pub(super) fn check_encoding(warnings: &mut Vec<String>) -> Result<(), ConfigErr
     Ok(())
 }
 
-/// The prefix of a variable, and the rest as the name of a flag.
+/// Returns the prefix of a variable, and the rest as the name of a flag.
 pub(super) fn split(key: &str) -> Option<(Prefix, String)> {
     let (prefix, name) = key.split_once('_')?;
     let prefix = [Prefix::Etcd, Prefix::Almadia]
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_variable_is_named_and_stops_the_server_if_it_concerns_security() {
+    fn unknown_variable_warns_or_fails_if_security_related() {
         for key in [
             "ALMADIA_SURPRISE",
             "ALMADIA_NAME",
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variables_of_services_and_of_the_client_cause_no_warning() {
+    fn service_and_client_variables_do_not_warn() {
         for service in ["ALMADIA", "ALMADIA_PEER", "ALMADIA_TLS"] {
             for (suffix, text) in [
                 ("SERVICE_HOST", "10.0.0.1"),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_root_password_causes_a_warning() {
+    fn empty_root_password_causes_warning() {
         for key in [
             "ETCD_ROOT_PASSWORD",
             "ETCD_ROOT_PASSWORD_FILE",
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_replica_has_both_prefixes() {
+    fn read_replica_variable_accepts_both_prefixes() {
         for key in ["ALMADIA_READ_REPLICA", "ETCD_READ_REPLICA"] {
             let environment = [(key.to_owned(), "true".to_owned())];
             let values = Values::gather(&[].into(), &environment, |_| Ok(Vec::new())).unwrap();

@@ -13,7 +13,7 @@ use std::fmt;
 /// One node of the document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Node {
-    /// Nothing, or a word for it: `~`, `null`.
+    /// An empty value, `~` or `null`.
     Nothing,
     /// A scalar's text, without quotation marks.
     Text(String),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_stay_as_they_were_typed() {
+    fn scalars_are_preserved_verbatim() {
         let document = "a: 1.10\nb: 4_294_967_296\nc: 0x1F\nd: 'no'\ne: no\nf: ~\ng: [1.0, x]\nh: {on: !mine 007}\na: 2\n";
         let expected = [
             ("a", text("1.10")),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_document_counts() {
+    fn only_first_document_is_read() {
         assert_eq!(read("--- a\n--- b\n").unwrap(), text("a"));
         assert_eq!(read("").unwrap(), Node::Nothing);
         assert!(read("a: b: c\n").is_err());

@@ -1,6 +1,6 @@
-//! Restores a running cluster's backup into a new cluster of processes (B5.2).
+//! Restores a running cluster's backup into a new cluster of processes.
 //!
-//! A file with one wrong byte is rejected. The new cluster has all data and none of the old IDs.
+//! A file with one corrupt byte is rejected. The new cluster has all data and none of the old IDs.
 
 mod continuous;
 mod etcdutl;
@@ -17,7 +17,7 @@ use std::process::{Command, Output};
 /// The token of the new cluster.
 const TOKEN: &str = "restored-1";
 
-/// Revisions are raised by this: more than the test ever writes.
+/// The revision bump, which exceeds the number of revisions that the test writes.
 const BUMP: i64 = 1_000_000;
 
 /// Runs a command that needs no cluster.
@@ -184,7 +184,7 @@ fn users_are_there(heirs: &Deployment) {
     succeeded(&as_user("root:rootish", &["auth", "disable"]));
 }
 
-/// The IDs of a cluster and of its members, from their responses.
+/// Returns the IDs of a cluster and of its members, from their responses.
 async fn ids(of: &Deployment) -> Vec<u64> {
     let all = of.statuses().await;
     let headers = all.iter().map(|status| status.header.unwrap());
@@ -237,7 +237,7 @@ async fn everything_is_there(heirs: &Deployment, pairs: &[KeyValue]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b5_2_a_backup_becomes_a_cluster_of_processes() {
+async fn backup_is_restored_into_new_cluster() {
     let (mut old, _) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     let pairs = filled(&old).await;
     let revision = old.caught_up().await;

@@ -9,7 +9,7 @@ fn value(number: usize) -> String {
     format!("{number:04}").repeat(25_000)
 }
 
-/// A stopped member with 30 MB of values and a budget of 2 MiB.
+/// Returns a stopped member with 30 MB of values and a budget of 2 MiB.
 async fn filled() -> Deployment {
     let mut deployment = Deployment::planned_with(1, &["--memory-budget-bytes=2MiB"]);
     deployment.cluster.start_all().unwrap();
@@ -30,7 +30,7 @@ async fn filled() -> Deployment {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_serves_many_times_its_budget_and_names_its_limits() {
+async fn member_serves_data_larger_than_budget_and_reports_limits() {
     let mut deployment = filled().await;
     let mut too_small = deployment.cluster.command(0);
     too_small.arg("--memory-budget-bytes=1000");
@@ -96,7 +96,7 @@ async fn a_member_serves_many_times_its_budget_and_names_its_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_that_fills_the_budget_is_compacted_and_writes_go_on() {
+async fn history_over_budget_is_compacted_and_writes_continue() {
     let mut deployment = Deployment::planned_with(1, &["--memory-budget-bytes=2000"]);
     deployment.cluster.start_all().unwrap();
     deployment.leader_above(0).await;

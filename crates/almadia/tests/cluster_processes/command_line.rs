@@ -13,7 +13,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
-/// Commands with processes and tests of their own.
+/// Commands that are covered by other tests.
 const ELSEWHERE: [(&str, &str); 6] = [
     ("verify", "verify.rs"),
     ("fault isolate", "faults.rs"),
@@ -77,7 +77,7 @@ impl<'a> Shell<'a> {
         serde_json::from_str(&succeeded(&output)).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
-    /// The same with data on standard input.
+    /// Runs a command with data on standard input, and returns its JSON.
     #[track_caller]
     fn fed(&mut self, words: &[&str], input: &str) -> Value {
         let mut command = self.command(words);
@@ -305,7 +305,7 @@ fn users(shell: &mut Shell) {
     shell.tells(&["auth", "enable"], "/enabled", &true.into());
     shell.tells(&["auth", "status"], "/enabled", &true.into());
     shell.tells(&["get", "a", "--count", "--user", "ann:b"], "/count", &0.into());
-    // Any user may read a member's status (B5.8), but nothing else.
+    // Any user may read a member's status, but nothing else.
     shell.tells(&["status", "--user", "ann:b"], "/members/0/errors", &json!([]));
     assert!(!shell.command(&["status"]).output().unwrap().status.success());
     shell.tells(
@@ -401,7 +401,7 @@ async fn members(growing: &mut Growing, done: &mut BTreeSet<String>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_command_tells_programs_what_is_so() {
+async fn every_command_produces_correct_json() {
     let mut growing = Growing::with(3, 4, &[STABLE_LEADER]).await;
     growing.deployment.urls.truncate(3);
     let mut shell = Shell::new(&growing.deployment);

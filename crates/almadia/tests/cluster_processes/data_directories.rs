@@ -8,7 +8,7 @@ const IDENT: &str = "IDENT";
 const VERSION_AT: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_in_use_is_refused() {
+async fn directory_in_use_is_rejected() {
     let (deployment, _) = Deployment::of_three().await;
     let mut command = deployment.cluster.command(0);
     // All other resources are free, so that only the directory can be the reason.
@@ -23,9 +23,9 @@ async fn a_directory_in_use_is_refused() {
     assert!(line.contains(&directory) && line.contains("process"), "{line}");
 }
 
-/// Promise: a member with `--wal-dir` keeps its writes there, and does not start without them.
+/// A member with `--wal-dir` must not start without that directory's contents.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_separate_wal_directory_is_used_and_required() {
+async fn separate_wal_directory_is_used_and_required() {
     let mut deployment = Deployment::planned(1);
     let [wal_dir, moved] = ["fast", "moved"].map(|name| deployment.directory().join(name));
     let command = with_flag(&deployment, 0, "--wal-dir", wal_dir.to_str().unwrap());
@@ -45,9 +45,9 @@ async fn a_separate_wal_directory_is_used_and_required() {
     assert!(succeeded(&deployment.almadia(&["get", "key"])).contains("value"));
 }
 
-/// The error names the obstacle and what to do about it.
+/// The error must state the cause and the remedy.
 #[tokio::test]
-async fn a_file_in_its_place_and_a_taken_port_are_refused() {
+async fn startup_fails_if_data_dir_is_file_or_port_is_in_use() {
     let deployment = Deployment::planned(1);
     let directory = deployment.cluster.members()[0].data_dir.clone();
     std::fs::create_dir_all(directory.parent().unwrap()).unwrap();
@@ -70,7 +70,7 @@ async fn a_file_in_its_place_and_a_taken_port_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newer_format_is_refused() {
+async fn newer_format_is_rejected() {
     let (mut deployment, _) = Deployment::of_three().await;
     deployment.cluster.kill(&[0]);
     let path = deployment.cluster.members()[0].data_dir.join(IDENT);
@@ -83,7 +83,7 @@ async fn a_newer_format_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_identity_is_refused() {
+async fn missing_identity_file_is_rejected() {
     let (mut deployment, _) = Deployment::of_three().await;
     deployment.cluster.kill(&[0]);
     std::fs::remove_file(deployment.cluster.members()[0].data_dir.join(IDENT)).unwrap();
@@ -91,10 +91,9 @@ async fn a_lost_identity_is_refused() {
     assert!(line.contains(IDENT), "{line}");
 }
 
-/// When this program replaces an etcd, it must not seem that all data are lost: neither a member nor a restore starts in etcd's
-/// directory.
+/// Neither a member nor a restore may start empty in etcd's directory, which would look like data loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_s_data_are_refused() {
+async fn unusable_etcd_directory_is_rejected() {
     let deployment = Deployment::planned(1);
     let directory = deployment.cluster.members()[0].data_dir.clone();
     for kept in ["wal", "snap"] {
@@ -110,9 +109,9 @@ async fn etcd_s_data_are_refused() {
     }
 }
 
-/// Damage in the middle of the log: the member stops, names file and offset, and never votes with a shortened log.
+/// After corruption in the middle of the log, the member must stop rather than vote with a truncated log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_log_is_refused_with_file_and_offset() {
+async fn corrupt_log_is_rejected_with_file_and_offset() {
     let (mut deployment, _) = Deployment::of_three().await;
     for number in 0..50 {
         deployment

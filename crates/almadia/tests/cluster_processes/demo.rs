@@ -7,9 +7,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// It succeeds, reports that to people and programs, and leaves nothing behind.
+/// Checks both the text and the JSON output.
 #[test]
-fn the_demo_keeps_every_promise_and_cleans_up() {
+fn demo_succeeds_and_cleans_up() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path().join("demo");
     let output = Command::new(PROGRAM)
@@ -37,9 +37,9 @@ fn the_demo_keeps_every_promise_and_cleans_up() {
     assert!(!directory.exists(), "data is left behind");
 }
 
-/// Promise: whichever signal stops it, and however often, no process and no directory remains.
+/// No process or directory may remain after any signal, even a repeated one.
 #[test]
-fn a_demo_that_is_stopped_leaves_nothing() {
+fn interrupted_demo_cleans_up() {
     let place = tempfile::tempdir().unwrap();
     for (signal, exit_code) in [(Signal::INT, 130), (Signal::TERM, 143), (Signal::HUP, 129)] {
         let directory = place.path().join("demo");
@@ -72,7 +72,7 @@ fn a_demo_that_is_stopped_leaves_nothing() {
 
 /// With --keep the cluster continues; the output says how to use and how to stop it.
 #[test]
-fn a_kept_cluster_serves_until_it_is_stopped() {
+fn keep_flag_leaves_cluster_running() {
     let place = tempfile::tempdir().unwrap();
     let output = Command::new(PROGRAM)
         .args(["demo", "--keep", "--directory"])

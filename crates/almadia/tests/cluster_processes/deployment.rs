@@ -20,7 +20,7 @@ pub const STABLE_LEADER: &str = "--election-timeout=5000";
 /// The time limit of one request to one member.
 const ASK_MAX: Duration = Duration::from_secs(8);
 
-/// The pause between two observations.
+/// The polling interval.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The program under test.
@@ -37,22 +37,22 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Members that do not run yet.
+    /// Configures members without starting them.
     pub fn planned(members: usize) -> Self {
         Self::planned_with(members, &[])
     }
 
-    /// The same with more flags.
+    /// Configures members with extra flags, without starting them.
     pub fn planned_with(members: usize, arguments: &[&str]) -> Self {
         Self::of(members, arguments, LocalCluster::new)
     }
 
-    /// A set that this many members form, like the pods of a StatefulSet.
+    /// Configures a self-managed cluster, whose members resemble the pods of a StatefulSet.
     pub fn of_set(founders: usize, pods: usize) -> Self {
         Self::of_set_with(founders, pods, &[])
     }
 
-    /// The same with more flags.
+    /// Configures a self-managed cluster with extra flags.
     pub fn of_set_with(founders: usize, pods: usize, arguments: &[&str]) -> Self {
         Self::of(pods, arguments, |plan| LocalCluster::of_set(plan, founders))
     }
@@ -77,7 +77,7 @@ impl Deployment {
         }
     }
 
-    /// The directory for the test's own files.
+    /// Returns the directory for the test's own files.
     pub fn directory(&self) -> &std::path::Path {
         self.directory.path()
     }
@@ -87,7 +87,7 @@ impl Deployment {
         Self::of_three_with(&[]).await
     }
 
-    /// The same with more flags.
+    /// Starts three members with extra flags, and waits until they serve.
     pub async fn of_three_with(arguments: &[&str]) -> (Self, Leader) {
         let mut deployment = Self::planned_with(3, arguments);
         deployment.cluster.start_all().unwrap();
@@ -100,7 +100,7 @@ impl Deployment {
         self.first_serve(self.urls.len()).await
     }
 
-    /// The same for a cluster of the first `count` members.
+    /// Waits until the first `count` members serve and follow one leader.
     pub async fn first_serve(&self, count: usize) -> Leader {
         let has_started = |member: &Member| !member.client_ur_ls.is_empty();
         for ordinal in 0..count {
@@ -191,12 +191,12 @@ impl Deployment {
         }
     }
 
-    /// The members as their clients reach them.
+    /// Returns a client-side handle for the cluster.
     pub fn remote(&self) -> RemoteCluster {
         RemoteCluster::at(&self.urls).unwrap()
     }
 
-    /// The cluster's members as one of them has them, if it does in time.
+    /// Fetches the member list from one member, with a timeout.
     pub async fn members(&self, ordinal: usize) -> Result<Vec<Member>, String> {
         let asked = async { self.remote().client(ordinal).await?.members().await };
         let asked = tokio::time::timeout(ASK_MAX, asked).await;
@@ -209,8 +209,8 @@ impl Deployment {
         self.wait("the status of every member", all).await
     }
 
-    /// Checks that no promise was broken while clients wrote, and that the first members have all acknowledged writes under this
-    /// prefix.
+    /// Asserts that the write history has no violations, and that the first `members` have all acknowledged writes
+    /// under `prefix`.
     pub async fn holds(&self, history: &WriteHistory, prefix: &str, members: usize) {
         assert_eq!(history.violations, Vec::<String>::new());
         let members = RemoteCluster::at(&self.urls[..members]).unwrap();
@@ -227,7 +227,7 @@ impl Deployment {
         almadia_at(&self.urls, words)
     }
 
-    /// Waits until a member has logged these words.
+    /// Waits until a member has logged this text.
     pub async fn says(&self, ordinal: usize, words: &str) -> String {
         self.says_all(ordinal, &[words]).await
     }
@@ -247,7 +247,7 @@ impl Deployment {
         std::fs::write(&self.cluster.members()[ordinal].log_file, "").unwrap();
     }
 
-    /// The last log lines of all members.
+    /// Returns the last log lines of all members.
     pub fn last_words(&self) -> String {
         let each = |ordinal| self.cluster.last_words(ordinal, 15).join("\n");
         (0..self.urls.len())
@@ -300,7 +300,7 @@ pub async fn refused(mut command: Command) -> String {
     complaints[0].to_owned()
 }
 
-/// The one line that explains a failure; the command must have printed nothing else.
+/// Returns the error of a failed command, and asserts that it printed only that line.
 #[track_caller]
 pub fn failed(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();

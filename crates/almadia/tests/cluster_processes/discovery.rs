@@ -1,4 +1,4 @@
-//! Bootstraps a cluster from SRV records that a name server of the test has.
+//! Bootstraps a cluster from the SRV records of a test DNS server.
 
 use crate::deployment::{Deployment, PROGRAM, refused};
 use almadia_etcd::proto::etcdserverpb::Member;

@@ -1,11 +1,11 @@
-//! Tests the promises to clients while a leader fails or stops (M1.4, M1.6, M1.7).
+//! Tests the guarantees to clients while a leader fails or stops.
 
 use crate::deployment::{Deployment, STABLE_LEADER, succeeded};
 use almadia_testbed::remote::{Leader, Statuses};
 use almadia_testbed::writers::Writers;
 use std::time::{Duration, Instant};
 
-/// The longest gap between acknowledged writes with default timers, and the most new terms after a leader fails (M1.7).
+/// Maximum gap between acknowledged writes with default timers, and maximum number of new terms, after a leader fails.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 const TERMS_MAX: u64 = 2;
 
@@ -33,10 +33,9 @@ async fn written(deployment: &Deployment, count: i64) {
         .await;
 }
 
-/// M1.4, M1.6, M1.7: clients that know only the remaining members never see an error, no acknowledged write is lost, and the gap
-/// and the number of terms are bounded.
+/// Clients use only the surviving members. The write gap and the number of new terms must be bounded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_costs_neither_writes_nor_errors() {
+async fn leader_kill_causes_no_lost_writes_or_errors() {
     let (mut deployment, mut leader) = Deployment::of_three().await;
     let (mut silences, mut elections) = (Vec::new(), Vec::new());
     for round in 0..KILLS {
@@ -76,7 +75,7 @@ async fn a_killed_leader_costs_neither_writes_nor_errors() {
 
 /// A leader that must stop transfers leadership first: the others continue in one new term, and the process exits with success.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_leader_hands_over() {
+async fn stopping_leader_transfers_leadership() {
     let (mut deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     let staying: Vec<String> = (0..3)
         .filter(|ordinal| *ordinal != leader.ordinal)
@@ -120,10 +119,10 @@ fn has_stopped(pid: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// M1.6, B1.8, a machine that stalls: the leader's process is paused and the others continue without it. When it resumes, it
-/// neither returns stale data nor disturbs the new leader (etcd#20418 returned stale reads here).
+/// The other members continue while the leader's process is paused. When it resumes, it must neither return stale data
+/// (etcd#20418) nor disrupt the new leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_paused_leader_serves_nothing_stale_when_it_wakes() {
+async fn resumed_leader_serves_no_stale_reads() {
     let (mut deployment, leader) = Deployment::of_three().await;
     let other = (0..3).find(|ordinal| *ordinal != leader.ordinal).unwrap();
     let (paused, awake) = (
@@ -157,7 +156,7 @@ async fn a_paused_leader_serves_nothing_stale_when_it_wakes() {
 
 /// `almadia bench failover` kills the leader itself and reports how long no write was acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gap_after_a_killed_leader_can_be_measured() {
+async fn bench_failover_measures_write_gap() {
     let (mut deployment, leader) = Deployment::of_three().await;
     let pids: Vec<String> = (0..3)
         .map(|ordinal| deployment.cluster.pid(ordinal).unwrap().to_string())

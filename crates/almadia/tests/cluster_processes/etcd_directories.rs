@@ -47,7 +47,7 @@ async fn read_color(deployment: &Deployment) -> String {
         .to_owned()
 }
 
-/// A stopped member whose `color` is `old`.
+/// Returns a stopped member whose `color` is `old`.
 async fn used() -> (Deployment, PathBuf) {
     let mut deployment = Deployment::planned(1);
     deployment.cluster.start(0).unwrap();
@@ -64,7 +64,7 @@ async fn used() -> (Deployment, PathBuf) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_or_stopped_directory_is_imported_once() {
+async fn restored_or_stopped_directory_is_imported_once() {
     for name in ["restored-red-alone", "stopped-red-alone"] {
         let (mut deployment, data_dir) = planned_on(name, 1);
         let database = fs::read(data_dir.join("member/snap/db")).unwrap();
@@ -77,7 +77,7 @@ async fn a_restored_or_stopped_directory_is_imported_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_that_may_lack_writes_is_refused_and_unchanged() {
+async fn possibly_incomplete_directory_is_rejected_unchanged() {
     for (name, words) in [
         ("killed-alone", "with SIGTERM"),
         ("stopped-one-of-two", "almadia migrate"),
@@ -90,7 +90,7 @@ async fn a_directory_that_may_lack_writes_is_refused_and_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wal_in_another_directory_is_found_by_its_flag() {
+async fn wal_in_another_directory_is_found_by_its_flag() {
     let (mut deployment, data_dir) = planned_on("stopped-red-alone", 1);
     let wal_dir = deployment.directory().join("wal");
     fs::rename(data_dir.join("member/wal"), &wal_dir).unwrap();
@@ -104,7 +104,7 @@ async fn a_wal_in_another_directory_is_found_by_its_flag() {
 /// The two snapshots have the same revision, and etcd gives all three directories one cluster id. Members with different cluster ids
 /// refuse each other in the handshake.
 #[test]
-fn only_members_with_the_same_data_get_the_same_cluster_id() {
+fn only_members_with_same_data_get_same_cluster_id() {
     let [a, b, c] = ["restored-red-a", "restored-red-b", "restored-tan-c"].map(|name| {
         let directory = tempfile::tempdir().unwrap();
         put_member(name, directory.path());
@@ -131,7 +131,7 @@ fn only_members_with_the_same_data_get_the_same_cluster_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_one_warns_about_a_list_with_others() {
+async fn single_member_cluster_warns_about_other_listed_members() {
     let (mut deployment, _) = planned_on("restored-red-alone", 3);
     deployment.cluster.start(0).unwrap();
     deployment
@@ -141,7 +141,7 @@ async fn a_cluster_of_one_warns_about_a_list_with_others() {
 
 /// Gardener's etcd-backup-restore deletes a data directory in which `member/wal` is not found, and stops at any other error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_swapped_member_is_served_and_a_removed_one_is_refused() {
+async fn replaced_member_dir_is_served_and_missing_one_is_rejected() {
     let (mut deployment, data_dir) = used().await;
     assert_eq!(
         fs::metadata(data_dir.join("member/wal")).unwrap_err().kind(),
@@ -158,7 +158,7 @@ async fn a_swapped_member_is_served_and_a_removed_one_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_member_of_an_own_restore_is_refused_and_a_restore_in_place_is_served() {
+async fn moved_member_dir_is_rejected_but_in_place_restore_works() {
     let (mut deployment, data_dir) = used().await;
     assert_eq!(start_and_read(&mut deployment).await, "old");
     deployment.client(0).await.put("color", "damaged").await.unwrap();

@@ -35,10 +35,10 @@ impl Etcdctl {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcdctl_drives_it() {
+async fn etcdctl_works_against_cluster() {
     let Ok(program) = std::env::var("ALMADIA_ETCDCTL_BIN") else {
         return skipped(
-            "etcdctl_drives_it",
+            "etcdctl_works_against_cluster",
             "ALMADIA_ETCDCTL_BIN does not name an etcdctl",
         );
     };

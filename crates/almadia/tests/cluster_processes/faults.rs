@@ -1,4 +1,4 @@
-//! Isolates, heals and kills members by an administrative request, off by default (M1.8).
+//! Tests the admin requests that isolate, heal and kill members.
 
 use crate::deployment::{Deployment, PATIENCE, STABLE_LEADER, almadia_at, succeeded};
 use almadia_testbed::remote::{Leader, Statuses, agreed_leader};
@@ -17,7 +17,7 @@ fn json(text: &str) -> Value {
 
 /// An isolated leader keeps running and answers stale reads; the others elect another one; after healing it follows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_isolated_and_healed() {
+async fn leader_is_isolated_and_healed() {
     let (deployment, leader) = of_three().await;
     succeeded(&deployment.almadia(&["put", "k", "before"]));
     deployment.caught_up().await;
@@ -62,7 +62,7 @@ async fn a_leader_is_isolated_and_healed() {
 /// Only the two followers cannot reach each other: the leader stays, writes reach all members, and the isolation ends after its
 /// time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partial_cut_ends_by_itself() {
+async fn partial_partition_heals_after_timeout() {
     let (deployment, leader) = Deployment::of_three_with(&[FLAG, STABLE_LEADER]).await;
     let (follower, third) = ((leader.ordinal + 1) % 3, (leader.ordinal + 2) % 3);
     let (from, to) = (follower.to_string(), third.to_string());
@@ -97,9 +97,9 @@ async fn a_partial_cut_ends_by_itself() {
     );
 }
 
-/// A crash is a kill: the process ends at once by a signal, and the others continue.
+/// The process must die immediately from a signal, and the other members must continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_killed_by_a_call() {
+async fn crash_request_kills_leader() {
     let (mut deployment, leader) = of_three().await;
     let ordinal = leader.ordinal.to_string();
     // The response may be lost with the process.
@@ -113,7 +113,7 @@ async fn a_leader_is_killed_by_a_call() {
 
 /// Off by default: each request is rejected with the name of the flag, and the error for an unknown member lists the members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_flag_it_is_refused() {
+async fn fault_injection_requires_flag() {
     let (mut deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     for words in [
         &["fault", "isolate", "0"][..],
@@ -138,9 +138,8 @@ async fn without_the_flag_it_is_refused() {
     assert!((0..3).all(|ordinal| deployment.cluster.is_running(ordinal)));
 }
 
-/// With access control, only root has permission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_access_control_only_root_may() {
+async fn fault_injection_requires_root_when_auth_is_enabled() {
     let (deployment, leader) = of_three().await;
     for words in [
         &["user", "add", "root:secret"][..],

@@ -1,7 +1,6 @@
-//! Tests that a member finishes the requests under way before it stops or leaves.
+//! Tests that a member completes in-flight requests before it stops or leaves.
 //!
-//! Its clients see only a closed connection and continue at another member. A client repeats a call only if it was certainly not
-//! carried out.
+//! Its clients see only a closed connection and fail over. They retry a call only if it was certainly not executed.
 
 use crate::deployment::PATIENCE;
 use crate::self_managed::Set;
@@ -16,10 +15,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Concurrent clients, so that some calls are always under way: half of them write, half of them read.
+/// Number of clients, half writers and half readers, so that some calls are always in flight.
 const CLIENTS: u32 = 16;
 
-/// Calls through the member before it stops.
+/// Minimum number of calls that the member serves before it stops.
 const CALLS_MIN: u32 = 200;
 
 /// Clients that use one member for as long as it serves them.
@@ -30,7 +29,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// Starts at the first of these addresses.
+    /// Starts the clients, which connect to the first address.
     async fn of(urls: &[String]) -> Self {
         let (stop, calls) = (watch::Sender::new(false), Arc::<AtomicU32>::default());
         let mut tasks = JoinSet::new();
@@ -65,7 +64,7 @@ impl Clients {
         }
     }
 
-    /// All errors that the clients received.
+    /// Returns all errors that the clients received.
     async fn complaints(self) -> Vec<String> {
         self.have_called(CALLS_MIN).await;
         self.stop.send_replace(true);
@@ -134,18 +133,18 @@ async fn check(goes: &str, comes_back: &str) {
 
 /// As `kubectl scale` does it: the target size becomes smaller, and the pod gets the signal to stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_removed_by_scaling_finishes_its_calls() {
+async fn member_removed_by_scaling_finishes_its_calls() {
     check("scale 2", "scale 3").await;
 }
 
 /// Only the target size changes, and the members see it before any of them gets a signal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_leaves_by_itself_finishes_its_calls() {
+async fn member_that_leaves_by_itself_finishes_its_calls() {
     check("wish 2", "scale 3").await;
 }
 
 /// A restarted member stays a member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_member_finishes_its_calls() {
+async fn restarted_member_finishes_its_calls() {
     check("stop 2", "start 2").await;
 }

@@ -1,10 +1,10 @@
-//! Tests which members belong, under which address: M1.10, M1.12, M1.13, and lost disks.
+//! Tests member identity across different groups, address changes and lost disks.
 
 use crate::deployment::{Deployment, PROGRAM, refused};
 use almadia_test_support::skipped;
 use std::process::Command;
 
-/// A member's command line with one flag changed.
+/// Returns a member's command line with one flag changed.
 pub fn with_flag(deployment: &Deployment, ordinal: usize, flag: &str, value: &str) -> Command {
     let command = deployment.cluster.command(ordinal);
     let mut arguments: Vec<_> = command.get_args().map(ToOwned::to_owned).collect();
@@ -17,9 +17,9 @@ pub fn with_flag(deployment: &Deployment, ordinal: usize, flag: &str, value: &st
     changed
 }
 
-/// M1.13: the handshake rejects a member with another group ID, and the existing cluster continues without it.
+/// The handshake rejects the member, and the existing cluster continues without it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_of_another_group_is_refused() {
+async fn member_of_another_group_is_rejected() {
     let (mut deployment, leader) = Deployment::of_three().await;
     let stranger = (leader.ordinal + 1) % 3;
     deployment.cluster.kill(&[stranger]);
@@ -39,9 +39,8 @@ async fn a_member_of_another_group_is_refused() {
     );
 }
 
-/// M1.12: the list names every member; a member that is not in it fails with a clear line.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_not_in_the_list_is_refused() {
+async fn member_missing_from_initial_cluster_is_rejected() {
     let deployment = Deployment::planned(3);
     let line = refused(with_flag(&deployment, 0, "--name", "almadia-7")).await;
     assert!(
@@ -54,7 +53,7 @@ async fn a_member_that_is_not_in_the_list_is_refused() {
 
 /// A member that restarts without its disk neither starts a new cluster nor votes: it waits and logs that, and the others continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_member_waits_and_says_so() {
+async fn wiped_member_waits_and_logs_reason() {
     let (mut deployment, leader) = Deployment::of_three().await;
     let wiped = (leader.ordinal + 1) % 3;
     deployment.cluster.kill(&[wiped]);
@@ -79,10 +78,9 @@ async fn a_wiped_member_waits_and_says_so() {
     assert!(deployment.cluster.is_running(wiped));
 }
 
-/// M1.10: a member that restarts with another address under the same name is found again, without a change anywhere else. Each
-/// member sees a hosts file of the test instead of the machine's.
+/// The member keeps its host name, and no other member is reconfigured. Each member uses the test's hosts file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_a_new_address_is_found_again() {
+async fn peers_reconnect_after_member_address_changes() {
     let mut deployment = Deployment::planned(3);
     let names = Names {
         hosts: tempfile::NamedTempFile::new().unwrap(),
@@ -90,7 +88,7 @@ async fn a_member_with_a_new_address_is_found_again() {
     names.set(["127.0.0.1"; 3]);
     if !names.can_be_seen() {
         let reason = "this system does not let a process have a hosts file of its own (unshare --mount)";
-        return skipped("a_member_with_a_new_address_is_found_again", reason);
+        return skipped("peers_reconnect_after_member_address_changes", reason);
     }
     for ordinal in 0..3 {
         let command = names.command(&deployment, ordinal, "127.0.0.1");
@@ -142,7 +140,7 @@ impl Names {
         format!("almadia-{ordinal}.test")
     }
 
-    /// A command that sees these names.
+    /// Builds a command that uses this hosts file.
     fn seeing(&self, program: &std::ffi::OsStr) -> Command {
         let mut command = Command::new("unshare");
         command.args([
@@ -165,7 +163,7 @@ impl Names {
         output.is_ok_and(|output| output.status.success())
     }
 
-    /// The member's command line with names instead of addresses; it listens on its current address.
+    /// Returns the member's command line with names instead of addresses; it listens on its current address.
     fn command(&self, deployment: &Deployment, ordinal: usize, address: &str) -> Command {
         let members = deployment.cluster.members();
         let named = |ordinal: usize| {
@@ -194,11 +192,11 @@ impl Names {
     }
 }
 
-/// M1.10's addresses may be IPv6: members that listen only on `[::1]` find each other and serve clients there.
+/// The members listen only on `[::1]`, for both peers and clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_on_ipv6() {
+async fn cluster_works_over_ipv6() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        return skipped("three_members_on_ipv6", "this machine has no [::1]");
+        return skipped("cluster_works_over_ipv6", "this machine has no [::1]");
     }
     let mut deployment = Deployment::planned(3);
     for ordinal in 0..3 {

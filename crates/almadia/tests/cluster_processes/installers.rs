@@ -1,7 +1,7 @@
-//! Starts members as kubeadm, k3s and k0s start etcd (rows B11.1 to B11.5).
+//! Starts members the way kubeadm, k3s and k0s start etcd.
 //!
-//! With their command line, environment or config file, including TLS. Only addresses, ports and directories differ from the
-//! original; 127.0.0.2 and 127.0.0.3 are the machines.
+//! The tests use their command lines, environments and config files, including TLS. Only addresses, ports and
+//! directories differ; 127.0.0.2 and 127.0.0.3 represent the machines.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, succeeded};
 use crate::metrics::fetch_or_error;
@@ -164,7 +164,7 @@ impl Site {
         settings
     }
 
-    /// The config file that k3s writes for its embedded etcd.
+    /// Returns the config file that k3s writes for its embedded etcd.
     fn k3s(&self, machine: usize) -> String {
         let (client, peer) = (self.client_url(machine), self.peer_url(machine));
         let name = name(machine);
@@ -194,7 +194,7 @@ impl Site {
         )
     }
 
-    /// The settings of k0s on this machine; the first member of a cluster gets no list of members.
+    /// Returns the settings of k0s on this machine; the first member of a cluster gets no list of members.
     fn k0s(&self, machine: usize) -> Settings {
         let keys = concat!(
             env!("CARGO_MANIFEST_DIR"),
@@ -242,21 +242,21 @@ fn port_of(url: &str) -> &str {
     url.rsplit(':').next().unwrap()
 }
 
-/// The program under the name `etcd`, as installers start it.
+/// Returns the program under the name `etcd`, as installers start it.
 fn etcd() -> Command {
     let mut command = Command::new(PROGRAM);
     command.arg0("etcd");
     command
 }
 
-/// `--name=value` for each.
+/// Builds a command that passes each setting as `--name=value`.
 fn by_flags(settings: &Settings) -> Command {
     let mut command = etcd();
     command.args(settings.iter().map(|(name, value)| format!("--{name}={value}")));
     command
 }
 
-/// `ETCD_NAME=value` for each.
+/// Builds a command that passes each setting as `ETCD_NAME=value`.
 fn by_environment(settings: &Settings) -> Command {
     let mut command = etcd();
     for (name, value) in settings {
@@ -271,9 +271,9 @@ async fn probe(site: &Site, machine: usize, path: &str) {
     site.deployment.until_contains(&["HTTP/1.1 200"], probe).await;
 }
 
-/// B11.1 to B11.3: `kubeadm init`, then `kubeadm join --control-plane` on another machine.
+/// Simulates `kubeadm init`, then `kubeadm join --control-plane` on another machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubeadm_s_static_pod_starts_and_a_second_joins() {
+async fn kubeadm_member_starts_and_second_member_joins() {
     let mut site = Site::new(2);
     let first = format!("{}={}", name(0), site.peer_url(0));
     let command = by_flags(&site.kubeadm(0, first.clone(), true));
@@ -317,7 +317,7 @@ async fn kubeadm_s_static_pod_starts_and_a_second_joins() {
     probe(&site, 1, "/readyz").await;
 }
 
-/// The ID of the only learner, as a command accepts it.
+/// Returns the ID of the only learner, as a command accepts it.
 fn learner(listed: &serde_json::Value) -> String {
     let members = listed["members"].as_array().unwrap();
     let learner = members.iter().find(|member| member["learner"] == true);
@@ -325,9 +325,8 @@ fn learner(listed: &serde_json::Value) -> String {
     learner["id"].as_str().unwrap().to_owned()
 }
 
-/// B11.1 to B11.3: the same settings in the environment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubeadm_s_settings_start_from_the_environment() {
+async fn kubeadm_settings_work_as_environment_variables() {
     let mut site = Site::new(1);
     let all = format!("{}={}", name(0), site.peer_url(0));
     let command = by_environment(&site.kubeadm(0, all, true));
@@ -336,9 +335,9 @@ async fn kubeadm_s_settings_start_from_the_environment() {
     probe(&site, 0, "/readyz").await;
 }
 
-/// B11.9: Debian's unit for etcd has systemd's type "notify".
+/// Debian's systemd unit for etcd has `Type=notify`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_manager_is_told_when_a_member_is_ready() {
+async fn systemd_is_notified_when_member_is_ready() {
     let mut deployment = Deployment::planned(1);
     let path = deployment.directory().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
@@ -352,9 +351,8 @@ async fn a_service_manager_is_told_when_a_member_is_ready() {
     deployment.client(0).await.put("a", "b").await.unwrap();
 }
 
-/// B11.1 to B11.5: k3s' config file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn k3s_s_config_file_starts_a_member() {
+async fn member_starts_with_k3s_config_file() {
     let mut site = Site::new(1);
     site.office.write("config", &site.k3s(0));
     let mut command = etcd();
@@ -372,9 +370,9 @@ async fn k3s_s_config_file_starts_a_member() {
     assert_eq!(lines.count(), 1, "one line names all ignored settings: {log:#?}");
 }
 
-/// B11.1 to B11.5, B6.6: k0s' command line, with its cipher suites and JSON Web Tokens.
+/// The command line includes cipher suites and JWT settings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn k0s_s_command_line_starts_a_member() {
+async fn member_starts_with_k0s_command_line() {
     let mut site = Site::new(1);
     let command = by_flags(&site.k0s(0));
     site.start(0, command);

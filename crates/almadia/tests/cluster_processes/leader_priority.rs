@@ -4,7 +4,7 @@ use crate::deployment::Deployment;
 use almadia_testbed::remote::agreed_leader;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_member_with_the_highest_priority_takes_over() {
+async fn member_with_highest_priority_takes_over() {
     let mut deployment = Deployment::planned(3);
     let mut preferred = deployment.cluster.command(2);
     preferred.env("ALMADIA_LEADER_PRIORITY", "5");

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// A named pipe, opened for reading too, so that writes fill it.
+/// Returns a named pipe, opened for reading too, so that writes fill it.
 fn pipe(path: &Path) -> File {
     assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
     let flags = i32::try_from(OFlags::NONBLOCK.bits()).unwrap();
@@ -19,10 +19,10 @@ fn pipe(path: &Path) -> File {
     options.open(path).unwrap()
 }
 
-/// Promise: members serve, report the lost messages, and stop when asked, although their output is a full disk, a pipe that is
-/// never read, or a pipe without a reader.
+/// Members must serve, report the lost messages and shut down when their log output is a full disk, an unread pipe or a
+/// closed pipe.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_serve_whatever_becomes_of_their_log() {
+async fn members_keep_serving_when_log_output_fails() {
     // Every request is slow: the first of each cause is logged, and later ones in periodic summaries.
     let mut deployment = Deployment::planned_with(3, &["--slow-request-threshold", "1us"]);
     let [unread, left] = ["unread", "left"].map(|name| deployment.directory().join(name));

@@ -15,7 +15,7 @@ async fn has(deployment: &Deployment, ordinal: usize, key: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_survivor_saves_its_last_write_and_then_continues_alone() {
+async fn survivor_snapshots_last_write_and_recovers_alone() {
     let (mut deployment, _) = Deployment::of_three().await;
     let revision = deployment.client(0).await.put("last", "v").await.unwrap();
     deployment.caught_up().await;
@@ -51,7 +51,7 @@ async fn a_restarted_survivor_saves_its_last_write_and_then_continues_alone() {
 
 /// As the chart does it: every pod gets the setting, and keeps it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_set_grows_back_from_the_survivor_that_it_names() {
+async fn self_managed_cluster_recovers_from_designated_survivor() {
     let mut set = Set::of(3, 3).await;
     set.deployment.client(1).await.put("last", "v").await.unwrap();
     set.deployment.caught_up().await;

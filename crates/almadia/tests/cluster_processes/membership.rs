@@ -1,4 +1,4 @@
-//! Adds and removes members under load (rows B4.1 to B4.7, B0.22).
+//! Adds and removes members under load.
 
 use crate::deployment::{Deployment, PATIENCE};
 use crate::identity::with_flag;
@@ -9,19 +9,19 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 
-/// A cluster with further members that are planned, but not among the first ones.
+/// A cluster with additional members that are configured but not part of the bootstrap.
 pub struct Growing {
     /// The processes.
     pub deployment: Deployment,
 }
 
 impl Growing {
-    /// Starts this many first members, of `planned` ones.
+    /// Configures `planned` members, and bootstraps the cluster with the first `founders`.
     pub async fn new(founders: usize, planned: usize) -> Self {
         Self::with(founders, planned, &[]).await
     }
 
-    /// The same with more flags.
+    /// Like [`Self::new`], with extra flags.
     pub async fn with(founders: usize, planned: usize, arguments: &[&str]) -> Self {
         let mut growing = Self {
             deployment: Deployment::planned_with(planned, arguments),
@@ -134,10 +134,10 @@ fn named(members: &[pb::Member], id: u64) -> Option<&pb::Member> {
     members.iter().find(|member| member.id == id)
 }
 
-/// B4.1, B4.2, B4.4, B4.5, B4.7: a learner is added, starts and becomes a voter while the leader is killed. After its removal it
-/// learns that, and its machine returns as a new member.
+/// A learner is added, started and promoted while the leader is killed. It later detects its own removal, and its
+/// machine rejoins as a new member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_comes_and_goes_while_the_leader_is_killed() {
+async fn membership_changes_survive_leader_kill() {
     let mut growing = Growing::new(3, 4).await;
     growing.put(0, "before").await;
     let added = growing.add(1, 3, true).await;
@@ -177,7 +177,7 @@ async fn a_member_comes_and_goes_while_the_leader_is_killed() {
         .member_promote(pb::MemberPromoteRequest { id })
         .await
     {
-        // Without a response in time, the request may have been carried out.
+        // After a timeout, the request may still have been executed.
         if refused.message().ends_with("can only promote a learner member") {
             break;
         }
@@ -194,7 +194,7 @@ async fn a_member_comes_and_goes_while_the_leader_is_killed() {
 }
 
 impl Growing {
-    /// A removed member ends at once with its old data; without data, and added again, it is a new member.
+    /// Checks that a removed member exits if it has its old data, and joins as a new member without it.
     async fn comes_back_as_another(&mut self, removed: u64, through: usize) {
         self.start_joining(3, &[0, 1, 2]);
         self.ends(3).await;
@@ -212,10 +212,10 @@ impl Growing {
     }
 }
 
-/// M1.13: settings for the first start have no effect later, as in etcd: a member restarts with another name, a token that was
-/// added since, and an outdated list. And a member that is added then joins with other settings, too.
+/// As in etcd, a member can restart with another name, a new token and an outdated member list. A member that is added
+/// later can also join with different settings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_goes_on_with_another_name_and_token() {
+async fn bootstrap_settings_are_ignored_on_restart() {
     let mut growing = Growing::new(3, 4).await;
     growing.put(0, "before").await;
     growing.deployment.cluster.kill(&[0]);
@@ -242,7 +242,7 @@ async fn a_member_goes_on_with_another_name_and_token() {
     growing.put(3, "after").await;
 }
 
-/// B0.22: kubeadm's steps, one control plane after the other: list, add, start, list by peer URL, status of each; then the reverse.
+/// Follows kubeadm's steps for each control plane (list, add, start, list by peer URL, status), then reverses them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubeadm_adds_and_removes_control_planes() {
     let mut growing = Growing::new(1, 3).await;

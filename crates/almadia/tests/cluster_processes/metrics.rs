@@ -9,14 +9,14 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Metrics that exist only in sets, where members join and leave by themselves, and with certificates.
+/// Metrics that exist only in self-managed clusters or with TLS.
 const SOMETIMES: [&str; 3] = [
     "almadia_certificate_expiry_timestamp_seconds{purpose=\"peer\"} ",
     "almadia_cluster_wished_size ",
     "almadia_membership_waiting ",
 ];
 
-/// The whole response to a GET, with its headers.
+/// Returns the whole response to a GET, with its headers.
 pub fn fetch(url: &str, path: &str) -> String {
     try_fetch(url, path).unwrap()
 }
@@ -32,7 +32,7 @@ fn try_fetch(url: &str, path: &str) -> std::io::Result<String> {
     Ok(answer)
 }
 
-/// The same, with the error in place of the response: for polling a member that may not listen yet.
+/// Like [`fetch`], but returns an error as text, for polling a member that may not be listening yet.
 pub fn fetch_or_error(url: &str, path: &str) -> String {
     try_fetch(url, path).unwrap_or_else(|error| error.to_string())
 }
@@ -81,10 +81,9 @@ fn read(text: &str, into: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Promise: no metric is removed or changes its labels unnoticed (B8.6; B13.1, B13.2, B13.3, B13.4, B13.5, B13.6, B13.7, B13.8).
-/// `UPDATE=1` writes the list anew.
+/// Detects removed metrics and changed labels. `UPDATE=1` regenerates the list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_metrics_are_those_of_the_list() {
+async fn metrics_match_golden_list() {
     let (deployment, _) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     deployment.client(0).await.put("k", "v").await.unwrap();
     deployment.client(1).await.get("k").await.unwrap();
@@ -126,7 +125,7 @@ async fn the_metrics_are_those_of_the_list() {
     );
 }
 
-/// The metrics of the first member of a set with TLS between peers, once it shows the conditional ones too.
+/// Scrapes a member of a self-managed cluster with peer TLS, once it exports the conditional metrics.
 async fn of_a_set() -> String {
     let mut deployment = Deployment::of_set(1, 1);
     let peer_url = deployment.cluster.members()[0]
@@ -177,7 +176,7 @@ async fn raise_alarm(deployment: &Deployment) {
     deployment.caught_up().await;
 }
 
-/// The value of a metric with these labels, as text.
+/// Returns the value of a metric with these labels, as text.
 pub fn value(text: &str, start: &str) -> f64 {
     try_value(text, start).unwrap_or_else(|| panic!("no {start} in:\n{text}"))
 }
@@ -187,9 +186,8 @@ fn try_value(text: &str, start: &str) -> Option<f64> {
     Some(line.rsplit_once(' ').unwrap().1.parse().unwrap())
 }
 
-/// The numbers follow the requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_numbers_follow_what_is_done() {
+async fn metrics_reflect_requests() {
     let (deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     let client = deployment.client(leader.ordinal).await;
     for number in 0..20 {
@@ -220,7 +218,7 @@ async fn the_numbers_follow_what_is_done() {
 
 /// The last member of a lost majority stops reporting a leader, and reports one again after an election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_member_of_a_majority_reports_no_leader() {
+async fn member_reports_no_leader_after_quorum_loss() {
     let (mut deployment, leader) = Deployment::of_three().await;
     let survivor = (leader.ordinal + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|ordinal| *ordinal != survivor).collect();
@@ -237,7 +235,7 @@ async fn the_last_member_of_a_majority_reports_no_leader() {
 
 /// A request that waits for a missing majority is reported: in the log, in a counter, and by `almadia status`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_request_says_where_its_time_went() {
+async fn slow_request_is_reported_with_cause() {
     // Only the first slow request of a cause is logged in full, so no other request may reach the threshold.
     const THRESHOLD: Duration = Duration::from_secs(3);
     // The leader steps down only after more than twice the threshold.
@@ -274,10 +272,10 @@ fn signal(deployment: &mut Deployment, ordinal: usize, signal: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// Promise: `Status` and the metrics report the same sizes, history does not count against a quota, and `defrag` returns when the
-/// files have shrunk.
+/// `Status` and the metrics report the same sizes, history does not count against a quota, and `defrag` returns when
+/// the files have shrunk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sizes_mean_what_etcds_tools_assume() {
+async fn db_sizes_follow_etcd_semantics() {
     const VALUE_BYTES: i64 = 100_000;
     for (flags, versions_counted) in [(&[][..], 20), (&["--quota-backend-bytes", "1000000"], 1)] {
         let mut deployment = Deployment::planned_with(1, flags);

@@ -12,7 +12,7 @@ async fn started(members: usize) -> Deployment {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_over_moves_history_users_and_writes() {
+async fn cut_over_moves_history_users_and_writes() {
     let (old, new) = (started(1).await, started(1).await);
     let as_root = |side: &Deployment, line: &str| {
         side.almadia(

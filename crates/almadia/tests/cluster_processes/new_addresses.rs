@@ -61,11 +61,11 @@ async fn regains_its_quorum(moved: &[usize], lists_all: bool) {
 
 /// As in etcd: one member that keeps its address is enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_move() {
+async fn cluster_recovers_when_two_of_three_addresses_change() {
     regains_its_quorum(&[1, 2], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_move_and_get_a_new_list() {
+async fn cluster_recovers_when_all_addresses_change() {
     regains_its_quorum(&[0, 1, 2], true).await;
 }

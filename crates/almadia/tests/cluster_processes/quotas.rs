@@ -10,7 +10,7 @@ fn run(deployment: &Deployment, line: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quotas_limit_a_prefix_and_its_usage_is_visible() {
+async fn quotas_limit_prefix_and_its_usage_is_visible() {
     let mut deployment = Deployment::planned_with(1, &[STABLE_LEADER, "--initial-quota-preset=kubernetes"]);
     deployment.cluster.start_all().unwrap();
     deployment.all_serve().await;

@@ -1,6 +1,6 @@
-//! Kills all members at once under load, again and again (M1.6).
+//! Repeatedly kills all members at once under load.
 //!
-//! At the end no acknowledged write is missing; term, commit index and revision never decrease.
+//! No acknowledged write may be lost, and the term, commit index and revision must never decrease.
 
 use crate::deployment::Deployment;
 use almadia_testbed::remote::{Statuses, agreed_leader};
@@ -8,7 +8,7 @@ use almadia_testbed::writers::Writers;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// The number of rounds that kill all members; ten times as many in the long form (`FULL=1 .ci/run`).
+/// Returns the number of rounds that kill all members; ten times as many in the long form (`FULL=1 .ci/run`).
 fn rounds() -> usize {
     if std::env::var_os("ALMADIA_TEST_FULL").is_some() {
         500
@@ -59,13 +59,13 @@ impl Mark {
     }
 }
 
-/// A random number that differs from run to run: a run with processes cannot be repeated anyway.
+/// Returns a random number that differs from run to run: a run with processes cannot be repeated anyway.
 fn chance(below: u64) -> u64 {
     RandomState::new().hash_one(0) % below
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_when_all_members_are_killed_again_and_again() {
+async fn acknowledged_writes_survive_repeated_cluster_kills() {
     let mut deployment = Deployment::planned(3);
     deployment.cluster.start_all().unwrap();
     deployment.leader_above(0).await;

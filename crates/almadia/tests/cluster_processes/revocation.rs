@@ -1,7 +1,7 @@
-//! Tests that a revoked certificate works at no listener (B12.4).
+//! Tests that every listener rejects a revoked certificate.
 //!
-//! The listeners are the clients' port, `--listen-client-http-urls` and `--listen-metrics-urls`. `almadia cert` makes the
-//! certificates and the list.
+//! The listeners are the client port, `--listen-client-http-urls` and `--listen-metrics-urls`. `almadia cert` generates
+//! the certificates and the revocation list.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, succeeded};
 use crate::tls::put_once;
@@ -31,7 +31,7 @@ fn files(directory: &Path, name: &str) -> TlsArguments {
     }
 }
 
-/// The first line of the response to `GET /health` over TLS.
+/// Returns the first line of the response to `GET /health` over TLS.
 pub async fn health(port: u16, files: &TlsArguments) -> Result<String, String> {
     let files = ClientFiles {
         trust: Trust::File(files.cacert.clone().unwrap()),
@@ -60,7 +60,7 @@ pub async fn health(port: u16, files: &TlsArguments) -> Result<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b12_4_a_revoked_certificate_opens_no_entrance() {
+async fn revoked_certificate_is_rejected_on_every_listener() {
     let directory = tempfile::tempdir().unwrap();
     let pki = directory.path();
     let path = |name: &str| -> PathBuf { pki.join(name) };

@@ -1,7 +1,6 @@
-//! Scales, breaks and restarts a set as Kubernetes does.
+//! Scales, disrupts and restarts a self-managed cluster as Kubernetes does.
 //!
-//! Rows M1.10 to M1.12, M5.3, M5.6; C1, C2, C3, C14, C16, C17, C25, C30. The test starts, kills and stops pods, wipes volumes, and
-//! changes the target size.
+//! The tests start, kill and stop pods, wipe volumes, and change the target size.
 
 use crate::deployment::{Deployment, PATIENCE, STABLE_LEADER, almadia_at};
 use crate::metrics::{fetch, value, wait_for_value, wait_until_ready};
@@ -9,7 +8,7 @@ use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_testbed::writers::{WriteHistory, Writers};
 use std::time::{Duration, Instant};
 
-/// The longest duration of a stop (M5.3).
+/// Maximum duration of a graceful shutdown.
 const STOP_MAX: Duration = Duration::from_secs(8);
 
 /// The time limit of Kubernetes' probes.
@@ -22,12 +21,12 @@ pub struct Set {
 }
 
 impl Set {
-    /// Starts a set that this many founding members form; waits for a leader.
+    /// Bootstraps a self-managed cluster with this many members, and waits for a leader.
     pub async fn of(founders: usize, pods: usize) -> Self {
         Self::with(founders, pods, &[]).await
     }
 
-    /// The same with more flags.
+    /// Like [`Self::of`], with extra flags.
     async fn with(founders: usize, pods: usize, arguments: &[&str]) -> Self {
         let mut set = Self {
             deployment: Deployment::of_set_with(founders, pods, arguments),
@@ -48,7 +47,7 @@ impl Set {
         self.deployment.cluster.start(ordinal).unwrap();
     }
 
-    /// Carries out a step of a machine or platform: `kill 1`, `stop 1`, `start 1`, `wipe 1`, `scale 5`, `wish 2`, `lead 2`.
+    /// Executes a platform action: `kill 1`, `stop 1`, `start 1`, `wipe 1`, `scale 5`, `wish 2` or `lead 2`.
     pub async fn does(&mut self, errand: &str) {
         let (what, number) = errand.trim().split_once(' ').unwrap();
         let number: usize = number.parse().unwrap();
@@ -105,7 +104,7 @@ impl Set {
         asked.elapsed()
     }
 
-    /// Waits until these have exited by themselves, with success.
+    /// Waits until these members have exited successfully on their own.
     async fn have_ended(&mut self, ordinals: &[usize]) {
         for ordinal in ordinals {
             let status = self.deployment.cluster.end_of(*ordinal, PATIENCE).await;
@@ -142,10 +141,10 @@ impl Set {
     }
 }
 
-/// M5.6, C3: 1, 3, 5, 3, 1 members under load, only by the target size. No other pod restarts, each removed member has left before
-/// its process ends, and no acknowledged write is lost. A pod that returns with its old volume joins as a new member.
+/// The target size goes through 1, 3, 5, 3 and 1. No other pod restarts, each removed member leaves before it exits,
+/// and no acknowledged write is lost. A pod that returns with its old volume joins as a new member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_scales_up_and_down_under_load() {
+async fn cluster_scales_up_and_down_under_load() {
     let mut set = Set::of(1, 5).await;
     let writers = Writers::start(&set.deployment.urls[..1], "w/", 2).unwrap();
     let first = set.pids(1);
@@ -170,9 +169,8 @@ async fn it_scales_up_and_down_under_load() {
     set.holds(&history, 3).await;
 }
 
-/// M5.6's leader: if it must leave, it transfers leadership first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_to_go_hands_over_first() {
+async fn leader_transfers_leadership_before_leaving() {
     let mut set = Set::of(3, 3).await;
     set.does("lead 2").await;
     set.target(2);
@@ -203,10 +201,9 @@ async fn a_leader_that_is_to_go_hands_over_first() {
     set.have_ended(&[2]).await;
 }
 
-/// C1, C2: a lost disk is repaired by itself while clients write; the old member ID is never used again. And the status explains
-/// what happens.
+/// Clients write meanwhile. The old member ID is never reused, and the status explains each step.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_disk_heals_by_itself() {
+async fn member_with_lost_disk_is_replaced_automatically() {
     let mut set = Set::of(3, 4).await;
     let writers = Writers::start(&set.deployment.urls[..1], "w/", 2).unwrap();
     let before = set.deployment.members(0).await.unwrap();
@@ -309,10 +306,10 @@ async fn tells(urls: &[String], lines: &[&str]) -> String {
     }
 }
 
-/// C30: the majority's machines are lost, and one of them returns empty: its process runs, is not ready, waits, and starts no new
-/// cluster.
+/// A majority of the machines is lost, and one returns with an empty disk. It must stay live but not ready, and must
+/// not bootstrap a new cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_member_waits_while_quorum_is_lost() {
+async fn empty_member_waits_while_quorum_is_lost() {
     let mut set = Set::of(3, 3).await;
     set.deployment.client(0).await.put("k", "v").await.unwrap();
     let cluster = set
@@ -361,7 +358,7 @@ async fn an_empty_member_waits_while_quorum_is_lost() {
     assert_eq!(value(&told, r#"almadia_member_state{state="admission"}"#), 0.0);
 }
 
-/// The status code of a probe, which must arrive within Kubernetes' time limit.
+/// Returns the status code of a probe, which must arrive within Kubernetes' time limit.
 fn probe(set: &Set, ordinal: usize, path: &str) -> u16 {
     let asked = Instant::now();
     let answer = fetch(&set.deployment.urls[ordinal], path);
@@ -369,11 +366,11 @@ fn probe(set: &Set, ordinal: usize, path: &str) -> u16 {
     answer.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
-/// C25, M5.3: five members restart one after the other while clients write to all that run. Leadership moves only when the leader
-/// itself restarts, and never by an election timeout. On a machine that is busy with other tests this test allows one extra term;
-/// row `roll_five` of `scripts/containers/run.sh` checks default timers, a gap of 300 ms, and no extra term.
+/// Five members restart in turn while clients write to all running ones. Leadership may move only when the leader
+/// restarts, never through an election timeout. The test allows one extra term for a busy machine; `roll_five` in
+/// `scripts/containers/run.sh` checks default timers, a gap of 300 ms, and no extra term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_restart_goes_unnoticed() {
+async fn rolling_restart_does_not_disrupt_clients() {
     // With these timers, the gap after a leader that exits without a transfer: its lease.
     const GAP_WITHOUT_TRANSFER: Duration = Duration::from_secs(3);
     let mut set = Set::with(5, 5, &[STABLE_LEADER]).await;

@@ -1,4 +1,4 @@
-//! Tests the promises to clients of a healthy cluster (M1.1 to M1.5, M1.9).
+//! Tests the guarantees to clients of a healthy cluster.
 
 use crate::deployment::{Deployment, PATIENCE, STABLE_LEADER, almadia_at, succeeded};
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
@@ -8,9 +8,9 @@ use std::os::unix::net::UnixStream;
 use tonic::Request;
 use tonic::transport::Endpoint;
 
-/// M1.1: one leader; a value written through any member can be read through any other. Each member has logged that it is ready.
+/// Also checks that there is one leader, and that each member logs its readiness.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_written_through_any_member_is_read_through_any_other() {
+async fn write_through_any_member_is_readable_on_all() {
     let (deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     for (ordinal, url) in deployment.urls.iter().enumerate() {
         let ready = format!("almadia almadia-{ordinal} is ready: clients {url}, ");
@@ -53,7 +53,7 @@ async fn a_value_written_through_any_member_is_read_through_any_other() {
     }
 }
 
-/// M1.2: one request returns member ID, term, leader, commit index and applied index; by gRPC, by the gateway and by command line.
+/// One request returns the member ID, term, leader, commit index and applied index, via gRPC, the gateway or the CLI.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_member_reports_its_identity_and_position() {
     let (deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
@@ -115,7 +115,7 @@ fn post(url: &str, path: &str) -> serde_json::Value {
     serde_json::from_str(&answer[from..=to]).unwrap()
 }
 
-/// The whole response to a request, until the connection ends.
+/// Returns the whole response to a request, until the connection ends.
 fn said(mut stream: impl Read + Write, request: &str) -> String {
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
@@ -123,9 +123,9 @@ fn said(mut stream: impl Read + Write, request: &str) -> String {
     answer
 }
 
-/// M1.3: the response to a write has log index, term and leader when the client requests them, and none of them otherwise.
+/// The position consists of the log index, term and leader, and is omitted by default.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_tells_its_place_in_the_log_when_asked() {
+async fn write_returns_log_position_on_request() {
     let (deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     let mut last_index = 0;
     for ordinal in 0..3 {
@@ -163,9 +163,8 @@ async fn a_write_tells_its_place_in_the_log_when_asked() {
     }
 }
 
-/// M1.5: without a majority linearizable reads fail; stale reads work when the client requests them explicitly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stale_read_is_asked_for_by_name() {
+async fn only_serializable_reads_succeed_without_quorum() {
     let (mut deployment, leader) = Deployment::of_three().await;
     deployment
         .client(leader.ordinal)
@@ -194,9 +193,9 @@ async fn a_stale_read_is_asked_for_by_name() {
     assert_eq!(answer.kvs[0].value.as_ref(), b"v");
 }
 
-/// M1.9: the logs of all members are equal up to the commit index; a command compares them.
+/// The logs of all members must be equal up to the commit index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_compares_the_members_logs() {
+async fn log_compare_confirms_identical_logs() {
     let (mut deployment, leader) = Deployment::of_three().await;
     for number in 0..20 {
         deployment
@@ -226,7 +225,7 @@ async fn a_command_compares_the_members_logs() {
         (&compared["same"], &compared["all_asked"]),
         (&true.into(), &true.into())
     );
-    // The logs share not just a part: all of it, the 21 puts and the entries of two leaders.
+    // The comparison must cover the whole log: the 21 puts and the entries of two leaders.
     let [from, to] = ["from", "to"].map(|place| compared[place].as_u64());
     assert!(from <= Some(2) && to >= Some(23), "{compared}");
     assert!(
@@ -235,10 +234,9 @@ async fn a_command_compares_the_members_logs() {
     );
 }
 
-/// B9.8, B11.1: a Unix socket serves next to a port, for our command, other gRPC clients and HTTP alike. When no member listens on
-/// it, the error names the path.
+/// Covers the CLI, other gRPC clients and HTTP. If no member listens on the socket, the error names its path.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_come_in_by_a_unix_socket_beside_a_port() {
+async fn unix_socket_is_served_alongside_tcp_port() {
     let mut deployment = Deployment::planned(1);
     let path = deployment.directory().join("a.sock");
     let socket = format!("unix://{}", path.display());
@@ -279,7 +277,7 @@ async fn clients_come_in_by_a_unix_socket_beside_a_port() {
 
 /// Runs the client commands against a real cluster, through one address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_command_line_works() {
+async fn cli_works_through_single_follower() {
     let (deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     let follower = &deployment.urls[(leader.ordinal + 1) % 3..][..1];
     succeeded(&almadia_at(follower, &["put", "color", "red"]));

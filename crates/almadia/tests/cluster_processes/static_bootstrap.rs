@@ -42,7 +42,7 @@ impl Growing {
 
 /// Installers start machines in turn and wait for each. The third member votes: it and one of the others are a majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_serve_and_the_third_joins() {
+async fn two_of_three_members_serve_and_third_joins() {
     let mut growing = started(&[1], 3);
     let deployment = &growing.deployment;
     deployment.says_all(1, &["waiting", "2 of the 3 members"]).await;
@@ -68,7 +68,7 @@ async fn two_of_three_serve_and_the_third_joins() {
 
 /// As with etcd, the third member becomes a voter, whichever of the others runs when it starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_third_joins_although_a_first_member_is_gone() {
+async fn third_member_joins_while_bootstrap_member_is_down() {
     let mut growing = started(&[0, 1], 3);
     growing.acknowledges(0, "before").await;
     growing.deployment.cluster.kill(&[0]);
@@ -81,7 +81,7 @@ async fn the_third_joins_although_a_first_member_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_of_five_serve() {
+async fn three_of_five_members_bootstrap_cluster() {
     let mut growing = started(&[4, 0, 2], 5);
     growing.acknowledges(4, "with three").await;
     for late in [1, 3] {

@@ -26,7 +26,7 @@ pub struct Steady {
 }
 
 impl Steady {
-    /// One kept connection to each member, with one write after another.
+    /// Writes sequentially on one persistent connection per member.
     pub async fn on_kept_connections(urls: &[String], tls: &TlsArguments) -> Self {
         let mut steady = Self::idle();
         for url in urls {
@@ -51,7 +51,7 @@ impl Steady {
         steady
     }
 
-    /// New connections one after the other, to each member in turn.
+    /// Writes on a new connection each time, to each member in turn.
     pub fn newcomers(urls: &[String], tls: &TlsArguments) -> Self {
         let mut steady = Self::idle();
         let (writes, mut stopped) = (steady.writes.clone(), steady.stop.subscribe());

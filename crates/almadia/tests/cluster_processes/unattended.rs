@@ -1,6 +1,6 @@
-//! Tests the root password, backups, and the restore of a set.
+//! Tests the root password, backups, and the automatic restore of a self-managed cluster.
 //!
-//! `scripts/interop/backup.sh` has a real S3 store.
+//! `scripts/interop/backup.sh` uses a real S3 store.
 
 use crate::deployment::{Deployment, PROGRAM, almadia_at, failed, succeeded};
 use almadia_member::Phase;
@@ -14,7 +14,7 @@ fn run(deployment: &Deployment, line: &str) -> Output {
 }
 
 #[test]
-fn a_cluster_with_a_root_password_is_never_open() {
+fn root_password_blocks_anonymous_access_from_start() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "first\r\n").unwrap();
     let mut deployment =
@@ -68,7 +68,7 @@ fn member_in(phases: &'static [Phase]) -> String {
 }
 
 #[test]
-fn only_the_first_member_of_an_empty_set_restores_the_newest_backup() {
+fn only_first_member_of_empty_cluster_restores_newest_backup() {
     let mut deployment = Deployment::planned(1);
     deployment.cluster.start_all().unwrap();
     let root = deployment.directory();
@@ -97,7 +97,7 @@ fn only_the_first_member_of_an_empty_set_restores_the_newest_backup() {
             .contains("the cluster already exists")
     );
     assert!(!data.exists());
-    // As a killed restore leaves it.
+    // Simulates the leftovers of a killed restore.
     std::fs::create_dir_all(root.join("restored.restoring/.data")).unwrap();
     std::fs::write(root.join("restored.restoring/.data/half"), "").unwrap();
     assert!(in_set("a-0", &[Phase::Starting, Phase::Founding]).contains("with 3 keys"));
@@ -114,7 +114,7 @@ fn start_with_variable(deployment: &mut Deployment, name: &str, value: &str) {
 }
 
 #[test]
-fn the_root_password_variables_protect_a_new_store() {
+fn root_password_variables_protect_new_store() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "s3cret\n").unwrap();
     for (members, name, value) in [
@@ -129,7 +129,7 @@ fn the_root_password_variables_protect_a_new_store() {
 }
 
 #[tokio::test]
-async fn the_root_password_variable_reports_an_existing_open_store() {
+async fn root_password_variable_reports_existing_open_store() {
     let mut deployment = Deployment::planned(1);
     deployment.cluster.start_all().unwrap();
     succeeded(&run(&deployment, "put k v"));

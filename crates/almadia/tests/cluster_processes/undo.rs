@@ -41,7 +41,7 @@ impl Site {
         }
     }
 
-    /// The JSON Lines of a command that must end with this exit code.
+    /// Returns the JSON Lines of a command that must end with this exit code.
     #[track_caller]
     fn json(&self, line: &str, exit_code: i32) -> Vec<Value> {
         let output = self.run(&format!("{line} -o json"));
@@ -74,7 +74,7 @@ impl Site {
         self.0.until(check).await;
     }
 
-    /// The keys under `/app/` as `KEY=VALUE` words.
+    /// Returns the keys under `/app/` as `KEY=VALUE` words.
     async fn contents(&self) -> String {
         let pairs = self.0.client(0).await.contents("/app/").await.unwrap().pairs;
         let words = pairs
@@ -92,9 +92,9 @@ fn summary(lines: &[Value], fields: &[&str]) -> Value {
         .collect()
 }
 
-/// Promise: `--yes` applies the plan that was shown, overwrites no later change, and can itself be undone.
+/// `--yes` must not overwrite changes that were made after the plan.
 #[tokio::test]
-async fn an_undo_applies_the_shown_plan_and_can_be_undone() {
+async fn undo_applies_shown_plan_and_can_be_undone() {
     let site = Site::start(&["--max-txn-ops=3"]).await;
     site.run_all(&["lease grant 1h --id 5b", "put /app/lock me --lease 5b"]);
     for key in ["a", "b", "c", "d", "e"] {
@@ -140,9 +140,9 @@ async fn an_undo_applies_the_shown_plan_and_can_be_undone() {
     );
 }
 
-/// Promise: an undo that stops halfway is finished by the same command; one that may not write every key writes none.
+/// Rerunning the command completes an interrupted undo. Without permission for every key, it writes none.
 #[tokio::test]
-async fn an_undo_is_resumed_and_needs_permission_for_every_key() {
+async fn undo_is_resumed_and_needs_permission_for_every_key() {
     let site = Site::start(&["--max-txn-ops=3", "--bcrypt-cost=4"]).await;
     let mut revision = 0;
     for key in ["a", "b", "c", "d"] {
@@ -180,9 +180,9 @@ async fn an_undo_is_resumed_and_needs_permission_for_every_key() {
     assert!(has_events("root") && !has_events("ann"));
 }
 
-/// Promise: an earlier state that fits the quota is reached, and a selection without keys is an error.
+/// An earlier state that fits the quota must be reachable. A selection without keys is an error.
 #[tokio::test]
-async fn space_is_freed_before_it_is_needed() {
+async fn undo_frees_quota_before_restoring_keys() {
     let site = Site::start(&["--max-txn-ops=3"]).await;
     site.put("/app/y", "1").await;
     site.put("/app/a", "large").await;
@@ -200,7 +200,7 @@ async fn space_is_freed_before_it_is_needed() {
     assert!(error.contains("no key matches /app/"), "{error}");
 }
 
-/// Ends a command that runs in the background with the test.
+/// Kills a background command when the test ends.
 struct Follower(Child);
 
 impl Drop for Follower {
@@ -210,9 +210,9 @@ impl Drop for Follower {
     }
 }
 
-/// Promise: an archive serves `history` and `undo` after a compaction, but not for excluded keys or another cluster.
+/// This does not apply to excluded keys or to another cluster.
 #[tokio::test]
-async fn an_archive_outlasts_the_compaction() {
+async fn archive_serves_history_and_undo_after_compaction() {
     let site = Site::start(&[]).await;
     site.put("/app/config", "first").await;
     let follower = site.follow("/app/beat").await;

@@ -1,6 +1,6 @@
-//! Runs `verify` and `check` against three processes, line by line (M2, M3).
+//! Tests the output of `verify` and `check` against three processes.
 //!
-//! Both must also be able to fail.
+//! Both commands must also detect failures.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, almadia_at, succeeded};
 use crate::self_managed::Set;
@@ -69,9 +69,9 @@ fn without_numbers(text: &str) -> String {
     text.lines().map(|each| line(each) + "\n").collect()
 }
 
-/// M2 (b): all seven tests against a running cluster, through one address; afterwards the suite's keys are deleted.
+/// Runs all seven tests against a running cluster through one address. The suite must delete its keys afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_suite_passes_line_by_line() {
+async fn verify_passes_with_expected_output() {
     let (deployment, _) = Deployment::of_three_with(&[FLAG]).await;
     let output = almadia_at(&deployment.urls[..1], &["verify"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -87,9 +87,8 @@ async fn the_suite_passes_line_by_line() {
     assert_eq!(left, "");
 }
 
-/// M2 (a): without a cluster, on three processes that the suite starts and stops cleanly.
 #[test]
-fn the_suite_starts_and_stops_members_of_its_own() {
+fn verify_starts_and_stops_local_cluster() {
     let place = tempfile::tempdir().unwrap();
     let output = Command::new(PROGRAM)
         .args([
@@ -118,7 +117,7 @@ PASS
 /// `--disruptive` against the suite's own members: they are killed, isolated, wiped, scaled and get a full disk, while clients
 /// write.
 #[test]
-fn it_breaks_members_of_its_own_and_nothing_acknowledged_is_lost() {
+fn disruptive_verify_loses_no_writes_on_local_cluster() {
     let place = tempfile::tempdir().unwrap();
     let output = Command::new(PROGRAM)
         .args(["verify", "--local", "--disruptive", "--lang", "en", "-o", "json"])
@@ -157,10 +156,10 @@ fn it_breaks_members_of_its_own_and_nothing_acknowledged_is_lost() {
     );
 }
 
-/// Without a command to empty a disk or change the size, that part is left out with the name of the flag. Commands get the name of
-/// the member, and what they broke is repaired when the suite gives up.
+/// A step without a configured command is skipped with the name of its flag. Commands receive the member name, and
+/// their faults are repaired when the suite aborts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_it_cannot_break_is_left_out_and_what_it_broke_is_mended() {
+async fn verify_skips_unconfigured_faults_and_repairs_injected_ones() {
     let (deployment, _) = Deployment::of_three().await;
     let place = tempfile::tempdir().unwrap();
     let told = place.path().join("told");
@@ -205,7 +204,7 @@ async fn what_it_cannot_break_is_left_out_and_what_it_broke_is_mended() {
 /// `--disruptive` on an existing cluster: the operator's commands kill, wipe and scale, and in the end the cluster is healthy. The
 /// test plays the platform that these commands call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_breaks_a_running_cluster_by_the_operator_s_commands() {
+async fn disruptive_verify_uses_operator_commands() {
     let mut set = Set::of(3, 5).await;
     let place = tempfile::tempdir().unwrap();
     let errand = place.path().join("errand");
@@ -242,7 +241,7 @@ async fn it_breaks_a_running_cluster_by_the_operator_s_commands() {
 
 /// Ctrl-C during an isolation: the members are healed before the suite ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_run_heals_what_it_cut() {
+async fn interrupted_verify_heals_partition() {
     use std::io::{BufRead, BufReader, Read};
     let (deployment, _) = Deployment::of_three_with(&[FLAG]).await;
     let mut suite = Command::new(PROGRAM)
@@ -300,10 +299,9 @@ async fn an_interrupted_run_heals_what_it_cut() {
     deployment.caught_up().await;
 }
 
-/// With members that allow no exercises, the disruptive parts are left out with a message; the rest passes. This is `helm test` by
-/// default.
+/// The remaining steps must pass. This is what `helm test` runs by default.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_exercises_the_disturbing_parts_are_left_out() {
+async fn verify_skips_disruptive_steps_without_fault_injection() {
     let (deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;
     let output = deployment.almadia(&["verify", "-o", "json"]);
     let summary: Value = serde_json::from_str(&succeeded(&output)).unwrap();
@@ -333,9 +331,9 @@ async fn without_exercises_the_disturbing_parts_are_left_out() {
     );
 }
 
-/// The suite can fail: when a member does not respond, also where the test would isolate members; and for an unknown test.
+/// This includes tests that would isolate members. An unknown test name fails too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_down_fails_it() {
+async fn verify_fails_if_member_is_down() {
     let (mut deployment, leader) = Deployment::of_three().await;
     let dead = (leader.ordinal + 1) % 3;
     deployment.cluster.kill(&[dead]);
@@ -361,9 +359,9 @@ async fn a_member_that_is_down_fails_it() {
     assert_eq!(unknown.status.code(), Some(2));
 }
 
-/// M3: the client's check through one address, right after the leader was killed: under 5 s, with exactly these lines.
+/// Through one address, the check must finish in under 5 s with exactly the expected output.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_check_ends_in_time_right_after_a_leader_was_killed() {
+async fn check_finishes_in_time_after_leader_kill() {
     let (mut deployment, leader) = Deployment::of_three().await;
     let follower = (leader.ordinal + 1) % 3;
     let one = deployment.urls[follower..=follower].to_vec();

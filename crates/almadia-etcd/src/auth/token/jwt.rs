@@ -11,21 +11,21 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longer ones are rejected unread.
+/// Maximum token length. Longer tokens are rejected without parsing.
 const TOKEN_CHARACTERS_MAX: usize = 16 * 1024;
 
-/// Keys that cannot be used.
+/// An error in the JWT key configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JwtError {
-    /// The method is not known.
+    /// The signing method is unknown.
     #[error(
         "sign-method must be one of HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 and EdDSA"
     )]
     Method,
-    /// Neither key was given, or for HS no private one.
+    /// No key was given, or an HS method has no private key.
     #[error("missing JWT key: HS methods require priv-key; other methods require priv-key, pub-key or both")]
     MissingKey,
-    /// A key that is not of the method's kind.
+    /// The key type does not match the signing method.
     #[error("{0} is not a PEM key for this sign-method")]
     Key(&'static str),
     /// The public key does not verify what the private key signs.
@@ -40,7 +40,7 @@ pub struct Jwt {
     ttl: Duration,
 }
 
-/// Written by hand: keys must not get into a log.
+/// Implemented manually to keep keys out of logs.
 impl fmt::Debug for Jwt {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -53,10 +53,10 @@ impl fmt::Debug for Jwt {
 }
 
 impl Jwt {
-    /// From etcd's options: the method's name, and the keys' files as they are (PEM; for HS the secret itself).
+    /// Creates the configuration from a method name and the key files' contents (PEM, or the raw secret for HS).
     ///
     /// # Errors
-    /// [`JwtError`] when they are no keys, or do not go together.
+    /// [`JwtError`] if the keys are invalid or do not match.
     pub fn new(
         method: &str,
         private: Option<&[u8]>,
@@ -67,7 +67,7 @@ impl Jwt {
         Ok(Self { keys, ttl })
     }
 
-    /// The lifetime of issued tokens.
+    /// Returns the lifetime of issued tokens.
     pub(super) fn ttl(&self) -> Duration {
         self.ttl
     }
@@ -77,7 +77,7 @@ impl Jwt {
         let header = json!({"alg": self.keys.method(), "typ": "JWT"});
         let mut body = json!({"username": claims.user, "revision": claims.revision});
         if let Some(until_ms) = claims.until_ms {
-            // Whole seconds, as other checkers expect; never longer than was said.
+            // Other verifiers expect whole seconds. Round down so that the lifetime is never extended.
             body["exp"] = (until_ms / 1000).into();
         }
         let part = |value: &Value| base64::encode_url(value.to_string().as_bytes());
@@ -88,7 +88,7 @@ impl Jwt {
         Some(token)
     }
 
-    /// The claims of a token, if it was signed with this key and method and is valid at `now_ms`.
+    /// Returns the claims of a token, if it was signed with this key and method and is valid at `now_ms`.
     pub(super) fn open(&self, token: &str, now_ms: u64) -> Option<Claims> {
         if token.len() > TOKEN_CHARACTERS_MAX {
             return None;
@@ -123,7 +123,7 @@ impl Jwt {
     }
 }
 
-/// Seconds since 1970, whole or not, as milliseconds.
+/// Converts a Unix time in seconds, possibly fractional, to milliseconds.
 fn milliseconds(seconds: &Value) -> Option<u64> {
     if let Some(seconds) = seconds.as_u64() {
         return Some(seconds.saturating_mul(1000));
@@ -132,7 +132,7 @@ fn milliseconds(seconds: &Value) -> Option<u64> {
     Some((seconds * 1000.0) as u64)
 }
 
-/// JSON knows no whole numbers: other signers may write 7.0.
+/// Parses an integer, which other signers may encode as a float such as 7.0.
 fn whole(value: &Value) -> Option<u64> {
     let float = || {
         value

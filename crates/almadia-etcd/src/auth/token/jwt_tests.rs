@@ -1,6 +1,6 @@
-//! Tests JSON Web Tokens of every method, and what invalidates one.
+//! Tests JWT signing, verification and invalidation.
 //!
-//! B6.6. The keys were made for these tests and open nothing.
+//! The keys were generated for these tests and protect nothing.
 
 use super::jwt::{Jwt, JwtError};
 use super::{Claims, TokenKind, Tokens};
@@ -33,7 +33,7 @@ const PAIRS: [(&str, &[u8], &[u8]); 12] = [
     ("ES256", key!("ec256.pem"), key!("ec256.pub")),
     ("ES384", key!("ec384.pem"), key!("ec384.pub")),
     ("ES512", key!("ec521.pem"), key!("ec521.pub")),
-    // The older forms of private keys, as openssl's commands of that time write them.
+    // Legacy private key formats, as written by older OpenSSL commands.
     ("ES256", key!("ec256-sec1.pem"), key!("ec256.pub")),
     ("RS256", key!("rsa-pkcs1.pem"), key!("rsa.pub")),
     ("EdDSA", key!("ed.pem"), key!("ed.pub")),
@@ -47,9 +47,9 @@ fn claims() -> Claims {
     }
 }
 
-/// Signed by one member, checked by a member with the same key and by one with only the public half.
+/// A token must verify both with the same private key and with only the public key.
 #[test]
-fn every_method() {
+fn signs_and_verifies_with_every_method() {
     for (method, private, public) in PAIRS {
         let both = Jwt::new(method, Some(private), Some(public), TTL).unwrap();
         let signs = Jwt::new(method, Some(private), None, TTL).unwrap();
@@ -78,7 +78,7 @@ fn every_method() {
 }
 
 #[test]
-fn keys_that_cannot_be_used() {
+fn rejects_unusable_keys() {
     let new = |method, private, public| Jwt::new(method, private, public, TTL).map(|_| ());
     let ec = (Some(key!("ec256.pem")), Some(key!("ec256.pub")));
     for method in ["", "none", "hs256", "HS1", "ES1024"] {
@@ -107,7 +107,7 @@ fn keys_that_cannot_be_used() {
 
 /// As in etcd, a certificate can be the public key. The public half of a private key can be too, but issues no tokens.
 #[test]
-fn public_keys_have_many_forms() {
+fn public_key_can_come_from_certificate_or_private_key() {
     let signs = Jwt::new("ES256", Some(key!("ec256.pem")), None, TTL).unwrap();
     let token = signs.seal(&claims()).unwrap();
     let beside = [key!("rsa.pub"), key!("ec256.pub")].concat();
@@ -123,9 +123,8 @@ fn public_keys_have_many_forms() {
     }
 }
 
-/// Accepts what other issuers may write, and rejects forgeries.
 #[test]
-fn claims_of_other_signers() {
+fn accepts_third_party_claims_and_rejects_forgeries() {
     let jwt = Jwt::new("HS256", Some(b"secret"), None, TTL).unwrap();
     let sign = |body: &serde_json::Value, method: &str, secret: &[u8]| {
         let part = |value: &serde_json::Value| base64::encode_url(value.to_string().as_bytes());
@@ -152,7 +151,7 @@ fn claims_of_other_signers() {
     ] {
         assert_eq!(open(body.clone()), None, "{body}");
     }
-    // Another method or secret, no signature, and the oldest trick: the public key as the secret.
+    // Wrong method, wrong secret, no signature, and algorithm confusion (the public key used as the secret).
     assert_eq!(jwt.open(&sign(&full, "HS384", b"secret"), 0), None);
     assert_eq!(jwt.open(&sign(&full, "HS256", b"another"), 0), None);
     let unsigned = "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6ImFubiIsInJldmlzaW9uIjo3fQ.";
@@ -164,7 +163,7 @@ fn claims_of_other_signers() {
     }
 }
 
-/// Users and roles with root and ann, as the log makes them.
+/// Auth state with the users root and ann, built by applying commands.
 struct Users {
     store: Store,
     index: u64,
@@ -216,9 +215,8 @@ impl Users {
     }
 }
 
-/// B6.5, B6.6 and B6.8: the effect of changes to users and roles on tokens of both kinds.
 #[test]
-fn tokens_and_the_revision() {
+fn auth_changes_invalidate_simple_and_jwt_tokens() {
     let jwt = Jwt::new("EdDSA", Some(key!("ed.pem")), None, TTL).unwrap();
     let (simple, jwt) = (
         Tokens::new(TokenKind::Simple { ttl: TTL }),
@@ -261,9 +259,9 @@ fn tokens_and_the_revision() {
     assert_eq!(refused, Err(ApiError::VerifyOnly));
 }
 
-/// B6.5: using a token extends its life, on the member where it is used; an unused one expires for good.
+/// Using a token extends its lifetime on that member. An unused token expires permanently.
 #[test]
-fn use_renews_simple_tokens() {
+fn simple_token_is_renewed_on_use() {
     let users = Users::new();
     let (here, there) = (
         Tokens::new(TokenKind::Simple { ttl: TTL }),

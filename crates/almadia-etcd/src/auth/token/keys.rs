@@ -1,6 +1,6 @@
-//! Reads the keys of JSON Web Tokens from PEM, signs and verifies.
+//! Loads JWT keys from PEM, and signs and verifies messages.
 //!
-//! All cryptography is the library's.
+//! All cryptography is delegated to a library.
 
 use super::jwt::JwtError;
 use almadia_pem::Label;
@@ -22,7 +22,7 @@ enum Scheme {
     Ed25519,
 }
 
-/// The methods that can be named, as in etcd.
+/// The supported signing methods, as in etcd.
 static METHODS: [(&str, Scheme); 13] = [
     ("HS256", Scheme::Hmac(&hmac::HMAC_SHA256)),
     ("HS384", Scheme::Hmac(&hmac::HMAC_SHA384)),
@@ -107,7 +107,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Reads the keys of a method and tries out whether they belong together.
+    /// Parses the keys for a method and verifies that they match.
     pub(super) fn new(method: &str, private: Option<&[u8]>, public: Option<&[u8]>) -> Result<Self, JwtError> {
         let method = METHODS.iter().find(|(name, _)| *name == method);
         let (method, scheme) = *method.ok_or(JwtError::Method)?;
@@ -145,12 +145,12 @@ impl Keys {
         }
     }
 
-    /// The method's name.
+    /// Returns the method's name.
     pub(super) fn method(&self) -> &'static str {
         self.method
     }
 
-    /// Whether there is a key to sign with.
+    /// Returns whether there is a key to sign with.
     pub(super) fn can_sign(&self) -> bool {
         self.private.is_some()
     }
@@ -158,11 +158,11 @@ impl Keys {
     /// Signs a message; `None` with only a public key.
     pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let signed = self.private.as_ref()?.sign(message);
-        // Keys have been tried out; what can still fail is the system's randomness.
+        // The keys were validated, so only the system RNG can fail.
         signed.ok()
     }
 
-    /// Whether the signature is of this message and of this key.
+    /// Returns whether the signature is valid for the message.
     pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         let verified = match (&self.public, &self.private) {
             (Public::Other(key), _) => key.verify_sig(message, signature),
@@ -187,7 +187,7 @@ impl Private {
         })
     }
 
-    /// The key that checks what this one signs, as bytes.
+    /// Returns the bytes of the corresponding public key.
     fn public(&self) -> Vec<u8> {
         match self {
             Self::Hmac(_) => Vec::new(),
@@ -198,7 +198,7 @@ impl Private {
     }
 }
 
-/// The first private key of the scheme's kind in a file, recognized by its bytes, not by its label.
+/// Returns the first private key of the scheme's kind in a file, recognized by its bytes, not by its label.
 fn read_private(scheme: Scheme, file: &[u8]) -> Result<Private, JwtError> {
     let parts = almadia_pem::read(file).unwrap_or_default();
     let mut keys = parts.iter().filter_map(|part| private_of(scheme, &part.bytes));
@@ -221,7 +221,7 @@ fn private_of(scheme: Scheme, key: &[u8]) -> Option<Private> {
     }
 }
 
-/// The first key that checks signatures of the scheme: a public one, a certificate's, or the public half of a private one.
+/// Returns the first verification key for the scheme, taken from a public key, a certificate or a private key.
 fn read_public(
     scheme: Scheme,
     checks: &'static dyn VerificationAlgorithm,

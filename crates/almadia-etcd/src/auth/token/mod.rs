@@ -37,9 +37,9 @@ pub enum TokenKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Claims {
     user: String,
-    /// The revision of users and roles at which it was issued.
+    /// The auth revision at which the token was issued.
     revision: u64,
-    /// None: valid for ever.
+    /// Expiry time; `None` if the token never expires.
     until_ms: Option<u64>,
 }
 
@@ -81,14 +81,14 @@ impl Tokens {
         }
     }
 
-    /// The user of a token, by `auth`.
+    /// Verifies a token against `auth` and returns its user.
     ///
-    /// A simple token stands for its user as of now; a JSON Web Token for the user as of its revision, which the store
-    /// rejects where that matters.
+    /// A simple token identifies the user at the current auth revision. A JWT identifies the user at its own revision,
+    /// which the store may reject as outdated.
     ///
     /// # Errors
-    /// [`ApiError::InvalidToken`]; [`AuthRefusal::OldRevision`] for a token that is newer than `auth`, and for a JSON
-    /// Web Token from before its user's latest password.
+    /// [`ApiError::InvalidToken`]; [`AuthRefusal::OldRevision`] for a token that is newer than `auth`, and for a JWT
+    /// issued before its user's last password change.
     pub(crate) fn verify(&self, auth: &AuthTable, token: &str, now_ms: u64) -> Result<Actor, ApiError> {
         match &self.kind {
             TokenKind::Simple { ttl } => self.verify_simple(auth, token, now_ms, milliseconds(*ttl)),
@@ -150,7 +150,7 @@ fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Wall-clock time, by which tokens end: members that share them have no other time in common.
+/// Returns the wall-clock time. Token expiry uses it because members have no other common clock.
 pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, milliseconds)

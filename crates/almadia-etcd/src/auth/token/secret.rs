@@ -16,7 +16,7 @@ pub(super) fn signing_key(auth: &AuthTable) -> Vec<u8> {
     [auth.token_secret(), replaced].concat()
 }
 
-/// Whether the secret was replaced after this auth revision.
+/// Returns whether the secret was replaced after this auth revision.
 pub(super) fn is_replaced_since(auth: &AuthTable, revision: u64) -> bool {
     auth.user(SECRET_USER).is_some() && !auth.honours(SECRET_USER, revision)
 }

@@ -1,7 +1,7 @@
-//! Remembers verified tokens, so that each use extends a token's life, as in etcd.
+//! Caches verified tokens, so that each use extends a token's lifetime, as in etcd.
 //!
-//! On this member only. After a restart, or when the table is full, a token is valid until the time that is written in
-//! it. Whether its user still exists is checked in the store each time.
+//! The cache is local to this member. After a restart, or when the cache is full, a token is valid until its encoded
+//! expiry time. Every request still checks that the user exists.
 
 use super::Claims;
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
-/// Tokens remembered at most. A token beyond is checked each time and is not renewed by use.
+/// Maximum number of cached tokens. Further tokens are verified on every use and are not renewed.
 pub(super) const SEEN_MAX: usize = 16 * 1024;
 
-/// Time between two searches for tokens to forget, while there are too many.
+/// Minimum interval between sweeps for expired tokens while the cache is full.
 const SWEEP_PAUSE_MS: u64 = 1000;
 
 #[derive(Debug)]
@@ -21,14 +21,14 @@ struct Use {
     until_ms: AtomicU64,
 }
 
-/// The tokens that hold because they were checked and are in use.
+/// Cache of verified tokens that are in use.
 #[derive(Default)]
 pub(super) struct Seen {
     by_token: RwLock<BTreeMap<Box<str>, Use>>,
     swept_ms: AtomicU64,
 }
 
-/// Written by hand, so that no token gets into a log.
+/// Implemented manually to keep tokens out of logs.
 impl fmt::Debug for Seen {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Seen").finish_non_exhaustive()
@@ -36,7 +36,7 @@ impl fmt::Debug for Seen {
 }
 
 impl Seen {
-    /// The claims of a token that was used within its lifetime; extends it.
+    /// Extends the lifetime of a cached, unexpired token and returns its claims.
     pub(super) fn renew(&self, token: &str, now_ms: u64, ttl_ms: u64) -> Option<Arc<Claims>> {
         let by_token = self.by_token.read().expect("no panic holds it");
         let seen = by_token.get(token)?;
@@ -48,7 +48,7 @@ impl Seen {
         Some(Arc::clone(&seen.claims))
     }
 
-    /// Remembers a token that has been checked.
+    /// Caches a verified token.
     pub(super) fn remember(&self, token: &str, claims: Arc<Claims>, now_ms: u64, ttl_ms: u64) {
         let until_ms = now_ms.saturating_add(ttl_ms);
         let mut by_token = self.by_token.write().expect("no panic holds it");
@@ -76,9 +76,8 @@ mod tests {
         })
     }
 
-    /// B6.5: extended by use, expired without use.
     #[test]
-    fn use_renews() {
+    fn token_is_renewed_on_use_and_expires_otherwise() {
         let seen = Seen::default();
         seen.remember("t", claims(), 0, 10);
         for now in [9, 18, 27] {
@@ -88,9 +87,9 @@ mod tests {
         assert_eq!(seen.renew("other", 0, 10), None);
     }
 
-    /// At the bound, expired tokens are removed; without any, new ones are not remembered.
+    /// A full cache evicts expired tokens. If there are none, new tokens are not cached.
     #[test]
-    fn there_is_a_bound() {
+    fn cache_is_bounded() {
         let seen = Seen::default();
         for number in 0..SEEN_MAX + 10 {
             seen.remember(&number.to_string(), claims(), 0, 10);

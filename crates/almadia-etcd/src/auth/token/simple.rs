@@ -12,18 +12,18 @@
 use super::Claims;
 use aws_lc_rs::hmac;
 
-/// The only form there is so far. Another one must differ here, so that members of two releases do not misread each other.
+/// Token format version. A new format must change it, so that different releases do not misread each other's tokens.
 const FORMAT: u8 = 1;
 
-/// Separates these codes from others that the same secret may sign one day.
+/// Domain separator, in case the same secret signs other messages in the future.
 const PURPOSE: &[u8] = b"almadia simple token\0";
 
 const CODE_BYTES: usize = 32;
 
-/// Everything before the user's name.
+/// Length of the fields before the user name.
 const FIXED_BYTES: usize = CODE_BYTES + 1 + 8;
 
-/// Longer ones are rejected unread: a token is as long as its user's name makes it.
+/// Maximum token length, which depends on the user name. Longer tokens are rejected without parsing.
 const TOKEN_CHARACTERS_MAX: usize = 16 * 1024;
 
 /// Signs a token for these claims; members verify it with the same secret.
@@ -40,7 +40,7 @@ pub(super) fn seal(secret: &[u8], claims: &Claims) -> String {
     token
 }
 
-/// The claims of a token, if it was signed with this secret and is valid at `now_ms`.
+/// Returns the claims of a token, if it was signed with this secret and is valid at `now_ms`.
 pub(super) fn open(secret: &[u8], token: &str, now_ms: u64) -> Option<Claims> {
     if secret.is_empty() || token.len() > TOKEN_CHARACTERS_MAX {
         return None;
@@ -90,7 +90,7 @@ fn bytes(letters: &str) -> Option<Vec<u8>> {
     rest.is_empty().then(|| bytes.collect())?
 }
 
-/// One way to write each number, so that there is one way to write each token.
+/// Parses a number in canonical form only, so that each token has a single encoding.
 fn number(digits: &str) -> Option<u64> {
     let number: u64 = digits.parse().ok()?;
     (number.to_string() == digits).then_some(number)
@@ -109,9 +109,9 @@ mod tests {
         }
     }
 
-    /// B6.5: the form that clients know, encoded and decoded. The next release must read this one's tokens.
+    /// Pins the format, because the next release must accept this release's tokens.
     #[test]
-    fn golden_token_and_back() {
+    fn golden_token_round_trips() {
         let token = seal(b"secret", &claims());
         let golden = "gpgjeljpjofgpgglljpmgaldpofdknocckaekaonadlbpinogocldgdigabahika\
                       abaaaaaaaaaaaabdiigbgogo.7";
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_or_of_another_cluster() {
+    fn rejects_expired_token_and_wrong_secret() {
         let token = seal(b"secret", &claims());
         assert_eq!(open(b"secret", &token, 5000), None, "its time is over");
         assert_eq!(open(b"another", &token, 0), None);
@@ -131,9 +131,8 @@ mod tests {
         );
     }
 
-    /// No letter of a token can be changed, and no user's token is valid for another.
     #[test]
-    fn any_change_is_noticed() {
+    fn rejects_tampered_token() {
         let token = seal(b"secret", &claims());
         for at in 0..token.len() {
             for with in ["a", "p", "q", ".", "0", "7", "8", "", "aa"] {
@@ -161,15 +160,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_sealed_is_opened(user in ".{0,40}", revision: u64, until: u64) {
+        fn arbitrary_claims_round_trip(user in ".{0,40}", revision: u64, until: u64) {
             let claims = Claims { user, revision, until_ms: Some(until) };
             let found = open(b"secret", &seal(b"secret", &claims), until.saturating_sub(1));
             prop_assert_eq!(found, (until > 0).then_some(claims));
         }
 
-        /// No text makes it panic or is taken for a token.
         #[test]
-        fn garbage_is_no_token(text in ".{0,120}", letters in "[a-p]{82,100}\\.[0-9]{1,20}") {
+        fn rejects_arbitrary_text(text in ".{0,120}", letters in "[a-p]{82,100}\\.[0-9]{1,20}") {
             prop_assert_eq!(open(b"secret", &text, 0), None);
             prop_assert_eq!(open(b"secret", &letters, 0), None);
         }

@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;
 
-/// Subscribers at the same time; one more is refused.
+/// Maximum number of subscribers; further ones are rejected.
 pub(super) const SUBSCRIBERS_MAX: usize = 16;
 
-/// Messages that wait for a subscriber; one that is farther behind is dropped, and connects again.
+/// Maximum number of queued messages per subscriber. A slower subscriber is dropped and reconnects.
 const WAITING_MAX: usize = 8;
 
-/// Events that a new subscriber gets at once; older ones are forgotten.
+/// Maximum number of past events replayed to a new subscriber.
 const EVENTS_MAX: usize = 512;
 
 /// The state shared by the subscribers. Costs nothing without one.
@@ -30,7 +30,7 @@ struct State {
     newest: Option<Bytes>,
 }
 
-/// One open console: what it gets at once, and what comes.
+/// An open console's initial message and its receiver for later ones.
 pub(super) struct Subscriber {
     pub(super) welcome: Vec<Bytes>,
     pub(super) messages: broadcast::Receiver<Bytes>,
@@ -41,8 +41,8 @@ impl Broadcaster {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One more subscriber, greeted with the events so far; `None` at the bound. For the first of them `begin` starts the task that
-    /// sends.
+    /// Adds a subscriber and replays past events to it; `None` at the limit. For the first subscriber, `begin` starts
+    /// the sending task.
     pub(super) fn subscribe(
         &self,
         greet: impl FnOnce(&VecDeque<Value>) -> Bytes,
@@ -79,7 +79,7 @@ impl Broadcaster {
         let surplus = state.events.len().saturating_sub(EVENTS_MAX);
         state.events.drain(..surplus);
         state.newest = Some(message.clone());
-        // That the last subscriber has left meanwhile shows at the next message.
+        // If the last subscriber has just left, the next call detects it.
         let _ = sender.send(message);
         true
     }

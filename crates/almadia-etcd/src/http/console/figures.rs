@@ -9,7 +9,7 @@ use almadia_metrics::MetricsWriter;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// From now on; it costs nothing while no console is open.
+/// Registers the statistics source, which is idle while no console is open.
 pub(crate) fn offer<B: Backend>(shared: &Arc<Shared<B>>) {
     let (edge, recent) = (Arc::downgrade(shared), Mutex::new(Recent::default()));
     shared.backend.add_to_reports(Box::new(move || {
@@ -63,7 +63,7 @@ mod tests {
     use crate::backend::HealthProblem;
 
     #[test]
-    fn the_report_names_a_health_problem() {
+    fn report_includes_health_problem() {
         let mut stalled = Health::default();
         stalled.problem = Some(HealthProblem::DiskStalled);
         let report = health(stalled);

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 
-/// Bytes of a file's hash in its tag.
+/// Number of hash bytes in an ETag.
 const TAG_BYTES: usize = 16;
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -58,7 +58,7 @@ static LAID_IN: [(&str, &str, &[u8]); 28] = files! {
 
 static FILES: LazyLock<Vec<File>> = LazyLock::new(|| LAID_IN.iter().map(File::of).collect());
 
-/// One file.
+/// An embedded static file.
 pub(in crate::http) struct File {
     path: &'static str,
     kind: HeaderValue,
@@ -67,7 +67,7 @@ pub(in crate::http) struct File {
     packed: Bytes,
 }
 
-/// The file of this name.
+/// Looks up a file by path.
 pub(super) fn find(path: &str) -> Option<&'static File> {
     FILES.iter().find(|file| file.path == path)
 }
@@ -92,13 +92,13 @@ impl File {
         }
     }
 
-    /// The file, compressed if the browser can unpack it; "not modified" if the browser has it already.
+    /// Returns the file, compressed if the client accepts gzip, or 304 if the client's copy is current.
     pub(super) fn respond(&self, asked: &HeaderMap) -> Response<Body> {
         let mut response = Response::new(Body::empty());
         let headers = response.headers_mut();
         headers.insert(header::ETAG, self.tag.clone());
         headers.insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
-        // Browsers keep it, but ask each time: another release may answer at the same address.
+        // Browsers must revalidate, because another release may serve the same address.
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         if self.is_known(asked) {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -115,7 +115,7 @@ impl File {
         response
     }
 
-    /// Whether the asker has this very file (RFC 9110, section 13.1.2).
+    /// Returns whether `If-None-Match` matches this file (RFC 9110, section 13.1.2).
     fn is_known(&self, asked: &HeaderMap) -> bool {
         let known = asked
             .get(header::IF_NONE_MATCH)
@@ -128,7 +128,7 @@ impl File {
     }
 }
 
-/// Whether gzip is among what the asker takes, and not with a weight of nothing.
+/// Returns whether `Accept-Encoding` lists gzip with a non-zero weight.
 fn takes_gzip(asked: &HeaderMap) -> bool {
     let taken = asked
         .get(header::ACCEPT_ENCODING)
@@ -147,9 +147,9 @@ fn takes_gzip(asked: &HeaderMap) -> bool {
 mod tests {
     use super::*;
 
-    /// The page needs no server but this one, and no markup or style that its policy would forbid.
+    /// The content security policy would block both.
     #[test]
-    fn nothing_is_loaded_from_elsewhere_and_nothing_is_inline() {
+    fn page_has_no_external_or_inline_resources() {
         for file in FILES.iter() {
             let text = std::str::from_utf8(&file.plain).expect("files are text");
             let without_namespace = text.replace("http://www.w3.org/2000/svg", "");
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn packed_only_for_those_who_can_unpack() {
+    fn gzip_is_used_only_if_accepted() {
         let takes = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::ACCEPT_ENCODING, text.parse().expect("a header"));

@@ -1,6 +1,6 @@
 //! Encodes the events of the console's stream as JSON.
 //!
-//! Ids are hexadecimal text, since a browser's numbers do not hold them; positions and counts are numbers.
+//! IDs are hexadecimal strings, because JavaScript numbers cannot represent them. Indexes and counts are numbers.
 
 use super::latency::{self, Latencies};
 use crate::backend::{Backend, EventKind, MemberObservation, Report, ReportedEvent};
@@ -21,7 +21,7 @@ const LEASES: [&str; 2] = [
     "/etcdserverpb.Lease/LeaseRevoke",
 ];
 
-/// Time and measurements of one message, next to the members' states.
+/// The timestamp and measurements that accompany the members' states in a message.
 #[derive(Clone, Copy)]
 pub(super) struct Moment {
     pub(super) now_ms: u64,
@@ -29,12 +29,12 @@ pub(super) struct Moment {
     pub(super) latencies: Latencies,
 }
 
-/// An event of a server-sent stream. JSON has no line breaks of its own, so its text is one line.
+/// Returns an event of a server-sent stream. JSON has no line breaks of its own, so its text is one line.
 pub(super) fn event(name: &str, data: &Value) -> Bytes {
     format!("event: {name}\ndata: {data}\n\n").into()
 }
 
-/// The first message to a new subscriber: the answering member, and the events so far.
+/// Returns the first message to a new subscriber: the answering member, and the events so far.
 pub(super) fn welcome<B: Backend>(shared: &Shared<B>, events: &VecDeque<Value>) -> Value {
     let identity = shared.backend.identity();
     json!({
@@ -47,7 +47,7 @@ pub(super) fn welcome<B: Backend>(shared: &Shared<B>, events: &VecDeque<Value>) 
     })
 }
 
-/// One message with the state of everything.
+/// Builds a message with the state of the whole cluster.
 pub(super) fn look<B: Backend>(
     shared: &Shared<B>,
     seen: &[MemberObservation],
@@ -123,7 +123,7 @@ fn said(report: &Report) -> Value {
     })
 }
 
-/// The members' new events, with their time by this member's clock.
+/// Returns the members' new events, with their time by this member's clock.
 pub(super) fn events(seen: &[MemberObservation], now_ms: u64) -> Vec<Value> {
     let mut events = Vec::new();
     for sighting in seen {
@@ -172,7 +172,7 @@ fn kind(number: i32) -> &'static str {
     }
 }
 
-/// Requests that this member has served since its start, and what it holds.
+/// Returns this member's request counts and resource usage.
 pub(super) fn served<B: Backend>(shared: &Shared<B>, latencies: &Latencies) -> Value {
     let handled = |paths: &[&str]| -> u64 { paths.iter().map(|path| shared.metrics.handled(path).0).sum() };
     let failed: u64 = READS

@@ -15,13 +15,13 @@ use prost::Message;
 use serde_json::{Value, json};
 use tonic::Status;
 
-/// Changes in one page at most, and those of the last one's revision.
+/// Maximum number of changes per page, exceeded only to complete the last revision.
 const PAGE_MAX: usize = 10;
 
-/// Bytes of a value shown at most.
+/// Maximum number of value bytes shown.
 const VALUE_BYTES_MAX: usize = 4096;
 
-/// Which key, and below which revision.
+/// The query parameters: a key and an exclusive upper revision.
 #[derive(Debug, PartialEq, Eq)]
 struct Asked {
     key: Vec<u8>,
@@ -29,7 +29,7 @@ struct Asked {
 }
 
 impl Asked {
-    /// Reads `key`, in base64 for addresses, and `below`, a revision.
+    /// Parses `key` (URL-safe base64) and `below` (a revision).
     fn of(query: &str) -> Result<Self, Status> {
         let key = parameter(query, "key")
             .and_then(base64::decode_url)
@@ -46,7 +46,7 @@ impl Asked {
     }
 }
 
-/// A page of the key's history.
+/// Returns a page of the key's history.
 pub(super) async fn json<B: Backend>(
     shared: &Shared<B>,
     caller: &Caller,
@@ -127,7 +127,7 @@ fn change(record: &Record) -> Value {
     })
 }
 
-/// The beginning of the value; a text is never cut inside a character.
+/// Truncates a value at a UTF-8 character boundary.
 fn shown(value: &[u8]) -> &[u8] {
     let goes_on = |at: usize| value.get(at).is_some_and(|byte| byte & 0xc0 == 0x80);
     let within = (0..4).find(|back| !goes_on(VALUE_BYTES_MAX - back)).unwrap_or(0);
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_cut_between_letters() {
+    fn values_are_truncated_at_char_boundary() {
         assert_eq!(shown(b"short"), b"short");
         assert_eq!(shown(&[b'x'; VALUE_BYTES_MAX + 1]).len(), VALUE_BYTES_MAX);
         for before in 0..4 {
@@ -151,12 +151,12 @@ mod tests {
             let cut = std::str::from_utf8(shown(text.as_bytes())).expect("whole letters");
             assert!(cut.len() > VALUE_BYTES_MAX - 4 && text.starts_with(cut));
         }
-        // Bytes that are no text are cut anywhere.
+        // Binary data is truncated at the exact limit.
         assert_eq!(shown(&[0x80; VALUE_BYTES_MAX + 9]).len(), VALUE_BYTES_MAX);
     }
 
     #[test]
-    fn which_key_and_below_what() {
+    fn parses_key_and_revision_from_query() {
         let asked = |key: &[u8], below: Option<i64>| Asked {
             key: key.to_vec(),
             below: below.map(Revision),

@@ -6,17 +6,17 @@ use crate::metrics::Spread;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
-/// Readings in the window: at two a second, five seconds.
+/// Number of readings in the window: five seconds at two per second.
 const WINDOW_LOOKS: usize = 10;
 
 /// The readings of the window, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Recent(VecDeque<[Spread; 2]>);
 
-/// Of reads and writes how long half and nearly all of them took.
+/// Latency quantiles of reads and of writes.
 pub(super) type Latencies = [Option<Quantiles>; 2];
 
-/// In microseconds, interpolated within a bucket.
+/// Quantiles in microseconds, interpolated within a bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Quantiles {
     pub(super) p50_us: f64,
@@ -25,7 +25,7 @@ pub(super) struct Quantiles {
 }
 
 impl Recent {
-    /// Adds a reading and returns the quantiles of the window; none for a kind without requests.
+    /// Adds a reading and returns the quantiles of the window; `None` for a kind without requests.
     pub(super) fn note(&mut self, now: [Spread; 2]) -> Latencies {
         let before = self.0.front().unwrap_or(&now);
         let latencies = std::array::from_fn(|kind| quantiles(&before[kind], &now[kind]));
@@ -37,7 +37,7 @@ impl Recent {
     }
 }
 
-/// The quantiles as JSON.
+/// Returns the quantiles as JSON.
 pub(super) fn json(latencies: &Latencies) -> Value {
     let of = |one: &Option<Quantiles>| {
         one.map(
@@ -61,7 +61,7 @@ fn quantiles(before: &Spread, now: &Spread) -> Option<Quantiles> {
     })
 }
 
-/// The time within which this share took, in seconds; the last bound for what lies beyond it.
+/// Returns a quantile in seconds, capped at the last bucket bound.
 fn quantile(up_to: &[(f64, u64)], count: u64, share: f64) -> f64 {
     #[allow(
         clippy::cast_precision_loss,
@@ -89,7 +89,7 @@ fn quantile(up_to: &[(f64, u64)], count: u64, share: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// Bounds of 1, 2 and 4 ms, and how many took as long or less.
+    /// Builds a histogram with cumulative counts for the bounds 1, 2 and 4 ms.
     fn spread(counts: [u64; 3], count: u64) -> Spread {
         let bounds = [0.001, 0.002, 0.004];
         Spread {
@@ -109,18 +109,17 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_lie_within_their_buckets() {
+    fn quantiles_are_interpolated_within_buckets() {
         check([100, 100, 100], 100, [500.0, 990.0]);
         check([50, 100, 100], 100, [1000.0, 1980.0]);
         check([0, 98, 100], 100, [1000.0 + 1000.0 * 50.0 / 98.0, 3000.0]);
-        // Beyond all bounds nothing more is known than that.
+        // Values above the last bound are reported as that bound.
         check([0, 0, 10], 100, [4000.0, 4000.0]);
         assert_eq!(quantiles(&spread([1; 3], 1), &spread([1; 3], 1)), None);
     }
 
-    /// Bound: a few readings, and earlier ones do not count.
     #[test]
-    fn what_is_long_ago_does_not_count() {
+    fn old_readings_leave_the_window() {
         let mut recent = Recent::default();
         assert_eq!(recent.note([spread([5; 3], 5), spread([0; 3], 0)]), [None, None]);
         let slow = recent.note([spread([5, 5, 6], 6), spread([0; 3], 0)]);

@@ -1,7 +1,7 @@
-//! Serves the console (C32): a page at `/` that shows the cluster, and its data.
+//! Serves the web console at `/`, and its data.
 //!
-//! It changes nothing. Its files are public; its data needs the permission that a status needs, the role root where
-//! auth is enabled. Pages of other sites may read none of it, whatever `--cors` allows.
+//! The console is read-only. Its files are public, and its data requires the role root if auth is enabled. Other sites
+//! cannot read any of it, regardless of `--cors`.
 
 pub(crate) mod broadcaster;
 pub(crate) mod figures;
@@ -24,7 +24,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 
-/// Only what this member serves is loaded, run or shown, never inside a frame, and no text can become markup.
+/// The content security policy, which forbids external resources, framing and markup injection.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -41,7 +41,7 @@ pub(super) enum Page {
 }
 
 impl Page {
-    /// The part of the console at this path.
+    /// Returns the console resource for a path.
     pub(super) fn of(path: &str) -> Option<Self> {
         match path {
             "/console/stream" => Some(Self::Stream),
@@ -56,7 +56,7 @@ impl Page {
         }
     }
 
-    /// Answers a request for it.
+    /// Serves this resource.
     pub(super) async fn serve<B: Backend>(self, shared: &Arc<Shared<B>>, parts: &Parts) -> Response<Body> {
         let members = origins::of_members(&shared.backend.client_urls());
         let origin = origins::allowed(&parts.headers, &members);
@@ -98,7 +98,7 @@ impl Page {
     }
 }
 
-/// The value of a parameter in a query string, as it was sent.
+/// Returns the value of a parameter in a query string, as it was sent.
 fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     pairs.find(|(given, _)| *given == name).map(|(_, value)| value)

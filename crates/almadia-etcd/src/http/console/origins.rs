@@ -1,8 +1,8 @@
-//! Lets the page of one member continue with another member, and with no other site.
+//! Restricts the console's cross-origin requests to the members of the cluster.
 
 use tonic::codegen::http::{HeaderMap, HeaderValue, header};
 
-/// The members' client URLs, as far as they can stand in a content security policy.
+/// Returns the members' client URLs that are safe to use in a content security policy.
 pub(super) fn of_members(client_urls: &[String]) -> Vec<String> {
     client_urls.iter().filter_map(|url| origin_of(url)).collect()
 }
@@ -15,7 +15,7 @@ fn origin_of(url: &str) -> Option<String> {
         .then_some(url)
 }
 
-/// The request's origin, if it is one of these.
+/// Returns the request's origin if it is in `members`.
 pub(super) fn allowed(headers: &HeaderMap, members: &[String]) -> Option<HeaderValue> {
     let spelled = |origin: &str| origin.replace("//localhost:", "//127.0.0.1:");
     let origin = headers.get(header::ORIGIN)?;
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_members_are_allowed_and_no_url_changes_the_policy() {
+    fn allows_only_member_origins_and_prevents_policy_injection() {
         let urls = [
             "HTTP://127.0.0.1:2379/",
             "unix:///socket",

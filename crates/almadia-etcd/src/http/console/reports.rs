@@ -1,4 +1,4 @@
-//! Encodes what `/console/slow` and `/console/watchers` answer as JSON.
+//! Encodes the responses of `/console/slow` and `/console/watchers` as JSON.
 
 use crate::slow::{SlowLog, SlowRequest, in_words};
 use almadia_store::WatchHub;
@@ -6,10 +6,10 @@ use almadia_store::watch::KeyRange;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Requests shown at most, the newest first.
+/// Maximum number of requests shown, newest first.
 const SHOWN_MAX: usize = 50;
 
-/// The number of slow requests by cause, and the latest.
+/// Returns the slow request counts by cause, and the most recent slow requests.
 pub(super) fn slow(log: &SlowLog) -> String {
     let counts = log
         .counts()
@@ -49,13 +49,13 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Ranges shown at most, those with most watchers first.
+/// Maximum number of ranges shown, most watched first.
 const RANGES_MAX: usize = 100;
 
-/// Bytes of a key shown at most.
+/// Maximum number of key bytes shown.
 const KEY_BYTES_MAX: usize = 128;
 
-/// The ranges and how many follow each.
+/// Returns the watched ranges with their watcher counts.
 pub(super) fn watchers(watches: &WatchHub) -> String {
     let ranges: Vec<Value> = watches
         .followed(RANGES_MAX)
@@ -68,14 +68,14 @@ pub(super) fn watchers(watches: &WatchHub) -> String {
 fn watched_range((range, count): (KeyRange, usize)) -> Value {
     let end = match range.range_end() {
         b"" => Value::Null,
-        // From the key on, whatever comes.
+        // An open-ended range.
         b"\0" => Value::String(String::new()),
         end => Value::String(key(end)),
     };
     json!({ "key": key(range.key()), "end": end, "watchers": count })
 }
 
-/// A key as text, with replacement characters where it is none.
+/// Converts a key to a string, replacing invalid UTF-8.
 fn key(key: &[u8]) -> String {
     let cut = &key[..key.len().min(KEY_BYTES_MAX)];
     String::from_utf8_lossy(cut).into_owned()

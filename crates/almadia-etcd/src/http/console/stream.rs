@@ -26,19 +26,19 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Response, header, request::Parts};
 
-/// Between two messages.
+/// Interval between messages.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A read that is not confirmed within this time is shown as not confirmed.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(400);
 
-/// Messages between a subscriber's task and its connection.
+/// Capacity of the channel between a subscriber's task and its connection.
 const READY_MAX: usize = 2;
 
-/// A subscriber that takes nothing for this long is dropped.
+/// Time after which a subscriber that does not read is dropped.
 const TAKES_WITHIN: Duration = Duration::from_secs(10);
 
-/// The stream, for a caller that may read it.
+/// Returns the event stream for an authorized caller.
 pub(super) fn respond<B: Backend>(
     shared: &Arc<Shared<B>>,
     parts: &Parts,
@@ -72,7 +72,7 @@ pub(super) fn respond<B: Backend>(
         header::CONTENT_TYPE,
         HeaderValue::from_static("text/event-stream"),
     );
-    // A proxy that buffers responses would show the present late.
+    // A buffering proxy would delay the events.
     headers.insert(
         header::HeaderName::from_static("x-accel-buffering"),
         HeaderValue::from_static("no"),
@@ -115,14 +115,14 @@ async fn broadcast_state<B: Backend>(
     }
 }
 
-/// The time until a linearizable read is confirmed; none when it takes too long.
+/// Returns the time until a linearizable read is confirmed; `None` when it takes too long.
 async fn confirm_a_read<B: Backend>(shared: &Shared<B>) -> Option<Duration> {
     let began = Instant::now();
     let confirmed = tokio::time::timeout(CONFIRMED_WITHIN, shared.read_barrier()).await;
     matches!(confirmed, Ok(Ok(()))).then(|| began.elapsed())
 }
 
-/// Hands messages over until the subscriber is gone, too slow, or lacks the permission.
+/// Forwards messages until the subscriber disconnects, falls behind or loses its permission.
 async fn hand_over<M: Future<Output = bool>>(
     subscriber: Subscriber,
     ready: mpsc::Sender<Bytes>,
@@ -150,7 +150,7 @@ async fn hand_over<M: Future<Output = bool>>(
                 return;
             }
         };
-        // Asked again for each message: the permission may be taken away meanwhile.
+        // Checked for each message, because the permission may be revoked.
         if !may_look().await || !give(&ready, message).await {
             return;
         }
@@ -167,7 +167,7 @@ async fn give(ready: &mpsc::Sender<Bytes>, message: Bytes) -> bool {
 /// The body of the stream.
 struct Messages {
     messages: mpsc::Receiver<Bytes>,
-    /// The connection is not idle meanwhile.
+    /// Keeps the connection from counting as idle.
     _open: Option<Open>,
 }
 
@@ -198,9 +198,9 @@ mod tests {
         (sender, Subscriber { welcome, messages })
     }
 
-    /// Bound: a subscriber that takes nothing is dropped, whether or not anything new happens.
+    /// The subscriber must be dropped even if there are no new events.
     #[tokio::test(start_paused = true)]
-    async fn a_subscriber_that_does_not_read_is_dropped() {
+    async fn stalled_subscriber_is_dropped() {
         let (sender, subscriber) = subscriber(64);
         let (ready, mut taken) = mpsc::channel(READY_MAX);
         for _ in 0..READY_MAX {
@@ -215,9 +215,8 @@ mod tests {
         assert_eq!(count, READY_MAX);
     }
 
-    /// Bound: a subscriber that is more than the waiting messages behind is dropped.
     #[tokio::test(start_paused = true)]
-    async fn a_subscriber_far_behind_is_dropped() {
+    async fn lagging_subscriber_is_dropped() {
         let (sender, subscriber) = subscriber(2);
         for _ in 0..5 {
             sender.send(look()).expect("there is a subscriber");
@@ -229,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_subscriber_without_permission_is_dropped() {
+    async fn unauthorized_subscriber_is_dropped() {
         let (sender, subscriber) = subscriber(8);
         sender.send(look()).expect("there is a subscriber");
         let (ready, mut taken) = mpsc::channel(64);
@@ -239,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_gone_is_not_waited_for() {
+    async fn forwarding_stops_when_subscriber_disconnects() {
         let (sender, subscriber) = subscriber(8);
         let (ready, mut taken) = mpsc::channel(64);
         let handing = tokio::spawn(hand_over(subscriber, ready, || std::future::ready(true)));

@@ -18,10 +18,10 @@ const PREFIXES_MAX: u32 = 50;
 /// Rows for each measure of the activity report.
 const ACTIVITIES_MAX: u32 = 10;
 
-/// Quotas that are listed, the fullest first.
+/// Maximum number of quotas listed, fullest first.
 const QUOTAS_MAX: usize = 100;
 
-/// The sizes of the prefixes one level below the parameter `prefix`.
+/// Returns the sizes of the prefixes one level below the parameter `prefix`.
 pub(super) async fn sizes<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -43,7 +43,7 @@ pub(super) async fn sizes<B: Backend>(
     Ok(json.to_string())
 }
 
-/// The busiest prefixes, keys and clients of this member.
+/// Returns the busiest prefixes, keys and clients of this member.
 pub(super) async fn activity<B: Backend>(shared: &Shared<B>, caller: Caller) -> Result<String, Status> {
     let request = message!(pb::TopRequest {
         limit: ACTIVITIES_MAX
@@ -60,7 +60,7 @@ pub(super) async fn activity<B: Backend>(shared: &Shared<B>, caller: Caller) -> 
     Ok(json.to_string())
 }
 
-/// The quotas that are closest to a limit, and the number of all quotas.
+/// Returns the quotas that are closest to a limit, and the number of all quotas.
 pub(super) async fn quotas<B: Backend>(shared: &Shared<B>, caller: Caller) -> Result<String, Status> {
     let listed = quotas::list(shared, caller, pb::QuotaListRequest::default()).await?;
     let mut all = listed.answer.0.quotas;
@@ -90,7 +90,7 @@ fn activity_row(activity: &pb::Activity) -> Value {
     })
 }
 
-/// The use of the nearer limit; `None` for a quota without limits.
+/// Returns the utilization of the closest limit; `None` for a quota without limits.
 fn used_permille(status: &pb::QuotaStatus) -> Option<u64> {
     let quota = status.quota.as_ref()?;
     let permille = |used: u64, limit: u64| used.saturating_mul(1000).checked_div(limit).unwrap_or(u64::MAX);

@@ -16,7 +16,7 @@ use tonic::Status;
 /// The role that permits everything.
 const ROOT: &str = "root";
 
-/// Makes a role that permits nothing yet.
+/// Creates a role without permissions.
 pub(super) async fn add<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -28,7 +28,7 @@ pub(super) async fn add<B: Backend>(
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
-/// The permissions of a role. Users may see the roles they have.
+/// Returns the permissions of a role. Users may see the roles they have.
 pub(super) async fn get<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -41,7 +41,7 @@ pub(super) async fn get<B: Backend>(
     let role = view.auth().role(&request.role);
     let role = role.ok_or(ApiError::Auth(AuthRefusal::RoleNotFound))?;
     let perm = match request.role.as_str() {
-        // Whatever was granted to it: this role needs no permission.
+        // The root role has full access, regardless of its grants.
         ROOT => vec![everything()],
         _ => role.permissions().iter().map(permission).collect(),
     };
@@ -51,7 +51,7 @@ pub(super) async fn get<B: Backend>(
     })))
 }
 
-/// Reading and writing from the first key on.
+/// Returns a read-write permission for all keys.
 fn everything() -> authpb::Permission {
     authpb::Permission {
         perm_type: authpb::permission::Type::Readwrite as i32,
@@ -68,7 +68,7 @@ fn permission(permission: &Permission) -> authpb::Permission {
     }
 }
 
-/// The names of all roles.
+/// Returns the names of all roles.
 pub(super) async fn list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -83,7 +83,7 @@ pub(super) async fn list<B: Backend>(
     })))
 }
 
-/// Removes a role, also from its users.
+/// Deletes a role and revokes it from all users.
 pub(super) async fn delete<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -95,7 +95,7 @@ pub(super) async fn delete<B: Backend>(
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
-/// Lets a role do more.
+/// Grants a permission to a role.
 pub(super) async fn grant_permission<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -115,7 +115,7 @@ pub(super) async fn grant_permission<B: Backend>(
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
-/// Takes a permission back, exactly as it was given.
+/// Revokes a permission, whose range must match the grant exactly.
 pub(super) async fn revoke_permission<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -10,7 +10,7 @@ use almadia_member::access::Freshness;
 use almadia_store::Need;
 use tonic::Status;
 
-/// Stores new random bytes as the password hash of [`SECRET_USER`], which ends all simple tokens.
+/// Stores new random bytes as the password hash of [`SECRET_USER`], which invalidates all simple tokens.
 pub(super) async fn replace<B: Backend, A>(
     shared: &Shared<B>,
     caller: &Caller,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
 
-/// Adds a user. If there is a password and a hash, the password counts. With neither, the password is the empty one, as in etcd.
+/// Adds a user. A password takes precedence over a hash. With neither, the password is empty, as in etcd.
 pub(super) async fn add<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -76,7 +76,7 @@ pub(super) async fn change_password<B: Backend>(
 }
 
 impl<B: Backend> Shared<B> {
-    /// The hash of a new password. Callers that may not set one must not keep a processor busy with it.
+    /// Hashes a new password. Checks the permission first, so that unauthorized callers cannot consume CPU time.
     async fn hash(&self, caller: &Caller, password: String, hashed: &str) -> Result<Bytes, ApiError> {
         self.root_permit(caller, Freshness::Local).await?;
         if password.is_empty() && !hashed.is_empty() {
@@ -89,7 +89,7 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-/// The roles of a user. Users may see their own.
+/// Returns the roles of a user. Users may see their own.
 pub(super) async fn get<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -114,7 +114,7 @@ pub(super) async fn get<B: Backend>(
     })))
 }
 
-/// The names of all users.
+/// Returns the names of all users.
 pub(super) async fn list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -129,7 +129,7 @@ pub(super) async fn list<B: Backend>(
     })))
 }
 
-/// Removes a user, which ends all its tokens.
+/// Deletes a user, which invalidates the user's tokens.
 pub(super) async fn delete<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -144,7 +144,7 @@ pub(super) async fn delete<B: Backend>(
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
-/// Gives a user a role.
+/// Grants a role to a user.
 pub(super) async fn grant_role<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -159,7 +159,7 @@ pub(super) async fn grant_role<B: Backend>(
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
-/// Takes a role from a user.
+/// Revokes a role from a user.
 pub(super) async fn revoke_role<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

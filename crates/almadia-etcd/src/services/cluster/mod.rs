@@ -20,7 +20,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -38,8 +38,8 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-/// A list that need not be the newest waits no longer than this for a member that has just started: an election is over by then,
-/// and without one the list of the last checkpoint is better than none.
+/// Maximum time that a serializable member list waits for recovery after a start. It covers an election; without a
+/// leader, the list from the last checkpoint is returned.
 const RECOVERY_MAX: Duration = Duration::from_secs(3);
 
 /// Lists the members by id; linearizable only if asked. Its header has no revision.
@@ -119,7 +119,7 @@ async fn member_update<B: Backend>(
     Ok(Replied::unlogged(Plain(response)))
 }
 
-/// Gives a learner its vote.
+/// Promotes a learner to a voter.
 async fn member_promote<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -4,13 +4,13 @@
 
 use crate::error::ApiError;
 
-/// Bytes of one URL at most; a DNS name has 253.
+/// Maximum URL length. A DNS name has at most 253 bytes.
 const URL_BYTES_MAX: usize = 1024;
 
-/// URLs of one member at most.
+/// Maximum number of URLs per member.
 const URLS_MAX: usize = 32;
 
-/// The URLs as they are kept: without blanks around them, in order, in the words that were given.
+/// Validates the URLs, and returns them trimmed and sorted but otherwise unchanged.
 ///
 /// # Errors
 /// [`ApiError::BadMemberUrls`].
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn b4_1_peer_urls_are_checked() {
+    fn peer_urls_are_validated() {
         for good in [
             "http://a:1",
             "https://a.b.svc:2380",
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn b4_1_several_are_kept_in_order() {
+    fn peer_urls_are_sorted() {
         let given = ["http://a:9".to_owned(), "http://a:1".to_owned()];
         assert_eq!(
             check(&given),

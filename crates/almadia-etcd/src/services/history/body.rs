@@ -22,7 +22,7 @@ struct Concatenated {
     current: Option<Body>,
 }
 
-/// The HTTP response of a stream. The session runs only while the connection asks for more data.
+/// Returns the HTTP response of a stream. The session runs only while the connection asks for more data.
 pub(super) fn respond<B: Backend>(session: Session<B>, body_timeout: Duration) -> Response<Body> {
     let responses = stream::try_unfold(session, move |mut session| async move {
         let next = session.next().await?.map(|(response, permit)| {

@@ -60,7 +60,7 @@ impl Answer for EncodedResponse {
 }
 
 impl RevisionPart<'_> {
-    /// The changes with their `sub`.
+    /// Returns the changes with their `sub`.
     fn numbered(&self) -> impl Iterator<Item = (&Change, i64)> {
         self.changes.iter().zip(0..).map(|(change, index)| {
             let sub = (self.renumbered_from).map_or(change.record.sub(), |first| first + index);

@@ -13,13 +13,13 @@ use almadia_store::{Change, ChangePage, ChangeQuery, JournalEvent, Position, Pro
 use std::sync::Arc;
 use tonic::Status;
 
-/// The changes of a response end at this size, which the last change may exceed.
+/// Size limit for the changes in a response, which the last change may exceed.
 const CHANGES_BYTES_MAX: u64 = 192 * 1024;
 
-/// The same for the payloads of its events. Their descriptions and authors take about as much again.
+/// Size limit for the event payloads in a response. Descriptions and authors take about as much again.
 const EVENTS_BYTES_MAX: usize = 16 * 1024;
 
-/// What a stream reads, and its caller.
+/// The parameters and the caller of a stream.
 pub(super) struct ChangeReader {
     request: pb::ChangesRequest,
     selection: Selection,
@@ -33,14 +33,14 @@ pub(super) struct ChangeReader {
     pub(super) retention: Option<Arc<Retention>>,
 }
 
-/// What a stream has sent.
+/// The position of a stream.
 #[derive(Clone, Debug)]
 pub(super) struct Cursor {
     /// The next change.
     next: Position,
     /// The last event.
     sequence: u64,
-    /// No change that is still to be sent has this time or an earlier one.
+    /// All changes up to and including this time have been sent.
     time_ms: u64,
     /// The revision whose last part is still to be sent.
     split: Option<SplitRevision>,
@@ -109,7 +109,7 @@ impl ChangeReader {
         Ok(reader)
     }
 
-    /// The position before the first response.
+    /// Returns the position before the first response.
     pub(super) fn start(&self, view: &View) -> Cursor {
         let revision = match self.request.start_revision {
             0 => view.compacted().get().saturating_add(1),
@@ -128,7 +128,7 @@ impl ChangeReader {
         }
     }
 
-    /// The caller's permissions in the current view.
+    /// Returns the caller's permissions in the current view.
     pub(super) fn access<'a>(&self, view: &'a View) -> Result<ReadAccess<'a>, ApiError> {
         ReadAccess::check(view, self.actor.clone(), &self.selection, self.request.events)
     }
@@ -177,7 +177,7 @@ impl ChangeReader {
         (events.into_iter().flatten()).take_while(|event| event.revision <= self.end)
     }
 
-    /// The events that fit into one response, and the last revision that may be sent before the remaining ones.
+    /// Returns the events that fit into one response, and the last revision that may be sent before the remaining ones.
     fn next_events(&self, view: &View, cursor: &Cursor) -> Result<(Vec<JournalEvent>, Revision), Status> {
         let required = self.required_sequence.max(cursor.sequence + 1);
         let complete_from = view.journal().complete_from();
@@ -267,7 +267,7 @@ fn sent_changes(split: Option<&SplitRevision>, revision: Revision) -> u32 {
     (split.filter(|split| split.revision == revision)).map_or(0, |split| split.sent_changes)
 }
 
-/// The revision that is incomplete after these parts.
+/// Returns the revision that is incomplete after these parts.
 fn split_after(
     parts: &[RevisionPart<'_>],
     next: Position,

@@ -105,7 +105,7 @@ impl<B: Backend> Session<B> {
         })
     }
 
-    /// The next response; `None` after the last one.
+    /// Returns the next response; `None` after the last one.
     pub(super) async fn next(&mut self) -> Result<Option<Reserved>, Status> {
         if self.stream.is_over {
             return Ok(None);

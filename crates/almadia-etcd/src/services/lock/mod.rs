@@ -21,7 +21,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -35,7 +35,7 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-/// Returns when the caller's lease holds the lock. A caller that goes away before takes its key along.
+/// Waits until the caller's lease holds the lock. If the caller cancels first, its key is deleted.
 async fn lock<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
@@ -84,7 +84,7 @@ async fn acquire<B: Backend>(
     }
 }
 
-/// Gives a lock back; a key that is not there is a success.
+/// Releases a lock. Succeeds even if the key does not exist.
 async fn unlock<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,

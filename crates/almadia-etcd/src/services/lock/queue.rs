@@ -30,7 +30,7 @@ const SESSION_TTL: i64 = 60;
 /// Interval at which that lease is renewed while its owner waits: a third of its time to live, as in etcd's client.
 const SESSION_RENEWED: Duration = Duration::from_secs(20);
 
-/// Log bytes of a request beyond names and values, rounded up.
+/// Upper estimate of a request's size in the log, excluding names and values.
 const PARTS_BYTES: usize = 64;
 
 /// The keys under one name, on behalf of one caller.
@@ -41,30 +41,30 @@ pub(crate) struct Queue<B> {
     prefix: Bytes,
 }
 
-/// A place in a queue: a key, and which life of it.
+/// A position in a queue, identified by a key and its create revision.
 pub(crate) struct Place {
     pub(crate) key: Bytes,
     pub(crate) lease: i64,
     /// The key's create revision.
     pub(crate) created: i64,
-    /// This call made the key; else the same lease stood here already.
+    /// Whether this call created the key. Otherwise the same lease was already queued.
     pub(crate) made: bool,
-    /// It is the oldest key.
+    /// Whether the key is the oldest in the queue.
     pub(crate) is_first: bool,
-    /// The value that stood there already.
+    /// The key's previous value, if it existed.
     pub(crate) found: Option<Bytes>,
-    /// Of the write.
+    /// The response header of the write.
     pub(crate) header: pb::ResponseHeader,
-    /// The lease was made for this call, which brought none.
+    /// Whether the lease was created for this call, because the caller had none.
     has_own_session: bool,
 }
 
-/// The Lock and Election services give no error a code.
+/// Converts an error to a status with the code `Unknown`, as the Lock and Election services do.
 pub(crate) fn uncoded(error: impl Into<WriteError>) -> Status {
     Status::new(Code::Unknown, error.into().text())
 }
 
-/// A key's create revision is this; 0 is for a key that is not there.
+/// Builds a compare on a key's create revision; 0 matches a missing key.
 pub(crate) fn created_at(key: &Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal as i32,
@@ -74,7 +74,6 @@ pub(crate) fn created_at(key: &Bytes, revision: i64) -> Compare {
     }
 }
 
-/// A step of a transaction.
 pub(crate) fn step(kind: OperationKind) -> Operation {
     Operation { kind: Some(kind) }
 }
@@ -91,7 +90,7 @@ impl<B: Backend> Queue<B> {
         }
     }
 
-    /// Takes a place with this lease, a new one for 0; the place that the lease has already, if it has one.
+    /// Enqueues a lease, or returns its existing position. A `lease` of 0 creates a new one.
     pub(crate) async fn enter(&self, lease: i64, value: &[u8]) -> Result<Place, WriteError> {
         let has_own_session = lease == 0;
         let lease = self.session(lease).await?;
@@ -149,7 +148,7 @@ impl<B: Backend> Queue<B> {
         }
         loop {
             tokio::time::sleep(SESSION_RENEWED).await;
-            // Should it fail, there is time for two more; a lease that has ended is noticed when the turn comes.
+            // A failure leaves time for two more attempts. An expired lease is detected at the head of the queue.
             let kept = self.shared.renew(&self.caller, place.lease).await;
             if let Err(error) = kept {
                 tracing::debug!(
@@ -160,7 +159,7 @@ impl<B: Backend> Queue<B> {
         }
     }
 
-    /// The lease for a place in the queue: the caller's own, or a new one.
+    /// Returns the caller's lease, or grants a new one.
     pub(crate) async fn session(&self, lease: i64) -> Result<i64, ApiError> {
         if lease != 0 {
             return Ok(lease);
@@ -176,7 +175,7 @@ impl<B: Backend> Queue<B> {
         }
     }
 
-    /// Returns when no key is left that was created before `created`.
+    /// Waits until all keys created before `created` are deleted.
     pub(crate) async fn wait_for_turn(&self, created: i64) -> Result<(), ApiError> {
         let before = Range {
             sort_order: SortOrder::Descend as i32,
@@ -192,7 +191,7 @@ impl<B: Backend> Queue<B> {
         Ok(())
     }
 
-    /// The header of a confirmed read that shows the place still taken, by the same life of the key.
+    /// Confirms with a linearizable read that the key still has its create revision, and returns the header.
     pub(crate) async fn confirm(
         &self,
         place: &Place,
@@ -208,12 +207,12 @@ impl<B: Backend> Queue<B> {
         }
     }
 
-    /// The oldest key, by a linearizable read.
+    /// Returns the oldest key, by a linearizable read.
     pub(crate) async fn first(&self) -> Result<(Option<Record>, pb::ResponseHeader), ApiError> {
         self.find(&self.first_created()).await
     }
 
-    /// Leaves the queue, if this call entered it. When it does not work the lease will end it.
+    /// Leaves the queue if this call entered it. On failure, the key is deleted when the lease expires.
     pub(crate) async fn give_up(&self, place: &Place) {
         if place.made {
             let mut left = self.leave(&place.key, place.created).await;
@@ -253,7 +252,7 @@ impl<B: Backend> Queue<B> {
         self.shared.write_keys(&self.caller, Kind::Txn(txn), bytes).await
     }
 
-    /// Follows the changes of a key, or of all keys of the queue, after a revision.
+    /// Watches a key, or all keys of the queue, after a revision.
     pub(crate) async fn follow(
         &self,
         key: Option<&[u8]>,
@@ -317,14 +316,14 @@ impl<B: Backend> Queue<B> {
         }
     }
 
-    /// As Go prints a signed number in hexadecimal: a sign, then the magnitude.
+    /// Returns the key for a lease. The ID is formatted as in Go: a sign, then the hexadecimal magnitude.
     fn key(&self, lease: i64) -> Bytes {
         let sign = if lease < 0 { "-" } else { "" };
         let id = format!("{sign}{:x}", lease.unsigned_abs());
         [self.prefix.as_ref(), id.as_bytes()].concat().into()
     }
 
-    /// The first key after all that begin with the prefix, which ends with a slash.
+    /// Returns the range end for the prefix, which ends with a slash.
     fn prefix_end(&self) -> Bytes {
         let mut end = self.prefix.to_vec();
         if let Some(last) = end.last_mut() {

@@ -53,8 +53,8 @@ pub(crate) async fn alarm<B: Backend>(
     })
 }
 
-/// A cleared alarm that was never raised in the log: one of the members' own ([`active_alarms`]). It is listed again as
-/// long as its reason persists. The client may have seen it on another member in the same state.
+/// Returns a cleared alarm that was never raised in the log: one of the members' own ([`active_alarms`]). It is listed
+/// again as long as its reason persists. The client may have seen it on another member in the same state.
 fn own_cleared(status: &backend::Status, change: &AlarmChange) -> Option<Alarm> {
     let is_member = status
         .members

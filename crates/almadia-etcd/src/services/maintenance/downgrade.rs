@@ -16,7 +16,7 @@ use pb::downgrade_request::DowngradeAction;
 use prost::Message;
 use tonic::Status;
 
-/// Checks, enables or cancels. To cancel when none is enabled succeeds, as in etcd.
+/// Validates, enables or cancels a downgrade. Cancelling succeeds even if none is enabled, as in etcd.
 pub(crate) async fn downgrade<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -52,7 +52,7 @@ pub(crate) async fn downgrade<B: Backend>(
     })
 }
 
-/// The cluster's version before the request, without the number of the patch.
+/// Builds the response, which has the major and minor cluster version from before the request.
 fn answer<B: Backend>(
     shared: &Shared<B>,
     view: &View,
@@ -66,7 +66,7 @@ fn answer<B: Backend>(
     })
 }
 
-/// The version of cluster and storage: the one that a downgrade is prepared to, else the one of the etcd release that is followed.
+/// Returns the cluster and storage version: the downgrade target if there is one, else the emulated etcd version.
 pub(crate) fn cluster_version<'a>(downgrade_target: &'a str, config: &'a Config) -> &'a str {
     match downgrade_target {
         "" => &config.storage_version,
@@ -74,7 +74,7 @@ pub(crate) fn cluster_version<'a>(downgrade_target: &'a str, config: &'a Config)
     }
 }
 
-/// The version one minor release below `current`, if `asked` means that.
+/// Returns the target version if `asked` is exactly one minor release below `current`.
 fn valid_target(current: &str, asked: &str) -> Result<String, ApiError> {
     let asked = major_and_minor(asked).ok_or(ApiError::WrongDowngradeVersion)?;
     let (major, minor) = major_and_minor(current).ok_or(ApiError::NoClusterVersion)?;
@@ -85,7 +85,7 @@ fn valid_target(current: &str, asked: &str) -> Result<String, ApiError> {
     }
 }
 
-/// Of `3.6`, `3.6.1` or `3.6.0-rc.1`.
+/// Parses a version such as `3.6`, `3.6.1` or `3.6.0-rc.1`.
 fn major_and_minor(version: &str) -> Option<(u64, u64)> {
     let release = version.split(['-', '+']).next()?;
     let numbers: Option<Vec<u64>> = release.split('.').map(|part| part.parse().ok()).collect();
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn b5_7_only_one_minor_release_below() {
+    fn target_must_be_previous_minor_release() {
         let target = |asked| valid_target("3.7.0", asked);
         for asked in ["3.6", "3.6.0", "3.6.9", "3.6.0-rc.1", "3.6.1+x"] {
             assert_eq!(target(asked), Ok("3.6.0".to_owned()));

@@ -24,7 +24,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -47,7 +47,7 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-/// Transfers leadership, if this member leads, and returns when the other one leads.
+/// Transfers leadership if this member is the leader, and waits for the transfer to complete.
 async fn move_leader<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -77,7 +77,7 @@ async fn defragment<B: Backend>(
     }
 }
 
-/// The hash of all changes up to a revision, as the asked member has them. 0 is the present; below, the hash of nothing.
+/// Hashes this member's history up to a revision. 0 selects the current revision, and a negative one hashes nothing.
 async fn hash_kv<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -104,8 +104,8 @@ async fn hash_kv<B: Backend>(
     })))
 }
 
-/// The compacted revision that belongs to the hash at `asked`. etcd keeps the hash that it has made while it compacted, and with it the
-/// compacted revision before.
+/// Returns the compact revision to report with the hash at `asked`. etcd caches the hash that it computed during a
+/// compaction, together with the previous compact revision.
 fn compacted_at(view: &View, asked: i64) -> Revision {
     let compacted = view.compacted();
     match view.sealed() {
@@ -114,7 +114,7 @@ fn compacted_at(view: &View, asked: i64) -> Revision {
     }
 }
 
-/// The hash of everything, as the asked member has it.
+/// Hashes this member's entire store.
 async fn hash<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -23,13 +23,13 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
-/// Bytes of one piece, as etcd sends them.
+/// Chunk size, as in etcd.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// Read from the source at once.
+/// Size of each read from the source.
 const READ_BYTES: usize = 4 * PIECE_BYTES;
 
-/// Pieces that may wait for a slow client.
+/// Maximum number of chunks queued for a slow client.
 const PIECES_WAITING_MAX: usize = 1;
 
 /// An export holds a view and a thread. It ends when its client reads nothing for this long.
@@ -42,7 +42,7 @@ const EXPORT_BYTES_PER_SECOND_MIN: u32 = 256 * 1024;
 /// this long.
 const BACKUP_STALL_MAX: Duration = Duration::from_secs(3600);
 
-/// While an export is measured, an empty piece at this interval shows the client that the member works.
+/// Interval of the empty keep-alive chunks that are sent while the size of an export is computed.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
 type Pieces = mpsc::Sender<Result<Plain<pb::SnapshotResponse>, Status>>;
@@ -207,7 +207,7 @@ async fn send(
     }
 }
 
-/// Sends pieces, and gives up on a client that is too slow.
+/// Sends chunks, and aborts if the client is too slow.
 struct PieceSender<'a> {
     pieces: &'a Pieces,
     version: &'a str,
@@ -266,7 +266,7 @@ impl<F: FnMut(&[u8]) -> io::Result<()>> Write for WriteWith<F> {
 mod tests {
     use super::*;
 
-    /// Whether a client that reads one piece in each interval receives 5000 of them.
+    /// Returns whether a client that reads one piece in each interval receives 5000 of them.
     async fn completes(is_export: bool, interval: Duration) -> bool {
         let (tx, mut rx) = mpsc::channel(PIECES_WAITING_MAX);
         tokio::spawn(async move {
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_an_export_has_a_minimum_rate() {
+    async fn minimum_rate_applies_only_to_exports() {
         assert!(completes(true, Duration::from_millis(120)).await);
         assert!(!completes(true, Duration::from_secs(1)).await);
         assert!(completes(false, Duration::from_secs(600)).await);

@@ -1,4 +1,4 @@
-//! Answers Status, which kube-apiserver and operators ask first.
+//! Serves the Status method.
 
 use super::cluster_version;
 use crate::backend::{self, Backend, CutOff, active_alarms};
@@ -22,25 +22,25 @@ const EMPTY_REVISION: Revision = Revision(1);
 
 const CATCHING_UP: &str = "etcdserver: member is catching up with the leader";
 
-/// The state of the asked member, from what it knows itself.
+/// Returns this member's local status.
 ///
-/// Clients take the revision for a recent one, since etcd serves only once it has caught up after its start. A member
-/// that takes longer says so in `errors`; if it has neither data nor an alarm to report, the request fails.
+/// Clients assume that the revision is recent, because etcd serves only after catching up. A member that is still
+/// catching up reports that in `errors`. If it has neither data nor an alarm to report, the request fails.
 pub(crate) async fn status<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::StatusRequest,
 ) -> Result<Replied<Plain<pb::StatusResponse>>, Status> {
     let is_behind = !shared.catches_up_within(CATCH_UP_WAIT).await;
-    // Any user's, as the list of alarms: a kube-apiserver that is not root asks for version and size. Etcd 3.5.28 to 3.5.30
-    // asked for the role root, which its later releases have taken back.
+    // Open to any user, like the alarm list, because a non-root kube-apiserver needs the version and size. Only etcd
+    // 3.5.28 to 3.5.30 required the role root.
     let view = match shared.authorize(&caller, Freshness::Local, Need::User).await {
         Err(ApiError::TimedOut) if is_behind => return Err(Status::unavailable(CATCHING_UP)),
         view => view?,
     };
     let mut member = shared.backend.status(view.permit());
     if !shared.backend.has_leader() {
-        // A belief that nothing confirms any more.
+        // The last known leader is no longer confirmed.
         member.leader = None;
     }
     let revision = view.revision();

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
-/// A frame of small responses ends with the one that brings it to this size.
+/// Small responses are batched into one frame until it reaches this size.
 const GATHERED_BYTES: usize = 8 * 1024;
 
 /// The body of the response to a Watch call.
@@ -39,7 +39,7 @@ impl<B: Backend> WatchBody<B> {
         }
     }
 
-    /// Writes what is ready into `frame`. If that is nothing, the task wakes when there is more.
+    /// Writes the ready responses into `frame`. If there are none, the task is woken when one is ready.
     fn fill(
         &mut self,
         frame: &mut Vec<u8>,

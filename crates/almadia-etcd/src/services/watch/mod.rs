@@ -26,7 +26,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Serves a method, if it is one of this service.
+/// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     method: &str,
@@ -49,13 +49,13 @@ pub(crate) async fn serve<B: Backend>(
     Some(shared.paced(&caller, response))
 }
 
-/// Rejects a watch over no keys.
+/// Cancel reason for an empty key range.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 
-/// Rejects a watch with an id in use.
+/// Cancel reason for a duplicate watch ID.
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// The keys that a request asks for: no key means the first possible one.
+/// Returns the requested key range. An empty key means the smallest possible key.
 fn range_of(request: &pb::WatchCreateRequest) -> KeyRange {
     let key: &[u8] = if request.key.is_empty() {
         &[0]
@@ -65,7 +65,7 @@ fn range_of(request: &pb::WatchCreateRequest) -> KeyRange {
     KeyRange::new(key, &request.range_end)
 }
 
-/// The watch to register, or why it is rejected on any stream.
+/// Validates a create request and converts it to a watch.
 fn watch_of(request: &pb::WatchCreateRequest, range: KeyRange) -> Result<Watch, String> {
     if request.start_revision < 0 {
         let (_, text) = ApiError::Compacted.code_and_text();
@@ -84,7 +84,7 @@ fn watch_of(request: &pb::WatchCreateRequest, range: KeyRange) -> Result<Watch, 
     })
 }
 
-/// A refusal as Go's gRPC prints an error: that is what etcd puts into the reason of a watch that is not permitted.
+/// Formats an error as grpc-go does, which is etcd's cancel reason for an unauthorized watch.
 fn refusal_text(error: ApiError) -> String {
     let (code, text) = error.code_and_text();
     format!("rpc error: code = {code:?} desc = {text}")

@@ -27,7 +27,7 @@ const KV: u32 = 2;
 const PREV_KV: u32 = 3;
 const DELETE: i64 = 1;
 
-/// More than the tags and lengths before a record of an event take.
+/// Upper bound on the size of the tags and lengths that precede an event's record.
 const RECORD_HEAD_BYTES_MAX: usize = 32;
 
 /// A message to the client.
@@ -85,7 +85,7 @@ impl WatchReply {
         Ok(())
     }
 
-    /// The length of the fields before the events.
+    /// Returns the length of the fields before the events.
     pub(super) fn head_len(&self) -> usize {
         let reason = match self.cancel_reason.len() {
             0 => 0,
@@ -101,7 +101,7 @@ impl WatchReply {
     }
 }
 
-/// The length of an event as a field of a response.
+/// Returns the length of an event as a field of a response.
 pub(super) fn event_field_len(size: EventSize) -> usize {
     message_len(event_len(size))
 }

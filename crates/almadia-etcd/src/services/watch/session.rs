@@ -27,10 +27,10 @@ use tonic::Status;
 /// has closed, and reports a normal end to the application a second time.
 const SPENT: &str = "etcdserver: watch canceled";
 
-/// Shown for a watch that was never made, and for all watches of a stream.
+/// The watch ID in responses about a rejected watch, or about all watches of a stream.
 const NO_WATCH: i64 = -1;
 
-/// Requests read in one turn at most: a client that sends without end must not keep the thread.
+/// Maximum number of requests read per poll, so that one client cannot monopolize the thread.
 const REQUESTS_PER_TURN_MAX: usize = 64;
 
 /// The next response of a stream.
@@ -44,7 +44,7 @@ pub(super) enum Outgoing {
 pub(super) struct Session<B> {
     shared: Arc<Shared<B>>,
     caller: Caller,
-    /// None once the client has said all.
+    /// `None` once the client has closed its side.
     requests: Option<Messages<pb::WatchRequest>>,
     watches: GuardedWatches<B>,
     by_id: BTreeMap<i64, Named>,
@@ -54,19 +54,19 @@ pub(super) struct Session<B> {
     ticker: Option<Ticker>,
     /// A request for a watch while it is being authorized; no other request is read meanwhile.
     knowing: Option<Knowing>,
-    /// Why the stream ends although nothing is wrong with it.
+    /// Resolves when the server must terminate the stream.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
-    /// Events for several streams of a connection go out together.
+    /// Marks the stream as busy, so that events for several streams of a connection are sent together.
     working: Option<Working>,
     wake: WakeFlags,
 }
 
-/// The sources that have called since they were last polled.
+/// The sources that have woken the task since they were last polled.
 #[derive(Default)]
 struct WakeFlags {
-    /// The client, the end of the stream, the ticker.
+    /// Raised by client requests, stream termination and the ticker.
     client: WakeFlag,
-    /// The watchers.
+    /// Raised by watch events.
     events: WakeFlag,
 }
 
@@ -77,7 +77,7 @@ struct Knowing {
     known: Pin<Box<dyn Future<Output = Known> + Send>>,
 }
 
-/// A watch as its client knows it.
+/// The client-visible state of a watch.
 struct Named {
     slot: WatchSlot,
     prev: bool,
@@ -86,9 +86,9 @@ struct Named {
     progress: bool,
     /// Nothing was sent since the last tick.
     is_quiet: bool,
-    /// Ended by a compaction: only its id is in use.
+    /// Whether a compaction cancelled the watch, whose ID remains in use.
     is_over: bool,
-    /// Counts among the watches of this member.
+    /// The watch's slot in this member's watch limit.
     _place: Slot,
 }
 
@@ -130,7 +130,7 @@ impl<B: Backend> Session<B> {
         self.shared.metrics.events.inc_by(count);
     }
 
-    /// The next response; an error ends the stream.
+    /// Returns the next response; an error ends the stream.
     pub(super) fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<Outgoing, Status>> {
         self.wake.client.register(context);
         self.wake.events.register(context);
@@ -150,7 +150,7 @@ impl<B: Backend> Session<B> {
                 Poll::Pending if self.is_spent() => return Poll::Ready(Err(Status::cancelled(SPENT))),
                 Poll::Pending => {
                     if requests == REQUESTS_PER_TURN_MAX {
-                        // There may be more requests: after others had their turn.
+                        // Yield to other tasks before reading more requests.
                         context.waker().wake_by_ref();
                     }
                     return Poll::Pending;
@@ -187,14 +187,14 @@ impl<B: Backend> Session<B> {
         } else {
             return Ok(());
         }
-        // There may be more of it, and there may be a new watcher.
+        // There may be more requests, and there may be a new watcher.
         self.wake.client.raise();
         self.wake.events.raise();
         Ok(())
     }
 
-    /// The next request; none for an empty one, or when a pending one was completed. Pending for ever once the client
-    /// has closed its side.
+    /// Returns the next request; `None` for an empty one, or when a pending one was completed. Pending forever once the
+    /// client has closed its side.
     fn poll_request(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<RequestUnion>, Status>> {
         if let Some(knowing) = &mut self.knowing {
             let known = ready!(knowing.known.as_mut().poll(context));
@@ -218,7 +218,7 @@ impl<B: Backend> Session<B> {
         match request {
             Ok(Some(request)) => Poll::Ready(Ok(request.request_union)),
             Ok(None) => {
-                // The client may well listen on.
+                // The client may still be reading responses.
                 self.requests = None;
                 Poll::Pending
             }
@@ -306,7 +306,7 @@ impl<B: Backend> Session<B> {
             .ok_or(ApiError::TooManyWatches)
     }
 
-    /// Counts up, past the ids in use; a cancelled id is not reused.
+    /// Returns the next unused watch ID. Cancelled IDs are not reused.
     fn choose_id(&mut self) -> i64 {
         while self.by_id.contains_key(&self.next_id) {
             self.next_id += 1;
@@ -395,7 +395,8 @@ impl<B: Backend> Session<B> {
         }
     }
 
-    /// The response for a watch's events without them, and whether it may be split; none if the watch has ended or must end.
+    /// Returns a watch response without its events, and whether it may be fragmented; `None` if the watch has ended or
+    /// must end.
     fn events_head(&mut self, term: Term, slot: WatchSlot, revision: Revision) -> Option<(WatchReply, bool)> {
         if let Some(working) = &self.working {
             working.speaks();

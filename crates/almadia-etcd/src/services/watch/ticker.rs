@@ -6,8 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Sleep;
 
-/// Ticks for ever, every stream's at its own pace within a tenth of the interval: not all at once on a server with
-/// thousands of streams.
+/// A periodic timer with up to 10% jitter, so that thousands of streams do not fire together.
 #[derive(Debug)]
 pub(super) struct Ticker {
     interval: Duration,
@@ -35,7 +34,7 @@ impl Ticker {
     }
 }
 
-/// Within a tenth of the interval, another one for each number: multiples of the golden ratio fill a range evenly.
+/// Adds up to 10% jitter, derived from `number`. Multiples of the golden ratio are distributed evenly.
 fn jittered(interval: Duration, number: u64) -> Duration {
     let spread = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     let share = spread as f64 / f64::from(u32::MAX);
@@ -47,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paces_differ_by_a_tenth_at_most() {
+    fn jitter_is_at_most_ten_percent() {
         let interval = Duration::from_secs(600);
         let paces: Vec<Duration> = (0..1000).map(|number| jittered(interval, number)).collect();
         let (low, high) = (paces.iter().min().unwrap(), paces.iter().max().unwrap());

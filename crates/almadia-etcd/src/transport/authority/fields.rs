@@ -118,7 +118,7 @@ struct Edit {
     placeholder_len: usize,
 }
 
-/// Whether h2 rejects this authority although it is a valid field value. Control characters stay an error.
+/// Returns whether h2 rejects this authority although it is a valid field value. Control characters stay an error.
 fn needs_replacing(authority: &[u8]) -> bool {
     Authority::try_from(authority).is_err() && HeaderValue::from_bytes(authority).is_ok()
 }
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A string as it stands in a block (section 5.2).
+/// An encoded string literal (section 5.2).
 struct StringLiteral<'a> {
     is_huffman: bool,
     bytes: &'a [u8],

@@ -24,7 +24,7 @@ pub(super) const PRIORITY: u8 = 0x20;
 
 /// What to do with the bytes at the start of the input.
 pub(super) enum Step {
-    /// Pass on so many, at least one.
+    /// Forward this many bytes, at least one.
     Keep(usize),
     /// Pass on `frames` instead of the first `len` bytes.
     Replace { len: usize, frames: Vec<u8> },
@@ -32,11 +32,11 @@ pub(super) enum Step {
     Incomplete,
 }
 
-/// Where the next byte stands in the connection.
+/// The scanner's position in the byte stream.
 enum Position {
-    /// Within the connection preface, of which this is left.
+    /// Within the connection preface, with these bytes remaining.
     Preface(&'static [u8]),
-    /// So many bytes before the next frame.
+    /// `skip` bytes before the next frame.
     Frames { skip: usize },
     /// The client speaks HTTP/1, or has violated the protocol.
     Unscanned,
@@ -61,7 +61,7 @@ impl FrameScanner {
         }
     }
 
-    /// Decides about the start of `input`, which must not be empty.
+    /// Returns the action for the start of `input`, which must not be empty.
     pub(super) fn step(&mut self, input: &[u8]) -> Step {
         let step = match self.position {
             Position::Frames { skip: 0 } => self.frame(input),

@@ -187,7 +187,7 @@ impl TestClient {
     }
 }
 
-/// A filter without a connection.
+/// Returns a filter without a connection.
 pub(super) fn new_filter() -> AuthorityFilter<()> {
     AuthorityFilter::new((), HEADER_BYTES_MAX)
 }

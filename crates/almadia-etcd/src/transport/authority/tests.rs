@@ -1,4 +1,4 @@
-//! Fuzzes the filter, with the HTTP/2 library behind it as the judge.
+//! Fuzzes the filter, using the HTTP/2 library as the oracle.
 
 use super::frames::{CONTINUATION, HEADERS, push_frame};
 use super::test_client::{
@@ -44,7 +44,7 @@ impl Call {
         }
     }
 
-    /// The authority and the metadata that the server must see.
+    /// Returns the authority and the metadata that the server must see.
     fn expected(&self) -> Vec<String> {
         let authority = match &self.authority.0 {
             valid if valid.parse::<Authority>().is_ok() => valid.clone(),
@@ -129,7 +129,7 @@ fn served(sent: &[u8], read_len: usize) -> Vec<Vec<String>> {
     std::iter::from_fn(|| rx.try_recv().ok()).collect()
 }
 
-/// What the filter passes on, followed by what it still holds.
+/// Returns the filter's output, followed by its buffered bytes.
 fn filtered(sent: &[u8], read_len: usize) -> Vec<u8> {
     let mut filter = new_filter();
     let mut passed = Vec::new();
@@ -153,13 +153,13 @@ proptest! {
     }
 
     #[test]
-    fn valid_authorities_change_no_byte(calls in calls(VALID), read_len in read_lens()) {
+    fn valid_authorities_pass_unchanged(calls in calls(VALID), read_len in read_lens()) {
         let sent = encode(&calls);
         prop_assert_eq!(filtered(&sent, read_len), sent);
     }
 
     #[test]
-    fn damaged_input_gives_one_result_however_it_is_split(
+    fn output_for_corrupt_input_is_independent_of_chunking(
         calls in calls(ANY),
         damage in prop::collection::vec(any::<(Index, u8)>(), 1..20),
         read_len in read_lens(),
@@ -173,7 +173,7 @@ proptest! {
 }
 
 #[test]
-fn a_block_that_grows_beyond_a_frame_is_split() {
+fn oversized_rewritten_block_is_split() {
     let huffman = FieldStyle {
         huffman: true,
         ..PLAIN
@@ -187,7 +187,7 @@ fn a_block_that_grows_beyond_a_frame_is_split() {
 
 /// The library resets these streams, and the connection goes on.
 #[test]
-fn control_characters_and_an_empty_table_entry_are_not_replaced() {
+fn control_characters_and_empty_table_entry_are_not_replaced() {
     let literal = FieldStyle {
         indexed: false,
         ..PLAIN
@@ -197,7 +197,7 @@ fn control_characters_and_an_empty_table_entry_are_not_replaced() {
 }
 
 #[test]
-fn http1_passes_at_once() {
+fn http1_passes_through_unbuffered() {
     let mut filter = new_filter();
     let frames = encode(&[Call::to("a:1,b:2", PLAIN)]);
     for read in [&b"P"[..], b"OST / HTTP/1.1\r\n\r\n", &frames] {
@@ -206,7 +206,7 @@ fn http1_passes_at_once() {
 }
 
 #[test]
-fn an_endless_header_block_is_left_to_the_library() {
+fn endless_header_block_is_passed_through() {
     for fragment in [&[][..], &[0x82; 16 * 1024]] {
         let mut filter = new_filter();
         let mut sent = TestClient::new().sent;

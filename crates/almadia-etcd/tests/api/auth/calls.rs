@@ -1,15 +1,14 @@
-//! Tests which user may call which method, with good, bad and missing tokens.
+//! Tests which user may call which method, with valid, invalid and missing tokens.
 //!
-//! B1.10, B2.8, B3.9, B5.8 and B7. Every served method ([`methods`]) is called without a token, with a bad one, by a user with a role of
-//! its own, and by root. Other calls use keys that the user may not touch.
+//! Every served method ([`methods`]) is called without a token, with an invalid one, by an ordinary user, and by root.
+//! Other calls use keys that the user may not access.
 
 use super::methods::{self, Case, Open, Words};
 use super::*;
 use std::collections::BTreeSet;
 
-/// The table contains exactly the served methods.
 #[tokio::test]
-async fn every_method_that_is_served_is_asked() {
+async fn method_table_matches_served_methods() {
     let guarded = Guarded::new().await;
     let served = crate::services::served_methods(&guarded.server).await;
     let asked: BTreeSet<String> = methods::all().iter().map(|case| case.method.to_owned()).collect();
@@ -18,9 +17,9 @@ async fn every_method_that_is_served_is_asked() {
     assert_eq!(served, &asked | &watches);
 }
 
-/// B5.8, B10.6 (permission denied), B10.7 (invalid auth token): each call by root, by a user and without a user.
+/// Calls each method as root, as an ordinary user, anonymously and with an invalid token.
 #[tokio::test]
-async fn b10_6_b10_7_permissions_of_every_method() {
+async fn every_method_enforces_permissions() {
     let guarded = Guarded::new().await;
     for case in methods::all() {
         let Case { method, open, .. } = case;
@@ -54,7 +53,7 @@ async fn b10_6_b10_7_permissions_of_every_method() {
         }
         match (open, call(&guarded.root).await) {
             (Open::Root, found) => allowed(found),
-            // A call by ann may have done already what root then asks for.
+            // An earlier call by ann may already have made the change that root requests.
             (_, Err((_, text))) => assert!(
                 ![DENIED, NO_USER, BAD_TOKEN]
                     .map(|(_, text)| text)
@@ -66,13 +65,13 @@ async fn b10_6_b10_7_permissions_of_every_method() {
     }
 }
 
-/// B1.10 and B7: methods with checks of their own reject a user without permission, with the error text of their service.
+/// These methods check permissions themselves, and use the error text of their service.
 #[tokio::test]
-async fn what_is_not_the_users() {
+async fn range_stream_lock_and_election_check_key_permissions() {
     let guarded = Guarded::new().await;
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 5 };
     let _: pb::LeaseGrantResponse = guarded.ann.call("Lease/LeaseGrant", &grant).await.unwrap();
-    // Root is in each of the queues, so that there is something that ann may not have.
+    // Root joins each queue, so that there are keys that ann may not access.
     for name in ["c", "x"] {
         let held = methods::campaign(name, 0);
         guarded.root.first(held.method, &held.request).await.unwrap();
@@ -105,7 +104,7 @@ async fn what_is_not_the_users() {
     assert_eq!(queued.count, 0);
 }
 
-/// One renewal on a stream of its own.
+/// Renews a lease once, on a new stream.
 async fn renew(client: &Client, id: i64) -> Found<pb::LeaseKeepAliveResponse> {
     let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
     let answer = client
@@ -114,9 +113,8 @@ async fn renew(client: &Client, id: i64) -> Found<pb::LeaseKeepAliveResponse> {
     Ok(pb::LeaseKeepAliveResponse::decode(answer).expect("it answers its message"))
 }
 
-/// B3.9: a lease needs the permissions of the keys on it.
 #[tokio::test]
-async fn leases_and_their_keys() {
+async fn lease_requires_permission_for_attached_keys() {
     let guarded = Guarded::new().await;
     let (root, ann) = (&guarded.root, &guarded.ann);
     for id in [5, 6, 7] {
@@ -184,10 +182,9 @@ async fn leases_and_their_keys() {
     let _: pb::LeaseRevokeResponse = ann.call("Lease/LeaseRevoke", &revoke(5)).await.unwrap();
 }
 
-/// B2.8: a watch needs permission for its whole range, also for a range "from a key on" (etcd 3.5 checks only the first key); the stream
-/// continues.
+/// This includes open-ended ranges, of which etcd 3.5 checks only the first key. The stream survives a rejection.
 #[tokio::test]
-async fn watches() {
+async fn watch_requires_permission_for_whole_range() {
     use pb::watch_client::WatchClient;
     use pb::watch_request::RequestUnion;
     let guarded = Guarded::new().await;
@@ -236,7 +233,7 @@ async fn watches() {
     }
 }
 
-/// A stream with watches on [a, c) and on b, both created.
+/// Returns a stream with watches on [a, c) and on b, both created.
 async fn two_watches(client: &Client) -> tonic::Streaming<pb::WatchResponse> {
     use pb::watch_request::RequestUnion;
     let create = |key: &'static str, range_end: &'static str| pb::WatchRequest {
@@ -259,7 +256,7 @@ async fn two_watches(client: &Client) -> tonic::Streaming<pb::WatchResponse> {
     answers
 }
 
-/// The next answers to the two watches of a stream, by watch: the number of events, and the reason if it was cancelled.
+/// Returns the next response of both watches: the number of events, and the cancel reason if any.
 async fn two_answers(answers: &mut tonic::Streaming<pb::WatchResponse>) -> Vec<(i64, usize, String)> {
     let mut heard = Vec::new();
     for _ in 0..2 {
@@ -270,12 +267,10 @@ async fn two_answers(answers: &mut tonic::Streaming<pb::WatchResponse>) -> Vec<(
     heard
 }
 
-/// B2.8: a user that loses the permission receives no more events. The watch is cancelled with the reason before the first event that it
-/// may not see; the other watches of its stream continue. (etcd 3.5.30 continues to send everything until the client creates the watch
-/// again.)
-/// again.)
+/// The watch is cancelled with a reason before the first event that the user may not see, and the other watches of its
+/// stream continue. etcd 3.5.30 keeps sending events until the client recreates the watch.
 #[tokio::test]
-async fn a_watch_ends_with_its_right() {
+async fn watch_is_cancelled_when_permission_is_revoked() {
     let guarded = Guarded::new().await;
     let root = &guarded.root;
     root.role_add("only-b").await;

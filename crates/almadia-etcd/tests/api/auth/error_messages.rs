@@ -1,8 +1,8 @@
-//! Tests the codes and texts that no other test provokes, one call each (B10.1, B10.5).
+//! Tests the error codes and messages that no other test triggers.
 
 use super::*;
 
-/// The result of a call by root, while auth is enabled.
+/// Returns the result of a call by root, while auth is enabled.
 async fn refused<M: Message + Default>(
     guarded: &Guarded,
     method: &str,
@@ -20,7 +20,7 @@ fn user_role(user: &str, role: &str) -> pb::AuthUserRevokeRoleRequest {
 }
 
 #[tokio::test]
-async fn what_cannot_be_there_twice_or_be_taken_away() {
+async fn duplicates_and_missing_grants_return_failed_precondition() {
     let guarded = Guarded::new().await;
     let user = pb::AuthUserAddRequest {
         name: "ann".to_owned(),
@@ -54,7 +54,7 @@ async fn what_cannot_be_there_twice_or_be_taken_away() {
 }
 
 #[tokio::test]
-async fn what_is_no_request() {
+async fn malformed_admin_requests_return_invalid_argument() {
     let guarded = Guarded::new().await;
     let nameless = pb::AuthRoleAddRequest::default();
     let without = pb::AuthRoleGrantPermissionRequest {

@@ -38,7 +38,7 @@ async fn next_changes(stream: &mut Streaming<ChangesResponse>) -> Result<Vec<Str
 }
 
 #[tokio::test]
-async fn a_user_sees_no_trace_of_other_keys() {
+async fn history_hides_unreadable_keys() {
     let Guarded {
         server, root, ann, ..
     } = Guarded::new().await;
@@ -76,7 +76,7 @@ async fn a_user_sees_no_trace_of_other_keys() {
 }
 
 #[tokio::test]
-async fn permissions_are_checked_again_during_a_stream() {
+async fn permissions_are_checked_again_during_stream() {
     let Guarded {
         server, root, ann, ..
     } = Guarded::new().await;
@@ -105,7 +105,7 @@ async fn permissions_are_checked_again_during_a_stream() {
 }
 
 #[tokio::test]
-async fn other_users_cannot_take_the_streams_of_root() {
+async fn other_users_cannot_take_streams_of_root() {
     let Guarded {
         server: _scene,
         root,
@@ -123,7 +123,7 @@ async fn other_users_cannot_take_the_streams_of_root() {
 }
 
 #[tokio::test]
-async fn a_membership_change_carries_its_author() {
+async fn membership_change_records_author() {
     let Guarded { server, root, .. } = Guarded::new().await;
     let request = pb::MemberRemoveRequest { id: 7 };
     let _: pb::MemberRemoveResponse = root.call("Cluster/MemberRemove", &request).await.unwrap();

@@ -1,11 +1,11 @@
 //! Compares auth with a real etcd under random changes and requests.
 //!
-//! Both servers get the same changes of users and roles and the same requests by different users. Every answer must be the same, except for
-//! ids, terms and tokens. Runs when `ALMADIA_ETCD_BIN` names an etcd program; `ALMADIA_ETCD_STEPS` sets the number of requests and
-//! `ALMADIA_ETCD_SEED` the seed.
+//! Both servers get the same changes of users and roles and the same requests by different users. Every response must
+//! be the same, except for ids, terms and tokens. Runs when `ALMADIA_ETCD_BIN` names an etcd program;
+//! `ALMADIA_ETCD_STEPS` sets the number of requests and `ALMADIA_ETCD_SEED` the seed.
 //!
-//! etcd is started with `--backend-batch-limit 1`: without it 3.5 sometimes reads old users. Deliberate differences are left out:
-//! AuthStatus without a login, a second permission for the same first key, and empty transactions.
+//! etcd is started with `--backend-batch-limit 1`: without it 3.5 sometimes reads old users. Deliberate differences are
+//! left out: AuthStatus without a login, a second permission for the same first key, and empty transactions.
 
 use super::*;
 use crate::random::Request as Ask;
@@ -103,7 +103,7 @@ struct Side {
     tokens: BTreeMap<&'static str, String>,
 }
 
-/// The result of a call, without what differs between servers.
+/// The result of a call, without server-specific fields.
 #[derive(Debug, PartialEq)]
 struct Outcome(Result<Vec<u8>, (Code, String)>);
 
@@ -157,7 +157,7 @@ impl Side {
                     &mut m.header
                 })
             }
-            // All answers to changes begin with a header, and so do the lists.
+            // All responses to changes begin with a header, and so do the lists.
             Call::Manage(method, request) => {
                 cleaned::<Headed>(client.call(method, &Encoded(request.clone())).await, |m| {
                     &mut m.header
@@ -167,7 +167,7 @@ impl Side {
     }
 }
 
-/// Any answer with a header: the rest of it (names of users, roles and permissions, all in field 2).
+/// Any response with a header. Users, roles and permissions are always in field 2.
 #[derive(Clone, PartialEq, Message)]
 struct Headed {
     #[prost(message, optional, tag = "1")]
@@ -287,7 +287,7 @@ impl Call {
     }
 }
 
-/// Whether the transaction, or one inside it, needs no permission: etcd answers such a one to any client.
+/// Returns whether the transaction, or one inside it, needs no permission: etcd answers such a one to any client.
 fn is_hollow(txn: &pb::TxnRequest) -> bool {
     let operations = || txn.success.iter().chain(&txn.failure);
     let nested = operations().any(|operation| {
@@ -301,7 +301,7 @@ fn password(user: &str) -> String {
 }
 
 #[tokio::test]
-async fn every_answer_is_etcds() {
+async fn random_auth_requests_match_etcd() {
     let Some(program) = crate::reference_etcd::etcd_or_skip("auth") else {
         return;
     };

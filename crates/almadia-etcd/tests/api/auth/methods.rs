@@ -65,7 +65,7 @@ fn case(method: &'static str, request: &impl Message, open: Open) -> Case {
     }
 }
 
-/// All methods except [`WATCH`], in an order in which each finds what it needs.
+/// Returns all methods except [`WATCH`], in dependency order.
 pub fn all() -> Vec<Case> {
     let [kv, leases, members] = [kv(), leases(), members()];
     [
@@ -81,7 +81,7 @@ pub fn all() -> Vec<Case> {
     .concat()
 }
 
-/// Methods with names or keys that check permissions themselves, for this name; the lease is in the queues.
+/// Returns the cases for methods that check key permissions themselves. `lease` is queued under `name`.
 pub fn of_names(name: &'static str, lease: i64) -> Vec<Case> {
     let key = format!("{name}/{lease:x}");
     let leader = || {
@@ -118,7 +118,7 @@ pub fn of_names(name: &'static str, lease: i64) -> Vec<Case> {
     ]
 }
 
-/// A campaign under a name.
+/// Builds a Campaign case.
 pub fn campaign(name: &'static str, lease: i64) -> Case {
     let campaign = v3electionpb::CampaignRequest {
         name: name.into(),
@@ -128,7 +128,7 @@ pub fn campaign(name: &'static str, lease: i64) -> Case {
     case("v3electionpb.Election/Campaign", &campaign, Open::Users)
 }
 
-/// A range in chunks.
+/// Builds a RangeStream case.
 pub fn range_stream(key: &'static str, range_end: &'static str) -> Case {
     let range = pb::RangeRequest {
         key: key.into(),
@@ -285,7 +285,7 @@ fn open() -> Vec<Case> {
     ]
 }
 
-/// In an order in which root's calls succeed, together with [`roles`].
+/// Returns the user management cases, ordered so that root's calls succeed together with [`roles`].
 fn users() -> Vec<Case> {
     let add = pb::AuthUserAddRequest {
         name: "n".into(),

@@ -1,6 +1,4 @@
-//! Tests the Auth service and permissions over a loopback socket.
-//!
-//! The member is a double. B… names a row of SURFACE.md.
+//! Tests the Auth service and permissions over a loopback socket, against a test double.
 
 mod calls;
 mod error_messages;
@@ -24,7 +22,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response};
 
-/// Hashes at the lowest cost; otherwise the defaults.
+/// Returns the default configuration with the lowest bcrypt cost.
 fn config() -> Config {
     Config {
         auth: AuthConfig {
@@ -55,7 +53,7 @@ impl Client {
         }
     }
 
-    /// The same connection with this token.
+    /// Returns a client for the same connection with this token.
     fn with(&self, token: &str) -> Self {
         Self {
             channel: self.channel.clone(),
@@ -82,7 +80,7 @@ impl Client {
         Ok(M::decode(answer).expect("it answers its message"))
     }
 
-    /// The first message of a method's answer, which may be one message or a stream; given as `package.Service/Method`.
+    /// Calls `package.Service/Method` and returns the first response message.
     async fn first(&self, method: &str, request: &[u8]) -> Found<Bytes> {
         let mut client = Grpc::new(self.channel.clone());
         client.ready().await.expect("the server takes connections");
@@ -177,7 +175,7 @@ impl Client {
 /// A served store with root and `ann`, which may read and write [a, c); auth is enabled.
 struct Guarded {
     server: TestServer,
-    /// Without a token.
+    /// A client without a token.
     nobody: Client,
     root: Client,
     ann: Client,
@@ -225,7 +223,7 @@ fn is_refused<M: std::fmt::Debug>(found: Found<M>, (code, text): (Code, &str)) {
     assert_eq!((found_code, found_text.as_str()), (code, text));
 }
 
-/// A cluster with simple tokens that are valid for this long.
+/// Returns a cluster with simple tokens that are valid for this long.
 fn with_ttl(ttl: Duration) -> Config {
     let mut config = config();
     config.auth.tokens = TokenKind::Simple { ttl };

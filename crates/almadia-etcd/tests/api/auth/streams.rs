@@ -17,7 +17,7 @@ async fn open_stream(client: &Client) -> Result<Streaming<pb::WatchResponse>, St
 }
 
 #[tokio::test]
-async fn the_streams_of_one_user_leave_room_for_others() {
+async fn one_user_cannot_exhaust_streams() {
     for is_logged_in in [true, false] {
         let mut config = config();
         config.limits.requests_max = REQUESTS_MAX;

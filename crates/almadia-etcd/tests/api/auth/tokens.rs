@@ -1,12 +1,10 @@
-//! Tests tokens from the client's side, changes during traffic, and concurrent logins.
-//!
-//! B6.2, B6.5 and B6.8.
+//! Tests tokens from the client's side, auth changes under load, and concurrent logins.
 
 use super::*;
 use almadia_test_server::{listen, serve};
 use std::sync::Arc;
 
-/// Another member of the cluster: another edge over the same log.
+/// Simulates a second member with another API service over the same log.
 async fn another_edge(guarded: &Guarded) -> Client {
     let (address, incoming) = listen().await;
     let backend = Arc::clone(&guarded.server.backend);
@@ -22,9 +20,9 @@ async fn another_edge(guarded: &Guarded) -> Client {
     }
 }
 
-/// A token is valid on every member at once, and invalid on every member.
+/// Invalidating a token must also take effect on every member.
 #[tokio::test]
-async fn good_on_any_member() {
+async fn token_is_valid_on_every_member() {
     let guarded = Guarded::new().await;
     let elsewhere = another_edge(&guarded).await;
     let ann = elsewhere.with(guarded.ann.token.as_ref().unwrap());
@@ -41,9 +39,9 @@ async fn good_on_any_member() {
     );
 }
 
-/// B10.7: each such token gives Unauthenticated "invalid auth token".
+/// Each token must fail with Unauthenticated "invalid auth token".
 #[tokio::test]
-async fn b10_7_tampered_or_of_another_user() {
+async fn tampered_token_is_rejected() {
     let guarded = Guarded::new().await;
     let token = guarded.ann.token.clone().unwrap();
     let root = guarded.root.token.clone().unwrap();
@@ -52,7 +50,7 @@ async fn b10_7_tampered_or_of_another_user() {
         let changed = format!("{}{with}{}", &token[..at], &token[at + 1..]);
         is_refused(guarded.nobody.with(&changed).put("a").await, BAD_TOKEN);
     }
-    // The signature of one with the content of the other, both ways.
+    // Combine the signature of one token with the claims of the other, both ways.
     for (one, other) in [(&token, &root), (&root, &token)] {
         is_refused(
             guarded
@@ -71,7 +69,7 @@ async fn b10_7_tampered_or_of_another_user() {
 }
 
 #[tokio::test]
-async fn ended_by_a_new_password_and_by_deletion() {
+async fn password_change_and_user_deletion_invalidate_token() {
     let guarded = Guarded::new().await;
     let root = &guarded.root;
     let change = pb::AuthUserChangePasswordRequest {
@@ -107,9 +105,8 @@ async fn ended_by_a_new_password_and_by_deletion() {
         .unwrap();
 }
 
-/// An unused token expires.
 #[tokio::test]
-async fn ended_by_time() {
+async fn unused_token_expires() {
     let guarded = Guarded::with(with_ttl(Duration::ZERO)).await;
     is_refused(guarded.ann.put("a").await, BAD_TOKEN);
     let login: Found<pb::AuthStatusResponse> = guarded
@@ -119,10 +116,9 @@ async fn ended_by_time() {
     is_refused(login, BAD_TOKEN);
 }
 
-/// Users and roles change all the time during traffic. A user that is always permitted is never rejected, one that never is never succeeds,
-/// and there are no other answers.
+/// While users and roles change, an authorized user is never denied and an unauthorized one never succeeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_amid_traffic() {
+async fn permissions_hold_during_concurrent_auth_changes() {
     let guarded = Guarded::new().await;
     let root = guarded.root.clone();
     let changes = tokio::spawn(async move {
@@ -137,7 +133,7 @@ async fn changes_amid_traffic() {
     let traffic = |client: Client| async move {
         for _ in 0..100 {
             let put = client.put("a").await;
-            // Four changes in a row between the check of the user and applying may show; then a client tries again.
+            // Four consecutive changes between authentication and apply can cause this error, which clients retry.
             let old = (
                 Code::InvalidArgument,
                 "etcdserver: revision of auth store is old".to_owned(),
@@ -178,7 +174,7 @@ async fn changes_amid_traffic() {
 
 /// Logins hash on threads of their own: while many wait for expensive hashes, reads and writes are answered.
 #[tokio::test]
-async fn logins_delay_no_request() {
+async fn logins_do_not_block_other_requests() {
     let mut costly = config();
     costly.auth.bcrypt_cost = 9;
     let guarded = Guarded::with(costly).await;
@@ -204,7 +200,7 @@ async fn logins_delay_no_request() {
 }
 
 #[tokio::test]
-async fn replacing_the_secret_ends_all_tokens_and_keeps_authentication_enabled() {
+async fn secret_rotation_invalidates_tokens_and_keeps_auth_enabled() {
     let Guarded {
         server: _scene,
         nobody,
@@ -233,7 +229,7 @@ async fn replacing_the_secret_ends_all_tokens_and_keeps_authentication_enabled()
 }
 
 #[tokio::test]
-async fn a_repeated_wrong_password_does_not_lock_out_its_address() {
+async fn repeated_wrong_password_does_not_lock_out_its_address() {
     let mut config = config();
     config.auth.failed_logins_max = 3;
     let Guarded {

@@ -1,6 +1,6 @@
-//! Sends damaged JSON to right, unusual and damaged paths of the gateway.
+//! Fuzzes the gateway with mutated JSON and paths.
 //!
-//! The JSON comes from random messages of the protocol files, in the forms that clients use, and is then damaged as text.
+//! The JSON encodes random protocol messages in the forms that clients use, and is then mutated as text.
 
 use super::generate::{Protocol, pool};
 use super::{ANSWERS_MAX, PATIENCE, REQUESTS_PER_STORE, listen_for_panics, number_from, take_panic};
@@ -34,7 +34,7 @@ const PATHS: [(&str, &str); 16] = [
     ("election/observe", "v3electionpb.LeaderRequest"),
 ];
 
-/// Text with a meaning in JSON or in a gateway.
+/// Tokens that are significant to JSON or the gateway.
 const PIECES: [&str; 24] = [
     "{",
     "}",
@@ -62,14 +62,14 @@ const PIECES: [&str; 24] = [
     "é",
 ];
 
-/// Text with a meaning in a path.
+/// Tokens that are significant in a path.
 const PATH_PIECES: [&str; 10] = ["/", "//", "..", "%2f", "%00", "v3", "/v3/", "?a=b", ";", ":"];
 
 /// Depth of nested values.
 const DEEP: usize = 5000;
 
 #[test]
-fn gateway() {
+fn gateway_survives_mutated_requests() {
     listen_for_panics();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64);
@@ -158,7 +158,7 @@ fn damage(bytes: &mut Vec<u8>, pieces: &[&str], rng: &mut TestRng) {
     }
 }
 
-/// Whether the request succeeded. An error must be complete: a status, and JSON with the reason.
+/// Returns whether the request succeeded. An error must be complete: a status, and JSON with the reason.
 async fn call(edge: &mut FakeApi, path: &str, body: &[u8]) -> bool {
     // An invalid URI cannot come from a connection.
     let Ok(uri) = path.parse::<Uri>() else {

@@ -1,15 +1,15 @@
 //! Generates random messages from the protocol files.
 //!
-//! Most have the right form, with values that matter and unusual ones. Some have damaged bytes.
+//! Most are well formed, with a mix of typical and boundary values. Some are corrupted.
 
 use almadia_test_support::TestRng;
 use prost_reflect::DescriptorPool;
 use std::collections::BTreeMap;
 
-/// Nesting of messages at most; the product reads no deeper than 100.
+/// Maximum nesting depth of messages. The server's decoder allows 100.
 const DEPTH_MAX: u32 = 12;
 
-/// Percentage of messages with damaged bytes.
+/// Percentage of corrupted messages.
 const DAMAGED_PERCENT: u64 = 10;
 
 /// The numbers of protobuf's field types, as in its descriptors.
@@ -26,10 +26,10 @@ mod kind {
     pub const SFIXED64: i32 = 16;
 }
 
-/// Repeated, as in descriptors.
+/// The descriptor label of repeated fields.
 const REPEATED: i32 = 3;
 
-/// Numbers with a special effect somewhere.
+/// Boundary values and other numbers with special handling.
 const NUMBERS: [i64; 19] = [
     0,
     1,
@@ -72,7 +72,7 @@ const KEYS: [&[u8]; 15] = [
     b"etcdserverpb/rpc.proto",
 ];
 
-/// A method.
+/// A gRPC method.
 #[derive(Clone)]
 pub struct Method {
     pub path: String,
@@ -135,7 +135,7 @@ impl Protocol {
         self.methods.get(service).cloned().unwrap_or_default()
     }
 
-    /// A message of this name.
+    /// Generates a random message of the named type.
     pub fn message(&self, name: &str, rng: &mut TestRng) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.put(name, rng, 0, &mut bytes);

@@ -24,13 +24,13 @@ use tonic::client::{Grpc, GrpcService};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream;
 
-/// Requests to one store; then a new one is created, so that its state does not only grow.
+/// Number of requests after which the store is replaced, to bound its size.
 const REQUESTS_PER_STORE: usize = 500;
 
-/// Messages of one stream at most.
+/// Maximum number of messages sent per stream.
 const MESSAGES_MAX: u64 = 8;
 
-/// Answers read from one stream at most.
+/// Maximum number of responses read per stream.
 const ANSWERS_MAX: usize = 16;
 
 /// A call that waits for others (a lock, a watch) is cancelled after this time; the clock of the tests is paused, so it takes no real time.
@@ -65,10 +65,10 @@ fn number_from(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// The member behind the edge.
+/// The backend under test.
 #[derive(Clone, Copy, Debug)]
 enum Behind {
-    /// Only a store, which answers at once.
+    /// A bare store, which responds immediately.
     FakeBackend,
     /// A member that is a cluster of its own; requests may add peers that do not exist, or remove it.
     Member,
@@ -79,7 +79,7 @@ trait Api: GrpcService<Body, ResponseBody = Body, Error = Infallible> + Clone {}
 
 impl<T: GrpcService<Body, ResponseBody = Body, Error = Infallible> + Clone> Api for T {}
 
-/// Requests to one service.
+/// A fuzzing run against one service.
 struct Attack {
     protocol: Protocol,
     methods: Vec<Method>,
@@ -90,7 +90,7 @@ struct Attack {
 }
 
 impl Attack {
-    /// Sends as many requests as one store gets.
+    /// Sends one store's worth of requests to the backend.
     async fn on(&mut self, edge: impl Api) {
         for _ in 0..REQUESTS_PER_STORE {
             let method = &self.methods[self.rng.below(self.methods.len() as u64) as usize];
@@ -167,7 +167,7 @@ fn messages_for(protocol: &Protocol, method: &Method, rng: &mut TestRng) -> Vec<
         .collect()
 }
 
-/// Whether the call succeeded; any other answer is fine.
+/// Returns whether the call succeeded; any other response is fine.
 async fn call(edge: &impl Api, method: &Method, messages: &[Bytes]) -> bool {
     let path = PathAndQuery::try_from(method.path.as_str()).unwrap();
     let mut client = Grpc::new(edge.clone());
@@ -222,9 +222,9 @@ targets! {
     admin_of_a_member: "almadia.v1.Admin", Member;
 }
 
-/// The requests that end an etcd 3.5 process give an error here, and the server continues.
+/// These requests crash etcd 3.5.
 #[test]
-fn what_ends_etcd_is_an_error_here() {
+fn requests_that_crash_etcd_return_errors() {
     use almadia_etcd::proto::etcdserverpb as pb;
     use pb::request_op::Request;
     let runtime = tokio::runtime::Builder::new_current_thread()

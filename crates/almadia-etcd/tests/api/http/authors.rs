@@ -14,7 +14,7 @@ const WRITES: [(&str, &str); 3] = [
 ];
 
 #[tokio::test]
-async fn every_write_has_the_address_of_its_client() {
+async fn every_write_records_client_address() {
     let server = TestServer::new().await;
     server.backend.begin_history(1000);
     for (path, request) in WRITES {
@@ -26,7 +26,7 @@ async fn every_write_has_the_address_of_its_client() {
 }
 
 #[tokio::test]
-async fn every_write_over_a_quota_names_the_prefix() {
+async fn every_write_over_quota_names_prefix() {
     let server = TestServer::new().await;
     server.backend.begin_history(1000);
     let mut quota = Quota::default();

@@ -1,15 +1,15 @@
-//! Sends HTTP/1.1 requests exactly as written, and reads answers as they arrive.
+//! Sends raw HTTP/1.1 requests and reads responses incrementally.
 
 use serde_json::Value;
 use std::net::SocketAddr;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-/// A complete answer.
+/// A complete response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub status: u16,
-    /// In lower case.
+    /// The headers, with lowercase names.
     pub headers: Vec<(String, String)>,
     pub body: String,
 }
@@ -53,7 +53,7 @@ pub async fn get(address: SocketAddr, path: &str) -> Answer {
     ask(address, "GET", path, &[], "").await
 }
 
-/// An answer that is read as it arrives.
+/// A response that is read incrementally.
 pub struct Talk {
     pub status: u16,
     pub headers: Vec<(String, String)>,
@@ -83,12 +83,12 @@ impl Talk {
         text.push_str(body);
         stream.write_all(text.as_bytes()).await.expect("the server reads");
         let mut talk = Self::read(BufReader::new(stream)).await;
-        // An answer to HEAD has the length of a body, but no body.
+        // A response to HEAD has the length of a body, but no body.
         talk.is_over |= method == "HEAD";
         talk
     }
 
-    /// With an open body: the caller sends its chunks with [`Talk::say`].
+    /// Starts a request with a streaming body, whose chunks the caller sends with [`Talk::say`].
     pub async fn open(address: SocketAddr, path: &str, first: &str) -> Self {
         let mut stream = TcpStream::connect(address).await.expect("the server listens");
         let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
@@ -134,7 +134,7 @@ impl Talk {
         }
     }
 
-    /// The next part of the body.
+    /// Returns the next part of the body.
     pub async fn piece(&mut self) -> Option<Vec<u8>> {
         if self.is_over {
             return None;
@@ -158,7 +158,7 @@ impl Talk {
         Some(piece).filter(|piece| !piece.is_empty())
     }
 
-    /// The next line of a stream, as JSON: each chunk holds one.
+    /// Returns the next line of a stream, as JSON: each chunk holds one.
     pub async fn next(&mut self) -> Value {
         let piece = self.piece().await.expect("the stream goes on");
         assert!(piece.ends_with(b"\n"), "a line ends with its newline");

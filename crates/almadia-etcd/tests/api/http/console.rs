@@ -1,4 +1,4 @@
-//! Tests the console (C32): its files and the data behind them.
+//! Tests the console's static files and data endpoints.
 
 use super::client::{Answer, Talk, ask, get, post};
 use crate::server::TestServer;
@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The files that the page names.
+/// Returns the files that the page references.
 async fn files(at: SocketAddr) -> Vec<String> {
     let page = get(at, "/").await.body;
     let named = |attribute: &str| -> Vec<String> {
@@ -24,7 +24,7 @@ async fn files(at: SocketAddr) -> Vec<String> {
     files
 }
 
-/// Every answer of the console forbids browsers to load anything from elsewhere.
+/// Asserts that the response forbids browsers to load external resources.
 #[track_caller]
 pub fn assert_guarded(answer: &Answer) {
     let policy = answer.header("content-security-policy").expect("a policy");
@@ -47,7 +47,7 @@ pub fn assert_guarded(answer: &Answer) {
 }
 
 #[tokio::test]
-async fn c32_the_page_and_all_it_names_are_served() {
+async fn serves_page_and_referenced_files() {
     let server = TestServer::new().await;
     let at = server.address;
     let page = get(at, "/").await;
@@ -98,7 +98,7 @@ async fn c32_the_page_and_all_it_names_are_served() {
 }
 
 #[tokio::test]
-async fn c32_files_are_kept_and_asked_about_by_their_tag() {
+async fn files_are_revalidated_by_etag() {
     let server = TestServer::new().await;
     let at = server.address;
     let first = get(at, "/console/main.js").await;
@@ -131,7 +131,7 @@ async fn c32_files_are_kept_and_asked_about_by_their_tag() {
 }
 
 #[tokio::test]
-async fn c32_files_are_packed_for_those_who_can_unpack() {
+async fn files_are_gzipped_if_accepted() {
     let server = TestServer::new().await;
     let path = "/console/line-chart.js";
     let plain = get(server.address, path).await;
@@ -155,7 +155,7 @@ async fn c32_files_are_packed_for_those_who_can_unpack() {
 
 /// `--enable-console=false`.
 #[tokio::test]
-async fn c32_the_console_can_be_turned_off() {
+async fn console_can_be_disabled() {
     let server = TestServer::with(Config {
         console: false,
         ..Config::default()
@@ -188,7 +188,7 @@ impl Events {
         }
     }
 
-    /// The next event's name and data; none when the stream has ended.
+    /// Returns the next event's name and data; `None` when the stream has ended.
     async fn next(&mut self) -> Option<(String, Value)> {
         loop {
             if let Some((event, rest)) = self.text.split_once("\n\n") {
@@ -215,7 +215,7 @@ impl Events {
 }
 
 #[tokio::test]
-async fn c32_the_stream_shows_the_cluster() {
+async fn stream_reports_cluster_state() {
     let server = TestServer::new().await;
     post(server.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
     let mut events = Events::begin(server.address, &[]).await;
@@ -258,7 +258,7 @@ async fn c32_the_stream_shows_the_cluster() {
 
 /// Latencies cover only the last seconds; without requests there are none.
 #[tokio::test]
-async fn c32_the_stream_says_how_long_calls_take() {
+async fn stream_reports_request_latency() {
     let server = TestServer::new().await;
     let at = server.address;
     let mut events = Events::begin(at, &[]).await;
@@ -285,7 +285,7 @@ async fn c32_the_stream_says_how_long_calls_take() {
 }
 
 #[tokio::test]
-async fn c32_slow_requests_and_where_their_time_went() {
+async fn slow_requests_are_listed_with_time_breakdown() {
     let server = TestServer::with(Config {
         slow_request_threshold: Some(Duration::ZERO),
         ..Config::default()
@@ -296,7 +296,7 @@ async fn c32_slow_requests_and_where_their_time_went() {
         post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
     }
     post(at, "/v3/kv/range", r#"{"key":"Zm9v"}"#).await;
-    // A request ends when its answer was read, which may be a moment after the client has it.
+    // A request ends when its response was read, which may be a moment after the client has it.
     let told = async {
         loop {
             let told = get(at, "/console/slow").await;
@@ -336,7 +336,7 @@ async fn c32_slow_requests_and_where_their_time_went() {
 }
 
 #[tokio::test]
-async fn c32_without_a_threshold_nothing_is_slow() {
+async fn slow_log_is_disabled_without_threshold() {
     let server = TestServer::with(Config {
         slow_request_threshold: None,
         ..Config::default()
@@ -352,7 +352,7 @@ async fn c32_without_a_threshold_nothing_is_slow() {
 
 /// Without a subscriber nothing is computed. All subscribers share one cluster monitor, which ends with the last of them.
 #[tokio::test]
-async fn c32_without_a_subscriber_nothing_is_computed() {
+async fn monitor_runs_only_while_subscribed() {
     let server = TestServer::new().await;
     let counts = server.backend.monitors.clone();
     get(server.address, "/").await;
@@ -379,9 +379,8 @@ async fn c32_without_a_subscriber_nothing_is_computed() {
     assert!(counts.looks.load(Ordering::SeqCst) > looks);
 }
 
-/// Bound: the number of subscribers.
 #[tokio::test]
-async fn c32_viewers_are_bounded() {
+async fn subscriber_count_is_limited() {
     let server = TestServer::new().await;
     let mut viewers = Vec::new();
     let refused = loop {
@@ -392,7 +391,7 @@ async fn c32_viewers_are_bounded() {
         viewers.push(viewer);
     };
     assert_eq!((refused, viewers.len()), (429, 16));
-    // Existing subscribers are still served, and a place is free again when one is gone.
+    // Existing subscribers are still served, and a disconnect frees a slot.
     viewers.last_mut().expect("there are some").look().await;
     viewers.pop();
     let freed = async {
@@ -406,7 +405,7 @@ async fn c32_viewers_are_bounded() {
 }
 
 #[tokio::test]
-async fn c32_a_stop_ends_the_stream() {
+async fn stream_ends_on_shutdown() {
     let server = TestServer::new().await;
     let mut events = Events::begin(server.address, &[]).await;
     events.look().await;
@@ -451,7 +450,7 @@ pub async fn enable_auth(at: SocketAddr) -> [String; 3] {
 }
 
 #[tokio::test]
-async fn c32_data_needs_root_where_permissions_count() {
+async fn data_requires_root_when_auth_is_enabled() {
     let server = TestServer::new().await;
     let at = server.address;
     let [root, ann, bob] = enable_auth(at).await;
@@ -472,7 +471,7 @@ async fn c32_data_needs_root_where_permissions_count() {
     );
     let mut events = Events::begin(at, &[("Authorization", &bob)]).await;
     events.look().await;
-    // The permission is checked again and again.
+    // The permission is checked for every message.
     let revoke = r#"{"name":"bob","role":"root"}"#;
     let revoked = ask(
         at,
@@ -490,7 +489,7 @@ async fn c32_data_needs_root_where_permissions_count() {
 }
 
 #[tokio::test]
-async fn c32_watchers_by_range() {
+async fn watchers_are_grouped_by_range() {
     let server = TestServer::new().await;
     let at = server.address;
     let mut watches = Vec::new();

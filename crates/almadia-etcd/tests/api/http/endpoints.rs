@@ -1,4 +1,4 @@
-//! Tests the endpoints for supervisors, load balancers and people.
+//! Tests the health, version, metrics and debug endpoints.
 
 use super::client::{Talk, ask, get, post};
 use crate::server::TestServer;
@@ -9,7 +9,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
 #[tokio::test]
-async fn b8_5_version() {
+async fn version_endpoint_reports_configured_versions() {
     let server = TestServer::with(Config {
         version: "3.6.7".to_owned(),
         storage_version: "3.6.0".to_owned(),
@@ -22,7 +22,7 @@ async fn b8_5_version() {
 }
 
 #[tokio::test]
-async fn b8_3_health() {
+async fn health_endpoint_reports_failure_reason() {
     let server = TestServer::new().await;
     let at = server.address;
     let healthy = get(at, "/health").await;
@@ -76,7 +76,7 @@ async fn b8_3_health() {
 }
 
 #[tokio::test]
-async fn b8_4_livez_and_readyz() {
+async fn livez_and_readyz_report_individual_checks() {
     let server = TestServer::new().await;
     let at = server.address;
     let text = async |path: &str| {
@@ -134,9 +134,9 @@ async fn b8_4_livez_and_readyz() {
     );
 }
 
-/// gRPC and HTTP on one port (B8.2): the scene's own clients speak gRPC to the same address.
+/// The test server's own clients use gRPC on the same address.
 #[tokio::test]
-async fn b8_2_one_port() {
+async fn grpc_and_http_share_one_port() {
     let mut server = TestServer::new().await;
     let put = post(server.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#).await;
     assert_eq!(put.status, 200);
@@ -169,9 +169,8 @@ async fn b8_2_one_port() {
     );
 }
 
-/// Renewals of leases and events for watchers are counted.
 #[tokio::test]
-async fn b13_8_renewals_and_events() {
+async fn metrics_count_lease_renewals_and_watch_events() {
     let server = TestServer::new().await;
     let at = server.address;
     let counted = |text: &str, name: &str| -> u64 {
@@ -203,7 +202,7 @@ async fn b13_8_renewals_and_events() {
 }
 
 #[tokio::test]
-async fn b8_8_cors() {
+async fn cors_headers_follow_allowed_origins() {
     let origin = "http://page.example:8080";
     let at_any = TestServer::new().await;
     let any = ask(at_any.address, "OPTIONS", "/v3/kv/put", &[("Origin", origin)], "").await;
@@ -240,7 +239,7 @@ async fn b8_8_cors() {
 }
 
 #[tokio::test]
-async fn b8_8_host_whitelist() {
+async fn host_whitelist_rejects_other_hosts() {
     let server = TestServer::with(Config {
         host_whitelist: vec!["127.0.0.1".to_owned(), "store.example".to_owned()],
         ..Config::default()
@@ -262,7 +261,7 @@ async fn b8_8_host_whitelist() {
 
 /// `--enable-grpc-gateway=false`.
 #[tokio::test]
-async fn b8_1_without_a_gateway() {
+async fn gateway_can_be_disabled() {
     let server = TestServer::with(Config {
         json_gateway: false,
         ..Config::default()
@@ -278,7 +277,7 @@ async fn b8_1_without_a_gateway() {
 }
 
 #[tokio::test]
-async fn b8_7_vars() {
+async fn debug_vars_reports_raft_status() {
     let server = TestServer::new().await;
     let vars = get(server.address, "/debug/vars").await.json();
     let expected = json!({
@@ -293,7 +292,7 @@ async fn b8_7_vars() {
     assert_eq!(get(server.address, "/debug/pprof/").await.status, 404);
 }
 
-/// The answers of an entrance to a request that is not gRPC, and to one that is.
+/// Sends an HTTP or gRPC request to a listener that serves the given protocols.
 async fn at_entrance(served: Served, method: &str, path: &str, is_grpc: bool) -> u16 {
     let mut edge = FakeApi::new(FakeBackend::new(), Config::default()).serving(served);
     let mut request = http::Request::new(Body::new(String::new()));
@@ -311,9 +310,8 @@ async fn at_entrance(served: Served, method: &str, path: &str, is_grpc: bool) ->
         .as_u16()
 }
 
-/// B8.2 and B8.6: the requests that are served when HTTP, gRPC and metrics have entrances of their own.
 #[tokio::test]
-async fn b8_2_b8_6_entrances() {
+async fn separate_listeners_serve_only_their_protocols() {
     for (served, grpc, gateway, health, version) in [
         (Served::Everything, 200, 400, 200, 200),
         (Served::Grpc, 200, 404, 404, 404),
@@ -345,7 +343,8 @@ async fn b8_2_b8_6_entrances() {
     }
 }
 
-/// Promise: as in etcd, every path answers `OPTIONS`, which is HAProxy's default health check. That opens the console to no other site.
+/// As in etcd, every path accepts `OPTIONS`, HAProxy's default health check. This must not open the console to other
+/// origins.
 #[tokio::test]
 async fn options_succeeds_on_every_path() {
     let server = TestServer::new().await;

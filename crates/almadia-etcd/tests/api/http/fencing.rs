@@ -5,7 +5,7 @@ use crate::server::TestServer;
 use serde_json::json;
 
 #[tokio::test]
-async fn each_holder_has_a_higher_create_revision_even_with_the_same_lease() {
+async fn fencing_token_increases_even_with_same_lease() {
     let server = TestServer::new().await;
     let call =
         async |path, body: serde_json::Value| post(server.address, path, &body.to_string()).await.json();

@@ -1,4 +1,4 @@
-//! Tests the JSON gateway's methods with one request and one answer.
+//! Tests the JSON gateway's unary methods.
 
 use super::client::{get, post};
 use crate::server::TestServer;
@@ -17,7 +17,7 @@ fn header(revision: i64) -> Value {
 
 /// Names as in the protocol file, 64-bit numbers as strings, bytes in base64, empty fields left out.
 #[tokio::test]
-async fn b8_1_kv() {
+async fn kv_methods_use_protobuf_json_mapping() {
     let server = TestServer::new().await;
     let at = server.address;
     let put = post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#).await;
@@ -53,9 +53,8 @@ async fn b8_1_kv() {
     assert_eq!(delete.json(), json!({"header":header(4),"deleted":"1"}));
 }
 
-/// The two earlier prefixes of the gateway, and the old paths of leases (B3.8).
 #[tokio::test]
-async fn b8_1_older_paths() {
+async fn legacy_prefixes_and_lease_paths_are_served() {
     let server = TestServer::new().await;
     for prefix in ["v3", "v3beta", "v3alpha"] {
         let range = post(
@@ -120,7 +119,7 @@ const REFUSED: &[(&str, &str, u16, i32, &str)] = &[
 
 /// Errors have the fields that clients of all gateways read, and etcd's status.
 #[tokio::test]
-async fn b8_1_refusals() {
+async fn errors_have_http_status_and_compatible_fields() {
     let server = TestServer::new().await;
     let at = server.address;
     for &(path, json, status, code, message) in REFUSED {
@@ -153,7 +152,7 @@ async fn b8_1_refusals() {
 }
 
 #[tokio::test]
-async fn b8_1_members_and_maintenance() {
+async fn serves_cluster_and_maintenance_methods() {
     let server = TestServer::new().await;
     let at = server.address;
     let members = post(at, "/v3/cluster/member/list", "{}").await.json();
@@ -183,7 +182,7 @@ async fn b8_1_members_and_maintenance() {
 }
 
 #[tokio::test]
-async fn b8_1_locks() {
+async fn serves_lock_and_unlock() {
     let server = TestServer::new().await;
     let at = server.address;
     post(at, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;
@@ -200,7 +199,7 @@ async fn b8_1_locks() {
 
 /// A request that went through the log returns its position if the client asks for it, as with gRPC.
 #[tokio::test]
-async fn positions_are_metadata() {
+async fn log_position_is_returned_in_headers() {
     let server = TestServer::new().await;
     let asked = [("Grpc-Metadata-Almadia-Position", "1")];
     let put = super::client::ask(server.address, "POST", "/v3/kv/put", &asked, r#"{"key":"YQ=="}"#).await;

@@ -1,4 +1,4 @@
-//! Tests the console's history of a key (C32), with deletions and deleted keys.
+//! Tests the console's key history, including deletions and deleted keys.
 
 use super::client::{Answer, ask, get, post};
 use super::console::{assert_guarded, enable_auth};
@@ -6,7 +6,7 @@ use crate::server::TestServer;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
-/// `foo`.
+/// The history URL for the key `foo`.
 const HISTORY: &str = "/console/history?key=Zm9v";
 
 async fn put(at: SocketAddr, value: &str) {
@@ -41,7 +41,7 @@ fn changes(answer: &Answer) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn c32_deletions_and_creations_are_in_a_key_s_history() {
+async fn history_includes_deletions_and_creations() {
     let server = TestServer::new().await;
     let at = server.address;
     assert_eq!(
@@ -72,7 +72,7 @@ async fn c32_deletions_and_creations_are_in_a_key_s_history() {
 }
 
 #[tokio::test]
-async fn c32_a_long_history_comes_in_pages() {
+async fn long_history_is_paginated() {
     let server = TestServer::new().await;
     let at = server.address;
     for _ in 0..12 {
@@ -112,7 +112,7 @@ async fn c32_a_long_history_comes_in_pages() {
 }
 
 #[tokio::test]
-async fn a_change_has_its_time_and_author_and_a_page_has_the_version_before_it() {
+async fn history_includes_time_author_and_previous_version() {
     let server = TestServer::new().await;
     let at = server.address;
     server.backend.begin_history(1000);
@@ -134,7 +134,7 @@ async fn a_change_has_its_time_and_author_and_a_page_has_the_version_before_it()
 }
 
 #[tokio::test]
-async fn c32_a_history_is_for_those_who_may_read_the_key() {
+async fn history_requires_read_permission() {
     let server = TestServer::new().await;
     let at = server.address;
     put(at, "YQ==").await;

@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The status of the answer to these bytes.
+/// Sends raw bytes and returns the response status.
 async fn raw(at: SocketAddr, text: &str) -> String {
     let mut stream = TcpStream::connect(at).await.expect("the server listens");
     stream.write_all(text.as_bytes()).await.expect("the server reads");
     let mut answer = [0; 12];
-    // A connection that is closed without an answer is valid, too.
+    // A connection that is closed without a response is valid, too.
     match stream.read_exact(&mut answer).await {
         Ok(_) => String::from_utf8_lossy(&answer[9..]).into_owned(),
         Err(_) => "closed".to_owned(),
@@ -21,7 +21,7 @@ async fn raw(at: SocketAddr, text: &str) -> String {
 
 /// CVE-2026-33186: paths that two layers interpret differently. Here a path is taken literally, or does not exist.
 #[tokio::test]
-async fn cve_2026_33186_odd_paths_are_nothing() {
+async fn non_canonical_paths_are_not_routed() {
     let server = TestServer::new().await;
     let key = r#"{"key":"YQ=="}"#;
     for path in [
@@ -58,9 +58,9 @@ async fn cve_2026_33186_odd_paths_are_nothing() {
     assert_eq!(proposals, 0, "none of it reached the store");
 }
 
-/// A web page can make a browser send a form to a member, but not gRPC: only clear gRPC reaches a service.
+/// A web page can make a browser submit a form to a member, so only unambiguous gRPC may reach a service.
 #[tokio::test]
-async fn a_form_is_no_grpc() {
+async fn form_post_is_not_treated_as_grpc() {
     let server = TestServer::new().await;
     let frame = "\0\0\0\0\u{3}\n\u{1}a";
     for kind in [
@@ -81,7 +81,7 @@ async fn a_form_is_no_grpc() {
 
 /// The limit for a request is the same with gRPC and JSON; a larger one is rejected while it arrives.
 #[tokio::test]
-async fn sizes_are_bounded() {
+async fn oversized_json_request_is_rejected() {
     let server = TestServer::with(Config {
         request_bytes_max: 1000,
         ..Config::default()

@@ -34,9 +34,9 @@ pub async fn login(at: SocketAddr, name: &str, password: &str) -> String {
     answer.json()["token"].as_str().expect("a token").to_owned()
 }
 
-/// B6.2: a token is accepted as `Authorization`, with and without `Bearer`, and as `token`.
+/// A token is accepted as `Authorization`, with and without `Bearer`, and as `token`.
 #[tokio::test]
-async fn b6_2_tokens_by_header() {
+async fn token_is_accepted_in_headers() {
     let server = TestServer::new().await;
     let at = server.address;
     with_users(at).await;
@@ -81,7 +81,7 @@ async fn b6_2_tokens_by_header() {
     assert_eq!(refused.status, 400);
 }
 
-/// Sends a request to an edge without a socket, on a connection with this client certificate.
+/// Sends an in-process request on a connection with this client certificate.
 async fn on_connection(
     edge: &mut FakeApi,
     certificate: Option<&str>,
@@ -104,7 +104,7 @@ async fn on_connection(
     response.status().as_u16()
 }
 
-/// The same with gRPC, as a put; returns the code if it is rejected.
+/// Sends an in-process gRPC put, and returns the code if it is rejected.
 async fn grpc_refusal(
     edge: &mut FakeApi,
     certificate: &str,
@@ -153,7 +153,7 @@ async fn an_edge_with_users() -> FakeApi {
 /// CVE-2018-16886: etcd's gateway connected to its own server with the server's certificate, so its clients became the user of that name.
 /// Here the user is always the one that the client's own connection has proved.
 #[tokio::test]
-async fn cve_2018_16886_the_gateway_has_no_identity_of_its_own() {
+async fn gateway_uses_identity_of_client_connection() {
     let mut edge = an_edge_with_users().await;
     let put = r#"{"key":"YQ=="}"#;
     let path = "/v3/kv/put";
@@ -198,7 +198,7 @@ async fn cve_2018_16886_the_gateway_has_no_identity_of_its_own() {
 /// CVE-2020-15114: a gateway with itself among its endpoints sent requests to itself until it had no resources left. This gateway answers
 /// inside the process: here there is no socket at all that it could connect to.
 #[tokio::test]
-async fn cve_2020_15114_the_gateway_connects_nowhere() {
+async fn gateway_opens_no_connections() {
     let backend = FakeBackend::new();
     let mut edge = FakeApi::new(backend.clone(), Config::default());
     let path = "/v3/kv/put";

@@ -133,7 +133,7 @@ const SCRIPT: &[(&str, &str)] = &[
     ("", "{}"),
 ];
 
-/// The following requests, unless the etcd is of another minor release.
+/// Further requests, which are skipped if etcd is a different minor release.
 const MAINTENANCE: &[(&str, &str)] = &[
     ("maintenance/hashkv", "{}"),
     ("maintenance/hashkv", r#"{"revision":"2"}"#),
@@ -155,7 +155,7 @@ const MAINTENANCE: &[(&str, &str)] = &[
     ("kv/range", r#"{"key":"AA==","range_end":"AA==","sort_order":3}"#),
 ];
 
-/// The answer without what differs between any two servers, or between etcd's gateways: the older shows `error`, the newer does not.
+/// Removes server-specific fields from a response, and `error`, which only etcd's older gateway returns.
 fn plain(mut answer: Value) -> Value {
     strip(&mut answer);
     answer
@@ -194,8 +194,8 @@ fn address(url: &str) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn b8_1_every_answer_is_etcds() {
-    let Some(program) = etcd_or_skip("b8_1_every_answer_is_etcds") else {
+async fn gateway_responses_match_etcd() {
+    let Some(program) = etcd_or_skip("gateway_responses_match_etcd") else {
         return;
     };
     let etcd = Etcd::start(&program).await;

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// A member whose disk is slow and nearly full. `problem` says whether a majority does better.
+/// Returns a member whose disk is slow and nearly full. `problem` says whether a majority does better.
 async fn slow_member(problem: Option<HealthProblem>) -> TestServer {
     let mut health = Health::default();
     health.unsynced_age = Duration::from_millis(2500);
@@ -61,7 +61,7 @@ async fn status_errors(server: &mut TestServer) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_stalled_or_full_disk_fails_readiness_at_once_and_never_liveness() {
+async fn stalled_or_full_disk_fails_readiness_but_not_liveness() {
     for problem in [HealthProblem::DiskStalled, HealthProblem::DiskFull] {
         let server = slow_member(Some(problem)).await;
         for path in ["/readyz", "/readyz/disk"] {
@@ -88,7 +88,7 @@ async fn a_stalled_or_full_disk_fails_readiness_at_once_and_never_liveness() {
 
 /// A Service must keep its endpoints when all members are equally slow, and one that is only short of capacity still serves.
 #[tokio::test]
-async fn other_conditions_leave_a_member_ready() {
+async fn other_conditions_leave_member_ready() {
     for problem in [
         None,
         Some(HealthProblem::LowOnSpace),
@@ -104,7 +104,7 @@ async fn other_conditions_leave_a_member_ready() {
 }
 
 #[tokio::test]
-async fn the_status_names_the_problem() {
+async fn status_reports_health_problem() {
     let mut server = slow_member(Some(HealthProblem::DiskStalled)).await;
     let health = member_health(&server).await;
     assert_eq!(

@@ -1,6 +1,4 @@
-//! Tests HTTP next to gRPC, over a loopback socket and a store in memory.
-//!
-//! Test names begin with their row of SURFACE.md.
+//! Tests the HTTP endpoints over a loopback socket and an in-memory store.
 
 mod authors;
 pub mod client;

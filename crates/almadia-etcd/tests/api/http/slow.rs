@@ -1,6 +1,6 @@
-//! Tests the reported causes of slow requests (C32, M7.4).
+//! Tests slow requests whose cause is neither the log nor a read.
 //!
-//! Here these are neither the log nor a read. Requests that asked to wait are never slow.
+//! Requests that wait by design never count as slow.
 
 use super::client::{ask, get, post};
 use super::identity::{login, with_users};
@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// An answer that takes longer will never come.
+/// Timeout for a response.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A member with a threshold so low that every request is slow.
+/// Returns a member with a threshold so low that every request is slow.
 async fn server() -> TestServer {
     TestServer::with(Config {
         slow_request_threshold: Some(Duration::ZERO),
@@ -28,8 +28,8 @@ async fn server() -> TestServer {
     .await
 }
 
-/// All slow requests, the newest first, once the newest is of this method: a request ends when its answer was read, which may be a moment
-/// after the client has it.
+/// Polls until the newest slow request has this method, and returns all of them, newest first. A request may be
+/// recorded shortly after the client has received its response.
 async fn slow(at: SocketAddr, headers: &[(&str, &str)], newest: &str) -> Vec<Value> {
     let told = async {
         loop {
@@ -58,9 +58,9 @@ async fn metric(at: SocketAddr, headers: &[(&str, &str)], name: &str) -> f64 {
         .expect("a number")
 }
 
-/// The time for a password is reported as such: at a login, and where one is set. It does not count as a slow read.
+/// Covers both logging in and setting a password.
 #[tokio::test]
-async fn m7_4_a_password_takes_long_and_reads_do_not() {
+async fn password_time_is_not_reported_as_reading() {
     let server = server().await;
     let at = server.address;
     with_users(at).await;
@@ -90,7 +90,7 @@ async fn m7_4_a_password_takes_long_and_reads_do_not() {
 
 /// bcrypt is slow on purpose.
 #[tokio::test]
-async fn the_time_in_bcrypt_makes_no_request_slow() {
+async fn bcrypt_time_does_not_count_towards_threshold() {
     let threshold = Duration::from_millis(10);
     let server = TestServer::with(Config {
         slow_request_threshold: Some(threshold),
@@ -112,7 +112,7 @@ async fn the_time_in_bcrypt_makes_no_request_slow() {
 
 /// Changes of the cluster wait for other members, not for a read.
 #[tokio::test]
-async fn m7_4_changes_of_the_cluster_have_words_of_their_own() {
+async fn cluster_changes_are_reported_as_separate_cause() {
     let server = server().await;
     let at = server.address;
     let takes = Duration::from_millis(30);
@@ -158,9 +158,9 @@ async fn waiting_to_catch_up_is_not_reported_as_reading() {
     assert!(micros(&request, "queue") > micros(&request, "read"), "{request}");
 }
 
-/// A client that waits for a lock, an election or the space of a compaction has asked to wait: such a request is never slow.
+/// The same applies to waiting for a physical compaction.
 #[tokio::test]
-async fn m7_4_waiting_for_a_turn_is_not_slow() {
+async fn lock_and_election_waits_are_not_slow() {
     let server = server().await;
     let at = server.address;
     for lease in [1, 2] {

@@ -6,7 +6,7 @@ use crate::server::TestServer;
 use serde_json::json;
 
 #[tokio::test]
-async fn b8_1_watch() {
+async fn watch_streams_events_as_json_lines() {
     let server = TestServer::new().await;
     let at = server.address;
     post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
@@ -30,9 +30,9 @@ async fn b8_1_watch() {
     server.stop().await;
 }
 
-/// Several messages in one request: together, and one after the other.
+/// The messages are sent both in one chunk and in separate chunks.
 #[tokio::test]
-async fn b8_1_watch_requests_one_after_the_other() {
+async fn watch_accepts_multiple_requests_in_one_body() {
     let server = TestServer::new().await;
     let two = r#"{"create_request":{"key":"YQ=="}} {"request_union":{"CreateRequest":{"key":"Yg=="}}}"#;
     let mut watch = Talk::open(server.address, "/v3/watch", two).await;
@@ -63,7 +63,7 @@ async fn b8_1_watch_requests_one_after_the_other() {
 }
 
 #[tokio::test]
-async fn b8_1_keepalive() {
+async fn keepalive_returns_one_line_per_request() {
     let server = TestServer::new().await;
     post(server.address, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;
     let answer = post(server.address, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":9}"#).await;
@@ -85,9 +85,9 @@ async fn b8_1_keepalive() {
     assert_eq!((nothing.status, nothing.body.as_str()), (200, ""));
 }
 
-/// A backup arrives in lines that say how much is left, and ends with its hash.
+/// Each line reports the remaining bytes, and the last one has the hash.
 #[tokio::test]
-async fn b8_1_snapshot() {
+async fn snapshot_is_streamed_as_json_lines() {
     let server = TestServer::new().await;
     post(server.address, "/v3/kv/put", r#"{"key":"YQ=="}"#).await;
     let backup = post(server.address, "/v3/maintenance/snapshot", "{}").await;
@@ -109,9 +109,8 @@ async fn b8_1_snapshot() {
     }
 }
 
-/// A stream that cannot begin returns an HTTP status.
 #[tokio::test]
-async fn b8_1_streams_that_do_not_begin() {
+async fn malformed_stream_request_returns_http_error() {
     let server = TestServer::new().await;
     for (path, json) in [
         ("watch", "{\"create_request\":7}"),
@@ -128,9 +127,9 @@ async fn b8_1_streams_that_do_not_begin() {
     }
 }
 
-/// Patroni checks the status: in an error below a 200 it finds no TTL, and considers its lease expired.
+/// Patroni checks the HTTP status. Given an error with status 200, it finds no TTL and considers its lease expired.
 #[tokio::test]
-async fn b8_1_a_refusal_before_the_first_message_is_the_status() {
+async fn error_before_first_message_sets_http_status() {
     let server = TestServer::new().await;
     let at = server.address;
     for json in [r#"{"TTL":"100","ID":"5"}"#, r#"{"TTL":"100","ID":"6"}"#] {
@@ -180,7 +179,7 @@ async fn b8_1_a_refusal_before_the_first_message_is_the_status() {
 }
 
 #[tokio::test]
-async fn b8_1_observe_and_stop() {
+async fn observe_stream_ends_with_error_on_shutdown() {
     let server = TestServer::new().await;
     let at = server.address;
     post(at, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;

@@ -1,4 +1,4 @@
-//! Tests the Election service (B7.2, B7.3).
+//! Tests the Election service.
 
 use super::*;
 use almadia_etcd::proto::v3electionpb::{
@@ -108,9 +108,9 @@ async fn outcome(waiting: JoinHandle<String>) -> String {
         .expect("it does not panic")
 }
 
-/// B7.2: one candidate alone: texts, keys, headers.
+/// Checks the error messages, keys and headers.
 #[tokio::test]
-async fn b7_2_a_leader() {
+async fn single_candidate_campaigns_proclaims_and_resigns() {
     let scenario = async |stage: &mut Stage| {
         stage.leader().await;
         stage.campaign(5, "a").await;
@@ -152,12 +152,17 @@ async fn b7_2_a_leader() {
         "leader: Unknown election: no leader",
         "proclaim: Unknown election: not leader",
     ];
-    play("b7_2_a_leader", scenario, &expected).await;
+    play(
+        "single_candidate_campaigns_proclaims_and_resigns",
+        scenario,
+        &expected,
+    )
+    .await;
 }
 
-/// B7.2: candidates take turns; the header has the revision at which the candidate entered the queue.
+/// The header has the revision at which the candidate entered the queue.
 #[tokio::test]
-async fn b7_2_candidates_wait() {
+async fn candidates_are_elected_in_order() {
     let scenario = async |stage: &mut Stage| {
         for lease in [5, 6, 7] {
             stage.grant(lease, 100).await;
@@ -184,12 +189,11 @@ async fn b7_2_candidates_wait() {
         "revoke: revision 6",
         "campaign: e e/7 4 7, revision 4",
     ];
-    play("b7_2_candidates_wait", scenario, &expected).await;
+    play("candidates_are_elected_in_order", scenario, &expected).await;
 }
 
-/// B7.2: the key of a candidate that disconnects is deleted.
 #[tokio::test]
-async fn b7_2_a_candidate_that_goes_away() {
+async fn disconnected_candidate_key_is_deleted() {
     let scenario = async |stage: &mut Stage| {
         stage.grant(5, 100).await;
         stage.grant(6, 100).await;
@@ -205,12 +209,12 @@ async fn b7_2_a_candidate_that_goes_away() {
         "campaign: e e/5 2 5, revision 2",
         "revision 4: e/5",
     ];
-    play("b7_2_a_candidate_that_goes_away", scenario, &expected).await;
+    play("disconnected_candidate_key_is_deleted", scenario, &expected).await;
 }
 
-/// B7.2: an observer receives each leader and each of its values, in order, with the revision of the change.
+/// Each value arrives in order, with the revision of its change.
 #[tokio::test]
-async fn b7_2_observe() {
+async fn observe_reports_every_leader_and_value() {
     let scenario = async |stage: &mut Stage| {
         stage.grant(5, 100).await;
         stage.grant(6, 100).await;
@@ -249,12 +253,11 @@ async fn b7_2_observe() {
         "campaign: e e/5 9 5, revision 9",
         "observed: e/5=again, created 9, changed 9, lease 5, revision 9",
     ];
-    play("b7_2_observe", scenario, &expected).await;
+    play("observe_reports_every_leader_and_value", scenario, &expected).await;
 }
 
-/// An observer of an election without a leader receives the first leader.
 #[tokio::test]
-async fn b7_2_observe_before_there_is_a_leader() {
+async fn observe_waits_for_first_leader() {
     let server = TestServer::new().await;
     let mut stage = Stage::new(server.channel().await);
     stage.grant(5, 100).await;
@@ -267,7 +270,7 @@ async fn b7_2_observe_before_there_is_a_leader() {
 
 /// Unlike etcd, which reports success for such a campaign: two candidates would believe that they lead.
 #[tokio::test]
-async fn b7_2_a_candidate_whose_lease_ended() {
+async fn campaign_fails_if_lease_ends_while_waiting() {
     let server = TestServer::new().await;
     let mut stage = Stage::new(server.channel().await);
     stage.grant(5, 100).await;

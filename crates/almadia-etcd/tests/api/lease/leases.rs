@@ -1,12 +1,11 @@
-//! Tests the Lease service (B3).
+//! Tests the Lease service.
 
 use super::*;
 use almadia_test_server::BackendFaults;
 use tonic::Code;
 
-/// B3.1: ids and TTLs.
 #[tokio::test]
-async fn b3_1_grant() {
+async fn grant_validates_id_and_ttl() {
     let scenario = async |stage: &mut Stage| {
         stage.grant(5, 100).await;
         stage.grant(5, 100).await;
@@ -46,12 +45,12 @@ async fn b3_1_grant() {
         "positive: true, for 2 s, error \"\", revision 1",
         "positive: true, for 2 s, error \"\", revision 1",
     ];
-    play("b3_1_grant", scenario, &expected).await;
+    play("grant_validates_id_and_ttl", scenario, &expected).await;
 }
 
-/// B3.2: the keys are deleted in one revision; the id may be used again; keys that were overwritten or deleted before are not included.
+/// Keys that were overwritten or deleted earlier are not affected, and the ID can be reused.
 #[tokio::test]
-async fn b3_2_revoke() {
+async fn revoke_deletes_attached_keys_in_one_revision() {
     let scenario = async |stage: &mut Stage| {
         stage.put("a", 5).await;
         stage.grant(5, 100).await;
@@ -99,7 +98,12 @@ async fn b3_2_revoke() {
         "revoke: revision 12",
         "revision 12: freed",
     ];
-    play("b3_2_revoke", scenario, &expected).await;
+    play(
+        "revoke_deletes_attached_keys_in_one_revision",
+        scenario,
+        &expected,
+    )
+    .await;
 }
 
 async fn renew(stage: &mut Stage, ids: &[i64]) -> Vec<pb::LeaseKeepAliveResponse> {
@@ -118,9 +122,9 @@ async fn renew(stage: &mut Stage, ids: &[i64]) -> Vec<pb::LeaseKeepAliveResponse
     heard
 }
 
-/// B3.3: one answer for each request, in order. An unknown lease is no error. The stream ends when the client closes its side.
+/// An unknown lease is not an error. The stream ends when the client closes its side.
 #[tokio::test]
-async fn b3_3_keep_alive() {
+async fn keep_alive_responds_to_each_request_in_order() {
     let scenario = async |stage: &mut Stage| {
         stage.grant(5, 100).await;
         stage.grant(-7, 30).await;
@@ -148,12 +152,17 @@ async fn b3_3_keep_alive() {
         "5 for 100 s, revision 2",
         "0 answers",
     ];
-    play("b3_3_keep_alive", scenario, &expected).await;
+    play(
+        "keep_alive_responds_to_each_request_in_order",
+        scenario,
+        &expected,
+    )
+    .await;
 }
 
-/// B3.3: many requests at once on one stream, more than may wait for the leader at a time.
+/// Sends more requests than may wait for the leader at a time.
 #[tokio::test]
-async fn b3_3_many_on_one_stream() {
+async fn keep_alive_handles_many_pipelined_requests() {
     let server = TestServer::new().await;
     let mut stage = Stage::new(server.channel().await);
     for id in 1..=10 {
@@ -168,9 +177,9 @@ async fn b3_3_many_on_one_stream() {
     }
 }
 
-/// B3.3: without a leader a renewal fails, and the stream ends with that error.
+/// The stream ends with the renewal's error.
 #[tokio::test]
-async fn b3_3_without_a_leader() {
+async fn keep_alive_fails_without_leader() {
     let server = TestServer::new().await;
     let mut stage = Stage::new(server.channel().await);
     stage.grant(5, 100).await;
@@ -199,9 +208,9 @@ async fn b3_3_without_a_leader() {
     assert_eq!(refused.message(), "etcdserver: no leader");
 }
 
-/// B3.4: the remaining time, rounded down; the keys only on request; -1 for an unknown lease.
+/// The time is rounded down, and is -1 for an unknown lease. Keys are returned only on request.
 #[tokio::test]
-async fn b3_4_time_to_live() {
+async fn time_to_live_reports_remaining_time_and_keys() {
     let scenario = async |stage: &mut Stage| {
         stage.grant(5, 100).await;
         stage.put("b", 5).await;
@@ -233,12 +242,16 @@ async fn b3_4_time_to_live() {
         "9: -1 of 0 s, revision 3, []",
         "0: -1 of 0 s, revision 3, []",
     ];
-    play("b3_4_time_to_live", scenario, &expected).await;
+    play(
+        "time_to_live_reports_remaining_time_and_keys",
+        scenario,
+        &expected,
+    )
+    .await;
 }
 
-/// B3.5: sorted by expiry, the earliest first.
 #[tokio::test]
-async fn b3_5_leases() {
+async fn leases_are_listed_by_expiry() {
     let scenario = async |stage: &mut Stage| {
         for (id, ttl) in [(1, 300), (2, 100), (3, 200)] {
             stage.grant(id, ttl).await;
@@ -256,5 +269,5 @@ async fn b3_5_leases() {
         "grant: lease 3 for 200 s",
         "[2, 3, 1], revision 1",
     ];
-    play("b3_5_leases", scenario, &expected).await;
+    play("leases_are_listed_by_expiry", scenario, &expected).await;
 }

@@ -1,4 +1,4 @@
-//! Tests the Lock service (B7.1, B7.3).
+//! Tests the Lock service.
 
 use super::*;
 use almadia_etcd::ProposeError;
@@ -54,9 +54,9 @@ async fn outcome(waiting: JoinHandle<String>) -> String {
         .expect("it does not panic")
 }
 
-/// B7.1, B7.3: keys and texts; the same lease twice is one lock.
+/// Also checks the error messages, and that locking twice with one lease gives the same lock.
 #[tokio::test]
-async fn b7_1_lock_and_unlock() {
+async fn lock_creates_key_and_unlock_deletes_it() {
     let scenario = async |stage: &mut Stage| {
         stage.lock("l", 5).await;
         for (id, ttl) in [(5, 100), (-3, 100), (0x1f, 100)] {
@@ -91,12 +91,11 @@ async fn b7_1_lock_and_unlock() {
         "revoke: revision 7",
         "revision 7: h/1f m/n/-3",
     ];
-    play("b7_1_lock_and_unlock", scenario, &expected).await;
+    play("lock_creates_key_and_unlock_deletes_it", scenario, &expected).await;
 }
 
-/// B7.1: clients get the lock in the order in which they came.
 #[tokio::test]
-async fn b7_1_the_queue() {
+async fn lock_is_granted_in_arrival_order() {
     let scenario = async |stage: &mut Stage| {
         for lease in [5, 6, 7] {
             stage.grant(lease, 100).await;
@@ -124,12 +123,11 @@ async fn b7_1_the_queue() {
         "revoke: revision 7",
         "lock: l/7, revision 7",
     ];
-    play("b7_1_the_queue", scenario, &expected).await;
+    play("lock_is_granted_in_arrival_order", scenario, &expected).await;
 }
 
-/// B7.1: a waiting client gets the lock only while its lease is alive.
 #[tokio::test]
-async fn b7_1_a_lease_that_ended_while_waiting() {
+async fn lock_fails_if_lease_ends_while_waiting() {
     let scenario = async |stage: &mut Stage| {
         stage.grant(5, 100).await;
         stage.grant(6, 100).await;
@@ -150,12 +148,12 @@ async fn b7_1_a_lease_that_ended_while_waiting() {
         "lock: Unknown mutex: session is expired",
         "revision 5: ",
     ];
-    play("b7_1_a_lease_that_ended_while_waiting", scenario, &expected).await;
+    play("lock_fails_if_lease_ends_while_waiting", scenario, &expected).await;
 }
 
-/// B7.1: the key of a client that disconnects while it waits is deleted, which makes a revision; others wait on.
+/// The deletion creates a revision, and other clients keep waiting.
 #[tokio::test]
-async fn b7_1_a_caller_that_goes_away() {
+async fn disconnected_waiter_key_is_deleted() {
     let scenario = async |stage: &mut Stage| {
         for lease in [5, 6, 7] {
             stage.grant(lease, 100).await;
@@ -179,12 +177,12 @@ async fn b7_1_a_caller_that_goes_away() {
         "unlock: revision 6",
         "lock: l/7, revision 6",
     ];
-    play("b7_1_a_caller_that_goes_away", scenario, &expected).await;
+    play("disconnected_waiter_key_is_deleted", scenario, &expected).await;
 }
 
 /// An abandoned key does not block the lock, even if the cluster is at first too busy to delete it.
 #[tokio::test]
-async fn an_abandoned_key_is_deleted_after_an_overload() {
+async fn abandoned_key_is_deleted_after_overload() {
     let server = TestServer::new().await;
     let mut stage = Stage::new(server.channel().await);
     for lease in [5, 6, 7] {
@@ -210,9 +208,9 @@ async fn an_abandoned_key_is_deleted_after_an_overload() {
     assert_eq!(outcome(third).await, "lock: l/7, revision 6");
 }
 
-/// B7.1: without a lease the server grants one of 60 s; its id is in the key.
+/// The lease has a TTL of 60 s, and its ID is part of the key.
 #[tokio::test]
-async fn b7_1_without_a_lease() {
+async fn lock_without_lease_grants_one() {
     let scenario = async |stage: &mut Stage| {
         let answer = stage.lock.lock(lock_request("l", 0)).await;
         let key = text(&answer.expect("the lock is free").into_inner().key);
@@ -225,13 +223,12 @@ async fn b7_1_without_a_lease() {
         });
         stage.hear(words);
     };
-    play("b7_1_without_a_lease", scenario, &["for 60 s, 1 key"]).await;
+    play("lock_without_lease_grants_one", scenario, &["for 60 s, 1 key"]).await;
 }
 
-/// B7.1, B7.2: the server keeps the lease that it granted for a client alive while the client waits, however long. After the answer no one
-/// renews it, as in etcd, and it expires after its 60 s.
+/// After the response, the server stops renewing the lease, which expires after its 60 s as in etcd.
 #[tokio::test]
-async fn b7_1_a_lease_of_its_own_lives_while_its_owner_waits() {
+async fn implicit_lease_is_renewed_while_waiting() {
     use almadia_command::LeaseId;
     use almadia_etcd::{Backend, LeaseBackend};
     let server = TestServer::new().await;
@@ -291,9 +288,9 @@ async fn b7_1_a_lease_of_its_own_lives_while_its_owner_waits() {
     );
 }
 
-/// B7.3: a key from a client's own recipe counts like one of ours, and no other key does.
+/// Keys outside the lock's prefix are ignored.
 #[tokio::test]
-async fn b7_3_other_users_of_the_queue() {
+async fn lock_queue_is_shared_with_client_side_recipe() {
     let scenario = async |stage: &mut Stage| {
         stage.grant(5, 100).await;
         stage.put("l/somebody", 0).await;
@@ -315,5 +312,10 @@ async fn b7_3_other_users_of_the_queue() {
         "put: revision 4",
         "lock: l/5, revision 6",
     ];
-    play("b7_3_other_users_of_the_queue", scenario, &expected).await;
+    play(
+        "lock_queue_is_shared_with_client_side_recipe",
+        scenario,
+        &expected,
+    )
+    .await;
 }

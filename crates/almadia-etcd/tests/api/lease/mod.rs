@@ -1,9 +1,7 @@
-//! Tests the Lease, Lock and Election services over a loopback socket.
+//! Tests the Lease, Lock and Election services over a loopback socket, against a test double.
 //!
-//! The member is a double. B… names a row of SURFACE.md.
-//!
-//! A scenario writes down the answers that it gets. The test expects the same text from this edge and, when `ALMADIA_ETCD_BIN` names an
-//! etcd program, from that: so the expectations are etcd's real behaviour.
+//! A scenario records its responses as text. If `ALMADIA_ETCD_BIN` names an etcd binary, the scenario also runs against
+//! it, which verifies that the expected text is etcd's real behaviour.
 
 mod elections;
 mod leases;
@@ -22,10 +20,10 @@ use tonic::codegen::tokio_stream::Stream;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// An answer that takes longer will never come.
+/// Timeout for a response.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The services of one server, and the answers so far.
+/// The clients for one server, and the recorded responses.
 struct Stage {
     kv: KvClient<Channel>,
     lease: LeaseClient<Channel>,
@@ -81,7 +79,7 @@ impl Stage {
         self.hear(format!("put: {words}"));
     }
 
-    /// All keys, with the revision.
+    /// Records all keys and the current revision.
     async fn keys(&mut self) {
         let (revision, keys) = self.look().await;
         self.hear(format!("revision {revision}: {}", keys.join(" ")));
@@ -103,7 +101,7 @@ impl Stage {
         (revision(&all.header), keys)
     }
 
-    /// Returns when a key exists, or no longer does.
+    /// Waits until a key exists or is deleted.
     async fn wait_for(&mut self, key: &str, is_there: bool) {
         let arrives = async {
             while self.look().await.1.iter().any(|other| other == key) != is_there {
@@ -116,7 +114,7 @@ impl Stage {
     }
 }
 
-/// The answer or the error as text.
+/// Formats a response or an error.
 fn told<T>(answer: Result<Response<T>, Status>, words: impl FnOnce(T) -> String) -> String {
     match answer {
         Ok(answer) => words(answer.into_inner()),
@@ -146,7 +144,7 @@ async fn play(test: &str, scenario: impl AsyncFn(&mut Stage), expected: &[&str])
     assert_eq!(theirs.heard, expected, "left is etcd's");
 }
 
-/// Requests, as the test adds them.
+/// A request stream that the test feeds.
 struct Requests<T>(mpsc::Receiver<T>);
 
 impl<T> Stream for Requests<T> {

@@ -1,4 +1,4 @@
-//! Tests gRPC's health service (B9.1).
+//! Tests gRPC's health service.
 
 use super::*;
 use almadia_etcd::proto::grpc_health_v1::{self as pb, health_client::HealthClient};
@@ -29,7 +29,7 @@ async fn liveness_needs_no_leader() {
 
 /// Under the empty name, a member serves while it knows a leader. gRPC services have no names of their own, as in etcd.
 #[tokio::test]
-async fn serving_with_a_leader() {
+async fn health_is_serving_only_with_leader() {
     let server = TestServer::new().await;
     let mut client = HealthClient::new(server.channel().await);
     let mut watching = client.watch(asking("")).await.expect("it is served").into_inner();
@@ -68,7 +68,7 @@ async fn serving_with_a_leader() {
 }
 
 #[tokio::test]
-async fn a_new_voter_is_live_but_not_ready_until_it_votes() {
+async fn new_voter_is_live_but_not_ready_until_it_votes() {
     let server = TestServer::new().await;
     let mut client = HealthClient::new(server.channel().await);
     let passes = async |path| crate::http::client::get(server.address, path).await.status == 200;

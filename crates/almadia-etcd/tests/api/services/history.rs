@@ -60,7 +60,7 @@ impl TestServer {
         Ok(responses)
     }
 
-    /// A following stream that has received its first response.
+    /// Returns a following stream that has received its first response.
     async fn follow(&self) -> Stream {
         let request = message!(pb::ChangesRequest {
             follow: true,
@@ -99,7 +99,7 @@ async fn error_of(mut stream: Stream) -> Status {
 }
 
 #[tokio::test]
-async fn a_change_has_a_time_and_an_author_unless_it_is_old() {
+async fn only_new_changes_have_time_and_author() {
     let mut server = TestServer::new().await;
     let put = |value: &'static str| PutRequest {
         key: "k".into(),
@@ -169,7 +169,7 @@ async fn revisions_are_selected_by_key_and_number() {
 
 /// The client has gRPC's default limit of 4 MiB.
 #[tokio::test]
-async fn a_large_revision_is_split() {
+async fn large_revision_is_split() {
     let server = TestServer::with_history().await;
     let large = "v".repeat(1 << 20);
     for number in 0..5 {
@@ -242,7 +242,7 @@ async fn events_and_revisions_keep_their_order_across_responses() {
 }
 
 #[tokio::test]
-async fn a_requested_event_is_never_skipped() {
+async fn requested_event_is_never_skipped() {
     let server = TestServer::with_history().await;
     let mut id = 0;
     while server.backend.view().journal().complete_from() == 1 {
@@ -273,7 +273,7 @@ async fn a_requested_event_is_never_skipped() {
 
 /// The test and the server share one thread, so the stream cannot run between the put and the compaction.
 #[tokio::test]
-async fn a_compaction_at_the_current_revision_does_not_overtake_a_following_stream() {
+async fn compaction_does_not_interrupt_following_stream() {
     let server = TestServer::with_history().await;
     let mut stream = server.follow().await;
     for value in ["a", "b", "c"] {
@@ -288,7 +288,7 @@ async fn a_compaction_at_the_current_revision_does_not_overtake_a_following_stre
 }
 
 #[tokio::test]
-async fn the_time_of_an_idle_stream_advances_only_through_the_log() {
+async fn idle_stream_time_advances_only_through_log() {
     let server = TestServer::with_history().await;
     let mut stream = server.follow().await;
     server.backend.set_time(5000);
@@ -301,7 +301,7 @@ async fn the_time_of_an_idle_stream_advances_only_through_the_log() {
 }
 
 #[tokio::test]
-async fn a_following_stream_ends_on_a_member_that_cannot_serve_it() {
+async fn following_stream_ends_on_member_that_cannot_serve_it() {
     let check = async |change: fn(&mut BackendFaults), expected: ApiError| {
         let config = Config {
             leaderless_max: Duration::from_millis(50),
@@ -335,7 +335,7 @@ async fn a_following_stream_ends_on_a_member_that_cannot_serve_it() {
 }
 
 #[tokio::test]
-async fn a_time_is_resolved_to_a_revision() {
+async fn time_is_resolved_to_revision() {
     let server = TestServer::with_history().await;
     for time_ms in [2000, 3000, 3000, 4000] {
         server.backend.set_time(time_ms);

@@ -1,4 +1,4 @@
-//! Tests RangeStream (B1.10), gRPC's health (B9.1) and reflection (B9.2).
+//! Tests RangeStream, gRPC health and reflection, and Almadia's own services.
 
 mod health;
 mod history;

@@ -19,7 +19,7 @@ fn put(key: &'static str) -> PutRequest {
 }
 
 #[tokio::test]
-async fn a_write_over_its_quota_names_the_prefix_until_the_quota_is_deleted() {
+async fn over_quota_write_is_rejected_until_quota_is_deleted() {
     let mut server = TestServer::new().await;
     let mut quotas = QuotasClient::new(server.channel().await);
     let quota = message!(pb::Quota {

@@ -1,4 +1,4 @@
-//! Tests that the chunks of RangeStream together are the answer of Range (B1.10).
+//! Tests that RangeStream returns the same result as Range.
 
 use super::*;
 use almadia_etcd::Config;
@@ -32,9 +32,9 @@ fn all() -> pb::RangeRequest {
     }
 }
 
-/// For every request, the chunks together are the answer of Range; only the last has header, count and more.
+/// Only the last chunk has the header, `count` and `more`.
 #[tokio::test]
-async fn the_pieces_are_the_answer() {
+async fn merged_chunks_equal_range_response() {
     let server = TestServer::new().await;
     for number in 0..300 {
         put(&server, format!("{number:03}"), "old".to_owned()).await;
@@ -91,9 +91,9 @@ async fn the_pieces_are_the_answer() {
     }
 }
 
-/// Range sorts by another target than the key even without an order; so do the chunks, together and with any limit.
+/// Like Range, RangeStream sorts by a non-key target even without a sort order, for any limit.
 #[tokio::test]
-async fn another_target_without_an_order_sorts() {
+async fn sort_target_applies_without_sort_order() {
     let server = TestServer::new().await;
     for number in 0..50 {
         put(
@@ -147,7 +147,7 @@ async fn small_and_large() -> TestServer {
 
 /// Chunks grow to the size of the largest request, and none is longer than two of them.
 #[tokio::test]
-async fn pieces_have_about_the_size_of_a_request() {
+async fn chunk_size_approaches_request_limit() {
     let server = small_and_large().await;
     let pieces = pieces(&server, all()).await.expect("it is well formed");
     let counts: Vec<usize> = pieces.iter().map(|piece| piece.kvs.len()).collect();
@@ -161,7 +161,7 @@ async fn pieces_have_about_the_size_of_a_request() {
 
 /// All chunks are of the revision of the first one, whatever is written between two of them.
 #[tokio::test]
-async fn what_is_written_meanwhile_is_not_in_it() {
+async fn concurrent_writes_are_not_visible() {
     let server = small_and_large().await;
     let before = server
         .kv
@@ -177,7 +177,7 @@ async fn what_is_written_meanwhile_is_not_in_it() {
     while let Some(piece) = stream.message().await.expect("it goes on") {
         let mut piece = piece.range_response.expect("every piece has content");
         if kvs.is_empty() {
-            // Far more than a connection accepts before it is read is still to come.
+            // The remaining data far exceeds the connection's buffers.
             put(&server, "b199".to_owned(), "new".to_owned()).await;
             put(&server, "c".to_owned(), "new".to_owned()).await;
             let delete = pb::DeleteRangeRequest {
@@ -200,7 +200,7 @@ async fn what_is_written_meanwhile_is_not_in_it() {
 
 /// Requests that cannot be streamed fail as in etcd 3.7; malformed ones as with Range.
 #[tokio::test]
-async fn refusals() {
+async fn rejects_unsupported_and_malformed_requests() {
     let server = TestServer::new().await;
     put(&server, "k".to_owned(), "v".to_owned()).await;
     let ordered = |order: SortOrder, target: SortTarget| pb::RangeRequest {
@@ -254,7 +254,7 @@ async fn refusals() {
 
 /// Long values after many short ones: how many keys fit into a message is known only after reading them.
 #[tokio::test]
-async fn no_piece_is_much_longer_than_others() {
+async fn chunk_size_is_bounded_when_values_grow() {
     let server = TestServer::new().await;
     for number in 0..6000 {
         put(&server, format!("a{number:05}"), String::new()).await;

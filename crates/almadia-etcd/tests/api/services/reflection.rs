@@ -1,4 +1,4 @@
-//! Tests that clients without protocol files can list and describe the services (B9.2).
+//! Tests that clients without protocol files can list and describe the services.
 
 use super::*;
 use almadia_etcd::proto::grpc_reflection_v1::{self as pb, server_reflection_client::ServerReflectionClient};
@@ -47,7 +47,7 @@ fn refusal(answer: &MessageResponse) -> i32 {
     }
 }
 
-/// The names of all served methods, `package.Service/Method`, as the server describes them.
+/// Returns the names of all served methods, `package.Service/Method`, as the server describes them.
 pub async fn served_methods(server: &TestServer) -> BTreeSet<String> {
     let listed = ask(server, vec![MessageRequest::ListServices(String::new())]).await;
     let MessageResponse::ListServicesResponse(listed) = &listed[0] else {
@@ -119,7 +119,7 @@ async fn every_service_can_be_described() {
 
 /// Finds files by name, by message and by method; unknown ones give an error.
 #[tokio::test]
-async fn files_are_found_by_what_they_hold() {
+async fn files_are_found_by_name_and_symbol() {
     let server = TestServer::new().await;
     let symbol = |name: &str| MessageRequest::FileContainingSymbol(name.to_owned());
     let questions = vec![

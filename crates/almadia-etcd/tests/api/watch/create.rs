@@ -2,10 +2,10 @@
 
 use super::*;
 
-/// B2.1, B2.2: the answer comes before the first event and shows the current revision. Ids count up from 0, skip those in use, and are not
-/// chosen twice; a client may choose any other id.
+/// The response precedes the first event and has the current revision. Assigned IDs count up from 0, skip those in use,
+/// and are not reused; a client may choose any free ID.
 #[tokio::test]
-async fn ids_are_chosen_or_taken() {
+async fn watch_ids_are_assigned_or_chosen_by_client() {
     let server = TestServer::new().await;
     server.put("k", "1").await;
     let mut client = server.client().await;
@@ -53,9 +53,9 @@ async fn ids_are_chosen_or_taken() {
     assert_eq!(client.watch(again).await.watch_id, 1, "but may be asked for");
 }
 
-/// B2.2, B2.3, B2.9: a rejected watch does not affect the stream and its other watches.
+/// A rejected watch does not affect the stream or its other watches.
 #[tokio::test]
-async fn refusals_say_why() {
+async fn rejected_watch_has_cancel_reason() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     client
@@ -90,9 +90,8 @@ async fn refusals_say_why() {
     assert_eq!(shorts(&client.next().await), ["k=v@2"]);
 }
 
-/// B2.1: cancelling an unknown watch, and empty requests, get no answer.
 #[tokio::test]
-async fn what_means_nothing_gets_no_answer() {
+async fn unknown_cancel_and_empty_request_are_ignored() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     client.cancel(3).await;
@@ -102,9 +101,9 @@ async fn what_means_nothing_gets_no_answer() {
     client.says_nothing().await;
 }
 
-/// An empty key means the first possible one, and the four kinds of ranges (B1.1) are those of reads.
+/// Covers all four kinds of ranges. An empty key means the smallest possible key.
 #[tokio::test]
-async fn ranges_are_those_of_reads() {
+async fn watch_ranges_match_read_ranges() {
     let server = TestServer::new().await;
     let cases = [
         (one("b"), vec!["b"]),
@@ -137,9 +136,8 @@ async fn ranges_are_those_of_reads() {
     }
 }
 
-/// A client that has closed its side still receives events.
 #[tokio::test]
-async fn half_closing_ends_nothing() {
+async fn half_closed_stream_still_receives_events() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     client.watch(one("k")).await;
@@ -150,9 +148,8 @@ async fn half_closing_ends_nothing() {
     }
 }
 
-/// B2.1: no event of a watch comes after the answer to its cancel.
 #[tokio::test]
-async fn nothing_comes_after_a_cancel() {
+async fn no_events_follow_cancel_response() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     for round in 0..20 {

@@ -18,10 +18,9 @@ async fn gather(client: &mut Client, count: usize) -> Vec<String> {
     seen
 }
 
-/// B2.3, B0.11: history from any revision on and then new events, without gap or repetition; previous values (B2.5, B0.18) for every change
-/// except a key's creation.
+/// There are no gaps or duplicates from any start revision, and every change but a creation has a previous value.
 #[tokio::test]
-async fn history_then_live_with_previous_values() {
+async fn watch_delivers_history_then_live_events_with_prev_kv() {
     let server = TestServer::new().await;
     server.put("a", "1").await;
     server.put("b", "1").await;
@@ -54,9 +53,9 @@ async fn history_then_live_with_previous_values() {
     }
 }
 
-/// B2.10 (atomic), B1.17: all changes of a transaction come together, in the order of its writes, on a live watch and from history.
+/// Covers both live and historical events.
 #[tokio::test]
-async fn a_transaction_comes_whole_and_in_order() {
+async fn txn_events_arrive_together_and_in_order() {
     let server = TestServer::new().await;
     server.put("b", "old").await;
     let mut live = server.client().await;
@@ -94,9 +93,9 @@ async fn a_transaction_comes_whole_and_in_order() {
     }
 }
 
-/// B2.5: the server applies filters; an empty response is not sent.
+/// A response whose events are all filtered out is not sent.
 #[tokio::test]
-async fn filters_leave_out() {
+async fn filters_drop_matching_events() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     for (id, filters) in [(1, vec![0]), (2, vec![1]), (3, vec![0, 1]), (4, vec![7])] {
@@ -120,9 +119,9 @@ async fn filters_leave_out() {
     client.says_nothing().await;
 }
 
-/// B2.3: a watch from a future revision receives nothing before it, neither events nor progress.
+/// Until then the watch receives neither events nor progress notifications.
 #[tokio::test]
-async fn a_future_revision_is_waited_for() {
+async fn watch_waits_for_future_revision() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     client.watch(from(5, all())).await;
@@ -138,10 +137,10 @@ async fn a_future_revision_is_waited_for() {
     assert_eq!((answer.watch_id, revision(answer.header)), (-1, 5));
 }
 
-/// B2.4, B0.17: a watch from below the compacted revision is created and then cancelled with that revision, without a reason. Its id stays
-/// in use, and the stream sends no more progress until the client cancels it.
+/// The watch is created, then cancelled with the compacted revision and no reason. Its ID stays in use, and the stream
+/// sends no progress notifications until the client cancels it.
 #[tokio::test]
-async fn a_compacted_start_ends_with_the_compacted_revision() {
+async fn watch_below_compacted_revision_is_cancelled() {
     let server = TestServer::new().await;
     for value in ["2", "3", "4"] {
         server.put("k", value).await;
@@ -173,9 +172,9 @@ async fn a_compacted_start_ends_with_the_compacted_revision() {
     assert_eq!((again.watch_id, again.canceled), (0, true));
 }
 
-/// B2.4: a watch from exactly the compacted revision works, deletions included, whatever is compacted later.
+/// This includes deletions, regardless of later compactions.
 #[tokio::test]
-async fn the_compacted_revision_is_served() {
+async fn watch_can_start_at_compacted_revision() {
     let server = TestServer::new().await;
     server.put("a", "2").await;
     server.put("b", "3").await;
@@ -204,9 +203,8 @@ async fn the_compacted_revision_is_served() {
     }
 }
 
-/// A compaction never affects a watcher that is up to date (B2.4).
 #[tokio::test]
-async fn compaction_leaves_those_alone_who_are_up_to_date() {
+async fn compaction_does_not_affect_synced_watchers() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     client.watch(all()).await;
@@ -217,10 +215,10 @@ async fn compaction_leaves_those_alone_who_are_up_to_date() {
     }
 }
 
-/// B2.7: an answer as large as the largest message (2 MiB by default) or larger is split into fragments for clients that asked for it,
-/// event by event; others get it whole.
+/// A response that reaches the message size limit (2 MiB by default) is split between events, but only for clients that
+/// requested fragments.
 #[tokio::test]
-async fn large_answers_are_cut_for_those_who_want_it() {
+async fn large_response_is_fragmented_on_request() {
     let server = TestServer::new().await;
     let value = "v".repeat(600 * 1024);
     for key in ["a", "b", "c", "d", "e"] {
@@ -260,9 +258,8 @@ async fn large_answers_are_cut_for_those_who_want_it() {
     assert_eq!(keys, "abcdeabcde");
 }
 
-/// After a client has received a revision in an event, it can read it here (B2.12).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_told_can_be_read() {
+async fn watched_revision_is_readable_on_same_member() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     client.watch(all()).await;

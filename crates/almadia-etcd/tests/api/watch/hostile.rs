@@ -1,4 +1,4 @@
-//! Tests that no bytes on a watch stream stop the server or harm other clients.
+//! Tests that malformed watch requests neither crash the server nor affect other clients.
 
 use super::*;
 use almadia_test_support::TestRng;
@@ -12,7 +12,7 @@ fn random_bytes(rng: &mut TestRng, len_max: usize) -> Bytes {
     rng.bytes(len).into()
 }
 
-/// A request with unusual values, sometimes truncated or with changed bytes.
+/// Returns a request with unusual values, sometimes truncated or with changed bytes.
 fn random_request(rng: &mut TestRng) -> Bytes {
     let number = |rng: &mut TestRng| match rng.below(6) {
         0 => i64::MIN,
@@ -63,9 +63,9 @@ impl Stream for Lines {
     }
 }
 
-/// Streams of requests with unusual values and damaged bytes, during writes and compactions; after that a normal client is served.
+/// Sends unusual and corrupt requests during writes and compactions, then checks that a normal client is served.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn noise_harms_nobody() {
+async fn malformed_requests_do_not_affect_other_clients() {
     let server = TestServer::new().await;
     let channel = server.channel().await;
     let mut rng = TestRng::new(0x5eed_1234_5678_9abc);

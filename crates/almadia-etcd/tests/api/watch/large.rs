@@ -4,14 +4,14 @@ use super::*;
 
 const KEYS: usize = 150;
 
-/// Of many lengths, so that frames end in every part of an event.
+/// Returns values of varying length, so that frame boundaries fall in every part of an event.
 fn value(number: usize) -> String {
     format!("{number:03}").repeat(number * number + 1)
 }
 
 /// One deletion of 3.3 MB reaches live and late watchers as one response, or as fragments, and nothing overtakes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_revision_is_split_only_into_fragments() {
+async fn large_revision_is_split_only_into_fragments() {
     let server = TestServer::new().await;
     for number in 0..KEYS {
         server.put(&format!("{number:03}"), &value(number)).await;

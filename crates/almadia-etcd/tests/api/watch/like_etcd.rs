@@ -19,7 +19,7 @@ pub(super) enum Step {
     /// Two puts and a delete in one transaction.
     Txn(&'static str, &'static str, &'static str),
     Compact(i64),
-    /// Waits for this many answers.
+    /// Waits for this many responses.
     Hear(usize),
 }
 
@@ -53,7 +53,7 @@ impl Side {
         }
     }
 
-    /// Runs a scenario; returns every answer on the stream, including those that come after the last step.
+    /// Runs a scenario; returns every response on the stream, including those that come after the last step.
     pub(super) async fn run(&mut self, course: &[Step]) -> Vec<pb::WatchResponse> {
         let mut heard = Vec::new();
         for step in course {
@@ -122,7 +122,7 @@ impl Side {
     }
 }
 
-/// The answer without what differs between servers.
+/// Removes the server-specific fields from a response.
 pub(super) fn bare(mut answer: pb::WatchResponse) -> pb::WatchResponse {
     if let Some(header) = &mut answer.header {
         header.cluster_id = 0;
@@ -150,7 +150,7 @@ fn filtered(filters: &[i32], request: pb::WatchCreateRequest) -> pb::WatchCreate
     }
 }
 
-/// A name, and the steps.
+/// A named scenario.
 type Course = (&'static str, Vec<Step>);
 
 fn live() -> Course {
@@ -391,7 +391,7 @@ fn fragments() -> Course {
     )
 }
 
-/// The scenarios; each starts with a store of its own, at revision 1.
+/// Returns the scenarios; each starts with a store of its own, at revision 1.
 fn courses() -> Vec<Course> {
     vec![
         live(),
@@ -409,8 +409,8 @@ fn courses() -> Vec<Course> {
 }
 
 #[tokio::test]
-async fn every_course_goes_as_on_etcd() {
-    let Some(program) = reference_etcd::etcd_or_skip("every_course_goes_as_on_etcd") else {
+async fn watch_scenarios_match_etcd() {
+    let Some(program) = reference_etcd::etcd_or_skip("watch_scenarios_match_etcd") else {
         return;
     };
     for (name, course) in courses() {

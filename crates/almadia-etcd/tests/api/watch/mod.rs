@@ -1,6 +1,4 @@
-//! Tests the Watch service over a loopback socket, with a double for the member.
-//!
-//! B… names a row of SURFACE.md.
+//! Tests the Watch service over a loopback socket, against a test double.
 
 mod create;
 mod events;
@@ -24,7 +22,7 @@ use tonic::codegen::tokio_stream::Stream;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-/// An answer that takes longer will never come.
+/// Timeout for a response.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A watch stream from the client's side.
@@ -33,7 +31,7 @@ struct Client {
     answers: Streaming<pb::WatchResponse>,
 }
 
-/// Requests, as the test adds them.
+/// A request stream that the test feeds.
 struct Requests(mpsc::Receiver<pb::WatchRequest>);
 
 impl Stream for Requests {
@@ -53,7 +51,7 @@ impl Client {
         Self::open_with(channel, hasleader, requests, queue).await
     }
 
-    /// For a server that answers nothing before the first request.
+    /// Opens a stream to a server that sends nothing before the first request.
     async fn begin(channel: &Channel) -> Self {
         let (requests, queue) = mpsc::channel(16);
         let refused = pb::WatchRequest {
@@ -117,7 +115,7 @@ impl Client {
         Ok(next.expect("a stream ends with a status"))
     }
 
-    /// Creates a watch and reads the answer.
+    /// Creates a watch and reads the response.
     async fn watch(&mut self, request: pb::WatchCreateRequest) -> pb::WatchResponse {
         self.create(request).await;
         let answer = self.next().await;
@@ -125,7 +123,7 @@ impl Client {
         answer
     }
 
-    /// Checks that no answer to an earlier request is still to come.
+    /// Asserts that no response to an earlier request is pending.
     async fn says_nothing(&mut self) {
         self.create(all_between("z", "a")).await;
         let answer = self.next().await;
@@ -201,7 +199,7 @@ fn from(revision: i64, request: pb::WatchCreateRequest) -> pb::WatchCreateReques
     }
 }
 
-/// An event as text: `key=value@revision` or `-key@revision`, followed by `(previous value)`.
+/// Returns an event as text: `key=value@revision` or `-key@revision`, followed by `(previous value)`.
 fn short(event: &mvccpb::Event) -> String {
     let kv = event.kv.as_ref().expect("every event has a key");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

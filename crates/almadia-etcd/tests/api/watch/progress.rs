@@ -3,9 +3,9 @@
 use super::*;
 use almadia_etcd::Config;
 
-/// B0.12: one answer for all watches of the stream; it shows the current revision, and comes after every event up to it.
+/// One response covers all watches of the stream. It has the current revision, and follows every event up to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn progress_on_request_never_overtakes_events() {
+async fn requested_progress_never_overtakes_events() {
     let server = TestServer::new().await;
     let mut client = server.client().await;
     for _ in 0..20 {
@@ -43,9 +43,9 @@ async fn progress_on_request_never_overtakes_events() {
     }
 }
 
-/// No answer without a watch, or while one has not caught up (B0.12); the client asks again.
+/// There is no response without a watch, or while one has not caught up; the client retries.
 #[tokio::test]
-async fn progress_on_request_needs_watches_that_are_there() {
+async fn progress_request_requires_synced_watches() {
     let server = TestServer::new().await;
     server.put("k", "v").await;
     let mut client = server.client().await;
@@ -61,9 +61,9 @@ async fn progress_on_request_needs_watches_that_are_there() {
     client.says_nothing().await;
 }
 
-/// B2.6: a watch that asked for it gets a notification from time to time when there were no events; other watches never do.
+/// Only watches that set `progress_notify` get notifications.
 #[tokio::test]
-async fn quiet_watches_are_told_so_now_and_then() {
+async fn idle_watch_gets_periodic_progress_notifications() {
     let server = TestServer::with(Config {
         progress_interval: Duration::from_millis(100),
         ..Config::default()

@@ -120,12 +120,12 @@ async fn course(program: &str, seed: u64) {
 }
 
 #[tokio::test]
-async fn every_watch_hears_what_it_hears_from_etcd() {
-    let Some(program) = etcd_or_skip("every_watch_hears_what_it_hears_from_etcd") else {
+async fn random_watches_match_etcd() {
+    let Some(program) = etcd_or_skip("random_watches_match_etcd") else {
         return;
     };
     let seed = number_from_environment("ALMADIA_ETCD_SEED", 1);
-    // Both mostly wait.
+    // The scenarios mostly wait, so run them concurrently.
     tokio::join!(
         course(&program, seed),
         course(&program, seed + 1),

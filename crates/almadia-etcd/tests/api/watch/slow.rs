@@ -1,10 +1,10 @@
-//! Tests clients that read slowly, start late, or have very many watches (B2.11).
+//! Tests clients that read slowly, start late, or have very many watches.
 
 use super::*;
 
 /// Hundreds of watches with previous values on one stream that is read only at the end: no event is missing, none comes twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_starves_misses_nothing() {
+async fn slow_reader_receives_every_event_once() {
     const WATCHES: usize = 300;
     const PUTS: i64 = 200;
     let server = TestServer::new().await;
@@ -36,7 +36,7 @@ async fn a_stream_that_starves_misses_nothing() {
 
 /// A watch from the first revision over more history than one slice holds receives all of it during other writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_watch_reads_everything() {
+async fn late_watch_receives_full_history() {
     let server = TestServer::new().await;
     for number in 0..3500 {
         server.put(&format!("{}", number % 7), "v").await;
@@ -64,9 +64,9 @@ async fn a_late_watch_reads_everything() {
     client.says_nothing().await;
 }
 
-/// Thousands of watches on different keys: each receives only the events of its key (B2.11, B0.20).
+/// Uses thousands of watches on different keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_watches_each_hear_of_their_own_key() {
+async fn many_watches_receive_only_their_own_events() {
     const WATCHES: usize = 2000;
     let server = TestServer::new().await;
     let mut clients = Vec::new();

@@ -12,9 +12,9 @@ fn no_leader(no_leader: bool) -> BackendFaults {
     }
 }
 
-/// B0.13: a client that requires a leader gets an error without one, and its stream ends after there has been none for a while.
+/// New streams fail immediately, and open ones end after a grace period.
 #[tokio::test]
-async fn without_a_leader_streams_that_want_one_end() {
+async fn streams_requiring_leader_end_without_one() {
     let limit = Duration::from_millis(60);
     let server = TestServer::with(Config {
         leaderless_max: limit,
@@ -47,7 +47,7 @@ async fn without_a_leader_streams_that_want_one_end() {
 /// A member in quarantine sends no more events: its streams end with an error that makes clients use another member, and it accepts no new
 /// ones until it is repaired.
 #[tokio::test]
-async fn a_fenced_member_ends_streams() {
+async fn quarantined_member_ends_streams() {
     let server = TestServer::new().await;
     let channel = server.channel().await;
     let mut client = server.client().await;
@@ -74,7 +74,7 @@ async fn a_fenced_member_ends_streams() {
 /// After a client has closed its side, it receives events until its last watch is cancelled; then its stream ends. jetcd closes a watch by
 /// cancelling it and closing its side, and never cancels the stream: such streams would fill the connection.
 #[tokio::test]
-async fn a_half_closed_stream_ends_with_its_last_watch() {
+async fn half_closed_stream_ends_with_its_last_watch() {
     let server = TestServer::new().await;
     let half_closed = async |client: &mut Client| {
         client.requests = None;
@@ -112,9 +112,8 @@ async fn a_half_closed_stream_ends_with_its_last_watch() {
     assert_eq!(heard, ["k=1@2", "k=2@3"]);
 }
 
-/// A short time without a leader ends nothing.
 #[tokio::test]
-async fn an_election_ends_no_stream() {
+async fn streams_survive_brief_leader_loss() {
     let server = TestServer::with(Config {
         leaderless_max: Duration::from_secs(3600),
         ..Config::default()
@@ -132,7 +131,7 @@ async fn an_election_ends_no_stream() {
 
 /// A normal stop does not wait for streams that would never end.
 #[tokio::test]
-async fn a_stop_ends_streams() {
+async fn shutdown_ends_streams() {
     let server = TestServer::new().await;
     let mut clients = Vec::new();
     for _ in 0..3 {
@@ -152,9 +151,8 @@ async fn a_stop_ends_streams() {
         .expect("without a panic");
 }
 
-/// After a client has disconnected, nothing of it remains (B2.11).
 #[tokio::test]
-async fn a_client_that_is_gone_leaves_nothing_behind() {
+async fn disconnect_releases_watchers() {
     let server = TestServer::new().await;
     let hub = almadia_etcd::WatchBackend::watches(server.backend.as_ref());
     let mut client = server.client().await;
@@ -172,9 +170,8 @@ async fn a_client_that_is_gone_leaves_nothing_behind() {
     .expect("its watchers go");
 }
 
-/// A stop does not wait for clients that do not read their events either.
 #[tokio::test]
-async fn a_stop_does_not_wait_for_those_who_do_not_read() {
+async fn shutdown_does_not_wait_for_stalled_clients() {
     let server = TestServer::with(Config {
         request_timeout: Duration::from_millis(300),
         ..Config::default()

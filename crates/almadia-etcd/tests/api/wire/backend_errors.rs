@@ -1,4 +1,4 @@
-//! Tests the errors that clients get from a member in trouble.
+//! Tests the errors that clients get from an overloaded or unavailable member.
 
 use super::*;
 use crate::wire::connections::metric;
@@ -7,12 +7,11 @@ use almadia_test_server::BackendFaults;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// B9.7, B10.3, B10.8, B1.19: an unknown outcome has one text, "request timed out"; all others say that nothing was done.
+/// Only "request timed out" means an unknown outcome. Every other error means that the write was not applied.
 #[tokio::test]
-async fn b9_7_b10_3_b10_8_refused_and_undecided_writes() {
+async fn proposal_errors_map_to_grpc_statuses() {
     let mut server = TestServer::new().await;
     for (error, code, text) in [
-        // B1.19.
         (
             ProposeError::Busy,
             Code::ResourceExhausted,
@@ -58,7 +57,7 @@ async fn b9_7_b10_3_b10_8_refused_and_undecided_writes() {
 }
 
 #[tokio::test]
-async fn b10_8_unconfirmed_reads() {
+async fn read_barrier_errors_fail_only_linearizable_reads() {
     let mut server = TestServer::new().await;
     for (error, code, text) in [
         (
@@ -108,9 +107,9 @@ async fn b10_8_unconfirmed_reads() {
     }
 }
 
-/// B10.10: etcd's "context deadline exceeded" is the client's own text; a timeout on the server is "request timed out".
+/// A server-side timeout is "request timed out". "context deadline exceeded" comes from the client library.
 #[tokio::test]
-async fn b10_8_b10_10_what_is_not_decided_in_time_times_out() {
+async fn stuck_requests_time_out() {
     let config = Config {
         request_timeout: Duration::from_millis(30),
         ..Config::default()
@@ -125,10 +124,9 @@ async fn b10_8_b10_10_what_is_not_decided_in_time_times_out() {
     assert_eq!(refusal(server.kv.range(get_request("k")).await), expected);
 }
 
-/// B10.9: after a client has cancelled a call, no client would receive "request canceled". The call ends, counts as cancelled, and its
-/// connection serves the next.
+/// The client never sees "request canceled" from the server. The connection must remain usable.
 #[tokio::test]
-async fn b10_9_a_call_that_is_given_up() {
+async fn cancelled_call_is_counted_as_cancelled() {
     let server = TestServer::new().await;
     server.backend.set_faults(BackendFaults {
         stuck: true,
@@ -152,7 +150,7 @@ async fn b10_9_a_call_that_is_given_up() {
 }
 
 #[tokio::test]
-async fn b10_1_a_malformed_request_is_refused_even_in_trouble() {
+async fn validation_errors_precede_backend_errors() {
     let mut server = TestServer::new().await;
     let faults = BackendFaults {
         propose: Some(ProposeError::Busy),
@@ -171,7 +169,7 @@ async fn b10_1_a_malformed_request_is_refused_even_in_trouble() {
 }
 
 #[test]
-fn b10_the_table_has_no_text_twice() {
+fn error_messages_are_unique() {
     let mut all: Vec<_> = ApiError::ALL.iter().map(|fault| fault.code_and_text()).collect();
     // Errors without a code in etcd keep their text; errors at a limit that etcd does not have name the limit.
     let has_prefix = |(code, text): &(Code, &str)| {
@@ -183,9 +181,9 @@ fn b10_the_table_has_no_text_twice() {
     assert_eq!(all.len(), ApiError::ALL.len());
 }
 
-/// B0.13: a member without a leader rejects a call that requires one at once, whatever the call, even if the member could answer it alone.
+/// The rejection is immediate for every method, even one that the member could serve locally.
 #[tokio::test]
-async fn b0_13_calls_that_want_a_leader() {
+async fn require_leader_metadata_fails_calls_without_leader() {
     fn wants_leader<M>(message: M) -> tonic::Request<M> {
         let mut request = tonic::Request::new(message);
         let yes = "true".parse().expect("it is metadata");
@@ -219,7 +217,7 @@ async fn b0_13_calls_that_want_a_leader() {
         backup.err().map(|status| status.message().to_owned()),
         Some("etcdserver: no leader".to_owned())
     );
-    // A client that does not require a leader gets an answer.
+    // A client that does not require a leader gets a response.
     assert!(server.kv.range(serializable()).await.is_ok());
     assert!(server.maintenance.status(pb::StatusRequest {}).await.is_ok());
 }

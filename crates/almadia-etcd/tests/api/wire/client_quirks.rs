@@ -20,7 +20,7 @@ fn zipped(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn b9_3_clients_are_counted_by_the_version_they_name() {
+async fn requests_are_counted_by_client_api_version() {
     let mut server = TestServer::new().await;
     let mut request = tonic::Request::new(put_request("k", "v"));
     let version = MetadataValue::from_static("3.5.30");
@@ -38,7 +38,7 @@ async fn b9_3_clients_are_counted_by_the_version_they_name() {
 }
 
 #[tokio::test]
-async fn b9_3_a_version_that_is_no_text_is_refused() {
+async fn non_utf8_client_api_version_is_rejected() {
     let mut server = TestServer::new().await;
     let mut put = tonic::Request::new(put_request("k", "v"));
     let version = MetadataValue::try_from(&b"\xff\xfe"[..]).expect("a header may hold any bytes");
@@ -59,9 +59,9 @@ async fn b9_3_a_version_that_is_no_text_is_refused() {
     );
 }
 
-/// However many pings, and without any request: the client gets no "too many pings".
+/// The client never gets "too many pings", even without any request.
 #[tokio::test]
-async fn b9_4_pings_are_answered_and_never_punished() {
+async fn pings_are_acknowledged_without_limit() {
     let server = TestServer::new().await;
     let mut wire = Wire::open(server.address).await;
     for number in 0..200u64 {
@@ -78,7 +78,7 @@ async fn b9_4_pings_are_answered_and_never_punished() {
 /// The values that clients send as the authority, accepted as in etcd: a name, an address, several hosts of one target, a unix path, and
 /// the value of clientv3 3.5.0.
 #[tokio::test]
-async fn b9_5_authorities() {
+async fn unusual_authorities_are_accepted() {
     let mut server = TestServer::new().await;
     for authority in [
         &b"localhost:2379"[..],
@@ -108,9 +108,9 @@ async fn b9_5_authorities() {
     }
 }
 
-/// A list of hosts is not any one of them, and a `host` header does not stand in for it.
+/// A list of hosts matches none of them, and a `host` header cannot override it.
 #[tokio::test]
-async fn b9_5_several_hosts_never_match_the_host_whitelist() {
+async fn multi_host_authority_never_matches_whitelist() {
     let server = TestServer::with(almadia_etcd::Config {
         host_whitelist: ["a", "::1", "!!!!!!!"].map(str::to_owned).to_vec(),
         ..Default::default()
@@ -139,7 +139,7 @@ async fn b9_5_several_hosts_never_match_the_host_whitelist() {
 }
 
 #[tokio::test]
-async fn b9_6_packed_requests_are_taken() {
+async fn gzip_requests_are_accepted() {
     let mut server = TestServer::new().await;
     let mut wire = Wire::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[("grpc-encoding", b"gzip")]);
@@ -157,7 +157,7 @@ async fn b9_6_packed_requests_are_taken() {
 
 /// A few kilobytes that decompress to a gigabyte, and bytes that do not decompress.
 #[tokio::test]
-async fn b9_6_a_packed_message_is_unpacked_within_its_bound() {
+async fn decompression_is_bounded() {
     let server = TestServer::new().await;
     let mut wire = Wire::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[("grpc-encoding", b"gzip")]);

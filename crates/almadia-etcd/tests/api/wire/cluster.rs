@@ -32,7 +32,7 @@ fn check_header(header: Option<pb::ResponseHeader>) {
 }
 
 #[tokio::test]
-async fn b4_1_a_member_is_added() {
+async fn member_add_returns_new_member() {
     let mut server = TestServer::new().await;
     let request = add_request(&["http://b:2380", "http://a:2380"], true);
     let added = server
@@ -58,7 +58,7 @@ async fn b4_1_a_member_is_added() {
 }
 
 #[tokio::test]
-async fn b4_1_bad_urls_are_refused() {
+async fn invalid_peer_urls_are_rejected() {
     let mut server = TestServer::new().await;
     for urls in [
         &[][..],
@@ -81,7 +81,7 @@ async fn b4_1_bad_urls_are_refused() {
 }
 
 #[tokio::test]
-async fn b4_2_b4_3_b4_5_others_are_passed_on() {
+async fn remove_update_and_promote_reach_backend() {
     let mut server = TestServer::new().await;
     let removed = server
         .cluster
@@ -114,7 +114,7 @@ async fn b4_2_b4_3_b4_5_others_are_passed_on() {
     assert_eq!(server.backend.cluster.requests(), expected);
 }
 
-/// The double's errors, and the client's.
+/// Each backend error with the code and message that the client must receive.
 const REFUSALS: [(MembershipRefusal, Code, &str); 8] = [
     (
         MembershipRefusal::MemberNotFound,
@@ -158,9 +158,8 @@ const REFUSALS: [(MembershipRefusal, Code, &str); 8] = [
     ),
 ];
 
-/// B10.1, B10.4, B10.5, B10.8: etcd's codes and texts.
 #[tokio::test]
-async fn b10_5_refusals_have_etcd_s_words() {
+async fn membership_errors_have_etcd_codes_and_messages() {
     let mut server = TestServer::new().await;
     for (reason, code, text) in REFUSALS {
         server.backend.cluster.refuse(reason.into());
@@ -195,9 +194,8 @@ async fn b10_5_refusals_have_etcd_s_words() {
     assert_eq!(refusal(refused), of(ApiError::NoLeader));
 }
 
-/// B4.6, B10.5: a learner serves its status, backups and serializable reads, and nothing else.
 #[tokio::test]
-async fn b4_6_b10_5_what_a_learner_serves() {
+async fn learner_serves_only_status_snapshots_and_serializable_reads() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     server.backend.cluster.be_learner(true);

@@ -14,7 +14,7 @@ fn to(revision: i64) -> pb::CompactionRequest {
 }
 
 #[tokio::test]
-async fn b1_16_not_above_the_compacted_one_is_compacted() {
+async fn compact_rejects_already_compacted_revision() {
     let mut server = TestServer::new().await;
     let compacted = (
         Code::OutOfRange,
@@ -37,7 +37,7 @@ async fn b1_16_not_above_the_compacted_one_is_compacted() {
 }
 
 #[tokio::test]
-async fn b1_16_the_present_once_and_never_the_future() {
+async fn compact_accepts_current_revision_once_and_rejects_future() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let future = (
@@ -60,7 +60,7 @@ async fn b1_16_the_present_once_and_never_the_future() {
 }
 
 #[tokio::test]
-async fn b1_16_what_was_deleted_before_is_gone() {
+async fn compact_discards_deleted_keys() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     server
@@ -98,9 +98,9 @@ async fn b1_16_what_was_deleted_before_is_gone() {
     );
 }
 
-/// B11.2: the leader compacts old history by itself, as configured. The paused clock makes the time pass at once.
+/// The clock is paused, so the compaction interval passes instantly.
 #[tokio::test(start_paused = true)]
-async fn b11_2_history_is_dropped_by_itself() {
+async fn auto_compaction_discards_old_history() {
     let backend = FakeBackend::new();
     let config = Config {
         auto_compaction: AutoCompaction::Revisions(10),

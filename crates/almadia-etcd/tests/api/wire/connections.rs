@@ -1,6 +1,6 @@
-//! Tests connections that stall, are idle, or are too many.
+//! Tests stalled and idle connections, and connection limits.
 //!
-//! They end, and other clients are served. Times are real and short.
+//! Such connections are closed while other clients are served. The tests use real time with short timeouts.
 
 use super::*;
 use almadia_etcd::{Config, Limits};
@@ -33,7 +33,7 @@ fn impatient() -> Limits {
     }
 }
 
-/// `/metrics`, as a scraper reads it.
+/// Scrapes `/metrics`.
 pub async fn metrics(server: &TestServer) -> String {
     let mut connection = TcpStream::connect(server.address)
         .await
@@ -49,7 +49,7 @@ pub async fn metrics(server: &TestServer) -> String {
     text
 }
 
-/// The value of a metric that occurs once.
+/// Returns the value of a metric that occurs once.
 pub async fn metric(server: &TestServer, name: &str) -> f64 {
     let text = metrics(server).await;
     let line = text
@@ -61,7 +61,7 @@ pub async fn metric(server: &TestServer, name: &str) -> f64 {
 }
 
 #[tokio::test]
-async fn who_says_nothing_or_too_slowly_is_closed_and_others_are_served() {
+async fn silent_and_slow_connections_are_closed() {
     let mut server = server(impatient()).await;
     let mut silent = Wire::silent(server.address).await;
     let mut half_a_preface = Wire::silent(server.address).await;
@@ -93,7 +93,7 @@ async fn who_says_nothing_or_too_slowly_is_closed_and_others_are_served() {
 }
 
 #[tokio::test]
-async fn a_connection_of_http_1_rests_between_requests() {
+async fn http1_connection_may_idle_between_requests() {
     let server = server(impatient()).await;
     let mut connection = TcpStream::connect(server.address)
         .await
@@ -104,7 +104,7 @@ async fn a_connection_of_http_1_rests_between_requests() {
         let mut start = [0; 15];
         connection.read_exact(&mut start).await.expect("it is answered");
         assert_eq!(&start, b"HTTP/1.1 200 OK");
-        // Several times the limit for headers; the client meanwhile reads the rest of the answer.
+        // Several times the limit for headers; the client meanwhile reads the rest of the response.
         let pause = tokio::time::timeout(Duration::from_millis(700), async {
             let mut rest = [0; 4096];
             while connection.read(&mut rest).await.expect("it is kept") > 0 {}
@@ -114,7 +114,7 @@ async fn a_connection_of_http_1_rests_between_requests() {
 }
 
 #[tokio::test]
-async fn a_message_whose_rest_does_not_come_is_given_up() {
+async fn incomplete_message_times_out() {
     let mut server = server(impatient()).await;
     let mut wire = Wire::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[]);
@@ -131,7 +131,7 @@ async fn a_message_whose_rest_does_not_come_is_given_up() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_told_to_go_and_one_with_a_watch_stays() {
+async fn idle_connection_is_closed_unless_it_has_watch() {
     let limits = Limits {
         idle_timeout: Duration::from_millis(300),
         ..impatient()
@@ -146,7 +146,7 @@ async fn an_idle_connection_is_told_to_go_and_one_with_a_watch_stays() {
     watching.hear_kind(DATA).await.expect("the event comes");
 }
 
-/// The request for a watch on "k".
+/// Returns the request for a watch on "k".
 fn create_watch() -> pb::WatchRequest {
     pb::WatchRequest {
         request_union: Some(pb::watch_request::RequestUnion::CreateRequest(
@@ -166,10 +166,9 @@ async fn watch(wire: &mut Wire) {
     wire.hear_kind(DATA).await.expect("the watch is made");
 }
 
-/// B9.4, on the server: a client that answers no ping, since its machine is gone, is disconnected and its watch ends. One that answers
-/// stays, however idle it is.
+/// A client that acknowledges pings stays connected, however long it is idle.
 #[tokio::test]
-async fn b9_4_who_answers_no_ping_is_gone_with_its_watch() {
+async fn keepalive_timeout_closes_connection_and_watch() {
     const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
     let mut server = TestServer::with(Config {
         keepalive_interval: Duration::from_millis(100),
@@ -213,7 +212,7 @@ async fn b9_4_who_answers_no_ping_is_gone_with_its_watch() {
 }
 
 #[tokio::test]
-async fn one_connection_too_many_takes_the_place_of_an_idle_one() {
+async fn connection_over_limit_evicts_idle_one() {
     let limits = Limits {
         connections_max: 4,
         ..Limits::default()
@@ -233,7 +232,7 @@ async fn one_connection_too_many_takes_the_place_of_an_idle_one() {
 }
 
 #[tokio::test]
-async fn b9_8_a_client_is_told_how_many_streams_there_may_be() {
+async fn server_advertises_max_concurrent_streams() {
     let server = TestServer::new().await;
     let mut wire = Wire::open(server.address).await;
     let settings = wire.hear_kind(SETTINGS).await.expect("the server greets");
@@ -243,7 +242,7 @@ async fn b9_8_a_client_is_told_how_many_streams_there_may_be() {
 
 /// A client in Java opens a stream for each watch, all on one connection: etcd has no limit for them.
 #[tokio::test]
-async fn ten_thousand_watch_streams_on_one_connection() {
+async fn connection_supports_ten_thousand_watch_streams() {
     const STREAMS: u32 = 10_000;
     let mut server = TestServer::new().await;
     let wire = Wire::settled(server.address).await;
@@ -277,10 +276,10 @@ async fn ten_thousand_watch_streams_on_one_connection() {
     }
 }
 
-/// One stream above the announced limit is refused with the code that says that nothing was done; gRPC then tries again by itself. There is
-/// room again when another stream ends.
+/// The error code means that the request was not processed, so gRPC retries it transparently. New streams are accepted
+/// again once another one ends.
 #[tokio::test]
-async fn b9_8_one_stream_too_many_is_refused() {
+async fn stream_over_limit_is_refused() {
     const STREAMS_MAX: u32 = 5;
     const REFUSED_STREAM: u32 = 7;
     let mut server = server(Limits {
@@ -315,10 +314,9 @@ async fn b9_8_one_stream_too_many_is_refused() {
     server.must_put("k", "v").await;
 }
 
-/// The windows follow from the size of a message: one arrives without waiting, and a connection holds two. They are enforced: a client that
-/// sends more is disconnected.
+/// One message fits a stream's window, and two fit the connection's. A client that sends more is disconnected.
 #[tokio::test]
-async fn a_connection_s_windows_are_two_messages() {
+async fn flow_control_windows_follow_message_size() {
     let server = TestServer::new().await;
     let message_bytes = Config::default().message_bytes_max() as u32;
     let mut wire = Wire::open(server.address).await;
@@ -344,9 +342,9 @@ async fn a_connection_s_windows_are_two_messages() {
     }
 }
 
-/// Bounds memory: a request above the limit for all clients together is rejected at once, with gRPC and HTTP.
+/// The rejection is immediate, for both gRPC and HTTP.
 #[tokio::test]
-async fn one_request_too_many_is_refused_on_any_connection() {
+async fn request_limit_applies_across_connections() {
     const REFUSED: &str = "almadia_client_requests_refused_total";
     let mut server = server(Limits {
         requests_max: 3,
@@ -371,7 +369,7 @@ async fn one_request_too_many_is_refused_on_any_connection() {
 
 /// Metrics show how many requests are in flight, on all connections and on the busiest.
 #[tokio::test]
-async fn requests_under_way_are_counted() {
+async fn in_flight_requests_are_counted() {
     let server = TestServer::new().await;
     server.backend.set_faults(BackendFaults {
         stuck: true,
@@ -414,7 +412,7 @@ async fn give_up(server: &TestServer, wire: &mut Wire, stream: u32) -> bool {
 /// The deadlines of many requests often pass at the same moment, or the client cancels requests before the server has read them. Neither
 /// disturbs other requests on the connection.
 #[tokio::test]
-async fn requests_given_up_together_disturb_no_other() {
+async fn burst_of_cancellations_does_not_affect_other_requests() {
     const TOGETHER: u32 = 1_500;
     let server = TestServer::new().await;
     let mut wire = Wire::settled(server.address).await;
@@ -445,10 +443,10 @@ async fn requests_given_up_together_disturb_no_other() {
     assert_eq!(event.stream, 1);
 }
 
-/// CVE-2023-44487, the part that no library below counts: requests that are cancelled after they have started, one after the other. Up to
-/// the limit nothing happens; above it the connection ends.
+/// CVE-2023-44487: the HTTP/2 library does not count requests that are cancelled after they have started. Above the
+/// limit, the connection is closed.
 #[tokio::test]
-async fn requests_that_have_begun_may_be_given_up_so_often() {
+async fn cancellations_of_started_requests_are_rate_limited() {
     let mut server = server(Limits {
         cancelled_per_second_max: GIVEN_UP_PER_SECOND,
         streams_max: GIVEN_UP_AT_ONCE,
@@ -484,9 +482,9 @@ async fn requests_that_have_begun_may_be_given_up_so_often() {
     server.must_put("k", "v").await;
 }
 
-/// CVE-2023-44487: requests that are cancelled at once, without end.
+/// CVE-2023-44487: an endless stream of immediately cancelled requests.
 #[tokio::test]
-async fn who_gives_up_requests_without_end_is_closed_and_others_are_served() {
+async fn rapid_reset_closes_only_offending_connection() {
     let limits = Limits {
         cancelled_per_second_max: 20,
         streams_max: 20,
@@ -517,7 +515,7 @@ const STATUS_431: [u8; 5] = [0x48, 0x83, 0x69, 0x90, 0xff];
 
 /// Headers above their limit end the request, and reserve no memory.
 #[tokio::test]
-async fn headers_have_a_bound() {
+async fn oversized_headers_are_rejected() {
     let mut server = TestServer::new().await;
     let mut wire = Wire::open(server.address).await;
     let value = [b'x'; 100];

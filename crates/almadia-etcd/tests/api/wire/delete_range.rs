@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn b10_1_delete_an_empty_key_is_refused() {
+async fn delete_rejects_empty_key() {
     let mut server = TestServer::new().await;
     for range_end in ["", "\0", "z"] {
         let answer = server.kv.delete_range(delete_request("", range_end)).await;
@@ -18,7 +18,7 @@ async fn b10_1_delete_an_empty_key_is_refused() {
 }
 
 #[tokio::test]
-async fn b1_12_deleting_nothing_uses_no_revision() {
+async fn empty_delete_does_not_advance_revision() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let request = pb::DeleteRangeRequest {
@@ -36,7 +36,7 @@ async fn b1_12_deleting_nothing_uses_no_revision() {
 }
 
 #[tokio::test]
-async fn b1_12_many_keys_take_one_revision_and_come_back_in_key_order() {
+async fn range_delete_uses_one_revision_and_returns_sorted_keys() {
     let mut server = TestServer::new().await;
     for key in ["c", "a", "b"] {
         server.must_put(key, "v").await;
@@ -60,7 +60,7 @@ async fn b1_12_many_keys_take_one_revision_and_come_back_in_key_order() {
 }
 
 #[tokio::test]
-async fn b1_12_prev_kvs_only_when_asked_for() {
+async fn prev_kvs_are_returned_only_on_request() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let answer = server
@@ -73,7 +73,7 @@ async fn b1_12_prev_kvs_only_when_asked_for() {
 }
 
 #[tokio::test]
-async fn b1_17_a_key_put_again_begins_anew() {
+async fn recreated_key_restarts_version() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     server.must_put("k", "v").await;

@@ -1,4 +1,4 @@
-//! Tests fault injection (M1.8): each request reaches the switch exactly as sent.
+//! Tests that fault injection requests reach the fault injector unchanged.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 const OTHER: u64 = 7;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// A switch that only notes its calls.
+/// A fault injector that only records its calls.
 #[derive(Debug, Default)]
 struct Noted {
     cut: Mutex<Vec<(CutOff, Option<Duration>)>>,
@@ -55,7 +55,7 @@ fn isolate(peers: &[u64], heal_after_ms: u64) -> own::IsolateRequest {
 }
 
 #[tokio::test]
-async fn m1_8_what_is_asked_reaches_the_switch() {
+async fn fault_requests_reach_injector() {
     let noted = Arc::new(Noted::default());
     let (mut server, mut admin) = server(Some(noted.clone())).await;
     let answer = admin.isolate(isolate(&[OTHER], 1500)).await.unwrap().into_inner();
@@ -88,7 +88,7 @@ async fn m1_8_what_is_asked_reaches_the_switch() {
 }
 
 #[tokio::test]
-async fn m1_8_what_makes_no_sense_is_refused_and_switches_nothing() {
+async fn invalid_fault_requests_are_rejected() {
     let noted = Arc::new(Noted::default());
     let (_scene, mut admin) = server(Some(noted.clone())).await;
     let many: Vec<u64> = (1..=65).collect();
@@ -112,9 +112,9 @@ async fn m1_8_what_makes_no_sense_is_refused_and_switches_nothing() {
     );
 }
 
-/// Off by default: every request names the flag that allows it, and the status shows no error.
+/// Each error names the flag that enables fault injection, and the status shows no error.
 #[tokio::test]
-async fn m1_8_without_a_switch_everything_is_refused() {
+async fn fault_injection_is_disabled_by_default() {
     let (mut server, mut admin) = server(None).await;
     for answer in [
         refusal(admin.isolate(isolate(&[], 0)).await),

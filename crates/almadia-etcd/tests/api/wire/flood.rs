@@ -5,7 +5,7 @@ use almadia_test_server::http2::{DATA, END_STREAM, HEADERS, Wire, greeting, head
 use prost::Message;
 use std::collections::BTreeMap;
 
-/// The preface, and one request on each stream.
+/// Returns the preface, and one request on each stream.
 fn greeting_and_requests(message: &pb::RangeRequest, streams: &[u32]) -> Vec<u8> {
     let mut bytes = greeting();
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
@@ -31,7 +31,7 @@ async fn read_all(wire: &mut Wire, streams: usize) -> BTreeMap<u32, usize> {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_delays_no_other_and_gets_everything_later() {
+async fn stalled_client_blocks_no_others_and_loses_no_data() {
     let mut server = TestServer::new().await;
     for number in 0..8 {
         let value = Bytes::from(vec![b'v'; 1 << 20]);

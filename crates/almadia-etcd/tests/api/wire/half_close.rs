@@ -5,7 +5,7 @@ use almadia_etcd::{Limits, Served};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn each_request_gets_its_whole_response() {
+async fn half_closed_client_gets_complete_response() {
     let edge = MemoryServer::new(Limits::default());
     let exchange = async |request: &str| edge.exchange(Served::Everything, request).await;
     for path in ["/livez", "/readyz", "/version", "/metrics"] {
@@ -22,7 +22,7 @@ async fn each_request_gets_its_whole_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_leaves_gives_up_its_place_in_the_queue_of_a_lock() {
+async fn disconnected_client_leaves_lock_queue() {
     let edge = MemoryServer::new(Limits::default());
     let lock = post("lock/lock", r#"{"name":"YQ=="}"#);
     let keys_after_a_pause = async || {

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 const LONG_PAUSE: Duration = Duration::from_secs(500);
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_watcher_gets_each_response_as_one_chunk() {
+async fn paused_watcher_gets_each_response_as_one_chunk() {
     let edge = MemoryServer::new(Limits::default());
     let mut watcher = edge.watch().await;
     for len in [4, 60_000, 2_000_000, 4] {
@@ -26,7 +26,7 @@ async fn a_paused_watcher_gets_each_response_as_one_chunk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unread_chunk_holds_its_memory_until_its_client_is_disconnected() {
+async fn unread_chunk_holds_its_memory_until_its_client_is_disconnected() {
     // Memory for one large response at a time.
     let edge = MemoryServer::new(Limits {
         answer_bytes_max: 1024,

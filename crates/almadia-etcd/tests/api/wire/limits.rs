@@ -9,7 +9,7 @@ use prost::Message;
 const REQUEST_BYTES_MAX: usize = 1_572_864;
 
 #[tokio::test]
-async fn b1_14_more_than_128_operations_in_any_list_are_too_many() {
+async fn txn_rejects_more_than_128_operations_per_list() {
     let mut server = TestServer::new().await;
     let expected = (
         Code::InvalidArgument,
@@ -38,7 +38,7 @@ async fn b1_14_more_than_128_operations_in_any_list_are_too_many() {
 }
 
 #[tokio::test]
-async fn b1_14_a_nested_transaction_is_allowed_what_its_parent_leaves() {
+async fn nested_txn_shares_operation_limit_with_parent() {
     let mut server = TestServer::new().await;
     let nested = |count| txn_op(vec![get_op("k"); count], vec![]);
     let one = |count| txn_request(vec![nested(count)], vec![]);
@@ -57,7 +57,7 @@ async fn b1_14_a_nested_transaction_is_allowed_what_its_parent_leaves() {
 }
 
 #[tokio::test]
-async fn b1_14_the_deepest_nesting_is_answered_and_deeper_is_refused() {
+async fn txn_nesting_depth_is_limited() {
     let mut server = TestServer::new().await;
     let chain = |depth| {
         let mut operation = put_op("deep", "v");
@@ -79,7 +79,7 @@ async fn b1_14_the_deepest_nesting_is_answered_and_deeper_is_refused() {
 }
 
 #[tokio::test]
-async fn b1_18_a_request_over_the_limit_is_too_large() {
+async fn oversized_request_is_rejected() {
     let mut server = TestServer::new().await;
     let expected = (
         Code::InvalidArgument,
@@ -113,7 +113,7 @@ async fn b1_18_a_request_over_the_limit_is_too_large() {
 }
 
 #[tokio::test]
-async fn b1_18_the_grpc_layer_answers_first_from_its_own_limit_on() {
+async fn grpc_message_limit_is_checked_first() {
     let mut server = TestServer::new().await;
     let put = |bytes: usize| pb::PutRequest {
         value: vec![b'v'; bytes].into(),
@@ -142,7 +142,7 @@ async fn b1_18_the_grpc_layer_answers_first_from_its_own_limit_on() {
 }
 
 #[tokio::test]
-async fn b1_18_limits_follow_the_settings() {
+async fn request_limits_are_configurable() {
     let config = Config {
         request_bytes_max: 100,
         txn_operations_max: 2,
@@ -162,7 +162,7 @@ async fn b1_18_limits_follow_the_settings() {
 }
 
 #[tokio::test]
-async fn b0_20_answers_of_many_megabytes_arrive_whole() {
+async fn multi_megabyte_responses_are_complete() {
     let mut server = TestServer::new().await;
     for number in 0..24 {
         let value = Bytes::from(vec![number; 1 << 20]);

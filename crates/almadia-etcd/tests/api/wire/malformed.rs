@@ -1,4 +1,4 @@
-//! Tests that no bytes and no requests stop the server.
+//! Tests that arbitrary bytes and requests cannot crash the server.
 
 use super::*;
 use crate::random::{Request, send};
@@ -28,7 +28,7 @@ fn encoded(request: &Request) -> Vec<u8> {
 
 /// Sends random bytes, and random requests with some changed bytes, to every method.
 #[tokio::test]
-async fn garbage_is_answered() {
+async fn server_survives_random_bytes() {
     let mut server = TestServer::new().await;
     let channel = server.channel().await;
     let mut random = TestRng::new(7);
@@ -44,7 +44,7 @@ async fn garbage_is_answered() {
                 message[at] = random.next_u64() as u8;
             }
         }
-        // Any answer is fine, as long as there is one.
+        // Any response is fine, as long as there is one.
         let _ = call(&channel, random.pick(&METHODS), message.into()).await;
     }
     server.must_put("alive", "v").await;
@@ -52,7 +52,7 @@ async fn garbage_is_answered() {
 
 /// Random requests, valid and invalid, are answered, and the revision in the header never decreases.
 #[tokio::test]
-async fn random_requests_are_answered_and_revisions_never_fall() {
+async fn random_requests_never_decrease_revision() {
     let mut server = TestServer::new().await;
     let mut random = TestRng::new(11);
     let mut revision = 1;

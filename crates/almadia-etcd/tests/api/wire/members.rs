@@ -6,7 +6,7 @@ use almadia_test_server::{BackendFaults, CLUSTER, MEMBER, TERM};
 use tonic::Request;
 
 #[tokio::test]
-async fn b5_1_status_is_filled() {
+async fn status_populates_all_fields() {
     let config = Config {
         version: "3.7.9".to_owned(),
         quota_bytes: 99,
@@ -40,7 +40,7 @@ async fn b5_1_status_is_filled() {
 }
 
 #[tokio::test]
-async fn b0_14_the_default_version_is_one_that_kubernetes_trusts() {
+async fn default_version_is_supported_by_kubernetes() {
     let mut server = TestServer::new().await;
     let status = server
         .maintenance
@@ -57,7 +57,7 @@ async fn b0_14_the_default_version_is_one_that_kubernetes_trusts() {
 }
 
 #[tokio::test]
-async fn b5_1_status_says_what_is_wrong() {
+async fn status_reports_errors() {
     let mut server = TestServer::new().await;
     server.backend.set_faults(BackendFaults {
         no_leader: true,
@@ -76,7 +76,7 @@ async fn b5_1_status_says_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn b4_4_members_by_id_and_no_revision() {
+async fn member_list_is_sorted_by_id_and_has_no_revision() {
     let mut server = TestServer::new().await;
     for linearizable in [false, true] {
         let request = pb::MemberListRequest { linearizable };
@@ -111,7 +111,7 @@ fn asking<T>(message: T) -> Request<T> {
 }
 
 #[tokio::test]
-async fn m1_3_a_write_tells_its_position_when_asked() {
+async fn write_returns_log_position_on_request() {
     let mut server = TestServer::new().await;
     let answer = server
         .kv
@@ -137,7 +137,7 @@ async fn m1_3_a_write_tells_its_position_when_asked() {
 }
 
 #[tokio::test]
-async fn m1_3_nothing_is_told_unasked_nor_for_reads() {
+async fn log_position_is_omitted_by_default_and_for_reads() {
     let mut server = TestServer::new().await;
     let unasked = server.kv.put(put_request("k", "v")).await.expect("well formed");
     assert!(unasked.metadata().get("almadia-log-index").is_none());

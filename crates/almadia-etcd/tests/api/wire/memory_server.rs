@@ -1,4 +1,4 @@
-//! Serves an edge over in-memory connections, so that tests control time and buffer sizes.
+//! Serves the API over in-memory connections, so that tests control time and buffer sizes.
 
 use almadia_etcd::{Config, Connection, Limits, Served};
 use almadia_test_server::{FakeBackend, serve};
@@ -38,7 +38,7 @@ impl MemoryServer {
         BufReader::new(client)
     }
 
-    /// Sends a request and half-closes the connection. Returns all that the edge sends.
+    /// Sends a request, half-closes the connection, and returns the whole response.
     pub async fn exchange(&self, served: Served, request: &str) -> String {
         let (mut client, mut response) = (self.send(served, request).await, String::new());
         client.shutdown().await.unwrap();
@@ -52,7 +52,7 @@ impl MemoryServer {
         assert_ok(&self.exchange(Served::Everything, &post("kv/put", &body)).await);
     }
 
-    /// A client whose watch of the key `a` has been created.
+    /// Returns a client whose watch of the key `a` has been created.
     pub async fn watch(&self) -> Client {
         let mut client = self.send(Served::Everything, post("watch", WATCH)).await;
         while !line(&mut client).await.is_empty() {}
@@ -75,7 +75,7 @@ pub fn assert_ok(response: &str) {
     assert_eq!(response.get(9..12), Some("200"), "{response}");
 }
 
-/// The next chunk, which must be one JSON object; `None` if the connection ends first.
+/// Returns the next chunk, which must be one JSON object; `None` if the connection ends first.
 pub async fn chunk(client: &mut Client) -> Option<serde_json::Value> {
     let mut bytes = vec![0; usize::from_str_radix(&line(client).await, 16).ok()? + 2];
     client.read_exact(&mut bytes).await.ok()?;

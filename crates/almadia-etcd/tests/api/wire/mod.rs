@@ -1,6 +1,6 @@
-//! Tests etcd's API over a loopback socket and a store in memory, rule by rule.
+//! Tests etcd's API semantics over a loopback socket and an in-memory store.
 //!
-//! Codes and texts must be exact. Test names begin with their row of SURFACE.md.
+//! Error codes and messages must match exactly.
 
 mod backend_errors;
 mod client_quirks;
@@ -33,13 +33,13 @@ use almadia_etcd::proto::mvccpb::KeyValue;
 use bytes::Bytes;
 use tonic::{Code, Response, Status};
 
-/// The expected form of an error.
+/// Returns the code and message of a call that must have failed.
 fn refusal<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (Code, String) {
     let status = answer.expect_err("this is refused");
     (status.code(), status.message().to_owned())
 }
 
-/// An error's code and text from the table.
+/// Returns an error's code and text from the table.
 fn of(fault: ApiError) -> (Code, String) {
     let (code, text) = fault.code_and_text();
     (code, text.to_owned())
@@ -110,7 +110,7 @@ fn txn_op(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::Reque
     }
 }
 
-/// A transaction without compares.
+/// Returns a transaction without compares.
 fn txn_request(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: vec![],
@@ -119,7 +119,7 @@ fn txn_request(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::
     }
 }
 
-/// A pair as a range returns it.
+/// Builds an expected key-value pair.
 fn pair(key: &str, value: &str, create: i64, modified: i64, version: i64) -> KeyValue {
     KeyValue {
         key: bytes(key),
@@ -131,7 +131,7 @@ fn pair(key: &str, value: &str, create: i64, modified: i64, version: i64) -> Key
     }
 }
 
-/// The keys of an answer, to compare their order.
+/// Returns the keys of a response, in order.
 fn keys(pairs: &[KeyValue]) -> Vec<String> {
     pairs
         .iter()
@@ -170,7 +170,7 @@ impl TestServer {
             .into_inner()
     }
 
-    /// Store's revision now.
+    /// Returns the store's current revision.
     async fn revision(&mut self) -> i64 {
         self.must_get(get_request("?"))
             .await

@@ -4,7 +4,7 @@ use super::*;
 use pb::response_op::Response as OpResponse;
 
 #[tokio::test]
-async fn b1_13_the_header_of_a_nested_transaction_is_there_but_empty() {
+async fn nested_txn_has_empty_header() {
     let mut server = TestServer::new().await;
     let answer = server
         .must_txn(txn_request(
@@ -49,7 +49,7 @@ async fn conflict(server: &mut TestServer, operations: Vec<pb::RequestOp>) -> bo
 }
 
 #[tokio::test]
-async fn b1_14_two_writes_to_one_key_conflict() {
+async fn duplicate_writes_to_key_conflict() {
     let mut server = TestServer::new().await;
     let put = || put_op("k", "v");
     for operations in [
@@ -79,7 +79,7 @@ async fn b1_14_two_writes_to_one_key_conflict() {
 }
 
 #[tokio::test]
-async fn b1_14_what_does_not_conflict() {
+async fn non_conflicting_operations_are_accepted() {
     let mut server = TestServer::new().await;
     let put = || put_op("k", "v");
     for operations in [
@@ -104,7 +104,7 @@ async fn b1_14_what_does_not_conflict() {
 }
 
 #[tokio::test]
-async fn b1_14_a_delete_from_a_key_on_and_a_put_are_done_in_order() {
+async fn open_ended_delete_and_put_apply_in_order() {
     let mut server = TestServer::new().await;
     server.must_put("m", "v").await;
     let answer = server
@@ -114,9 +114,9 @@ async fn b1_14_a_delete_from_a_key_on_and_a_put_are_done_in_order() {
     assert_eq!(keys(&server.must_get(range_request("a", "\0")).await.kvs), ["k"]);
 }
 
-/// These requests end an etcd 3.5 process, again at every start. Here each is rejected as a whole, and the server continues.
+/// These requests crash etcd 3.5, and again at every start. Almadia rejects the whole transaction.
 #[tokio::test]
-async fn b1_14_keeping_what_the_transaction_deletes_is_refused() {
+async fn ignore_value_or_lease_of_deleted_key_is_rejected() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let keep = |put: pb::PutRequest| pb::RequestOp {

@@ -7,7 +7,7 @@ use tokio::io::AsyncRead;
 
 const PROBES: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];
 
-/// An HTTP/2 connection's first bytes, with `GET /livez`.
+/// Returns an HTTP/2 connection's first bytes, with `GET /livez`.
 pub(super) fn http2_probe() -> Vec<u8> {
     let mut block = post_block("/livez", b"localhost");
     // `:method: GET` in HPACK's static table.
@@ -29,7 +29,7 @@ pub(super) async fn assert_http2_ok(mut client: impl AsyncRead + Unpin) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_probes_are_served_at_the_connection_limit() {
+async fn only_probes_are_served_at_connection_limit() {
     let edge = MemoryServer::new(Limits {
         connections_max: 1,
         ..Limits::default()
@@ -59,7 +59,7 @@ async fn only_probes_are_served_at_the_connection_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connections_to_the_metrics_port_take_no_place_from_clients() {
+async fn metrics_connections_do_not_count_towards_client_limit() {
     let edge = MemoryServer::new(Limits {
         connections_max: 2,
         ..Limits::default()
@@ -75,7 +75,7 @@ async fn connections_to_the_metrics_port_take_no_place_from_clients() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_probe_is_served_at_the_request_limit() {
+async fn probe_is_served_at_request_limit() {
     let edge = MemoryServer::new(Limits {
         requests_max: 0,
         ..Limits::default()

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn b1_17_the_first_write_makes_revision_two() {
+async fn first_write_creates_revision_two() {
     let mut server = TestServer::new().await;
     assert_eq!(server.revision().await, 1);
     assert_eq!(server.must_put("k", "v").await, 2);
@@ -18,7 +18,7 @@ async fn b1_17_the_first_write_makes_revision_two() {
 }
 
 #[tokio::test]
-async fn b10_1_put_an_empty_key_is_refused_before_everything_else() {
+async fn put_rejects_empty_key_before_other_checks() {
     let mut server = TestServer::new().await;
     let request = pb::PutRequest {
         ignore_value: true,
@@ -33,7 +33,7 @@ async fn b10_1_put_an_empty_key_is_refused_before_everything_else() {
 }
 
 #[tokio::test]
-async fn b1_11_keeping_the_value_and_bringing_one_is_refused() {
+async fn ignore_value_rejects_provided_value() {
     let mut server = TestServer::new().await;
     let request = pb::PutRequest {
         ignore_value: true,
@@ -44,7 +44,7 @@ async fn b1_11_keeping_the_value_and_bringing_one_is_refused() {
 }
 
 #[tokio::test]
-async fn b1_11_keeping_the_lease_and_bringing_one_is_refused() {
+async fn ignore_lease_rejects_provided_lease() {
     let mut server = TestServer::new().await;
     let request = pb::PutRequest {
         ignore_lease: true,
@@ -67,7 +67,7 @@ async fn b1_11_keeping_the_lease_and_bringing_one_is_refused() {
 }
 
 #[tokio::test]
-async fn b1_11_keeping_what_is_not_there_is_refused() {
+async fn ignore_value_and_lease_require_existing_key() {
     let mut server = TestServer::new().await;
     let expected = (Code::InvalidArgument, "etcdserver: key not found".to_owned());
     for (ignore_value, ignore_lease) in [(true, false), (false, true), (true, true)] {
@@ -82,7 +82,7 @@ async fn b1_11_keeping_what_is_not_there_is_refused() {
 }
 
 #[tokio::test]
-async fn b1_11_keeping_value_and_lease_of_a_key_makes_a_new_version() {
+async fn ignore_value_and_lease_create_new_version() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let keep = pb::PutRequest {
@@ -98,7 +98,7 @@ async fn b1_11_keeping_value_and_lease_of_a_key_makes_a_new_version() {
 }
 
 #[tokio::test]
-async fn b10_4_an_unknown_lease_is_not_found() {
+async fn put_with_unknown_lease_returns_not_found() {
     let mut server = TestServer::new().await;
     let expected = (Code::NotFound, "etcdserver: requested lease not found".to_owned());
     for lease in [1, -1, i64::MIN] {
@@ -111,7 +111,7 @@ async fn b10_4_an_unknown_lease_is_not_found() {
 }
 
 #[tokio::test]
-async fn b1_11_prev_kv_only_when_asked_for_and_when_there_was_a_key() {
+async fn prev_kv_is_returned_on_request_for_existing_key() {
     let mut server = TestServer::new().await;
     let asking = pb::PutRequest {
         prev_kv: true,
@@ -140,7 +140,7 @@ async fn b1_11_prev_kv_only_when_asked_for_and_when_there_was_a_key() {
 }
 
 #[tokio::test]
-async fn b1_11_long_keys_and_any_bytes_are_legal() {
+async fn put_accepts_long_and_binary_keys() {
     let mut server = TestServer::new().await;
     let long = "k".repeat(100_000);
     server.must_put(&long, "v").await;

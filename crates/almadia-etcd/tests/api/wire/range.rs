@@ -23,7 +23,7 @@ async fn five_keys() -> TestServer {
 }
 
 #[tokio::test]
-async fn b10_1_range_an_empty_key_is_refused() {
+async fn range_rejects_empty_key() {
     let mut server = TestServer::new().await;
     let expected = (
         Code::InvalidArgument,
@@ -40,7 +40,7 @@ async fn b10_1_range_an_empty_key_is_refused() {
 }
 
 #[tokio::test]
-async fn b1_1_range_ends() {
+async fn range_end_selects_keys() {
     let mut server = five_keys().await;
     for (key, range_end, expected) in [
         ("b", "", vec!["b"]),
@@ -58,7 +58,7 @@ async fn b1_1_range_ends() {
 }
 
 #[tokio::test]
-async fn b1_3_revisions_of_the_past_present_and_future() {
+async fn range_reads_at_requested_revision() {
     let mut server = five_keys().await;
     for revision in [0, -1, i64::MIN] {
         let found = server
@@ -85,7 +85,7 @@ async fn b1_3_revisions_of_the_past_present_and_future() {
 }
 
 #[tokio::test]
-async fn b10_2_future_and_compacted_revisions_are_out_of_range() {
+async fn future_and_compacted_revisions_are_out_of_range() {
     let mut server = five_keys().await;
     let future = (
         Code::OutOfRange,
@@ -125,7 +125,7 @@ async fn b10_2_future_and_compacted_revisions_are_out_of_range() {
 }
 
 #[tokio::test]
-async fn b1_2_limit_more_and_count() {
+async fn limit_sets_more_and_keeps_total_count() {
     let mut server = five_keys().await;
     for (limit, shown, more) in [
         (0, 5, false),
@@ -149,7 +149,7 @@ async fn b1_2_limit_more_and_count() {
 }
 
 #[tokio::test]
-async fn b1_6_count_only_shows_the_count_and_nothing_else() {
+async fn count_only_omits_keys() {
     let mut server = five_keys().await;
     let request = pb::RangeRequest {
         count_only: true,
@@ -161,7 +161,7 @@ async fn b1_6_count_only_shows_the_count_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn b1_6_keys_only_shows_everything_but_the_value() {
+async fn keys_only_omits_values() {
     let mut server = five_keys().await;
     let found = server
         .must_get(pb::RangeRequest {
@@ -173,7 +173,7 @@ async fn b1_6_keys_only_shows_everything_but_the_value() {
 }
 
 #[tokio::test]
-async fn b1_7_filters_are_inclusive_and_leave_the_count_alone() {
+async fn revision_filters_are_inclusive_and_keep_count() {
     let mut server = five_keys().await;
     let all = || range_request("a", "\0");
     for (request, expected) in [
@@ -229,7 +229,7 @@ async fn b1_7_filters_are_inclusive_and_leave_the_count_alone() {
 }
 
 #[tokio::test]
-async fn b1_7_the_limit_cuts_after_filtering() {
+async fn limit_applies_after_filtering() {
     let mut server = five_keys().await;
     let all = || range_request("a", "\0");
     let request = pb::RangeRequest {
@@ -255,7 +255,7 @@ async fn b1_7_the_limit_cuts_after_filtering() {
 }
 
 #[tokio::test]
-async fn b1_4_orders() {
+async fn range_sorts_by_target_and_order() {
     let mut server = five_keys().await;
     for (target, order, expected) in [
         (SortTarget::Key, SortOrder::None, "abcde"),
@@ -293,7 +293,7 @@ async fn b1_4_orders() {
 }
 
 #[tokio::test]
-async fn b1_4_an_unknown_order_or_target_is_refused() {
+async fn range_rejects_unknown_sort_order_or_target() {
     let mut server = five_keys().await;
     let expected = (
         Code::InvalidArgument,
@@ -312,7 +312,7 @@ async fn b1_4_an_unknown_order_or_target_is_refused() {
 }
 
 #[tokio::test]
-async fn b1_5_only_linearizable_reads_ask_for_a_barrier() {
+async fn only_linearizable_reads_use_read_barrier() {
     let mut server = five_keys().await;
     let before = server.backend.barriers.load(Ordering::Relaxed);
     server
@@ -327,7 +327,7 @@ async fn b1_5_only_linearizable_reads_ask_for_a_barrier() {
 }
 
 #[tokio::test]
-async fn b0_2_pages_of_a_list_fit_together() {
+async fn paginated_list_is_consistent() {
     let mut server = TestServer::new().await;
     for number in 0..25 {
         server.must_put(&format!("/pods/{number:03}"), "v").await;
@@ -359,7 +359,7 @@ async fn b0_2_pages_of_a_list_fit_together() {
 }
 
 #[tokio::test]
-async fn b0_1_a_missing_key_is_an_empty_answer_with_a_header() {
+async fn missing_key_returns_empty_response_with_header() {
     let mut server = five_keys().await;
     let found = server
         .must_get(pb::RangeRequest {

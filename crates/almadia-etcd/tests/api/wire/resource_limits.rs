@@ -1,6 +1,6 @@
-//! Tests the limits on what clients can make the member hold.
+//! Tests the limits on the resources that clients can consume.
 //!
-//! At each limit there is a clear error, and requests below it work.
+//! Each limit has a clear error, and requests below it succeed.
 
 use super::*;
 use crate::http::client::Talk;
@@ -66,7 +66,7 @@ async fn watch(channel: &Channel, count: usize) -> (Vec<String>, tonic::Streamin
 }
 
 #[tokio::test]
-async fn watches_have_a_bound_for_each_stream_and_for_the_member() {
+async fn watches_are_limited_per_stream_and_per_member() {
     let limits = Limits {
         stream_watches_max: 3,
         watches_max: 5,
@@ -87,7 +87,7 @@ async fn watches_have_a_bound_for_each_stream_and_for_the_member() {
 }
 
 #[tokio::test]
-async fn leases_have_a_bound() {
+async fn lease_count_is_limited() {
     let limits = Limits {
         leases_max: 2,
         ..Limits::default()
@@ -111,7 +111,7 @@ async fn leases_have_a_bound() {
 /// A transaction's reads are in the log with its writes. Every member would have to collect the result, again after a restart; so it is
 /// rejected before.
 #[tokio::test]
-async fn a_transaction_reads_no_more_than_there_is() {
+async fn txn_with_excessive_reads_is_rejected() {
     const KEYS: usize = 100;
     let limits = Limits {
         // A reference takes 16 bytes.
@@ -199,7 +199,7 @@ fn login(name: &str, password: &str) -> pb::AuthenticateRequest {
 }
 
 #[tokio::test]
-async fn wrong_passwords_are_looked_at_only_so_often() {
+async fn failed_logins_are_rate_limited() {
     let mut config = Config::default();
     config.auth.bcrypt_cost = 4;
     config.auth.failed_logins_max = 3;
@@ -242,7 +242,7 @@ async fn unfinished(wire: &mut Wire, count: u32, bytes: usize) {
 }
 
 #[tokio::test]
-async fn unfinished_messages_have_a_bound_together() {
+async fn partial_messages_share_memory_limit() {
     let limits = Limits {
         unfinished_bytes_max: 3_000_000,
         ..Limits::default()
@@ -260,7 +260,7 @@ async fn unfinished_messages_have_a_bound_together() {
 
 /// Where auth is enabled, a client without a login may leave only one message unfinished on a connection.
 #[tokio::test]
-async fn clients_without_a_login_may_leave_little_unfinished() {
+async fn unauthenticated_clients_have_lower_buffer_limit() {
     let mut config = Config::default();
     config.auth.bcrypt_cost = 4;
     let server = TestServer::with(config).await;
@@ -283,9 +283,9 @@ async fn clients_without_a_login_may_leave_little_unfinished() {
 
 /// An answer with many keys waits for its share of memory, is built off the request threads, and arrives in chunks, complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_answers_come_whole_however_they_are_asked_for() {
+async fn large_responses_are_complete_for_every_method() {
     let (mut server, _channel) = server(Limits {
-        // Memory for one at a time.
+        // The budget fits one large response at a time.
         answer_bytes_max: 1024,
         ..Limits::default()
     })
@@ -344,12 +344,12 @@ async fn large_answers_come_whole_however_they_are_asked_for() {
     assert_eq!(read.responses.len(), 2);
 }
 
-/// Changes that return previous values wait for their turn, too, before they are proposed. An answer that no client reads holds the whole
-/// budget, and no other such change starts until it is gone.
+/// Writes that return previous values reserve memory before they are proposed. An unread response that holds the whole
+/// budget blocks them until it is dropped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_that_read_much_wait_for_their_turn() {
+async fn writes_with_large_responses_wait_for_memory() {
     let (mut server, _channel) = server(Limits {
-        // Memory for one at a time.
+        // The budget fits one large response at a time.
         answer_bytes_max: 1024,
         ..Limits::default()
     })
@@ -397,9 +397,9 @@ async fn changes_that_read_much_wait_for_their_turn() {
     reaches(&server, "almadia_large_answers", ..=0.0).await;
 }
 
-/// A client that stops reading its answers loses them, and its connection with them; the memory that they held is free again.
+/// A client that stops reading loses its responses and its connection, which frees their memory.
 #[tokio::test]
-async fn an_answer_that_is_not_taken_is_taken_away() {
+async fn unread_response_is_dropped() {
     let (mut server, _channel) = server(Limits {
         body_timeout: Duration::from_millis(200),
         ..Limits::default()
@@ -427,7 +427,7 @@ async fn an_answer_that_is_not_taken_is_taken_away() {
     server.must_put("k", "v").await;
 }
 
-/// The next line of a stream, in however many chunks it arrives.
+/// Returns the next line of a stream, in however many chunks it arrives.
 async fn line(talk: &mut Talk) -> serde_json::Value {
     let mut line = Vec::new();
     while !line.ends_with(b"\n") {
@@ -436,11 +436,11 @@ async fn line(talk: &mut Talk) -> serde_json::Value {
     serde_json::from_slice(&line).expect("a line is JSON")
 }
 
-/// Long lines of the JSON gateway's streams wait for their turn, and are dropped if the client does not read them. Short ones continue.
+/// Large lines are dropped if the client does not read them. Small ones do not wait.
 #[tokio::test]
-async fn long_lines_take_turns() {
+async fn large_json_lines_wait_for_memory() {
     let (mut server, _channel) = server(Limits {
-        // Memory for one at a time.
+        // The budget fits one large response at a time.
         answer_bytes_max: 1024,
         body_timeout: Duration::from_secs(1),
         ..Limits::default()
@@ -477,14 +477,14 @@ async fn long_lines_take_turns() {
     reaches(&server, closed, 1.0..).await;
 }
 
-/// So do long lists of leases, and of the keys of one lease.
+/// The same applies to the keys of one lease.
 #[tokio::test]
-async fn long_lists_of_leases_take_turns() {
+async fn long_lease_lists_wait_for_memory() {
     const COUNT: i64 = 3000;
     // Long ids, so that the list is more than is sent at once.
     const FIRST: i64 = 1 << 60;
     let (mut server, channel) = server(Limits {
-        // Memory for one at a time.
+        // The budget fits one large response at a time.
         answer_bytes_max: 1024,
         ..Limits::default()
     })

@@ -1,4 +1,4 @@
-//! Tests many concurrent connections, answers that wait, and a normal stop.
+//! Tests concurrent clients and graceful shutdown.
 
 use super::startup::accept;
 use super::*;
@@ -42,7 +42,7 @@ async fn many_clients_on_few_connections_see_their_own_writes() {
 }
 
 #[tokio::test]
-async fn a_graceful_stop_ends_idle_connections() {
+async fn graceful_stop_ends_idle_connections() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let address = server.address;
@@ -55,7 +55,7 @@ async fn a_graceful_stop_ends_idle_connections() {
 
 /// On TCP, a frame that reaches a closed socket resets the connection, and the client loses its last responses.
 #[tokio::test(start_paused = true)]
-async fn a_graceful_stop_waits_for_the_client_to_close() {
+async fn graceful_stop_waits_for_client_to_close() {
     let (connections, incoming) = mpsc::unbounded_channel();
     let (mut client, connection) = duplex(64 * 1024);
     client.write_all(&greeting()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Tests answers of a member that has not started: some come at once, others wait.
+//! Tests which requests a starting member serves immediately, and which ones wait.
 
 use super::probes::{assert_http2_ok, http2_probe};
 use almadia_etcd::{Config, Connection, Connections};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 const REASON: &str = "this member does not serve yet: it waits for b";
 
-/// Requests and connections wait this long at most.
+/// Maximum time that requests and connections wait for startup.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn accept(mut rx: mpsc::UnboundedReceiver<DuplexStream>) -> Connections {
@@ -22,7 +22,7 @@ pub(super) fn accept(mut rx: mpsc::UnboundedReceiver<DuplexStream>) -> Connectio
     Box::pin(streams.map(|stream| Ok(Connection::new(Box::new(stream), None, None))))
 }
 
-/// A served edge; the test decides when its member starts.
+/// A server whose member starts when the test decides.
 struct Starting {
     connections: mpsc::UnboundedSender<DuplexStream>,
     start: oneshot::Sender<()>,
@@ -59,7 +59,7 @@ impl Starting {
         near
     }
 
-    /// The whole response to a request of HTTP/1.
+    /// Returns the whole response to a request of HTTP/1.
     async fn ask(&self, request: &str) -> String {
         let mut stream = self.connect(request.as_bytes()).await;
         let mut response = String::new();
@@ -75,7 +75,7 @@ impl Starting {
 
 /// A supervisor must neither restart a waiting member nor send clients to it.
 #[tokio::test(start_paused = true)]
-async fn a_starting_member_lives_and_is_not_ready() {
+async fn starting_member_is_live_but_not_ready() {
     let (edge, began) = (Starting::new(), Instant::now());
     for (path, status) in [
         ("/livez", 200),
@@ -112,7 +112,7 @@ async fn a_starting_member_lives_and_is_not_ready() {
 }
 
 #[tokio::test]
-async fn a_starting_member_says_in_its_metrics_what_it_does() {
+async fn starting_member_reports_phase_in_metrics() {
     let told = Starting::new().get("/metrics").await;
     assert!(told.contains("content-type: text/plain; version=0.0.4"), "{told}");
     assert!(told.contains(&format!("# HELP {} {}\n", Phase::METRIC, Phase::METRIC_HELP)));
@@ -126,7 +126,7 @@ async fn a_starting_member_says_in_its_metrics_what_it_does() {
 const READ: &str = "POST /v3/kv/range HTTP/1.1\r\nhost: a\r\ncontent-length: 14\r\nconnection: close\r\n\r\n{\"key\":\"YQ==\"}";
 
 #[tokio::test(start_paused = true)]
-async fn a_request_waits_until_the_member_has_started() {
+async fn request_waits_until_member_has_started() {
     let edge = Starting::new();
     let mut waiting = edge.connect(READ.as_bytes()).await;
     assert!(
@@ -140,7 +140,7 @@ async fn a_request_waits_until_the_member_has_started() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_waits_no_longer_than_that() {
+async fn request_times_out_waiting_for_startup() {
     let (edge, began) = (Starting::new(), Instant::now());
     let response = edge.ask(READ).await;
     assert!(
@@ -152,7 +152,7 @@ async fn a_request_waits_no_longer_than_that() {
 
 /// A gRPC client sends its share of requests to every server that answers the preface, so this one must not answer yet.
 #[tokio::test(start_paused = true)]
-async fn http2_is_silent_until_the_member_has_started() {
+async fn http2_handshake_is_delayed_until_startup() {
     let (edge, greeting) = (Starting::new(), greeting());
     let mut streams = Vec::new();
     // The whole preface, a part of it, and nothing.
@@ -171,9 +171,9 @@ async fn http2_is_silent_until_the_member_has_started() {
     }
 }
 
-/// After that the client may reach another member.
+/// After the timeout, the client can try another member.
 #[tokio::test(start_paused = true)]
-async fn http2_is_held_back_no_longer_than_that() {
+async fn delayed_http2_connection_times_out() {
     let (edge, began) = (Starting::new(), Instant::now());
     let mut stream = edge.connect(&greeting()).await;
     assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "closed");

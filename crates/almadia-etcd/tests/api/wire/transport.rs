@@ -9,7 +9,7 @@ async fn refused(channel: &Channel, path: &str) -> (Code, String) {
 }
 
 #[tokio::test]
-async fn b10_unknown_methods_and_services() {
+async fn unknown_methods_and_services_return_unimplemented() {
     let server = TestServer::new().await;
     let channel = server.channel().await;
     for (path, text) in [
@@ -35,7 +35,7 @@ async fn b10_unknown_methods_and_services() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_message_are_an_internal_error() {
+async fn malformed_message_returns_internal_error() {
     let server = TestServer::new().await;
     let channel = server.channel().await;
     let status = call(
@@ -55,7 +55,7 @@ async fn bytes_that_are_no_message_are_an_internal_error() {
 }
 
 #[tokio::test]
-async fn a_field_of_a_newer_client_is_ignored() {
+async fn unknown_field_is_ignored() {
     let server = TestServer::new().await;
     let channel = server.channel().await;
     // key "k", field 15 "x".

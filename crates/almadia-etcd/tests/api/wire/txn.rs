@@ -1,4 +1,4 @@
-//! Tests Txn: answers, compares and errors. Nesting is in `nested.rs`, limits in `limits.rs`.
+//! Tests Txn: responses, compares and errors. Nesting is in `nested.rs`, limits in `limits.rs`.
 
 use super::*;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -29,7 +29,7 @@ fn if_mod(key: &str, revision: i64) -> pb::Compare {
     )
 }
 
-/// The revisions in the headers of an answer's operations.
+/// Returns the revisions in the headers of a response's operations.
 fn revisions(answer: &pb::TxnResponse) -> Vec<i64> {
     let revision = |operation: &pb::ResponseOp| {
         let header = match operation.response.as_ref().expect("each operation is answered") {
@@ -44,7 +44,7 @@ fn revisions(answer: &pb::TxnResponse) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn b0_7_optimistic_put() {
+async fn optimistic_put_checks_mod_revision() {
     let mut server = TestServer::new().await;
     let request = |revision, value: &str| pb::TxnRequest {
         compare: vec![if_mod("k", revision)],
@@ -69,7 +69,7 @@ async fn b0_7_optimistic_put() {
 }
 
 #[tokio::test]
-async fn b0_8_optimistic_delete() {
+async fn optimistic_delete_checks_mod_revision() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let request = |revision| pb::TxnRequest {
@@ -87,7 +87,7 @@ async fn b0_8_optimistic_delete() {
 }
 
 #[tokio::test]
-async fn b0_9_only_one_compactor_wins() {
+async fn only_one_compactor_wins() {
     let mut server = TestServer::new().await;
     let request = |version| pb::TxnRequest {
         compare: vec![compare(
@@ -111,7 +111,7 @@ async fn b0_9_only_one_compactor_wins() {
 }
 
 #[tokio::test]
-async fn b1_13_headers_show_the_revision_before_and_after_the_first_write() {
+async fn operation_header_revision_advances_at_first_write() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let answer = server
@@ -154,7 +154,7 @@ async fn b1_13_headers_show_the_revision_before_and_after_the_first_write() {
 }
 
 #[tokio::test]
-async fn b1_13_an_empty_transaction_succeeds() {
+async fn empty_txn_succeeds() {
     let mut server = TestServer::new().await;
     let answer = server.must_txn(pb::TxnRequest::default()).await;
     assert_eq!((answer.succeeded, answer.responses.len()), (true, 0));
@@ -162,7 +162,7 @@ async fn b1_13_an_empty_transaction_succeeds() {
 }
 
 #[tokio::test]
-async fn b1_13_compares_on_every_target_and_result() {
+async fn compare_supports_every_target_and_operator() {
     use CompareResult::{Equal, Greater, Less, NotEqual};
     let mut server = TestServer::new().await;
     server.must_put("k", "m").await;
@@ -208,7 +208,7 @@ async fn b1_13_compares_on_every_target_and_result() {
 }
 
 #[tokio::test]
-async fn b1_13_a_missing_key_counts_as_zero_and_has_no_value() {
+async fn missing_key_compares_as_zero_and_has_no_value() {
     let mut server = TestServer::new().await;
     for (target, union) in [
         (CompareTarget::Version, TargetUnion::Version(0)),
@@ -239,7 +239,7 @@ async fn b1_13_a_missing_key_counts_as_zero_and_has_no_value() {
 }
 
 #[tokio::test]
-async fn b1_13_unknown_results_hold_and_unknown_targets_compare_zero_with_zero() {
+async fn unknown_operator_is_true_and_unknown_target_is_zero() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let base = if_mod("k", 99);
@@ -266,7 +266,7 @@ async fn b1_13_unknown_results_hold_and_unknown_targets_compare_zero_with_zero()
 }
 
 #[tokio::test]
-async fn b1_13_a_range_compare_needs_every_key() {
+async fn range_compare_must_hold_for_every_key() {
     let mut server = TestServer::new().await;
     server.must_put("a1", "v").await;
     server.must_put("a2", "v").await;
@@ -294,7 +294,7 @@ async fn b1_13_a_range_compare_needs_every_key() {
 }
 
 #[tokio::test]
-async fn b1_13_compares_see_the_state_before() {
+async fn nested_compares_see_state_before_txn() {
     let mut server = TestServer::new().await;
     let request = pb::TxnRequest {
         success: vec![
@@ -319,7 +319,7 @@ fn txn_op_if(condition: pb::Compare, success: Vec<pb::RequestOp>) -> pb::Request
 }
 
 #[tokio::test]
-async fn b10_1_txn_empty_keys_and_empty_operations() {
+async fn txn_rejects_empty_keys_and_operations() {
     let mut server = TestServer::new().await;
     let empty_key = (
         Code::InvalidArgument,
@@ -350,7 +350,7 @@ async fn b10_1_txn_empty_keys_and_empty_operations() {
 }
 
 #[tokio::test]
-async fn b1_14_checks_come_in_etcds_order() {
+async fn txn_validation_order_matches_etcd() {
     let mut server = TestServer::new().await;
     let bad_put = || {
         let put = pb::PutRequest {
@@ -393,7 +393,7 @@ async fn b1_14_checks_come_in_etcds_order() {
 }
 
 #[tokio::test]
-async fn b1_13_a_failing_operation_undoes_everything_but_only_in_the_branch_taken() {
+async fn failing_operation_aborts_txn_only_in_chosen_branch() {
     let mut server = TestServer::new().await;
     for _ in 0..4 {
         server.must_put("k", "v").await;
@@ -444,7 +444,7 @@ async fn b1_13_a_failing_operation_undoes_everything_but_only_in_the_branch_take
 }
 
 #[tokio::test]
-async fn b1_13_a_range_at_the_present_revision_does_not_see_the_own_writes() {
+async fn range_at_explicit_revision_ignores_writes_of_same_txn() {
     let mut server = TestServer::new().await;
     server.must_put("k", "old").await;
     let present = range_op(pb::RangeRequest {
@@ -468,7 +468,7 @@ async fn b1_13_a_range_at_the_present_revision_does_not_see_the_own_writes() {
 }
 
 #[tokio::test]
-async fn b1_6_keys_only_inside_a_transaction() {
+async fn keys_only_applies_per_txn_operation() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let only = || {
@@ -505,7 +505,7 @@ async fn b1_6_keys_only_inside_a_transaction() {
 }
 
 #[tokio::test]
-async fn b1_15_read_only_transactions_leave_no_trace_in_the_log() {
+async fn read_only_txn_is_not_logged() {
     let mut server = TestServer::new().await;
     server.must_put("k", "v").await;
     let (proposals, barriers) = (
@@ -526,7 +526,7 @@ async fn b1_15_read_only_transactions_leave_no_trace_in_the_log() {
         barriers,
         "all reads are serializable"
     );
-    // "Do I still hold the lock?": the request does not allow a stale answer.
+    // "Do I still hold the lock?": the request does not allow a stale response.
     let still_there = pb::TxnRequest {
         compare: vec![if_mod("k", 2)],
         ..Default::default()
@@ -537,7 +537,7 @@ async fn b1_15_read_only_transactions_leave_no_trace_in_the_log() {
         .must_txn(txn_request(vec![serializable()], vec![get_op("k")]))
         .await;
     assert_eq!(server.backend.barriers.load(Ordering::Relaxed), barriers + 2);
-    // Compares of a nested transaction read as well, and the request does not allow stale answers.
+    // Compares of a nested transaction read as well, and the request does not allow stale responses.
     let inside = txn_op(vec![], vec![]);
     server.must_txn(txn_request(vec![inside], vec![])).await;
     assert_eq!(server.backend.barriers.load(Ordering::Relaxed), barriers + 3);

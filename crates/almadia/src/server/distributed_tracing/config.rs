@@ -13,7 +13,7 @@ const ADDRESS: &str = "distributed-tracing-address";
 const DEFAULT_ADDRESS: &str = "localhost:4317";
 const DEFAULT_SERVICE_NAME: &str = "etcd";
 
-/// The settings of tracing that is enabled.
+/// The distributed tracing settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::server) struct TracingConfig {
     /// The collector, as `http://HOST:PORT` or `unix://PATH`.

@@ -27,7 +27,7 @@ pub(super) struct SampledRequest {
     pub(super) spans: Vec<Span>,
 }
 
-/// Counts spans by their fate.
+/// Counts exported and dropped spans.
 #[derive(Debug, Default)]
 pub(in crate::server) struct TracingMetrics {
     pub(super) exported: Counter,
@@ -80,13 +80,13 @@ pub(super) fn bounded(metrics: Arc<TracingMetrics>) -> (SpanQueue, SpanBatches) 
 }
 
 impl SpanQueue {
-    /// Never waits.
+    /// Queues a request's spans without blocking.
     pub(super) fn push(&self, request: SampledRequest) {
         let span_count = request.spans.len() as u64;
         if self.tx.try_send(request).is_err() {
             self.metrics.queue_full.inc_by(span_count);
         } else if QUEUED_REQUESTS_MAX - self.tx.capacity() >= BATCH_REQUESTS_MAX - 1 {
-            // Waking the exporter costs a system call, so it is not woken for every request. It holds one already.
+            // Waking the exporter costs a system call, so it is not woken forevery request. It holds one already.
             self.batch_full.notify_one();
         }
     }

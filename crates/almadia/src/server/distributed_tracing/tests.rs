@@ -23,7 +23,7 @@ const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER_ID: &str = "00f067aa0ba902b7";
 const ENABLE: &str = "--enable-distributed-tracing";
 
-/// The configuration and the warnings of a member that starts.
+/// Returns the configuration and the warnings of a member that starts.
 #[track_caller]
 fn load(line: &str, environment: &[(&str, &str)], file: &str) -> (Option<TracingConfig>, Vec<String>) {
     let values = gather(line, environment, file.as_bytes()).expect(line);
@@ -41,7 +41,7 @@ fn config(endpoint: &str, service_name: &str, instance_id: Option<&str>, rate: u
 }
 
 #[test]
-fn the_defaults_are_those_of_etcd() {
+fn defaults_match_etcd() {
     assert_eq!(
         load("--distributed-tracing-sampling-rate=-1", &[], ""),
         (None, vec![])
@@ -51,7 +51,7 @@ fn the_defaults_are_those_of_etcd() {
 }
 
 #[test]
-fn flags_variables_and_the_file_agree_in_both_spellings() {
+fn flags_variables_and_file_agree_in_both_spellings() {
     let expected = (Some(config("http://otel:1", "kv", Some("a"), 100)), vec![]);
     for prefix in ["", "experimental-"] {
         let settings = [
@@ -72,7 +72,7 @@ fn flags_variables_and_the_file_agree_in_both_spellings() {
 }
 
 #[test]
-fn addresses_are_accepted_as_operators_write_them() {
+fn common_address_formats_are_accepted() {
     for (address, endpoint) in [
         (" Otel.Example:4317 ", "http://otel.example:4317"),
         ("HTTP://otel:4317/", "http://otel:4317"),
@@ -91,9 +91,9 @@ fn addresses_are_accepted_as_operators_write_them() {
     }
 }
 
-/// Promise: a command line that started when these flags were ignored still starts.
+/// A command line that was valid when these flags were ignored must still start.
 #[test]
-fn an_invalid_setting_disables_tracing_with_a_warning() {
+fn invalid_setting_disables_tracing_with_warning() {
     for (flag, value, reason) in [
         (ENABLE, "maybe", "true"),
         ("--distributed-tracing-sampling-rate", "-1", "from 0 to 1000000"),
@@ -151,7 +151,7 @@ fn submit(tracer: &dyn Tracer, metadata: &HeaderMap) {
 }
 
 #[test]
-fn the_caller_decides_and_otherwise_the_rate() {
+fn sampling_follows_parent_or_configured_rate() {
     const REQUESTS: usize = 10_000;
     let sampled = |rate, traceparent: &str| {
         let tracer = ParentBasedTracer::new(rate, queue::bounded(Arc::default()).0);
@@ -173,7 +173,7 @@ fn the_caller_decides_and_otherwise_the_rate() {
 }
 
 #[test]
-fn spans_continue_the_trace_of_the_caller() {
+fn spans_continue_trace_of_caller() {
     let (queue, mut batches) = queue::bounded(Arc::default());
     let tracer = ParentBasedTracer::new(MILLION, queue);
     submit(&tracer, &metadata(&traceparent("01"), "vendor=a"));
@@ -266,7 +266,7 @@ impl Pipeline {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_is_exported_when_it_is_full_or_old_or_the_member_stops() {
+async fn batch_is_exported_when_full_on_timeout_and_on_shutdown() {
     let (mut pipeline, started) = (Pipeline::start(0), Instant::now());
     pipeline.submit(1);
     tokio::task::yield_now().await;
@@ -283,9 +283,9 @@ async fn a_batch_is_exported_when_it_is_full_or_old_or_the_member_stops() {
     assert_eq!(started.elapsed(), BATCH_DELAY);
 }
 
-/// Promise: a hung collector costs a bounded amount of memory, every span is counted, and the export recovers.
+/// Memory must stay bounded, and the export must recover.
 #[tokio::test(start_paused = true)]
-async fn spans_are_dropped_and_counted_while_the_collector_hangs() {
+async fn spans_are_dropped_and_counted_while_collector_hangs() {
     let pipeline = Pipeline::start(1);
     pipeline.submit(BATCH_REQUESTS_MAX);
     sleep(EXPORT_TIMEOUT / 2).await;
@@ -295,9 +295,8 @@ async fn spans_are_dropped_and_counted_while_the_collector_hangs() {
     assert_eq!(pipeline.counts(), [QUEUED_REQUESTS_MAX, 10, BATCH_REQUESTS_MAX]);
 }
 
-/// Promise: the shutdown does not wait for an export to time out.
 #[test]
-fn a_collector_that_never_responds_does_not_block_the_shutdown() {
+fn hung_collector_does_not_block_shutdown() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", silent.local_addr().unwrap());
     let tracing = DistributedTracing::start(Some(config(&endpoint, "etcd", None, MILLION)));

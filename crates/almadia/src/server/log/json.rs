@@ -13,7 +13,7 @@ use tracing_subscriber::registry::LookupSpan;
 /// Keys of every line; a field with one of these names gets a `_` at its end.
 const KEYS: [&str; 4] = ["level", "ts", "caller", "msg"];
 
-/// The format.
+/// The JSON log formatter.
 pub struct Json;
 
 impl<S, N> FormatEvent<S, N> for Json
@@ -51,7 +51,7 @@ fn level(level: Level) -> &'static str {
     }
 }
 
-/// The crate, file and line.
+/// Returns the crate, file and line.
 fn caller(metadata: &Metadata<'_>) -> String {
     let file = metadata.file().unwrap_or("unknown");
     let line = metadata.line().unwrap_or(0);
@@ -131,9 +131,9 @@ mod tests {
         }
     }
 
-    /// Promise: programs that read etcd's log can read ours: the same keys, fields next to them, times in the same form.
+    /// Log parsers for etcd rely on the same keys, top-level fields and timestamp format.
     #[test]
-    fn a_line_is_as_etcd_writes_it() {
+    fn line_format_matches_etcd() {
         let memory = Memory::default();
         let writer = memory.clone();
         let subscriber = tracing_subscriber::fmt()

@@ -19,13 +19,13 @@ const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// does not accept the message in that time, no caller waits again until it accepts one.
 const PATIENCE: Duration = Duration::from_millis(50);
 
-/// The pause before the next attempt to write to a full output that must not block.
+/// Retry interval when a non-blocking output is full.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
-/// The interval of checks whether the log file still has its name.
+/// Interval between checks whether the log file was renamed or deleted.
 const FILE_CHECKED: Duration = Duration::from_secs(1);
 
-/// One output. Cheap to clone.
+/// An asynchronous writer for one log output. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Outlet(Arc<Shared>);
 
@@ -44,7 +44,7 @@ struct Queue {
     /// The number of messages added so far, and the number of those that were written or dropped.
     put: u64,
     done: u64,
-    /// A caller has waited for an error in vain since the last finished message.
+    /// Whether a caller has timed out waiting for this output since it last made progress.
     is_stuck: bool,
 }
 
@@ -77,7 +77,7 @@ impl Outlet {
         self.0.changed.notify_all();
     }
 
-    /// Waits until all queued messages are finished, at most as long as for an error.
+    /// Flushes the queue, with the same timeout as for an error message.
     pub fn settle(&self) {
         if !self.0.queue().is_stuck {
             self.flush(PATIENCE);
@@ -96,7 +96,7 @@ impl Outlet {
         queue.is_stuck = timeout.timed_out();
     }
 
-    /// The number of dropped messages.
+    /// Returns the number of dropped messages.
     pub fn lost(&self) -> u64 {
         self.0.lost.load(Ordering::Relaxed)
     }
@@ -182,10 +182,10 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Opens or creates it.
+    /// Opens or creates the file.
     ///
     /// # Errors
-    /// The system's error.
+    /// Returns the I/O error.
     pub fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
             path: path.to_owned(),
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::{Receiver, Sender, channel};
 
-    /// Accepts a message only when the test says how that ends.
+    /// A writer that blocks until the test supplies the result of each write.
     struct Told {
         asked: Sender<Vec<u8>>,
         answers: Receiver<io::Result<usize>>,
@@ -248,9 +248,9 @@ mod tests {
         (outlet, asks, answer)
     }
 
-    /// Promise: a blocked output costs a bounded amount of memory, and callers do not wait for it again and again.
+    /// Memory must stay bounded, and callers must not wait repeatedly.
     #[test]
-    fn what_a_blocked_output_does_not_take_is_dropped_and_counted() {
+    fn blocked_output_drops_and_counts_messages() {
         let (outlet, asks, answer) = told();
         outlet.put(b"first");
         assert_eq!(asks.recv().unwrap(), b"first");
@@ -267,9 +267,9 @@ mod tests {
         assert!(!outlet.0.queue().is_stuck);
     }
 
-    /// Promise: a full disk loses only the messages of that time, and a line that was cut off does not damage the next one.
+    /// A line that a full disk has truncated must not corrupt the next one.
     #[test]
-    fn a_failed_write_loses_that_message_alone() {
+    fn failed_write_loses_only_that_message() {
         let (outlet, asks, answer) = told();
         for message in ["one\n", "two\n", "three\n"] {
             outlet.put(message.as_bytes());
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_moved_away_is_made_again() {
+    fn rotated_file_is_recreated() {
         let directory = tempfile::tempdir().unwrap();
         let [path, moved] = ["log", "log.1"].map(|name| directory.path().join(name));
         let mut log = LogFile::open(&path).unwrap();

@@ -35,7 +35,7 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     #[test]
-    fn only_openraft_is_muted_and_only_during_the_stop() {
+    fn only_openraft_is_muted_during_shutdown() {
         static FILTER: ShutdownFilter = ShutdownFilter::new();
         let file = tempfile::NamedTempFile::new().unwrap();
         let output = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());

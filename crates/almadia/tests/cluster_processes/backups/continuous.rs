@@ -99,10 +99,10 @@ fn run(cluster: &Deployment, line: &str) -> String {
     succeeded(&cluster.almadia(&Vec::from_iter(line.split(' ').chain(["--timeout=1m"]))))
 }
 
-/// Promise: an encrypted archive survives the job's kill, restores a revision exactly, and is continued by the restored
-/// cluster but not by an unrelated one.
+/// An encrypted archive survives a killed job and restores a revision exactly. The restored cluster can continue it,
+/// but an unrelated one cannot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_archive_restores_an_earlier_revision() {
+async fn archive_restores_earlier_revision() {
     let old = started(Deployment::planned(1)).await;
     let (folder, identity) = (old.directory().join("backups"), old.directory().join("identity"));
     std::fs::write(&identity, IDENTITY).unwrap();
@@ -191,9 +191,9 @@ fn undo_needs_the_timeline(heir: &Deployment, location: &str, identity: &Path) {
     assert!(run(heir, &format!("{undo} --timeline 1")).contains("nothing to write"));
 }
 
-/// Promise: without a compaction, neither a full journal nor a change of settings leaves a gap.
+/// Without a compaction, neither a full journal nor a change of settings may leave a gap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_job_catches_up_after_dropped_lease_events() {
+async fn job_catches_up_after_dropped_lease_events() {
     let cluster = started(Deployment::planned_with(1, &[STABLE_LEADER])).await;
     let (folder, identity) = (
         cluster.directory().join("backups"),

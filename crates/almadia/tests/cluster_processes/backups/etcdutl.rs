@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Runs a command line, whose first word is the program's name, in a directory and without a temporary one.
+/// Runs a command line, including the program name, in `directory` and with no usable temporary directory.
 fn run(directory: &Path, line: &str) -> Output {
     let mut words = line.split(' ');
     let mut command = Command::new(PROGRAM);
@@ -32,9 +32,9 @@ async fn with_snapshots() -> Deployment {
     deployment
 }
 
-/// Promise: `snapshot status` and `hashkv` have etcdutl's output forms, and need no temporary directory.
+/// Also covers `hashkv`. Neither command needs a temporary directory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_status_has_etcdutls_forms() {
+async fn snapshot_status_matches_etcdutl_formats() {
     let deployment = with_snapshots().await;
     let print = |line: &str| succeeded(&run(deployment.directory(), line));
     let json = |text: &str| serde_json::from_str::<Value>(text).unwrap();
@@ -72,9 +72,9 @@ async fn snapshot_status_has_etcdutls_forms() {
     assert!(print("etcdutl version").starts_with("etcdutl version: 3."));
 }
 
-/// Promise: a restore takes its flags in any place, writes NAME.etcd without --data-dir, and reads a compressed file.
+/// Flags may appear anywhere, the data directory defaults to `NAME.etcd`, and the file may be compressed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restore_takes_etcdutls_command_lines() {
+async fn restore_accepts_etcdutl_command_lines() {
     let deployment = with_snapshots().await;
     let directory = deployment.directory();
     // A zstd frame (RFC 8878) with a window of 1 MiB and one raw block.

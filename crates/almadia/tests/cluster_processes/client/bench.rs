@@ -12,7 +12,7 @@ fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Runs a short measurement; again if a stall of this machine covered all of it, so that it has neither results nor failures.
+/// Runs a short benchmark, and retries if a machine stall left it with neither results nor failures.
 fn measure(member: &FakeMember, words: &[&str]) -> (String, i32) {
     let is_empty =
         |side: &serde_json::Value| side["operations"] == 0 && side["failures"] == serde_json::json!({});
@@ -59,9 +59,8 @@ fn writes_are_counted_and_none_fails() {
     assert!(member.count("Put") as u64 >= report["loads"][1]["sides"][0]["operations"].as_u64().unwrap());
 }
 
-/// Promise: at a fixed rate no more calls are sent than are due.
 #[test]
-fn a_fixed_rate_is_kept() {
+fn fixed_rate_is_not_exceeded() {
     let member = FakeMember::start();
     let words = [
         "bench",
@@ -89,11 +88,11 @@ fn a_fixed_rate_is_kept() {
     assert!((1..=110).contains(&operations), "{text}");
 }
 
-/// Promise: a slow server cannot hide its latency because the generator waits for it. 40 calls are due in 200 ms; served one after
-/// the other in 20 ms each they take 800 ms, so the last ones are 600 ms late and more, and all of them count. How many calls fall
-/// due depends on the machine, so the test expects this delay for as many as were sent.
+/// Guards against coordinated omission. 40 calls are due in 200 ms; served sequentially in 20 ms each, they take 800
+/// ms, so the last ones are at least 600 ms late. The number of calls depends on the machine, so the expected delay is
+/// computed from the number sent.
 #[test]
-fn latency_counts_from_when_a_call_was_due() {
+fn latency_is_measured_from_scheduled_time() {
     let member = FakeMember::with(FakeBehavior::Slow);
     let words = [
         "bench",
@@ -125,7 +124,7 @@ fn latency_counts_from_when_a_call_was_due() {
 }
 
 #[test]
-fn failures_are_told() {
+fn failures_are_reported() {
     let leaderless = FakeMember::with(FakeBehavior::NoLeader);
     let words = [
         "bench",
@@ -151,7 +150,7 @@ fn failures_are_told() {
     );
 }
 
-/// Promise: long-lived streams work with a server written by others; every event arrives, and renewals are counted.
+/// Long-lived streams must work with an independent HTTP/2 server, and every event must arrive.
 #[test]
 fn watchers_and_renewals_are_counted() {
     let member = FakeMember::start();
@@ -188,9 +187,8 @@ fn watchers_and_renewals_are_counted() {
     }
 }
 
-/// Promise: missing events fail the measurement.
 #[test]
-fn lost_events_are_a_failure() {
+fn lost_events_fail_benchmark() {
     let member = FakeMember::start();
     member.break_watch_after(2);
     let words = [
@@ -283,10 +281,10 @@ impl Etcd {
     }
 }
 
-/// Promise: against a correct server every load and every disturbance runs without a failure.
+/// Every workload and disturbance must run without failures against a correct server.
 #[test]
-fn everything_runs_against_a_real_etcd() {
-    let Some(etcd) = Etcd::start("everything_runs_against_a_real_etcd") else {
+fn all_workloads_run_against_real_etcd() {
+    let Some(etcd) = Etcd::start("all_workloads_run_against_real_etcd") else {
         return;
     };
     let pid = etcd.process.id().to_string();
@@ -349,7 +347,7 @@ fn everything_runs_against_a_real_etcd() {
 }
 
 #[test]
-fn wrong_command_lines_say_what_is_right() {
+fn invalid_arguments_report_allowed_values() {
     let address = unused_address();
     for (words, expected) in [
         (&["bench", "fly"][..], "serializable-get"),

@@ -40,7 +40,7 @@ fn create(store: &FakeS3, arguments: &str, variables: &[(&str, &str)]) -> Result
     }
 }
 
-/// A store with three old backups whose keys begin with `folder`.
+/// Returns a store with three old backups whose keys begin with `folder`.
 fn with_backups(folder: &str) -> FakeS3 {
     let store = FakeS3::start();
     let keys = (1..=3).map(|day| format!("{folder}/almadia-2020010{day}T000000.000Z.db"));
@@ -48,7 +48,7 @@ fn with_backups(folder: &str) -> FakeS3 {
     store
 }
 
-/// Promise: `--keep` needs no bulk delete, and other programs' objects neither disturb it nor are deleted.
+/// `--keep` must work without bulk deletes, and must ignore other programs' objects.
 #[test]
 fn only_old_backups_are_deleted_one_by_one() {
     for folder in ["bucket/folder", "bucket"] {
@@ -76,7 +76,7 @@ fn only_old_backups_are_deleted_one_by_one() {
     }
 }
 
-/// Promise: a store that demands checksums and one that rejects them both get the whole backup, without a setting.
+/// Stores that require checksums and stores that reject them must both work without configuration.
 #[test]
 fn checksums_are_sent_on_demand() {
     for wants_checksums in [true, false] {
@@ -87,9 +87,10 @@ fn checksums_are_sent_on_demand() {
     }
 }
 
-/// Promise: a locked or vanished backup does not fail the command; a missing permission does, and the error says what was stored.
+/// A locked or vanished backup does not fail the command. A missing permission does, and the error says what was
+/// stored.
 #[test]
-fn a_locked_backup_stays_with_a_warning() {
+fn locked_backup_is_kept_with_warning() {
     for (error, succeeds, expected) in [
         (
             (403, "Access Denied because object protected by object lock"),
@@ -120,9 +121,9 @@ fn a_locked_backup_stays_with_a_warning() {
     }
 }
 
-/// Promise: in virtual-host style the backup arrives in the named bucket, or nothing is sent.
+/// The backup must arrive in the named bucket, or not be sent at all.
 #[test]
-fn a_virtual_host_names_the_bucket() {
+fn virtual_host_style_addresses_named_bucket() {
     let style = ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "True");
     for endpoint in ["http://store.invalid", "http://bucket.store.invalid/"] {
         let store = with_backups("bucket/folder");
@@ -143,9 +144,8 @@ fn a_virtual_host_names_the_bucket() {
     assert!(error.contains(style.0) && store.keys().is_empty(), "{error}");
 }
 
-/// Promise: a system without a CA bundle can store backups.
 #[test]
-fn the_system_needs_no_root_certificates() {
+fn backup_works_without_system_ca_bundle() {
     let (store, empty) = (FakeS3::start(), tempfile::tempdir().unwrap());
     create(
         &store,

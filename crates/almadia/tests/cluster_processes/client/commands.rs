@@ -3,7 +3,7 @@
 use crate::client::process::{almadia, outcome, unused_address};
 use almadia_test_server::{FakeBehavior, FakeMember};
 
-/// The one line on standard error, and the exit code.
+/// Runs a failing command, and returns its one-line error and exit code.
 fn complaint(endpoints: &[&str], words: &[&str]) -> (String, i32) {
     let output = almadia(endpoints, words);
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -12,7 +12,7 @@ fn complaint(endpoints: &[&str], words: &[&str]) -> (String, i32) {
 }
 
 #[test]
-fn write_read_delete() {
+fn put_get_and_del_round_trip() {
     let member = FakeMember::start();
     let run = |words: &[&str]| outcome(&almadia(&[&member.address], words));
     assert_eq!(
@@ -39,9 +39,9 @@ fn write_read_delete() {
     assert!(code == 4 && text.contains("key 'color' not found"), "{text}");
 }
 
-/// Promise: the check prints exactly these lines, with the ordinal of the leader's pod (M3).
+/// The output must match exactly, including the ordinal of the leader's pod.
 #[test]
-fn check_prints_the_fixed_lines() {
+fn check_prints_expected_output() {
     let member = FakeMember::start();
     let (text, code) = outcome(&almadia(&[&member.address], &["check", "--lang", "es"]));
     let expected = "\
@@ -61,7 +61,7 @@ PRUEBA DE SOBRESCRITURA
 }
 
 #[test]
-fn a_failed_check_shows_no_success() {
+fn failed_check_does_not_report_success() {
     let (text, code) = outcome(&almadia(
         &[&unused_address()],
         &["check", "--lang", "es", "--timeout", "300ms"],
@@ -72,9 +72,9 @@ fn a_failed_check_shows_no_success() {
     );
 }
 
-/// Promise: the client skips members that are down or have no leader, for writes too.
+/// The client skips members that are down or have no leader, for writes too.
 #[test]
-fn the_next_member_is_asked() {
+fn client_fails_over_to_next_member() {
     let (down, leaderless) = (unused_address(), FakeMember::with(FakeBehavior::NoLeader));
     let serving = FakeMember::start();
     let endpoints = [
@@ -90,9 +90,8 @@ fn the_next_member_is_asked() {
     assert_eq!((leaderless.count("Put"), serving.count("Put")), (0, 1));
 }
 
-/// Promise: a write with an unknown outcome is never repeated, and the user learns of it.
 #[test]
-fn an_unknown_fate_is_told_and_not_repeated() {
+fn write_with_unknown_outcome_is_reported_and_not_retried() {
     let (failing, serving) = (
         FakeMember::with(FakeBehavior::UnknownOutcome),
         FakeMember::start(),
@@ -103,13 +102,13 @@ fn an_unknown_fate_is_told_and_not_repeated() {
 }
 
 #[test]
-fn complaints_are_one_line_with_an_exit_code() {
+fn errors_are_one_line_with_exit_code() {
     let (text, code) = complaint(&[&unused_address()], &["get", "a", "--timeout", "200ms"]);
     assert!(
         code == 3 && text.contains("cannot reach the cluster") && text.contains("--endpoints"),
         "{text}"
     );
-    // Each rejection takes 62 ms, plus the client's pauses: after three seconds a ninth attempt would be under way.
+    // Each rejection takes 62 ms, plus the client's pauses: after three seconds a ninth attempt would be in flight.
     let leaderless = FakeMember::with(FakeBehavior::NoLeader);
     let (text, code) = complaint(&[&leaderless.address], &["put", "a", "1", "--timeout", "3s"]);
     assert!(
@@ -134,7 +133,7 @@ fn complaints_are_one_line_with_an_exit_code() {
 }
 
 #[test]
-fn completions_know_the_commands() {
+fn completions_include_commands() {
     for shell in ["bash", "zsh", "fish"] {
         let (script, code) = outcome(&almadia(&["127.0.0.1:1"], &["completions", shell]));
         assert!(
@@ -144,9 +143,9 @@ fn completions_know_the_commands() {
     }
 }
 
-/// Promise: the terminal's width breaks sentences, not the source; examples keep their lines.
+/// Examples must keep their line breaks.
 #[test]
-fn help_flows() {
+fn help_is_wrapped_to_terminal_width() {
     let help = |words: &[&str]| {
         let (text, code) = outcome(&almadia(&["127.0.0.1:1"], words));
         assert_eq!(code, 0, "{text}");

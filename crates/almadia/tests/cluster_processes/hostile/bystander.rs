@@ -18,7 +18,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 pub struct Identity {
     /// The member's URL.
     pub url: String,
-    /// Its token, with access control.
+    /// The auth token, if authentication is enabled.
     pub token: Option<MetadataValue<Ascii>>,
 }
 
@@ -28,14 +28,14 @@ const QUIET_PUTS_MIN: usize = 20;
 
 /// The measured puts, and the member's memory after each.
 pub struct Puts {
-    /// The duration of each.
+    /// The latency of each put.
     pub times: Vec<Duration>,
-    /// The most memory that the member used.
+    /// The member's peak memory usage.
     pub bytes_max: u64,
 }
 
 impl Puts {
-    /// The 99th percentile.
+    /// Returns the 99th percentile.
     pub fn p99(&mut self) -> Duration {
         self.times.sort_unstable();
         self.times
@@ -45,7 +45,7 @@ impl Puts {
     }
 }
 
-/// A client that puts until it must stop.
+/// A client that writes continuously until it is stopped.
 pub struct Bystander {
     over: Arc<AtomicBool>,
     thread: JoinHandle<Puts>,
@@ -66,8 +66,8 @@ impl Bystander {
         putting.join().expect("it does not panic")
     }
 
-    /// Starts to put. In the large form the attackers, which are threads of the same process, get a lower priority from here on: in
-    /// reality they would have machines of their own.
+    /// Starts writing. In full-size runs, it also lowers the priority of the attacker threads, because real attackers
+    /// would not share this machine.
     pub fn begin(who: &Identity, resident_bytes: impl Fn() -> u64 + Send + 'static) -> Self {
         let (who, over) = (who.clone(), Arc::new(AtomicBool::new(false)));
         let (tell, told) = mpsc::channel();
@@ -87,7 +87,7 @@ impl Bystander {
         Self { over, thread }
     }
 
-    /// Stops it.
+    /// Stops the client and returns its measurements.
     pub fn end(self) -> Puts {
         self.over.store(true, Ordering::Relaxed);
         self.thread.join().expect("others are served")
@@ -121,7 +121,7 @@ fn put_while(who: &Identity, goes_on: impl Fn(usize) -> bool, resident_bytes: im
     })
 }
 
-/// Lowers the priority of all threads of this process except that one and the first one, which starts the threads of the next test.
+/// Lowers the priority of all threads except `but` and the main thread, which spawns the threads of the next test.
 fn others_give_way(but: rustix::process::Pid) {
     let first = rustix::process::getpid();
     for task in std::fs::read_dir("/proc/self/task").expect("Linux").flatten() {

@@ -12,27 +12,27 @@ use tokio::task::JoinSet;
 /// Clients that cancel requests; the number stays the same, because they reconnect when disconnected.
 const RESETTERS: usize = 25;
 
-/// Requests that one write begins and cancels.
+/// Number of requests that are started and cancelled per socket write.
 const RESETS_AT_ONCE: u32 = 64;
 
-/// The most processor time that the attack may use.
+/// Maximum number of cores that the attack may consume.
 const CORES_MAX: f64 = 1.0;
 
-/// The most memory that it may use.
+/// Maximum memory that the attack may consume.
 const RESETS_BYTES: u64 = 48 * MIB;
 
-/// The most memory for a connection that has sent nothing, or too little.
+/// Maximum memory per half-open connection.
 const HALF_OPEN_BYTES_MAX: u64 = 16 * KIB;
 
 /// The sent part of a body that stops in the middle, and its announced length.
 const BODY_BYTES: usize = 32 * 1024;
 const ANNOUNCED_BYTES: u32 = 1024 * 1024;
 
-/// The most memory for such a body: twice the sent part while its buffer grows, and the connection.
+/// Maximum memory per stalled body: twice the received part while its buffer grows, plus the connection.
 const SLOW_BODY_BYTES_MAX: u64 = 2 * BODY_BYTES as u64 + 32 * KIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_open_connections() {
+async fn half_open_connections_are_closed_in_bounded_memory() {
     let victim = Victim::with(&["--client-header-timeout", sized("1s", "10s")]).await;
     let count = sized(500, 10_000);
     let address = victim.address();
@@ -62,9 +62,9 @@ async fn half_open_connections() {
     assert_eq!(closed, count, "all are closed");
 }
 
-/// Bodies that stop in the middle: after its time limit each is rejected, counted, and its memory freed.
+/// Each stalled body must be rejected and counted, and its memory freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_bodies() {
+async fn stalled_bodies_time_out() {
     let victim = Victim::with(&["--client-body-timeout", sized("1s", "10s")]).await;
     let count = sized(500, 5_000);
     let mut start = preface(&[]);
@@ -96,7 +96,7 @@ async fn slow_bodies() {
     assert_eq!(victim.gauge("almadia_late_messages_total ").await, count as f64);
 }
 
-/// Whether the first stream gets only a status.
+/// Returns whether the first stream gets only a status.
 async fn is_refused(connection: &mut TcpStream) -> bool {
     loop {
         let mut head = [0; 9];
@@ -113,10 +113,10 @@ async fn is_refused(connection: &mut TcpStream) -> bool {
     }
 }
 
-/// Known failures, "HTTP/2 resets": clients that cancel their requests are slowed down, and reconnect at once if they are
-/// disconnected. The member spends at most one core on them and another client, its memory does not grow, and that client's puts continue.
+/// Clients that cancel their requests are throttled, and reconnect immediately if they are disconnected. The member
+/// must use at most one core, keep its memory stable, and continue to serve another client's puts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn resets() {
+async fn reset_flood_uses_bounded_cpu_and_memory() {
     let victim = Victim::new().await;
     let attack_time = sized(Duration::from_secs(3), Duration::from_secs(30));
     let counts = Arc::new(Counts::default());
@@ -144,7 +144,7 @@ async fn resets() {
         counts.requests.load(Ordering::Relaxed),
     );
     assert!(!is_measured() || cores <= CORES_MAX, "{cores:.2} cores");
-    // Few: the small form runs next to other tests on the same machine.
+    // The minimum is low because the small run shares the machine with other tests.
     let puts_min = sized(1, 10) * usize::try_from(attack_time.as_secs()).unwrap();
     assert!(seen.puts >= puts_min, "{} puts of another client", seen.puts);
 }
@@ -175,7 +175,7 @@ async fn reset_until_thrown_out(address: &str, counts: &Counts, until: Instant) 
     }
 }
 
-/// The headers of a read, and its cancellation.
+/// Returns the headers of a read, and its cancellation.
 fn reset_request(stream: u32) -> Vec<u8> {
     let cancel = frame(RST_STREAM, 0, stream, &8u32.to_be_bytes());
     [headers("/etcdserverpb.KV/Range", stream), cancel].concat()

@@ -13,10 +13,10 @@ use tonic::Code;
 use tonic::codegen::tokio_stream;
 use tonic::transport::Channel;
 
-/// The most memory for a watch without events.
+/// Maximum memory per idle watch.
 const WATCH_BYTES_MAX: u64 = 2048;
 
-/// The most memory for a lease without keys, including the log entry that grants or revokes it.
+/// Maximum memory per lease without keys, including the log entry that grants or revokes it.
 const LEASE_BYTES_MAX: u64 = 4096;
 
 /// The default of `--max-watches`.
@@ -27,7 +27,7 @@ const GRANTERS: usize = 4;
 const GRANTS_AT_ONCE: usize = 32;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches() {
+async fn watch_flood_uses_bounded_memory() {
     let victim = Victim::new().await;
     let watches = sized(10_000, 1_000_000);
     let channel = victim.client().await.channel();
@@ -65,10 +65,10 @@ async fn watches() {
         .expect("it lives");
 }
 
-/// Known failures, "Lease flood": several clients grant leases until they are rejected, with the name of the flag. All leases
-/// expire in the same second while another client continues to put; they are revoked, and new leases are possible again.
+/// Clients grant leases until an error names the limit's flag. All leases then expire in the same second while another
+/// client writes, after which grants must succeed again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases() {
+async fn lease_flood_is_limited_and_expires() {
     let (leases_max, time) = sized((2_000, 15), (1_000_000, 300));
     let victim = Victim::with(&["--max-leases", &leases_max.to_string()]).await;
     let end = Instant::now() + Duration::from_secs(time);
@@ -93,7 +93,7 @@ async fn leases() {
     let what = format!("{} clients that grant leases", GRANTERS * GRANTS_AT_ONCE);
     let bytes = leases_max * LEASE_BYTES_MAX;
     let (_, granted) = victim.watched(&what, bytes, Instant::now(), attack).await;
-    // The member counts what it has applied: the grants under way may exceed the limit.
+    // The member counts what it has applied: the grants in flight may exceed the limit.
     let at_once = (GRANTERS * GRANTS_AT_ONCE) as u64;
     assert!(
         (leases_max..=leases_max + at_once).contains(&granted),
@@ -135,7 +135,7 @@ async fn leases() {
 struct Flood {
     next: AtomicU64,
     refused: AtomicU64,
-    /// When all leases end: a later one gets a shorter lifetime.
+    /// The common expiry time, so later leases get a shorter TTL.
     end: Instant,
 }
 

@@ -17,20 +17,20 @@ use tokio::time::timeout;
 /// The longest allowed message: `--max-request-bytes` and gRPC's overhead.
 const MESSAGE_BYTES: u32 = 2 * 1024 * 1024;
 
-/// The most memory for a connection: four times that.
+/// Maximum memory per connection.
 const CONNECTION_BYTES_MAX: u64 = 4 * MESSAGE_BYTES as u64;
 
-/// Without data for this long, the member waits for us, and we for it.
+/// Time without data after which the connection counts as stalled.
 const STALLED: Duration = Duration::from_secs(1);
 
 const CHUNK_BYTES: u32 = 16 * 1024;
 
-/// The most requests that one connection begins.
+/// Maximum number of requests per connection.
 const STREAMS_MAX: u32 = 200;
 
-/// Known failures, "Huge message": before authentication a connection uses at most four times the limit.
+/// An unauthenticated connection may use at most four times the message size limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unfinished_messages() {
+async fn partial_messages_use_bounded_memory() {
     let victim = Victim::new().await.with_users().await;
     let count = sized(24, 100);
     let before = victim.resident_bytes();

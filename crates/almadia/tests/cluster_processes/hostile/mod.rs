@@ -28,8 +28,7 @@ use std::time::{Duration, Instant};
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// Memory that a member may use because it serves at all: buffers, the beginning of the log, the allocator's reserve. Each attack
-/// adds its own limit.
+/// Baseline memory for serving: buffers, the start of the log and allocator overhead. Each attack adds its own limit.
 const SERVING_BYTES: u64 = 16 * MIB;
 
 /// The slowdown allowed for other clients: three times, or half of a heartbeat's interval if they were fast. An attack uses both
@@ -38,7 +37,7 @@ const SERVING_BYTES: u64 = 16 * MIB;
 const SLOWER_MAX: u32 = 3;
 const SLOW_ANYHOW: Duration = Duration::from_millis(50);
 
-/// Chooses the small form, or the large one that prints its figures.
+/// Selects the value for a small or a full-size run.
 fn sized<T>(small: T, full: T) -> T {
     if std::env::var_os("ALMADIA_TEST_FULL").is_some() {
         full
@@ -47,7 +46,7 @@ fn sized<T>(small: T, full: T) -> T {
     }
 }
 
-/// Whether durations count: in the large form of a release build.
+/// Returns whether latencies are asserted, which requires a full-size run of a release build.
 fn is_measured() -> bool {
     !cfg!(debug_assertions) && sized(false, true)
 }
@@ -125,7 +124,7 @@ impl Victim {
         resident_bytes(self.pid)
     }
 
-    /// The processor time of the process so far, including the kernel's.
+    /// Returns the processor time of the process so far, including the kernel's.
     fn cpu_time(&self) -> Duration {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap();
         // The process name may contain anything; the following fields are counted from the third.
@@ -188,15 +187,15 @@ impl Victim {
     }
 }
 
-/// The member's values during an attack.
+/// Measurements of the member during an attack.
 struct Seen {
-    /// Puts of the other client.
+    /// Number of puts by the other client.
     puts: usize,
-    /// The largest growth of memory.
+    /// Peak memory growth.
     grown_bytes: u64,
 }
 
-/// The memory of a process.
+/// Returns the resident memory of a process.
 fn resident_bytes(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = status
@@ -206,13 +205,13 @@ fn resident_bytes(pid: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
 }
 
-/// The headers of a call.
+/// Returns the headers of a call.
 fn headers(path: &str, stream: u32) -> Vec<u8> {
     let block = content_block(path, b"x", b"application/grpc");
     frame(HEADERS, END_HEADERS, stream, &block)
 }
 
-/// A complete request with one short message.
+/// Returns a complete request with one short message.
 fn request(path: &str, stream: u32, message: &impl prost::Message) -> Vec<u8> {
     let block = content_block(path, b"x", b"application/grpc");
     http2::request(stream, &block, &payload(message))

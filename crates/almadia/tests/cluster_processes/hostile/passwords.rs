@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 /// Passwords per minute that are checked for one user from one address: the default of `--max-failed-logins`.
 const LOOKED_AT_PER_MINUTE: f64 = 10.0;
 
-/// The most memory for this many attackers: their connections, and the threads that hash.
+/// Maximum memory for the attackers' connections and the hashing threads.
 const GUESSERS_BYTES: u64 = 32 * MIB;
 
 /// The results of one attacker's guesses.
@@ -23,10 +23,10 @@ struct Guessed {
     refused: usize,
 }
 
-/// Known failures, "Password guessing", at etcd's cost of 10: other clients are served, and the number of checked guesses is
-/// limited, however many attackers guess at the same time.
+/// At etcd's bcrypt cost of 10, other clients must be served, and the number of checked guesses must be limited
+/// regardless of the number of attackers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn guessers() {
+async fn password_guessing_is_throttled() {
     let victim = Victim::with(&["--bcrypt-cost", "10"]).await.with_users().await;
     let (guessers, refusals) = sized((16, 100), (64, 2_000));
     let mut channels = Vec::new();

@@ -14,13 +14,13 @@ use tokio::task::JoinSet;
 const STRANGERS: usize = 4;
 const KEPT: usize = 80;
 
-/// The pause before the next connection: thousands per second at each member. Earlier, any 64 of them blocked all peers for 5 s.
+/// Delay between connections, which gives thousands per second at each member.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// All peer ports are flooded while clients write: a killed follower restarts and catches up, a killed leader is replaced, and no
 /// acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_at_the_peer_ports() {
+async fn cluster_survives_peer_port_flood() {
     raise_open_files();
     let (mut deployment, leader) = Deployment::of_three().await;
     let mut followers = (0..3).filter(|ordinal| *ordinal != leader.ordinal);

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 /// The part of `--max-answer-bytes` that a response uses for each key.
 const KEY_BYTES: usize = 16;
 
-/// The most memory for a response besides that: its connection, the data that HTTP/2 prepares (64 KiB), and chunks in flight.
+/// Maximum additional memory per response: its connection, HTTP/2's send buffer (64 KiB), and chunks in flight.
 const ANSWER_BYTES_MAX: u64 = 1536 * KIB;
 
 /// The size of the store, the number of concurrent readers, and the responses allowed at once.
@@ -25,7 +25,7 @@ struct Crowd {
 }
 
 impl Crowd {
-    /// In the large form, as many at once as the default of `--max-answer-bytes` allows.
+    /// A full-size run allows as many concurrent responses as the default of `--max-answer-bytes`.
     fn new() -> Self {
         let (keys, readers, at_once) = sized((20_000, 8, 2), (1_000_000, 100, 16));
         Self {
@@ -109,7 +109,7 @@ fn everything() -> RangeRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_of_everything() {
+async fn concurrent_full_scans_use_bounded_memory() {
     let crowd = Crowd::new();
     let victim = crowd.victim().await;
     let what = format!("{} readers of {} keys of 1 kB", crowd.readers, crowd.keys);
@@ -117,9 +117,9 @@ async fn readers_of_everything() {
     crowd.attacks(&victim, &what, request).await;
 }
 
-/// The same with transactions that also write, which pass through the log.
+/// These transactions also write, so they pass through the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writers_that_read_everything() {
+async fn full_scans_in_write_txns_use_bounded_memory() {
     let crowd = Crowd::new();
     let victim = crowd.victim().await;
     let what = format!(

@@ -12,14 +12,13 @@ use tokio::net::TcpStream;
 const ANSWER_BYTES: usize = 1_500_000;
 const SMALL_VALUE_BYTES: usize = 1000;
 
-/// The most memory for a request with an unread response: a chunk of it, the data that HTTP/2 prepares (64 KiB), and the request's
-/// own state.
+/// Maximum memory per unread response: one chunk, HTTP/2's send buffer (64 KiB), and the request's state.
 const UNTAKEN_BYTES_MAX: u64 = 128 * KIB;
 
-/// The most memory for a connection: the data collected for its socket, and its own buffers.
+/// Maximum memory per connection, for its coalesced writes and other buffers.
 const CONNECTION_BYTES_MAX: u64 = 512 * KIB;
 
-/// The most memory for all long lines of the JSON gateway together.
+/// Maximum total memory for large lines of the JSON gateway.
 const LINES_BYTES_MAX: u64 = 16 * MIB;
 
 /// A response that the client does not read for this long is dropped, and its connection closed.
@@ -37,8 +36,8 @@ fn read(key: &str, range_end: &str) -> RangeRequest {
     }
 }
 
-/// All data that the client sends: one request per stream, for one large value or many small ones, complete or as a stream, or for
-/// lines of JSON.
+/// Returns all data that the client sends: one request per stream, for one large value or many small ones, complete or
+/// as a stream, or for lines of JSON.
 fn greed(preface: &[u8], streams: usize) -> Vec<u8> {
     let mut bytes = preface.to_vec();
     let watch = content_block("/v3/watch", b"x", b"application/json");
@@ -54,10 +53,9 @@ fn greed(preface: &[u8], streams: usize) -> Vec<u8> {
     bytes
 }
 
-/// Known failures, "Many streams": the memory for all unread responses is bounded, other clients get the same response meanwhile,
-/// and a client that reads nothing is disconnected.
+/// Other clients must get the same response meanwhile, and a client that reads nothing must be disconnected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_read_nothing() {
+async fn unread_responses_use_bounded_memory() {
     let lines = LINES_BYTES_MAX.to_string();
     let victim = Victim::with(&["--client-body-timeout", PATIENCE, "--max-answer-bytes", &lines]).await;
     let (connections, streams) = sized((2, 200), (4, 1000));

@@ -16,7 +16,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tonic::{Code, Status};
 
-/// Room for the log's first segments, its spares and a checkpoint.
+/// Volume size, which fits the log's first segments, its spares and a checkpoint.
 const VOLUME_MIB: u64 = 96;
 
 /// The longest time that the disk stays full.
@@ -26,12 +26,12 @@ const FULL_MS_MAX: u64 = 1500;
 const SMALL: usize = 0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_disk_is_full_for_a_while() {
+async fn cluster_survives_temporarily_full_disk() {
     let mut soak = Soak::planned(3);
     let data_dir = soak.deployment.cluster.members()[SMALL].data_dir.clone();
     let volume = match Volume::mount(&data_dir) {
         Ok(volume) => volume,
-        Err(why) => return skipped("a_member_whose_disk_is_full_for_a_while", why),
+        Err(why) => return skipped("cluster_survives_temporarily_full_disk", why),
     };
     println!("the small disk is {}", volume.kind);
     soak.deployment.cluster.start_all().unwrap();
@@ -45,7 +45,7 @@ async fn a_member_whose_disk_is_full_for_a_while() {
         super::faults::nap(&mut rng, FULL_MS_MAX).await;
         std::fs::remove_file(data_dir.join("filler")).unwrap();
         soak.deployment.leader_above(0).await;
-        // It waits for room, and needs no restart.
+        // The member waits for free space, and needs no restart.
         assert!(
             soak.deployment.cluster.is_running(SMALL),
             "{}",
@@ -59,11 +59,11 @@ async fn a_member_whose_disk_is_full_for_a_while() {
     drop(volume);
 }
 
-/// A member with a full disk rejects writes with etcd's error, and accepts them again as soon as there is room.
-/// It is the only member: a full follower forwards writes while a majority has space.
+/// Writes fail with etcd's error until space is freed. The cluster has one member, because a full follower would
+/// forward writes while a majority has space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
-    let test = "a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself";
+async fn full_disk_rejects_writes_serves_reads_and_recovers() {
+    let test = "full_disk_rejects_writes_serves_reads_and_recovers";
     let mut deployment = Deployment::planned(1);
     let data_dir = deployment.cluster.members()[SMALL].data_dir.clone();
     let volume = match Volume::mount(&data_dir) {
@@ -102,7 +102,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
     drop(volume);
 }
 
-/// Puts until the answer is as expected: a member checks its free space only now and then.
+/// Retries a put until it has the expected result, because a member checks its free space only periodically.
 async fn until_put<T>(
     member: &MemberClient,
     key: &str,

@@ -5,7 +5,7 @@ use almadia_test_support::TestRng;
 use std::process::Command;
 use std::time::Duration;
 
-/// The longest absence of a member.
+/// Maximum downtime of a member.
 const AWAY_MS_MAX: u64 = 1500;
 /// The longest pause between faults.
 const CALM_MS_MAX: u64 = 1500;
@@ -15,13 +15,13 @@ const CALM_MS_MAX: u64 = 1500;
 pub enum Fault {
     /// SIGKILL to one member.
     Kill,
-    /// To two at once.
+    /// SIGKILL to two members at once.
     KillTwo,
-    /// To all at once.
+    /// SIGKILL to all members at once.
     KillAll,
     /// SIGSTOP to one member, SIGCONT later.
     Pause,
-    /// To two.
+    /// SIGSTOP to two members, SIGCONT later.
     PauseTwo,
 }
 
@@ -63,7 +63,7 @@ fn signal(name: &str, pids: &[String]) {
     assert!(sent.success(), "kill {name} {pids:?}");
 }
 
-/// A time by chance.
+/// Sleeps for a random duration.
 pub async fn nap(rng: &mut TestRng, ms_max: u64) {
     tokio::time::sleep(Duration::from_millis(rng.below(ms_max))).await;
 }

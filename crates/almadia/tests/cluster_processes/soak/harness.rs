@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 /// A busy machine may need this long to find and revoke a lease.
 const LEASE_LATE: Duration = Duration::from_secs(15);
 
-/// Fewer answered calls than this a second would prove nothing.
+/// Minimum rate of completed calls for a run to be meaningful.
 const ANSWERED_PER_SECOND_MIN: usize = 5;
 
-/// The duration of the faults.
+/// Returns the duration of the faults.
 pub fn seconds() -> u64 {
     let told = std::env::var("ALMADIA_SOAK_SECONDS").ok();
     told.and_then(|text| text.parse().ok()).unwrap_or(4)
@@ -25,14 +25,14 @@ pub fn seconds() -> u64 {
 
 /// A cluster under faults.
 pub struct Soak {
-    /// Its processes.
+    /// The member processes.
     pub deployment: Deployment,
     /// Records what clients see.
     pub recorder: Arc<Recorder>,
 }
 
 impl Soak {
-    /// A cluster of this many members, not running yet.
+    /// Returns a cluster of this many members, not running yet.
     pub fn planned(members: usize) -> Soak {
         Soak {
             deployment: Deployment::planned(members),
@@ -67,7 +67,7 @@ impl Soak {
     }
 }
 
-/// Clients and watchers at work.
+/// The running clients and watchers.
 pub struct Load {
     clients: JoinSet<()>,
     watchers: JoinSet<()>,
@@ -143,7 +143,7 @@ impl Load {
     }
 }
 
-/// Checks that there is no finding, and that enough was recorded.
+/// Asserts that the history has no violations and enough operations.
 pub fn judge(history: &History, last_words: &str) {
     let answered = history
         .calls

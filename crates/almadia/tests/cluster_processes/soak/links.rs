@@ -1,7 +1,7 @@
-//! Cuts the links between members.
+//! Injects network partitions between members.
 //!
-//! Each member has a network namespace of its own, all joined by a bridge in one more, where the test runs again inside. Only namespaces
-//! made here are touched. Where the machine does not let tests make them, this is skipped, and the output says so.
+//! Each member has its own network namespace. A bridge in one more namespace connects them, and the test re-executes
+//! itself there. No other namespace is touched. If namespaces cannot be created, the test is reported as skipped.
 
 use super::disks::run;
 use super::faults::nap;
@@ -15,12 +15,12 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The prefix of the namespaces' names, for the test inside.
+/// The variable that passes the namespace prefix to the re-executed test.
 const SPACES: &str = "ALMADIA_SOAK_SPACES";
 const MEMBERS: usize = 3;
 const CUT_MS_MAX: u64 = 3000;
 
-/// Namespaces, gone with the value.
+/// Network namespaces that are deleted on drop.
 struct Spaces {
     prefix: String,
 }
@@ -76,18 +76,22 @@ fn address(ordinal: usize) -> String {
     format!("10.77.0.{}", ordinal + 1)
 }
 
-/// Makes the namespaces and runs [`inside`] in the one in the middle.
+/// Creates the namespaces and runs [`run_partitions_in_namespace`] in the bridge's namespace.
 #[test]
-fn members_with_cut_links() {
+fn cluster_survives_network_partitions() {
     let spaces = match Spaces::make() {
         Ok(spaces) => spaces,
-        Err(why) => return skipped("members_with_cut_links", why),
+        Err(why) => return skipped("cluster_survives_network_partitions", why),
     };
     let program = std::env::current_exe().unwrap();
     let status = Command::new("ip")
         .args(["netns", "exec", &spaces.hub()])
         .arg(program)
-        .args(["--exact", "soak::links::inside", "--nocapture"])
+        .args([
+            "--exact",
+            "soak::links::run_partitions_in_namespace",
+            "--nocapture",
+        ])
         .env(SPACES, &spaces.prefix)
         .status();
     spaces.remove();
@@ -95,11 +99,11 @@ fn members_with_cut_links() {
     assert!(status.success(), "the test inside: {status}");
 }
 
-/// The body of [`members_with_cut_links`]; by itself it has nothing to do.
+/// The body of [`cluster_survives_network_partitions`]. It does nothing when run directly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn inside() {
+async fn run_partitions_in_namespace() {
     let Ok(prefix) = std::env::var(SPACES) else {
-        return println!("inside: nothing to do, members_with_cut_links runs it in its namespaces");
+        return println!("nothing to do, cluster_survives_network_partitions runs it in its namespaces");
     };
     let spaces = Spaces { prefix };
     let mut deployment = Deployment::planned(MEMBERS);

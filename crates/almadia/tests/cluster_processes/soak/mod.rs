@@ -17,16 +17,15 @@ mod workload;
 use faults::Fault;
 use harness::Soak;
 
-/// Members die, also all at once, and come back.
+/// Includes killing all members at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_that_are_killed_and_paused() {
+async fn three_members_survive_kills_and_pauses() {
     let soak = Soak::planned(3);
     soak.run(&[Fault::Kill, Fault::KillAll, Fault::Pause]).await;
 }
 
-/// Two of five members may fail at the same time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_members_of_which_two_are_killed_or_paused() {
+async fn five_members_survive_two_concurrent_failures() {
     let soak = Soak::planned(5);
     soak.run(&[Fault::KillTwo, Fault::PauseTwo, Fault::Kill]).await;
 }

@@ -1,4 +1,4 @@
-//! Collects what clients and watchers see, with times of one clock.
+//! Records the observations of clients and watchers, timestamped by a single clock.
 
 use almadia_sim::history::{
     Call, Change, Disturbance, Event, EventExt, History, Outcome, Received, Request, Revision, Watch,
@@ -24,7 +24,7 @@ struct Seen {
 }
 
 impl Recorder {
-    /// An empty record for this many members.
+    /// Creates an empty recorder for this many members.
     pub fn new(members: usize) -> Recorder {
         Recorder {
             members,
@@ -34,17 +34,17 @@ impl Recorder {
         }
     }
 
-    /// Time since the beginning.
+    /// Returns the time since the start of the run.
     pub fn now_us(&self) -> u64 {
         self.begun.elapsed().as_micros() as u64
     }
 
-    /// A number that was not given out before.
+    /// Returns a unique number.
     pub fn unique(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A call that ends now.
+    /// Records a call that has just completed.
     pub fn call(&self, client: u64, member: usize, invoked_us: u64, request: Request, outcome: Outcome) {
         let call = Call {
             client,
@@ -79,12 +79,12 @@ impl Recorder {
         *told = (*told).max(last);
     }
 
-    /// The revision up to which a member has reported.
+    /// Returns the revision up to which a member has reported.
     pub fn told(&self, member: usize) -> Revision {
         self.seen.lock().unwrap().told.get(&member).copied().unwrap_or(1)
     }
 
-    /// The revision up to which all members have reported.
+    /// Returns the revision up to which all members have reported.
     pub fn told_by_all(&self) -> Revision {
         let seen = self.seen.lock().unwrap();
         if seen.told.len() < self.members {
@@ -93,7 +93,7 @@ impl Recorder {
         seen.told.values().min().copied().unwrap_or(1)
     }
 
-    /// A disturbance that is over now.
+    /// Records a fault that has just ended.
     pub fn disturbed(&self, from_us: u64, what: String) {
         let until_us = self.now_us();
         self.seen.lock().unwrap().history.disturbances.push(Disturbance {
@@ -103,7 +103,7 @@ impl Recorder {
         });
     }
 
-    /// All of it.
+    /// Takes the recorded history.
     pub fn take(&self) -> History {
         std::mem::take(&mut self.seen.lock().unwrap().history)
     }

@@ -1,6 +1,6 @@
-//! Watches every member: one watcher of all keys tells what happened, others come and go.
+//! Runs one permanent watcher of all keys per member, and short-lived random watchers.
 //!
-//! What they are sent is recorded as it comes. A broken stream ends a watcher, and the next one resumes.
+//! Responses are recorded as they arrive. A broken stream ends a watcher, and the next one resumes.
 
 use super::recorder::Recorder;
 use super::workload::{channel, new_rng};
@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-/// Before a watcher is asked for again.
+/// Delay before a watcher is recreated.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The distance from the current revision at which the others begin.
+/// Maximum distance of a random watcher's start from the current revision.
 const REVISIONS_BACK: u64 = 50;
-/// The others are over after this time at most.
+/// Maximum lifetime of a random watcher.
 const LIFE_MS_MAX: u64 = 2000;
-/// They ask for progress this often.
+/// Interval between progress requests.
 const PROGRESS: Duration = Duration::from_millis(150);
 
-/// Watches everything at one member, from the first revision on, and hands it to the recorder as the member's story.
+/// Watches all keys of a member from the first revision, and records the events as that member's history.
 pub async fn witness(
     recorder: Arc<Recorder>,
     member: usize,
@@ -46,7 +46,7 @@ pub async fn witness(
     }
 }
 
-/// Watches this and that at one member for a while, again and again.
+/// Repeatedly runs short-lived random watches against one member.
 pub async fn some(recorder: Arc<Recorder>, member: usize, url: String, mut stopped: watch::Receiver<bool>) {
     let channel = channel(&url);
     let mut rng = new_rng();
@@ -108,7 +108,7 @@ impl<'a> Watcher<'a> {
         self.recorder.watch(self.watch);
     }
 
-    /// Until the stream breaks or the watcher is cancelled.
+    /// Records responses until the stream breaks or the watcher is cancelled.
     async fn follow(&mut self, channel: &Channel, is_witness: bool) {
         let request = self.watch.request.clone();
         let Ok(mut stream) = WatchStream::open(channel.clone(), request).await else {

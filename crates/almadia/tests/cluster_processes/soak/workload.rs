@@ -1,7 +1,7 @@
-//! Calls members: puts, reads, deletes, transactions, leases, locks, compactions.
+//! Generates client load: puts, reads, deletes, transactions, leases, locks and compactions.
 //!
-//! Few keys, so that clients meet; every value once, so that each write can be told from all others. Each client is bound to one member
-//! and makes one call after the other.
+//! There are few keys, to cause contention, and values are unique, to identify each write. Each client sends sequential
+//! calls to one member.
 
 use super::recorder::Recorder;
 use almadia::commands::meaning::{Meaning, meaning};
@@ -23,9 +23,9 @@ use tonic::transport::{Channel, Endpoint};
 pub enum Kind {
     /// Puts, reads, deletes, transactions.
     Keys,
-    /// Leases with keys: kept, revoked, left to end.
+    /// Leases with keys, which are renewed, revoked or left to expire.
     Leases,
-    /// Takes a lock and gives it back.
+    /// Acquires and releases a lock.
     Locks,
     /// Compacts revisions that all members have reported.
     Compacts,
@@ -34,13 +34,13 @@ pub enum Kind {
 /// The workloads of each member.
 pub const KINDS: &[Kind] = &[Kind::Keys, Kind::Keys, Kind::Leases, Kind::Locks, Kind::Compacts];
 
-/// Longer than it takes to elect a leader, so that most calls are answered.
+/// Request timeout, which exceeds an election so that most calls complete.
 const LIMIT: Duration = Duration::from_millis(2500);
 const CONNECT_MAX: Duration = Duration::from_millis(500);
-/// Between calls: the point is faults, not load.
+/// Maximum delay between calls. The test targets faults rather than load.
 const PAUSE_MS_MAX: u64 = 20;
 const KEYS: u64 = 8;
-/// Revisions that stay at a compaction.
+/// Number of revisions that a compaction retains.
 const KEPT_REVISIONS: i64 = 60;
 const LEASE_TTL_S: i64 = 3;
 
@@ -49,7 +49,7 @@ pub fn new_rng() -> TestRng {
     TestRng::new(RandomState::new().hash_one(0))
 }
 
-/// A connection that is made when it is needed.
+/// Creates a lazily connected channel.
 pub fn channel(url: &str) -> Channel {
     let endpoint = Endpoint::from_shared(url.to_owned()).unwrap();
     endpoint
@@ -86,7 +86,7 @@ pub async fn run(
     }
 }
 
-/// The outcome of a call that ended with this error.
+/// Returns the outcome of a call that ended with this error.
 fn outcome(status: &Status) -> Outcome {
     match Refusal::of(status.message()) {
         Refusal::Other(_) if meaning(status) == Meaning::Unknown => Outcome::Unknown,
@@ -175,7 +175,7 @@ impl Client {
         self.ask(request).await;
     }
 
-    /// Writes if no other client has since it looked; reads else.
+    /// Builds a compare-and-swap transaction that reads the key on failure.
     async fn txn(&mut self) -> TxnRequest {
         let key = self.key();
         let revision = match self.ask(range_of(key.clone(), "")).await {

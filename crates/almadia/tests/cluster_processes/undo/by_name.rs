@@ -26,9 +26,9 @@ fn run_suggested(site: &Site, lines: &[Value], field: &str, flags: &str) -> Vec<
     )
 }
 
-/// Promise: the last change and the deletion are found without a revision, also beyond the end of the archive.
+/// The last change and the deletion are found without a revision, even after the end of the archive.
 #[tokio::test]
-async fn the_moment_is_found_by_name() {
+async fn undo_finds_revision_by_object_name() {
     let site = Site::start(&[]).await;
     site.put(SECRET, OWNED).await;
     site.put(DEPLOYMENT, &deployment(1, 1)).await;
@@ -56,9 +56,9 @@ async fn the_moment_is_found_by_name() {
     assert!(site.json("kube undo secret/password --yes", 1).is_empty());
 }
 
-/// Promise: an object that is deleted again while the command watches is restored again, and reported.
+/// An object that is deleted again while the command watches is restored again, and reported.
 #[tokio::test]
-async fn a_removed_object_is_restored_again() {
+async fn removed_object_is_restored_again() {
     let site = Site::start(&[]).await;
     site.put(SECRET, OWNED).await;
     let delete = || site.run_all(&[&format!("del {SECRET}")]);
@@ -82,9 +82,9 @@ async fn a_removed_object_is_restored_again() {
     );
 }
 
-/// Promise: an object whose encryption key no stored object uses is written only on request.
+/// An object whose encryption key no stored object uses is written only on request.
 #[tokio::test]
-async fn a_retired_encryption_key_is_not_written() {
+async fn retired_encryption_key_is_not_written() {
     let site = Site::start(&[]).await;
     site.put(SECRET, "k8s:enc:aesgcm:v1:old:data").await;
     site.run_all(&[&format!("del {SECRET}")]);

@@ -167,7 +167,7 @@ impl Run {
             .filter(|change| !self.foreign.contains(&change.mod_revision))
     }
 
-    /// Every key is back or listed, and only another client causes a conflict.
+    /// Checks that every key is restored or reported, and that only another client causes conflicts.
     fn check_report(&self) {
         let (summary, steps) = self.lines.split_last().unwrap();
         let verified = summary["verified_revision"].as_i64().unwrap();
@@ -239,9 +239,9 @@ impl Run {
     }
 }
 
-/// Promise: the report and the exit code are true, no concurrent change is lost, and the reverse is exact.
+/// The report and the exit code must be accurate, no concurrent change may be lost, and the reversal must be exact.
 #[tokio::test]
-async fn random_histories_agree_with_the_model() {
+async fn random_histories_agree_with_model() {
     let site = Site::start(&["--max-txn-ops=3"]).await;
     site.run_all(&["lease grant 1h --id 1", "lease grant 1h --id 2"]);
     for seed in 0..SEED_COUNT {

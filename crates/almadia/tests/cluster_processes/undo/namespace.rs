@@ -10,7 +10,7 @@ const OBJECT: &str = r#"{"metadata":{}}"#;
 const CHANGED_OBJECT: &str = r#"{"metadata":{},"data":{}}"#;
 const DELETE_ALL: &str = "del /registry/ --prefix";
 
-/// A cluster with the namespace and its two objects, and its revision.
+/// Returns a cluster with the namespace and its two objects, and its revision.
 async fn shop() -> (Site, i64) {
     let site = Site::start(&[]).await;
     site.put(NAMESPACE, OBJECT).await;
@@ -32,7 +32,7 @@ async fn keys(site: &Site) -> Vec<String> {
         .collect()
 }
 
-/// Promise: the outdated version of an excluded key, which the archive's snapshot has, is never restored.
+/// The archive's snapshot has an outdated version of the excluded key, which must not be restored.
 #[tokio::test]
 async fn excluded_keys_are_not_restored() {
     let (site, _) = shop().await;
@@ -47,9 +47,9 @@ async fn excluded_keys_are_not_restored() {
     assert_eq!(keys(&site).await, [CONFIG_MAP, NAMESPACE]);
 }
 
-/// Promise: an object that was written after the plan is kept, and one that was deleted after it is restored.
+/// An object that was written after the plan is kept, and one that was deleted after it is restored.
 #[tokio::test]
-async fn changes_after_the_plan_revision_are_kept() {
+async fn changes_after_plan_revision_are_kept() {
     let (site, revision) = shop().await;
     site.run_all(&[DELETE_ALL]);
     let planned = site.put(SECRET, OBJECT).await;
@@ -60,9 +60,8 @@ async fn changes_after_the_plan_revision_are_kept() {
     assert_eq!(summary(&lines, &["restored", "kept"]), json!([2, 1]));
 }
 
-/// Promise: the advice for reversing an undo deletes the namespace only if the undo created it.
 #[tokio::test]
-async fn only_a_restored_namespace_is_advised_to_be_deleted() {
+async fn reversal_hint_deletes_namespace_only_if_undo_created_it() {
     let (site, revision) = shop().await;
     let undo = || summary(&site.json(&undo_to(revision), 0), &["restored", "undo_command"]);
     site.run_all(&[DELETE_ALL]);
@@ -73,9 +72,9 @@ async fn only_a_restored_namespace_is_advised_to_be_deleted() {
     assert_eq!(undo(), json!([2, advice]));
 }
 
-/// Promise: a saved plan is not applied to a later deletion, whose objects may be newer.
+/// A saved plan must not be applied to a later deletion, whose objects may be newer.
 #[tokio::test]
-async fn a_deletion_after_the_plan_needs_a_new_plan() {
+async fn deletion_after_plan_needs_new_plan() {
     let (site, _) = shop().await;
     let undo = "kube undo namespace/shop --settle 1ms";
     site.run_all(&[DELETE_ALL, undo]);

@@ -7,7 +7,7 @@ use serde_json::json;
 const DEFINITION: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/widgets.a.io";
 const WIDGET: &str = "/registry/a.io/widgets/shop/w";
 
-/// Promise: a deleted object of a deleted kind can be found, compared and exported, and unreadable values are named.
+/// This works even if the object's kind was deleted too. Unreadable values are reported.
 #[tokio::test]
 async fn deleted_objects_are_listed_compared_and_exported() {
     let site = Site::start(&[]).await;

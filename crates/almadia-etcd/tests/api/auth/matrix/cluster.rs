@@ -23,14 +23,14 @@ pub struct Cluster {
 
 pub struct Tokens {
     pub root: String,
-    /// Of a user that may use only a key which no request names.
+    /// The token of a user whose only permission is for a key that no request uses.
     pub ordinary: String,
-    /// Of the user `eve`, which has the role root. [`Cluster::revoke`] ends it.
+    /// The token of `eve`, a user with the role root. [`Cluster::revoke`] invalidates it.
     pub revoked: String,
 }
 
 impl Cluster {
-    /// Authentication is still disabled.
+    /// Starts the cluster with authentication disabled.
     pub async fn start() -> Self {
         let world = TestCluster::new(3);
         world.start_all().await;
@@ -108,7 +108,7 @@ impl Cluster {
         pb::AuthenticateResponse::decode(response.unwrap()).unwrap().token
     }
 
-    /// Makes a member that is behind need a snapshot, whose transfer does not end.
+    /// Forces a lagging member to need a snapshot, and stalls the transfer.
     pub async fn stall_catching_up(&self) {
         self.world
             .slow_down(almadia_consensus::Lane::Snapshot, Duration::from_secs(3600));

@@ -126,7 +126,7 @@ async fn add_member(cluster: &mut Cluster) -> MemberId {
 }
 
 #[tokio::test(start_paused = true)]
-async fn settled() {
+async fn auth_is_enforced_on_leader_and_follower() {
     let (cluster, tokens) = protected().await;
     for id in [cluster.leader.id(), cluster.follower] {
         check(&cluster, id, &tokens, &routes::all(), Expect::Decisions).await;
@@ -134,14 +134,14 @@ async fn settled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn joining() {
+async fn auth_is_enforced_while_joining() {
     let (mut cluster, tokens) = protected().await;
     let id = add_member(&mut cluster).await;
     check_while_catching_up(&cluster, id, &tokens).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn joining_without_a_leader_and_then_installing_a_snapshot() {
+async fn auth_is_enforced_during_leaderless_join_and_snapshot() {
     let (mut cluster, tokens) = protected().await;
     let id = add_member(&mut cluster).await;
     cluster.stall_catching_up().await;
@@ -154,7 +154,7 @@ async fn joining_without_a_leader_and_then_installing_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restarted_with_old_data() {
+async fn auth_is_enforced_after_restart_with_stale_data() {
     for missed in [Missed::Enabling, Missed::Revocation] {
         let (cluster, tokens) = with_stopped_follower(missed).await;
         check_while_catching_up(&cluster, cluster.follower, &tokens).await;
@@ -162,7 +162,7 @@ async fn restarted_with_old_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn installing_a_snapshot_after_a_restart() {
+async fn auth_is_enforced_during_snapshot_after_restart() {
     for missed in [Missed::Enabling, Missed::Revocation] {
         let (cluster, tokens) = with_stopped_follower(missed).await;
         cluster.stall_catching_up().await;
@@ -172,9 +172,9 @@ async fn installing_a_snapshot_after_a_restart() {
     }
 }
 
-/// A running member that lags serves its old keys by its old permissions, but administers nothing by them.
+/// A lagging member authorizes reads of its stale keys with its stale permissions, but never admin requests.
 #[tokio::test(start_paused = true)]
-async fn installing_a_snapshot_after_a_partition() {
+async fn auth_is_enforced_during_snapshot_after_partition() {
     let cluster = Cluster::start().await;
     let (tokens, id) = (cluster.enable().await, cluster.follower);
     cluster.world.isolate(id, true);
@@ -193,7 +193,7 @@ async fn installing_a_snapshot_after_a_partition() {
 
 /// Recovery from a lost quorum needs the snapshot of such a member, also after its restart.
 #[tokio::test(start_paused = true)]
-async fn partitioned() {
+async fn partitioned_member_enforces_auth_and_serves_snapshots() {
     let (cluster, tokens) = protected().await;
     let id = cluster.follower;
     cluster.world.isolate(id, true);
@@ -208,7 +208,7 @@ async fn partitioned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_of_an_open_cluster_can_be_inspected_while_it_catches_up() {
+async fn lagging_member_can_be_inspected_without_auth() {
     let cluster = Cluster::start().await;
     let id = cluster.follower;
     cluster.world.crash(id).await;
@@ -221,7 +221,7 @@ async fn a_member_of_an_open_cluster_can_be_inspected_while_it_catches_up() {
 
 /// These are the requests that a joining member of an earlier release forwards.
 #[tokio::test(start_paused = true)]
-async fn the_leader_checks_a_forwarded_membership_change() {
+async fn leader_authorizes_forwarded_membership_change() {
     let (cluster, _) = protected().await;
     let follower = cluster.world.member(cluster.follower);
     for (user, certificate, is_permitted) in [
@@ -252,7 +252,7 @@ async fn the_leader_checks_a_forwarded_membership_change() {
 
 /// Such a leader never catches up, for example when all disks are full.
 #[tokio::test(start_paused = true)]
-async fn a_restarted_leader_that_cannot_commit_decides_by_its_last_state() {
+async fn restarted_leader_that_cannot_commit_uses_last_auth_state() {
     let (cluster, tokens) = protected().await;
     let world = &cluster.world;
     for id in world.ids() {

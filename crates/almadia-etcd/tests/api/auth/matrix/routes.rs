@@ -8,7 +8,7 @@ use almadia_proto::descriptors::METHODS;
 use prost::Message;
 use std::path::Path;
 
-/// The least that a caller must be.
+/// The minimum privilege that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub enum Level {
     Public,
@@ -190,7 +190,7 @@ fn pages(rpcs: &[Route]) -> Vec<Route> {
     PAGES.iter().map(route).collect()
 }
 
-/// The string literals that are absolute paths, in the Rust files below `path` but outside their unit tests.
+/// Returns the string literals that are absolute paths, in the Rust files below `path` but outside their unit tests.
 fn paths_in(path: &Path) -> Vec<String> {
     if let Ok(entries) = path.read_dir() {
         return entries

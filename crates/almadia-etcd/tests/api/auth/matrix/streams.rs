@@ -17,7 +17,7 @@ use tonic::Streaming;
 /// The messages that were produced before the permission ended.
 const BUFFERED_MAX: usize = 8;
 
-/// With enough data that a range and a snapshot take many messages.
+/// Starts a cluster with enough data that a range and a snapshot take many messages.
 async fn filled() -> Cluster {
     let cluster = Cluster::start().await;
     cluster.put("b/first", 1).await;
@@ -93,7 +93,7 @@ async fn enabling_authentication_ends_anonymous_streams() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn revoking_a_role_ends_its_streams() {
+async fn revoking_role_ends_its_streams() {
     let cluster = filled().await;
     let tokens = cluster.enable().await;
     let revoke = AuthChangeKind::UserRevokeRole(UserRole {
@@ -104,7 +104,7 @@ async fn revoking_a_role_ends_its_streams() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unread_streams_and_a_waiting_campaign_hold_no_view() {
+async fn unread_streams_and_waiting_campaign_hold_no_view() {
     let cluster = filled().await;
     let member = cluster.world.member(cluster.follower);
     let (edge, campaign) = (cluster.edge(cluster.follower), methods::campaign("b", 5));
@@ -119,7 +119,7 @@ async fn unread_streams_and_a_waiting_campaign_hold_no_view() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replacing_the_secret_ends_streams_and_the_tokens_of_a_copy_of_the_store() {
+async fn secret_rotation_ends_streams_and_rejects_forged_tokens() {
     let cluster = filled().await;
     let tokens = cluster.enable().await;
     // The same secret, at the auth revision that the replacement will make.

@@ -12,7 +12,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::{Request, Status, Streaming};
 
-/// The first part of the response, or the text of the error.
+/// Returns the first part of the response, or the text of the error.
 pub async fn send(edge: &Edge<Member>, route: &Route, token: Option<&str>) -> Result<Bytes, String> {
     let (method, body) = match route.payload {
         Payload::Grpc(_) => return next(route, &mut open(edge, route, token).await?).await,
@@ -51,7 +51,7 @@ pub async fn open(
     Ok(response.await.map_err(text)?.into_inner())
 }
 
-/// The next message of an RPC. A cancelled watch counts as an error.
+/// Returns the next message of an RPC. A cancelled watch counts as an error.
 pub async fn next(route: &Route, messages: &mut Streaming<Bytes>) -> Result<Bytes, String> {
     let message = messages
         .message()

@@ -20,7 +20,7 @@ fn with_input(member: &FakeMember, words: &[&str], input: &str) -> String {
 }
 
 #[test]
-fn users() {
+fn user_commands_manage_users() {
     let member = FakeMember::start();
     assert_eq!(
         with_input(&member, &["user", "add", "ann"], "red fox\n"),
@@ -55,9 +55,9 @@ fn users() {
     );
 }
 
-/// Promise: a write that waits for the hashing of other passwords does not end with an unknown outcome.
+/// A write that waits for other passwords to be hashed must not end with an unknown outcome.
 #[test]
-fn passwords_may_take_their_time() {
+fn user_add_waits_for_slow_hashing() {
     let member = FakeMember::with(FakeBehavior::Slow);
     let limit = HASHING * 3 / 4;
     let words = ["user", "add", "ann:pw", "--timeout", &format!("{limit:?}")];
@@ -65,7 +65,7 @@ fn passwords_may_take_their_time() {
 }
 
 #[test]
-fn roles() {
+fn role_commands_manage_permissions() {
     let member = FakeMember::start();
     done(&member, &["role", "add", "r"]);
     assert_eq!(
@@ -87,7 +87,7 @@ fn roles() {
 }
 
 #[test]
-fn access_control_on_and_off() {
+fn auth_can_be_enabled_and_disabled() {
     let member = FakeMember::start();
     let (text, code) = refused(&member, &["auth", "enable"]);
     assert!(code == 1 && text.contains("root user does not exist"), "{text}");
@@ -108,9 +108,9 @@ fn access_control_on_and_off() {
     );
 }
 
-/// Promise: a user logs in once per command, by flag or environment, and the error for a missing password is clear.
+/// Credentials come from a flag or the environment, and a missing password gives a clear error.
 #[test]
-fn a_user_logs_in() {
+fn client_logs_in_once_per_command() {
     let member = FakeMember::start();
     member.put("a", "1");
     // Without access control a login has no effect.
@@ -139,9 +139,9 @@ fn a_user_logs_in() {
     assert!(code == 1 && text.contains("log in with --user"), "{text}");
 }
 
-/// Promise: the client renews an expired token, for a call and for a watch that it must open again.
+/// Covers both a unary call and a watch that must be reopened.
 #[test]
-fn a_user_logs_in_again() {
+fn client_renews_expired_token() {
     let member = FakeMember::start();
     member.require_login("ann", "pw");
     let words = ["watch", "a", "--rev", "1", "--user", "ann:pw"];
@@ -159,7 +159,7 @@ fn a_user_logs_in_again() {
 }
 
 #[test]
-fn a_password_needs_a_terminal_or_a_variable() {
+fn password_needs_terminal_or_variable() {
     let member = FakeMember::start();
     // A new session has no terminal for the password prompt, wherever the test runs.
     let output = std::process::Command::new("setsid")

@@ -14,7 +14,7 @@ use almadia_test_server::FakeMember;
 /// Standard output, standard error and the exit code.
 type Outcome = (String, String, i32);
 
-/// Runs a command line, whose first word is the program's name, in a directory and without a temporary one.
+/// Runs a command line, including the program name, in `directory` and with no usable temporary directory.
 fn run_in(directory: &Path, endpoints: &str, line: &str, input: &str) -> Outcome {
     let mut stdin = tempfile::tempfile().unwrap();
     stdin.write_all(input.as_bytes()).unwrap();
@@ -49,7 +49,7 @@ fn succeeds(member: &FakeMember, line: &str, input: &str) -> String {
     output
 }
 
-/// Promise: a value is stored as it is written; under the name almadia a dash still means standard input.
+/// Under the name `almadia`, a dash still means standard input.
 #[test]
 fn values_are_stored_as_written() {
     let member = FakeMember::start();
@@ -67,9 +67,9 @@ fn values_are_stored_as_written() {
     assert_eq!(run(&member.address, "etcdctl put a --version", "").2, 1);
 }
 
-/// Promise: a script that is empty or cut off is an error, and nothing is sent.
+/// An empty script is an error too.
 #[test]
-fn a_cut_off_transaction_is_not_sent() {
+fn truncated_txn_script_is_not_sent() {
     for script in ["", "\n", "\nput a 50", "\nput a 5000\n", "\nput a 5000\n\n"] {
         let (output, errors, code) = run(&unused_address(), "etcdctl txn", script);
         assert!(errors.starts_with("Error: EOF"), "{script:?}: {errors}");
@@ -77,7 +77,7 @@ fn a_cut_off_transaction_is_not_sent() {
     }
 }
 
-/// Promise: each endpoint has its line, on standard error if it failed, even when all failed.
+/// Each endpoint gets its own line, even when all of them fail.
 #[test]
 fn failed_endpoints_are_listed_on_standard_error() {
     let member = FakeMember::start();
@@ -110,9 +110,9 @@ fn failed_endpoints_are_listed_on_standard_error() {
     assert_eq!((errors.as_str(), code), ("Error: unhealthy cluster\n", 1));
 }
 
-/// Promise: flags may stand before their command, be repeated, and have `=true`; an endpoint may lack its host.
+/// Flags may precede their command, be repeated, and have `=true`. An endpoint may omit its host.
 #[test]
-fn flags_have_etcdctls_forms() {
+fn accepts_etcdctl_flag_syntax() {
     let member = FakeMember::start();
     member.put("a", "1");
     member.put("ab", "2");
@@ -142,9 +142,9 @@ fn flags_have_etcdctls_forms() {
     );
 }
 
-/// Promise: a password may come through a pipe, before the value; a new one must not be empty or differ from its confirmation.
+/// The password precedes the value. A new password must be non-empty and match its confirmation.
 #[test]
-fn passwords_come_through_a_pipe() {
+fn passwords_can_be_piped() {
     let member = FakeMember::start();
     for (input, error) in [
         ("\n\n", "empty password"),
@@ -173,7 +173,6 @@ fn passwords_come_through_a_pipe() {
     assert_eq!(run(&member.address, "etcdctl --user root get a", "wrong\n").2, 1);
 }
 
-/// Promise: an error is one line without control characters, whatever the user's words contain.
 #[test]
 fn errors_escape_control_characters() {
     for name in ["almadia", "etcdctl", "etcdutl"] {

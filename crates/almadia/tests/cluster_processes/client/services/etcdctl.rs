@@ -4,9 +4,8 @@ use super::{done, json, refused};
 use crate::client::process::{Running, almadia, command, outcome};
 use almadia_test_server::FakeMember;
 
-/// Promise: `--write-out` prints what etcdctl prints, also where `almadia` itself prints something else.
 #[test]
-fn scripts_of_etcdctl_read_it() {
+fn write_out_matches_etcdctl_format() {
     let member = FakeMember::start();
     assert_eq!(done(&member, &["put", "a", "1", "-w", "simple"]), "OK\n");
     assert_eq!(
@@ -42,9 +41,8 @@ fn scripts_of_etcdctl_read_it() {
     assert_eq!(refused(&member, &["get", "a", "-w", "yaml"]).1, 2);
 }
 
-/// Promise: when started as `etcdctl`, the program prints etcdctl's format by default.
 #[test]
-fn a_link_named_etcdctl_is_one() {
+fn invoked_as_etcdctl_defaults_to_its_format() {
     let member = FakeMember::start();
     let directory = tempfile::tempdir().unwrap();
     let link = directory.path().join("etcdctl");
@@ -62,9 +60,9 @@ fn a_link_named_etcdctl_is_one() {
     assert!(run(&["version"]).0.starts_with("etcdctl version: "));
 }
 
-/// Promise: addresses, times and variables may be written in the usual ways; an empty variable counts as unset.
+/// Durations are covered too. An empty variable counts as unset.
 #[test]
-fn variables_and_endpoints_as_people_write_them() {
+fn accepts_common_endpoint_and_variable_formats() {
     let member = FakeMember::start();
     member.put("a", "1");
     let (host, port) = member.address.split_once(':').unwrap();
@@ -90,9 +88,9 @@ fn variables_and_endpoints_as_people_write_them() {
     assert_eq!(outcome(&read.output().unwrap()), ("1\n".to_owned(), 0));
 }
 
-/// Promise: a command runs for each change, in order, with the same variables as from etcdctl.
+/// The command runs in event order, with the same environment variables as under etcdctl.
 #[test]
-fn a_command_runs_at_each_change() {
+fn watch_runs_command_for_each_event() {
     let member = FakeMember::start();
     member.put("a", "1 \"");
     member.delete("a");
@@ -110,9 +108,8 @@ fn a_command_runs_at_each_change() {
     );
 }
 
-/// Promise: the program does not panic when the reader of its output closes the pipe.
 #[test]
-fn readers_may_go_away() {
+fn broken_pipe_does_not_panic() {
     let member = FakeMember::start();
     for number in 0..2000 {
         member.put(&format!("k{number}"), "a value that fills pipes");
@@ -135,9 +132,8 @@ fn readers_may_go_away() {
     }
 }
 
-/// Promise: a key can have any bytes.
 #[test]
-fn keys_that_are_no_text() {
+fn non_utf8_keys_are_supported() {
     use std::os::unix::ffi::OsStrExt;
     let member = FakeMember::start();
     let key = std::ffi::OsStr::from_bytes(b"\xff\xfe");

@@ -11,7 +11,7 @@ fn renewals(member: &FakeMember, id: i64) -> usize {
 }
 
 #[test]
-fn a_lease_from_beginning_to_end() {
+fn lease_commands_cover_full_lifecycle() {
     let member = FakeMember::start();
     assert_eq!(done(&member, &["lease", "grant", "1m", "--id", "5b"]), "5b\n");
     assert_eq!(done(&member, &["lease", "ttl", "5b"]), "59 of 60 seconds left\n");
@@ -34,9 +34,9 @@ fn a_lease_from_beginning_to_end() {
     assert!(code == 1 && text.contains("requested lease not found"), "{text}");
 }
 
-/// Promise: standard output has only the ID; a message on standard error says that the lease lives longer than requested.
+/// Standard output must contain only the lease ID.
 #[test]
-fn a_lifetime_that_was_raised_is_told() {
+fn raised_ttl_is_reported_on_stderr() {
     let member = FakeMember::start();
     let output = almadia(&[&member.address], &["lease", "grant", "1"]);
     let id = outcome(&output).0;
@@ -46,9 +46,9 @@ fn a_lifetime_that_was_raised_is_told() {
     assert_eq!((&granted["id"], &granted["ttl"]), (&"5b01".into(), &60.into()));
 }
 
-/// Promise: a lease is kept alive although members stop, until it ends or Ctrl-C.
+/// The command runs until the lease ends or it is interrupted.
 #[test]
-fn it_is_kept_alive() {
+fn keep_alive_survives_member_failure() {
     let mut first = FakeMember::start();
     let second = first.start_peer();
     done(&first, &["lease", "grant", "6", "--id", "5b"]);

@@ -14,9 +14,9 @@ fn lock(member: &FakeMember, words: &[&str]) -> Running {
     Running::start(&[&member.address], &[&["lock", "deploy"], words].concat())
 }
 
-/// Promise: one client holds the lock until Ctrl-C, then the next one gets it, and no key remains.
+/// No key may remain afterwards.
 #[test]
-fn a_lock_is_passed_on() {
+fn interrupt_passes_lock_to_next_waiter() {
     let member = FakeMember::start();
     let mut first = lock(&member, &[]);
     assert_eq!(first.line(), "deploy/5b00\n");
@@ -35,9 +35,9 @@ fn a_lock_is_passed_on() {
     assert!(member.leases().is_empty() && !has_keys(&member, "deploy/"));
 }
 
-/// Promise: the exit code of the command is passed on, and the lock is released whatever the command did.
+/// The command's exit code is propagated, and the lock is always released.
 #[test]
-fn a_command_runs_while_it_is_held() {
+fn command_runs_while_lock_is_held() {
     let member = FakeMember::start();
     let script = "echo \"$ETCD_LOCK_KEY $ETCD_LOCK_REV\"; exit 7";
     let (text, complaint, code) = lock(&member, &["--", "sh", "-c", script]).end();
@@ -51,9 +51,8 @@ fn a_command_runs_while_it_is_held() {
     assert!(member.leases().is_empty() && !has_keys(&member, "deploy/"));
 }
 
-/// Promise: the exit code is no success when the command never ran.
 #[test]
-fn a_client_that_gives_up_waiting_has_not_run_anything() {
+fn abandoned_wait_fails_without_running_command() {
     let member = FakeMember::start();
     let mut first = lock(&member, &[]);
     first.line();
@@ -68,9 +67,8 @@ fn a_client_that_gives_up_waiting_has_not_run_anything() {
     assert!(!has_keys(&member, "deploy/"));
 }
 
-/// Promise: a supervisor's signal reaches the command, which can end in its own way.
 #[test]
-fn a_command_is_asked_to_end() {
+fn signal_is_forwarded_to_command() {
     let member = FakeMember::start();
     let script = "trap 'echo cleaned; exit 3' TERM; echo ready; while :; do sleep 0.01; done";
     let mut running = lock(&member, &["--", "sh", "-c", script]);
@@ -81,9 +79,8 @@ fn a_command_is_asked_to_end() {
     assert!(!has_keys(&member, "deploy/"));
 }
 
-/// Promise: the command is stopped when the lock is lost: it never runs without the lock.
 #[test]
-fn a_command_ends_when_the_lock_is_lost() {
+fn command_is_stopped_when_lock_is_lost() {
     let member = FakeMember::start();
     let mut running = lock(
         &member,
@@ -95,9 +92,8 @@ fn a_command_ends_when_the_lock_is_lost() {
     assert!(code == 1 && complaint.contains("lost the lock"), "{complaint}");
 }
 
-/// Promise: a candidate that loses leadership reports it.
 #[test]
-fn a_leadership_that_is_lost_is_told() {
+fn lost_leadership_is_reported() {
     let member = FakeMember::start();
     let words = ["elect", "boss", "ann", "--ttl", "2s"];
     let mut ann = Running::start(&[&member.address], &words);
@@ -107,9 +103,9 @@ fn a_leadership_that_is_lost_is_told() {
     assert!(code == 1 && complaint.contains("lost leadership"), "{complaint}");
 }
 
-/// Promise: a candidate leads until Ctrl-C and then resigns; an observer sees each leader once.
+/// An observer must see each leader exactly once.
 #[test]
-fn elections() {
+fn candidate_leads_until_interrupted() {
     let member = FakeMember::start();
     let mut listening = Running::start(&[&member.address], &["elect", "boss", "--listen"]);
     let mut ann = Running::start(&[&member.address], &["elect", "boss", "ann"]);

@@ -9,7 +9,7 @@ use almadia_test_server::MembershipRequest::{MoveLeader, Promote, Remove, Update
 use almadia_test_server::{ADDED, BackendFaults, FakeBehavior, FakeMember, MEMBER};
 
 #[test]
-fn members_come_and_go() {
+fn member_commands_change_membership() {
     let member = FakeMember::start();
     let words = [
         "member",
@@ -51,9 +51,9 @@ fn members_come_and_go() {
     );
 }
 
-/// Promise: the client finds the leader and sends it the request; a member that leads already stays leader.
+/// Transferring leadership to the current leader has no effect.
 #[test]
-fn another_member_leads() {
+fn move_leader_is_sent_to_leader() {
     let member = FakeMember::start();
     assert_eq!(
         done(&member, &["move-leader", "almadia-1"]),
@@ -91,7 +91,7 @@ fn alarms_are_shown_and_cleared() {
 }
 
 #[test]
-fn an_alarm_whose_cause_persists_is_not_reported_as_cleared() {
+fn alarm_whose_cause_persists_is_not_reported_as_cleared() {
     let member = FakeMember::start();
     member.raise_alarm();
     member.backend.set_faults(BackendFaults {
@@ -108,7 +108,7 @@ fn an_alarm_whose_cause_persists_is_not_reported_as_cleared() {
 }
 
 #[test]
-fn health_of_each() {
+fn health_is_reported_per_member() {
     let (well, leaderless) = (FakeMember::start(), FakeMember::with(FakeBehavior::NoLeader));
     let (text, code) = outcome(&almadia(
         &[&well.address, &leaderless.address, &unused_address()],
@@ -124,7 +124,7 @@ fn health_of_each() {
 }
 
 #[test]
-fn hashes_defragmentation_and_downgrades() {
+fn hashkv_defrag_and_downgrade_reach_members() {
     let member = FakeMember::start();
     let diverged = FakeMember::start();
     for _ in 2..=8 {
@@ -155,9 +155,9 @@ fn hashes_defragmentation_and_downgrades() {
     assert_eq!(member.requests::<DowngradeRequest>("Downgrade"), expected);
 }
 
-/// Promise: a file gets its name only when it is complete and has the right checksum; otherwise an existing file stays.
+/// The file is renamed only when it is complete and its checksum matches. Otherwise an existing file is kept.
 #[test]
-fn snapshots_are_whole_or_not_there() {
+fn snapshot_save_is_atomic() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.db");
     let path = file.to_str().unwrap();
@@ -184,7 +184,7 @@ fn snapshots_are_whole_or_not_there() {
 
 /// The error names the format, and nothing is written.
 #[test]
-fn a_damaged_snapshot_of_etcd_is_called_one() {
+fn corrupt_etcd_snapshot_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let (file, data) = (directory.path().join("etcd.db"), directory.path().join("data"));
     let (path, data_dir) = (file.to_str().unwrap(), data.to_str().unwrap());

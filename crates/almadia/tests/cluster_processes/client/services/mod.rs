@@ -1,4 +1,4 @@
-//! Runs the commands besides those for keys as a user does, against fake members.
+//! Tests the non-KV client commands end to end, against fake members.
 
 mod auth;
 mod etcd_names;
@@ -30,7 +30,7 @@ fn refused(member: &FakeMember, words: &[&str]) -> (String, i32) {
     (complaint, output.status.code().unwrap())
 }
 
-/// Parses output for programs.
+/// Parses JSON output.
 #[track_caller]
 fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))

@@ -6,9 +6,9 @@ use super::{done, json, refused};
 use crate::client::process::Running;
 use almadia_test_server::{FakeBehavior, FakeMember};
 
-/// Promise: changes are printed as they happen, and Ctrl-C counts as success.
+/// Ctrl-C counts as success.
 #[test]
-fn changes_are_printed_as_they_come() {
+fn watch_prints_events_as_they_arrive() {
     let member = FakeMember::start();
     member.put("app/a", "old");
     let mut watch = Running::start(
@@ -27,7 +27,7 @@ fn changes_are_printed_as_they_come() {
 }
 
 #[test]
-fn filters_limits_and_json() {
+fn watch_supports_filters_limits_and_json() {
     let member = FakeMember::start();
     member.put("a", "1");
     member.delete("a");
@@ -71,9 +71,9 @@ fn progress_is_shown_on_request() {
     assert_eq!(event.unwrap()["revision"], 3);
 }
 
-/// Promise: when a member stops, the client continues at another one: no change twice, none missing.
+/// No event may be duplicated or lost.
 #[test]
-fn another_member_goes_on() {
+fn watch_resumes_on_another_member() {
     let mut first = FakeMember::start();
     let second = first.start_peer();
     let mut watch = Running::start(
@@ -93,9 +93,8 @@ fn another_member_goes_on() {
     assert!(told.contains("reconnecting to resume"), "{told}");
 }
 
-/// Promise: a stream that breaks within the history continues after the last printed change.
 #[test]
-fn history_is_taken_up_again() {
+fn broken_watch_resumes_after_last_printed_event() {
     let member = FakeMember::start();
     for number in 0..20 {
         member.put("k", &number.to_string());
@@ -110,7 +109,7 @@ fn history_is_taken_up_again() {
 }
 
 #[test]
-fn history_that_is_gone_is_told() {
+fn watch_reports_compacted_history() {
     let member = FakeMember::start();
     for _ in 2..=5 {
         member.put("a", "1");
@@ -127,9 +126,9 @@ fn history_that_is_gone_is_told() {
     assert_eq!(refused(&member, &["watch", "b", "a"]).1, 2);
 }
 
-/// Promise: `get --stream` prints the same as a range request, whether the server has RangeStream or not.
+/// Covers servers with and without RangeStream.
 #[test]
-fn keys_are_streamed() {
+fn get_stream_matches_plain_get() {
     let member = FakeMember::start();
     // More than one page.
     for number in 0..2500 {
