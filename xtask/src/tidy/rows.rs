@@ -1,7 +1,6 @@
 //! Checks the table of tests in crates/almadia-etcd/tests/SURFACE.md.
 //!
-//! Each cited test file exists, one of them names the row, and the number of ticked rows is right. It cannot check whether the test is a
-//! good one.
+//! Every cited file and test must exist, every ticked row must have a test, and the stated row count must be correct.
 
 use super::Problem;
 use super::checkout::Checkout;
@@ -9,20 +8,22 @@ use super::checkout::Checkout;
 const PATH: &str = "crates/almadia-etcd/tests/SURFACE.md";
 const TICK: char = '✓';
 
-/// The text that follows the count of ticked rows.
+/// The text that follows the stated number of ticked rows.
 const CLAIM: &str = " rows are ticked";
 
-/// A row of one of the tables: `| B2.6 | what | served | shown by |`.
+/// A table row: `| number | feature | supported | tests |`.
 struct Row<'a> {
     line: usize,
     /// The row's number.
     id: &'a str,
     is_ticked: bool,
-    /// Files with its tests, relative to the repository's root.
+    /// The cited files, relative to the repository root.
     cited: Vec<String>,
+    /// The names of the cited test functions.
+    tests: Vec<&'a str>,
 }
 
-/// Checks that each ticked row is named in a file that it cites, that each cited file exists, and that the count is right.
+/// Checks the citations of every row, and the number of ticked rows.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let Some(text) = checkout.text(PATH) else {
         return vec![Problem::new(PATH, 1, "this file is missing")];
@@ -51,17 +52,18 @@ fn row(line: usize, text: &str) -> Option<Row<'_>> {
     }
     let served = cells.nth(1)?;
     let shown_by = cells.next()?;
-    // Texts between backquotes.
-    let cited = shown_by.split('`').skip(1).step_by(2).filter_map(path);
+    let code_spans = shown_by.split('`').skip(1).step_by(2);
+    let is_identifier = |span: &&str| span.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     Some(Row {
         line,
         id,
         is_ticked: served.contains(TICK),
-        cited: cited.collect(),
+        cited: code_spans.clone().filter_map(path).collect(),
+        tests: code_spans.filter(is_identifier).collect(),
     })
 }
 
-/// Returns the path of a citation, or `None` if it does not refer to a file.
+/// Returns the path that a citation refers to, or `None` if it is not a file.
 fn path(cited: &str) -> Option<String> {
     if cited.starts_with("almadia") && cited.contains('/') {
         return Some(format!("crates/{cited}"));
@@ -75,33 +77,43 @@ fn path(cited: &str) -> Option<String> {
 
 fn problems_of(row: &Row<'_>, checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let mut is_named = false;
+    let mut report = |message: String| problems.push(Problem::new(PATH, row.line, message));
+    let (mut sources, mut scripts) = (Vec::new(), Vec::new());
     for path in &row.cited {
         match checkout.text(path) {
-            Some(text) => is_named |= names(text, row.id),
-            None => problems.push(Problem::new(PATH, row.line, format!("there is no {path}"))),
+            Some(text) if path.starts_with("crates/") => sources.push(text),
+            Some(text) => scripts.push(text),
+            None => report(format!("there is no {path}")),
         }
     }
-    if row.is_ticked && !is_named {
-        let message = format!(
-            "{} is ticked, and no file it cites names it: a test's name or comment must",
-            row.id
-        );
-        problems.push(Problem::new(PATH, row.line, message));
+    for test in &row.tests {
+        if !sources.iter().any(|source| defines_test(source, test)) {
+            report(format!("no cited file defines the test {test}"));
+        }
+    }
+    let is_scripted = sources.is_empty() && scripts.iter().any(|script| mentions(script, row.id));
+    if row.is_ticked && row.tests.is_empty() && !is_scripted {
+        report(format!("{} is ticked but names no test", row.id));
     }
     problems
 }
 
-/// Whether a text contains the number as in comments (`B2.6`) or in names (`b2_6_…`).
-fn names(text: &str, id: &str) -> bool {
-    let in_names = id.to_lowercase().replace('.', "_");
-    [id, &in_names].into_iter().any(|wanted| {
-        text.match_indices(wanted).any(|(at, _)| {
-            let before = text[..at].bytes().next_back();
-            let after = text[at + wanted.len()..].bytes().next();
-            !before.is_some_and(|byte| byte.is_ascii_alphanumeric())
-                && !after.is_some_and(|byte| byte.is_ascii_digit())
-        })
+/// Returns whether `source` has a function with this name and a test attribute.
+fn defines_test(source: &str, name: &str) -> bool {
+    source.match_indices(&format!(" {name}(")).any(|(at, _)| {
+        let mut lines = source[..at].lines().rev().map(str::trim);
+        matches!(lines.next(), Some("fn" | "async fn"))
+            && lines
+                .take_while(|line| line.starts_with("#["))
+                .any(|line| line == "#[test]" || line.starts_with("#[tokio::test"))
+    })
+}
+
+/// Returns whether `script` contains the row number `id`, and not just as part of a longer one.
+fn mentions(script: &str, id: &str) -> bool {
+    script.match_indices(id).any(|(at, _)| {
+        !script[..at].ends_with(|c: char| c.is_ascii_alphanumeric())
+            && !script[at + id.len()..].starts_with(|c: char| c.is_ascii_digit())
     })
 }
 
@@ -115,37 +127,52 @@ fn claimed(text: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
-    const TEST: &str = "crates/almadia-x/tests/a.rs";
+    const ROW: &str = "✓ | `almadia-x/a.rs` (`works`); etcd3";
+    const SOURCE: &str = "#[test]\nfn works() {}";
+    const NO_TEST: &str = "B2.1 is ticked but names no test";
 
-    fn found(row: &str, count: usize, test: &str) -> Vec<String> {
-        let text = format!(
-            "{count} rows are ticked.\n\n| row | what | served | shown by |\n|---|---|---|---|\n{row}\n"
-        );
-        let checkout = Checkout::of(&[(PATH, &text), (TEST, test)]);
-        check(&checkout)
-            .into_iter()
-            .map(|problem| problem.message)
-            .collect()
+    /// Checks a row that ends with `cells`, in a checkout whose source file and script both have `content`.
+    fn found(cells: &str, count: usize, content: &str) -> Vec<String> {
+        let text = format!("{count} rows are ticked.\n\n| B2.1 | a | {cells} |\n");
+        let checkout = Checkout::of(&[
+            (PATH, &text),
+            ("crates/almadia-x/a.rs", content),
+            ("scripts/a.sh", content),
+        ]);
+        let problems = check(&checkout).into_iter();
+        problems.map(|problem| problem.message).collect()
     }
 
     #[test]
-    fn ticked_row_must_appear_in_cited_file() {
-        let row = "| B2.1 | a | ✓ | `almadia-x/tests/a.rs`; etcd3 |";
-        assert_eq!(found(row, 1, "fn b2_1_works() {}"), [""; 0]);
-        assert_eq!(found(row, 1, "/// B2.1: works."), [""; 0]);
-        assert_eq!(found(row, 1, "fn also_b2_1() {}"), [""; 0]);
-        for other in ["fn b2_10_works() {}", "/// AB2.1, B2.11", "fn works() {}"] {
-            assert_eq!(found(row, 1, other).len(), 1, "{other}");
+    fn named_test_must_be_defined_in_cited_file() {
+        let missing = ["no cited file defines the test works"];
+        assert_eq!(found(ROW, 1, SOURCE), [""; 0]);
+        assert_eq!(found(ROW, 1, "  #[tokio::test]\n  async fn works() {}"), [""; 0]);
+        for other in [
+            "#[test]\nfn works_too() {}\nfn works() {}",
+            "#[test]\n// fn works() {}",
+        ] {
+            assert_eq!(found(ROW, 1, other), missing, "{other}");
         }
-        assert_eq!(found("| B2.1 | a | ✓ | etcd3 |", 1, "").len(), 1, "no file");
-        assert_eq!(found("| B2.1 | a | no |  |", 0, ""), [""; 0]);
+        assert_eq!(found("✓ | `works`", 1, SOURCE), missing);
+    }
+
+    #[test]
+    fn ticked_row_needs_test_or_script_with_its_number() {
+        assert_eq!(found("✓ | `scripts/a.sh`", 1, "# B2.1."), [""; 0]);
+        assert_eq!(found("✓ | `scripts/a.sh`", 1, "# AB2.1, B2.11"), [NO_TEST]);
+        assert_eq!(
+            found("✓ | `almadia-x/a.rs`; `scripts/a.sh`", 1, "B2.1"),
+            [NO_TEST]
+        );
+        assert_eq!(found("✓ | etcd3", 1, ""), [NO_TEST]);
+        assert_eq!(found("no | ", 0, ""), [""; 0]);
     }
 
     #[test]
     fn cited_files_must_exist() {
-        let row = "| B2.1 | a | ✓ | `almadia-x/tests/a.rs`; `almadia-x/src/gone.rs`; etcdctl `01-gone` |";
         assert_eq!(
-            found(row, 1, "B2.1"),
+            found("no | `almadia-x/src/gone.rs`; etcdctl `01-gone`", 0, ""),
             [
                 "there is no crates/almadia-x/src/gone.rs",
                 "there is no scripts/interop/etcdctl/cases/01-gone.case"
@@ -154,10 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn ticked_row_count_must_match() {
-        assert_eq!(
-            found("| B2.1 | a | ✓ | `almadia-x/tests/a.rs` |", 2, "B2.1").len(),
-            1
-        );
+    fn stated_count_must_match_ticked_rows() {
+        assert_eq!(found(ROW, 2, SOURCE).len(), 1);
     }
 }
