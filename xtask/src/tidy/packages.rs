@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 /// Raised with decisions 0006 (from 25 and 250: passwords, signed tokens), 0008 (TLS), 0010 (hyper, metrics, gzip), 0016 (S3),
 /// 0019 (archives, DNS, Huffman coding), 0021 (age), 0026 (Kubernetes schemas, CBOR) and 0027 (OpenTelemetry, completions).
 const DIRECT_BELOW: usize = 60;
-const LOCKED_BELOW: usize = 475;
+/// Third-party packages only, so that splitting a crate of the workspace does not count.
+const LOCKED_BELOW: usize = 451;
 
 /// Checks that both counts are below their bounds.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
@@ -35,10 +36,10 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     }
     let locked = checkout
         .text("Cargo.lock")
-        .map_or(0, |lock| lock.matches("[[package]]").count());
+        .map_or(0, |lock| lock.matches("\nsource = ").count());
     if locked >= LOCKED_BELOW {
         let message = format!(
-            "{locked} packages, but fewer than {LOCKED_BELOW} are allowed: `cargo tree` shows where they come from"
+            "{locked} third-party packages, but fewer than {LOCKED_BELOW} are allowed: `cargo tree` shows where they come from"
         );
         problems.push(Problem::new("Cargo.lock", 1, message));
     }
@@ -73,9 +74,10 @@ mod tests {
     }
 
     #[test]
-    fn locked_packages_are_counted() {
-        let lock = "[[package]]\nname = \"x\"\n".repeat(LOCKED_BELOW);
+    fn only_third_party_locked_packages_are_counted() {
+        let lock = "[[package]]\nsource = \"registry\"\n".repeat(LOCKED_BELOW);
         assert_eq!(check(&Checkout::of(&[("Cargo.lock", &lock)])).len(), 1);
-        assert_eq!(check(&Checkout::of(&[("Cargo.lock", &lock[12..])])), []);
+        let one_local = lock.replacen("source", "name", 1);
+        assert_eq!(check(&Checkout::of(&[("Cargo.lock", &one_local)])), []);
     }
 }
