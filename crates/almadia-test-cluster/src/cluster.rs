@@ -5,7 +5,7 @@ use crate::{GROUP, TestStorage, random};
 use almadia_command::{ClusterId, ClusterVersion, MemberId};
 use almadia_consensus::{Lane, PeerAddress};
 use almadia_disk::{Disk, MemDisk, SplitDisk};
-use almadia_member::identity::{Identity, InitialMember};
+use almadia_identity::{Identity, InitialMember};
 use almadia_member::node::{ForceNewCluster, Node, NodeError, NodeOptions, PeerIdentity, Random};
 use almadia_member::{Limits, Member, Standing, WallClock};
 use std::collections::{BTreeMap, BTreeSet};

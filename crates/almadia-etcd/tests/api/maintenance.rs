@@ -310,7 +310,7 @@ async fn snapshot_ends_with_checksum() {
             .unwrap();
     }
     let saved = snapshot(&mut server, tonic::Request::new(pb::SnapshotRequest {})).await;
-    let (_, state) = almadia_etcd::snapshot::EtcdSnapshot::open(std::io::Cursor::new(saved)).unwrap();
+    let (_, state) = almadia_snapshot::etcd::EtcdSnapshot::open(std::io::Cursor::new(saved)).unwrap();
     assert_eq!(state.revision.get(), 201);
 
     // The request that `almadia snapshot save` of 0.1.0 sends.

@@ -2,8 +2,8 @@
 
 use almadia_command::{ClusterId, MemberId, Range};
 use almadia_disk::{Loss, MemDisk};
+use almadia_identity::Identity;
 use almadia_member::Member;
-use almadia_member::identity::Identity;
 use almadia_member::node::ForceNewCluster;
 use almadia_test_cluster::{TestCluster, TestStorage, delete, get, put};
 use std::time::Duration;

@@ -4,7 +4,7 @@
 
 use almadia_command::{GroupId, MemberId};
 use almadia_disk::{Disk, MemDisk};
-use almadia_member::restoring::{Restored, RestoringError, Wishes, restore};
+use almadia_identity::restore::{Restored, RestoringError, Wishes, restore};
 use almadia_store::disk::Archive;
 use almadia_test_cluster::{TestCluster, get, put};
 use std::collections::BTreeMap;

@@ -7,9 +7,9 @@ use almadia_command::{
     RoleGrantPermission, RoleName, Term, Ticket, Txn, UserAdd, UserRole,
 };
 use almadia_disk::{Disk, MemDisk};
+use almadia_identity::{IDENT_FILE, Identity};
 use almadia_member::bootstrap::{Ask, Frame};
 use almadia_member::hello::{self, Hello};
-use almadia_member::identity::{IDENT_FILE, Identity};
 use almadia_store::View;
 use almadia_store::disk::{ArchiveSource, Keeper, Options};
 use almadia_wal::{Entry, EntryKind, Wal};

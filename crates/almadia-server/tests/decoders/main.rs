@@ -11,9 +11,9 @@ mod corpus;
 
 use almadia_command::{Command, Proposal};
 use almadia_disk::{Disk, DiskFile, MemDisk};
+use almadia_identity::{IDENT_FILE, Identity};
 use almadia_member::bootstrap::Frame;
 use almadia_member::hello;
-use almadia_member::identity::{IDENT_FILE, Identity};
 use almadia_member::naming::{MEMBERS_MAX, Naming};
 use almadia_server::target_size::{size_after, size_of};
 use almadia_server::url::ClientUrl;

@@ -5,7 +5,7 @@
 mod replicas;
 
 use almadia_disk::MemDisk;
-use almadia_member::identity::Identity;
+use almadia_identity::Identity;
 use almadia_member::node::Ending;
 use almadia_test_cluster::{Pods, get, put};
 use std::collections::BTreeMap;

@@ -2,9 +2,9 @@
 
 use super::A_WHILE;
 use almadia_command::MemberId;
+use almadia_identity::Identity;
 use almadia_member::Member;
 use almadia_member::bootstrap::{Admission, Admittance, Ask};
-use almadia_member::identity::Identity;
 use almadia_member::membership::MembershipRefusal;
 use almadia_member::node::Ending;
 use almadia_test_cluster::{Pods, ProcessId, REPLICA, get, put};

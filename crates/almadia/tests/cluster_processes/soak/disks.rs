@@ -6,10 +6,10 @@
 use super::harness::{Load, Soak, seconds};
 use super::workload::new_rng;
 use crate::deployment::{Deployment, PATIENCE};
-use almadia::demo::client::MemberClient;
 use almadia_etcd::proto::etcdserverpb::PutRequest;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_test_support::skipped;
+use almadia_testbed::client::MemberClient;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -4,7 +4,7 @@
 //! calls to one member.
 
 use super::recorder::Recorder;
-use almadia::commands::meaning::{Meaning, meaning};
+use almadia_client::error_class::{ErrorClass, classify};
 use almadia_sim::clients::call::call;
 use almadia_sim::history::compare::{CompareResult, TargetUnion};
 use almadia_sim::history::request_op::Request::{RequestPut, RequestRange};
@@ -89,7 +89,7 @@ pub async fn run(
 /// Returns the outcome of a call that ended with this error.
 fn outcome(status: &Status) -> Outcome {
     match Refusal::of(status.message()) {
-        Refusal::Other(_) if meaning(status) == Meaning::Unknown => Outcome::Unknown,
+        Refusal::Other(_) if classify(status) == ErrorClass::Unknown => Outcome::Unknown,
         Refusal::Other(text) => Outcome::Refused(Refusal::Other(format!("{:?}: {text}", status.code()))),
         known => Outcome::Refused(known),
     }
