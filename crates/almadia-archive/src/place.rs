@@ -29,7 +29,7 @@ const UNFINISHED: &str = ".almadia-unfinished-";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 /// A backup location.
-pub enum Place {
+pub enum BackupLocation {
     /// A local path.
     Directory(PathBuf),
     /// A path in an S3 bucket.
@@ -47,7 +47,7 @@ pub fn time_ms(name: &str) -> Option<i64> {
     Some(time.ok()?.and_utc().timestamp_millis())
 }
 
-impl Place {
+impl BackupLocation {
     /// Opens a path or an `s3://` URL.
     pub fn open(place: &Path, retry_for: Duration) -> Result<Self, CommandError> {
         let text = place.to_string_lossy();
@@ -94,7 +94,7 @@ impl Place {
         }
     }
 
-    /// An empty file for [`Place::store`] that only its owner can read.
+    /// An empty file for [`BackupLocation::store`] that only its owner can read.
     pub fn stage(&self) -> Result<NamedTempFile, CommandError> {
         let directory = match self {
             Self::Directory(path) => path.clone(),
@@ -200,7 +200,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for BackupLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(path) => path.display().fmt(f),
@@ -246,8 +246,8 @@ mod tests {
     use super::*;
     use std::time::SystemTime;
 
-    fn open(path: impl AsRef<Path>) -> Result<Place, CommandError> {
-        Place::open(path.as_ref(), Duration::ZERO)
+    fn open(path: impl AsRef<Path>) -> Result<BackupLocation, CommandError> {
+        BackupLocation::open(path.as_ref(), Duration::ZERO)
     }
 
     #[tokio::test]

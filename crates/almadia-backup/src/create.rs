@@ -6,7 +6,7 @@ use almadia_archive::Deletion;
 use almadia_archive::archive::{self, Catalog};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::{Recipients, SUFFIX};
-use almadia_archive::place::{self, Place};
+use almadia_archive::place::{self, BackupLocation};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, tell_line};
@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::download::DownloadArguments;
 
 pub(crate) async fn run(
-    place: &Place,
+    place: &BackupLocation,
     keep: Option<NonZeroUsize>,
     download: DownloadArguments,
     recipients: &Recipients,
@@ -68,7 +68,7 @@ pub(crate) async fn run(
 }
 
 /// Whether the newest backup or the archive's last timeline is encrypted. The job may lack permission to list the archive.
-async fn is_encrypted(place: &Place, newest: Option<&String>) -> bool {
+async fn is_encrypted(place: &BackupLocation, newest: Option<&String>) -> bool {
     let catalog = Catalog::load(&place.subfolder(archive::FOLDER))
         .await
         .unwrap_or_default();

@@ -3,7 +3,7 @@
 use almadia_archive::archive::{Archive, Interval, Transition};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::IdentityArguments;
-use almadia_archive::place::Place;
+use almadia_archive::place::BackupLocation;
 use almadia_archive::point::format_time;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, table, tell_line};
@@ -23,7 +23,7 @@ const INTERVAL_TITLES: [&str; 8] = [
 ];
 
 /// Lists a location. This reads only names, so it needs no private key.
-pub(crate) async fn list(place: &Place) -> Result<Report, CommandError> {
+pub(crate) async fn list(place: &BackupLocation) -> Result<Report, CommandError> {
     let backups = place.list().await?;
     let row = |(name, bytes): (&String, &u64)| vec![name.clone(), size(bytes.cast_signed())];
     let mut text = table(&["NAME", "SIZE"], &Vec::from_iter(backups.iter().map(row)));
@@ -51,7 +51,10 @@ pub(crate) async fn list(place: &Place) -> Result<Report, CommandError> {
 }
 
 /// Verifies the whole archive, and the newest backup.
-pub(crate) async fn verify(place: &Place, identity: &IdentityArguments) -> Result<Report, CommandError> {
+pub(crate) async fn verify(
+    place: &BackupLocation,
+    identity: &IdentityArguments,
+) -> Result<Report, CommandError> {
     let Some(archive) = Archive::find(place, identity).await? else {
         return verify_backup(place, identity).await;
     };
@@ -77,10 +80,10 @@ pub(crate) async fn verify(place: &Place, identity: &IdentityArguments) -> Resul
     Ok(report)
 }
 
-async fn verify_backup(place: &Place, identity: &IdentityArguments) -> Result<Report, CommandError> {
+async fn verify_backup(place: &BackupLocation, identity: &IdentityArguments) -> Result<Report, CommandError> {
     let identities = identity.load()?;
     // Only a download and a decrypted copy need a temporary directory.
-    let needs_scratch = matches!(place, Place::Bucket(_)) || !identities.is_empty();
+    let needs_scratch = matches!(place, BackupLocation::Bucket(_)) || !identities.is_empty();
     let scratch = needs_scratch.then(TempDir::new).transpose();
     let scratch = scratch.map_err(cannot_use(&std::env::temp_dir()))?;
     let scratch = scratch.as_ref().map_or(".".as_ref(), TempDir::path);

@@ -15,11 +15,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almadia_archive::encryption::{IdentityArguments, RecipientArguments};
-use almadia_archive::place::Place;
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_archive::place::BackupLocation;
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
-use almadia_client::global::Global;
+use almadia_client::global::GlobalOptions;
 use almadia_client::interrupt::Interrupt;
 use almadia_client::login::{Login, LoginArguments};
 use almadia_client::output::{Report, tell_line};
@@ -100,7 +100,7 @@ enum Task {
 }
 
 /// Runs the command.
-pub fn run(arguments: &BackupArguments, global: &Global, login: &LoginArguments) -> ExitCode {
+pub fn run(arguments: &BackupArguments, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
     // The S3 client logs each retry. `follow` logs its failures itself, and less often.
     let is_following = matches!(arguments.command, Command::Follow(_));
     let levels = Targets::new().with_default(Level::INFO).with_target(
@@ -122,7 +122,7 @@ pub fn run(arguments: &BackupArguments, global: &Global, login: &LoginArguments)
 }
 
 async fn execute(arguments: &BackupArguments, cluster: &Cluster) -> Result<Report, CommandError> {
-    let open = |place| Place::open(place, arguments.retry_for);
+    let open = |place| BackupLocation::open(place, arguments.retry_for);
     match &arguments.command {
         Command::Create {
             place,
@@ -177,7 +177,7 @@ async fn report(cluster: &Cluster, task: Task, has_failed: bool) {
         is_drill: task == Task::Verify,
         has_failed,
     };
-    let sent = cluster.call(Repeat::Freely, |channel| async move {
+    let sent = cluster.call(RetryPolicy::Freely, |channel| async move {
         AdminClient::new(channel).report_backup(result).await
     });
     if let Err(error) = sent.await {

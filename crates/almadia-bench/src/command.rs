@@ -1,10 +1,10 @@
 //! Parses and runs the whole command line of `almadia bench`.
 //!
-//! `BenchArguments` and `Special` are exhaustive public types, so further flags and subcommands are added here.
+//! `BenchArguments` and `SpecialBenchmark` are exhaustive public types, so further flags and subcommands are added here.
 
 use std::process::ExitCode;
 
-use almadia_client::global::Global;
+use almadia_client::global::GlobalOptions;
 use almadia_client::login::LoginArguments;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
@@ -40,7 +40,7 @@ struct ArrivalArguments {
 
 impl BenchCommand {
     /// Runs the benchmark as a user that needs read and write permission for the prefix `almadia-bench`.
-    pub fn run(&self, global: &Global, login: &LoginArguments) -> ExitCode {
+    pub fn run(&self, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
         match &self.0 {
             Selection::Workloads(arguments, more) => {
                 crate::run_with_arrivals(arguments, more.arrivals, global, login)

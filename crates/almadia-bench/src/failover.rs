@@ -16,11 +16,11 @@ use super::statistics::median;
 use super::target::Target;
 use super::workload::Spec;
 use super::workload::kind::Kind;
-use super::workload::plain::Plain;
+use super::workload::plain::SimpleWorkload;
 use super::workload::values::Values;
 use almadia_client::error::{CommandError, EXIT_FAILED};
 use almadia_client::foreground::Foreground;
-use almadia_client::global::{Address, Global, duration};
+use almadia_client::global::{Address, GlobalOptions, duration};
 use almadia_client::login::LoginArguments;
 use almadia_client::output::{Report, tell};
 use almadia_testbed::writers::longest_silence;
@@ -82,7 +82,7 @@ impl Gap {
 /// Runs the measurement.
 pub fn run(
     arguments: &FailoverArguments,
-    global: &Global,
+    global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
     let mut target = Target::new("cluster", &global.endpoints, &arguments.pids, global, login)?;
@@ -167,8 +167,13 @@ fn measure(arguments: &FailoverArguments, target: &Target, leader: usize) -> Res
     let pid = Pid::from_raw(target.pids[leader].cast_signed())
         .ok_or_else(|| CommandError::usage("0 is not a valid process ID"))?;
     let (load, killed) = std::thread::scope(|scope| {
-        let running =
-            scope.spawn(|| load::run_as(target.token(), &plan, &mut Plain::new(spec, 0, CLIENTS_MAX, 1)));
+        let running = scope.spawn(|| {
+            load::run_as(
+                target.token(),
+                &plan,
+                &mut SimpleWorkload::new(spec, 0, CLIENTS_MAX, 1),
+            )
+        });
         std::thread::sleep(kill_at.saturating_duration_since(Instant::now()));
         let killed = Instant::now();
         let outcome = kill_process(pid, Signal::KILL);

@@ -14,7 +14,7 @@ const DONE_MAX: Duration = Duration::from_secs(600);
 
 /// A positional argument, which selects one workload, all workloads, or one disturbance.
 #[derive(Clone, Debug)]
-pub enum Word {
+pub enum WorkloadSelector {
     /// One or more workloads.
     Loads(Vec<Kind>),
     /// A disturbance of writes.
@@ -22,15 +22,15 @@ pub enum Word {
 }
 
 /// Returns the parser for workload and disturbance names.
-pub fn words() -> impl TypedValueParser<Value = Word> {
+pub fn words() -> impl TypedValueParser<Value = WorkloadSelector> {
     let kinds = possible_values::<Kind>();
     let all = PossibleValue::new("all").help("All of the workloads above, in sequence");
     let disturbances = possible_values::<Disturbance>();
     PossibleValuesParser::new(kinds.chain([all]).chain(disturbances)).map(|word| {
-        let disturbance = Disturbance::from_str(&word, false).map(Word::Disturbance);
+        let disturbance = Disturbance::from_str(&word, false).map(WorkloadSelector::Disturbance);
         disturbance.unwrap_or_else(|_| {
             let kind = Kind::from_str(&word, false);
-            Word::Loads(kind.map_or_else(|_| Kind::ALL.to_vec(), |kind| vec![kind]))
+            WorkloadSelector::Loads(kind.map_or_else(|_| Kind::ALL.to_vec(), |kind| vec![kind]))
         })
     })
 }
@@ -91,13 +91,15 @@ mod tests {
         let read = |word: &str| {
             let command = clap::Command::new("x").arg(clap::Arg::new("word").value_parser(words()));
             let mut matches = command.try_get_matches_from(["x", word]).ok()?;
-            matches.remove_one::<Word>("word")
+            matches.remove_one::<WorkloadSelector>("word")
         };
-        assert!(matches!(read("keepalive"), Some(Word::Loads(kinds)) if kinds == [Kind::Keepalive]));
-        assert!(matches!(read("all"), Some(Word::Loads(kinds)) if kinds == Kind::ALL));
+        assert!(
+            matches!(read("keepalive"), Some(WorkloadSelector::Loads(kinds)) if kinds == [Kind::Keepalive])
+        );
+        assert!(matches!(read("all"), Some(WorkloadSelector::Loads(kinds)) if kinds == Kind::ALL));
         assert!(matches!(
             read("slow-watcher"),
-            Some(Word::Disturbance(Disturbance::SlowWatcher))
+            Some(WorkloadSelector::Disturbance(Disturbance::SlowWatcher))
         ));
         assert!(read("fly").is_none());
     }

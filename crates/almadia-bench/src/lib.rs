@@ -1,7 +1,7 @@
 //! Benchmarks any etcd v3 cluster, or compares two: `almadia bench`.
 //!
 //! Each workload `Kind` runs as a `Slice` against a `Target`. Slices are aggregated into a `Summary`, and summaries
-//! into a table. A `Disturbance` runs as a `Course`, which measures writes before and during it. `engine` generates the
+//! into a table. A `Disturbance` runs as a `DisturbanceRun`, which measures writes before and during it. `engine` generates the
 //! load. The benchmark reports measurements without applying thresholds.
 
 mod command;
@@ -28,12 +28,15 @@ use std::time::Duration;
 
 pub use self::command::BenchCommand;
 use self::engine::load::Arrivals;
-use self::flags::{SingleFlags, Word, words};
+use self::flags::{SingleFlags, WorkloadSelector, words};
 use self::target::Receiver;
 use almadia_client::error::CommandError;
-use almadia_client::global::{Global, duration};
+use almadia_client::global::{GlobalOptions, duration};
 use almadia_client::login::LoginArguments;
 use almadia_client::output::Report;
+
+#[doc(hidden)]
+pub use self::SpecialBenchmark as Special;
 
 /// The largest value: a message must fit the initial window of an HTTP/2 stream.
 const VALUE_BYTES_MAX: u64 = 60_000;
@@ -63,10 +66,10 @@ Examples:
 pub struct BenchArguments {
     /// Other measurements.
     #[command(subcommand)]
-    pub special: Option<Special>,
+    pub special: Option<SpecialBenchmark>,
     /// Workloads to run [default: put].
     #[arg(value_name = "LOAD", value_parser = words())]
-    pub words: Vec<Word>,
+    pub words: Vec<WorkloadSelector>,
     /// Numbers of concurrent clients to test, each with one request in flight [default: depends on the
     /// workload].
     #[arg(long, value_delimiter = ',', value_name = "N,…", value_parser = clap::value_parser!(u32).range(1..=65_536))]
@@ -140,7 +143,7 @@ pub struct BenchArguments {
 
 /// Measurements that are not a load.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub enum Special {
+pub enum SpecialBenchmark {
     /// Kill the leader and measure how long writes are unavailable.
     Failover(failover::FailoverArguments),
 }
@@ -157,29 +160,29 @@ fn rate(text: &str) -> Result<f64, String> {
 }
 
 /// Runs the benchmark.
-pub fn run(arguments: &BenchArguments, global: &Global) -> ExitCode {
+pub fn run(arguments: &BenchArguments, global: &GlobalOptions) -> ExitCode {
     run_as(arguments, global, &LoginArguments::default())
 }
 
 /// Runs the benchmark as a user that needs read and write permission for the prefix `almadia-bench`.
-pub fn run_as(arguments: &BenchArguments, global: &Global, login: &LoginArguments) -> ExitCode {
+pub fn run_as(arguments: &BenchArguments, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
     run_with_arrivals(arguments, Arrivals::Even, global, login)
 }
 
 fn run_with_arrivals(
     arguments: &BenchArguments,
     arrivals: Arrivals,
-    global: &Global,
+    global: &GlobalOptions,
     login: &LoginArguments,
 ) -> ExitCode {
     let outcome = match &arguments.special {
-        Some(Special::Failover(arguments)) => failover::run(arguments, global, login),
+        Some(SpecialBenchmark::Failover(arguments)) => failover::run(arguments, global, login),
         None => run::run(arguments, arrivals, global, login),
     };
     finish(outcome, global)
 }
 
-fn finish(outcome: Result<Report, CommandError>, global: &Global) -> ExitCode {
+fn finish(outcome: Result<Report, CommandError>, global: &GlobalOptions) -> ExitCode {
     let printed = outcome.and_then(|report| {
         report.print(global.output)?;
         Ok::<u8, CommandError>(report.exit_code)

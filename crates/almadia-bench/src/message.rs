@@ -167,7 +167,7 @@ pub fn watch(out: &mut Vec<u8>, watch: &Watch<'_>) {
 
 /// A `WatchResponse` without its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WatchAnswer<'a> {
+pub struct WatchResponseSummary<'a> {
     /// The watch ID.
     pub watch_id: u64,
     /// The watch was created.
@@ -181,8 +181,8 @@ pub struct WatchAnswer<'a> {
 }
 
 /// Reads a `WatchResponse` except for its events.
-pub fn watch_answer(answer: &[u8]) -> WatchAnswer<'_> {
-    let mut read = WatchAnswer::default();
+pub fn watch_answer(answer: &[u8]) -> WatchResponseSummary<'_> {
+    let mut read = WatchResponseSummary::default();
     for field in fields(answer) {
         match field {
             (2, Field::Number(id)) => read.watch_id = id,

@@ -140,7 +140,7 @@ fn parses_watch_responses() {
         ..WatchResponse::default()
     }
     .encode_to_vec();
-    let expected = WatchAnswer {
+    let expected = WatchResponseSummary {
         watch_id: 0,
         is_created: true,
         is_canceled: true,

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::process::Usage;
-use super::summary::{Figures, Summary};
+use super::summary::{ClusterMetrics, Summary};
 use almadia_client::output::{column_widths, size};
 
 /// The results of one load.
@@ -17,7 +17,7 @@ pub struct Cell {
     /// The name and summary of each cluster.
     pub sides: Vec<(String, Summary)>,
     /// The first cluster's metrics divided by the second's, if two are compared.
-    pub ratios: Option<Figures>,
+    pub ratios: Option<ClusterMetrics>,
 }
 
 /// The memory usage of a cluster's processes at the end of the run.
@@ -180,7 +180,7 @@ fn front(cell: &Cell, is_first: bool, side: &str) -> Vec<String> {
     vec![cell.workload.clone(), cell.clients.to_string(), side.to_owned()]
 }
 
-fn figures(figures: &Figures, is_ratio: bool) -> Vec<String> {
+fn figures(figures: &ClusterMetrics, is_ratio: bool) -> Vec<String> {
     let all = [
         figures.per_second,
         figures.server_cpu_us,
@@ -208,7 +208,7 @@ pub fn number(value: f64, is_ratio: bool) -> String {
     if is_ratio { format!("{text}×") } else { text }
 }
 
-fn figures_json(figures: &Figures) -> Value {
+fn figures_json(figures: &ClusterMetrics) -> Value {
     json!({
         "ops_per_second": figures.per_second,
         "server_cpu_us_per_op": figures.server_cpu_us,
@@ -245,10 +245,10 @@ mod tests {
     #[test]
     fn formats_results() {
         let side = |per_second| Summary {
-            figures: Figures {
+            figures: ClusterMetrics {
                 per_second: Some(per_second),
                 p50_ms: Some(1.0),
-                ..Figures::default()
+                ..ClusterMetrics::default()
             },
             operations: 10,
             failures: [("gRPC code 14: no leader".to_owned(), 2)].into(),
@@ -262,9 +262,9 @@ mod tests {
                 ("almadia".to_owned(), side(300.0)),
                 ("etcd".to_owned(), side(100.0)),
             ],
-            ratios: Some(Figures {
+            ratios: Some(ClusterMetrics {
                 per_second: Some(3.0),
-                ..Figures::default()
+                ..ClusterMetrics::default()
             }),
         };
         let text = table(&[cell]);

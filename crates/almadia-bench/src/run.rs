@@ -18,7 +18,7 @@ use super::workload::kind::Kind;
 use super::workload::preload::Preload;
 use almadia_client::error::{CommandError, EXIT_FAILED};
 use almadia_client::foreground::Foreground;
-use almadia_client::global::{Address, Global};
+use almadia_client::global::{Address, GlobalOptions};
 use almadia_client::login::LoginArguments;
 use almadia_client::output::{Report, tell};
 
@@ -29,7 +29,7 @@ const PRELOAD_CLIENTS: usize = 8;
 pub fn run(
     arguments: &BenchArguments,
     arrivals: Arrivals,
-    global: &Global,
+    global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
     let mut bench = Bench {
@@ -96,7 +96,7 @@ fn render(cells: &[Cell], disturbed: &[disturbance::table::Cell], memory: &[Memo
 
 fn targets(
     arguments: &BenchArguments,
-    global: &Global,
+    global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Vec<Target>, CommandError> {
     let mut targets = vec![
@@ -265,7 +265,7 @@ impl Bench<'_> {
             self.log_in()?;
             for at in order(self.targets.len(), round) {
                 let target = &self.targets[at];
-                let course = disturbance::Course {
+                let course = disturbance::DisturbanceRun {
                     target,
                     foreground: &self.foreground,
                     places: self.places(target, clients)?,

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use super::BenchArguments;
 use super::disturbance::Disturbance;
-use super::flags::Word;
+use super::flags::WorkloadSelector;
 use super::target::Receiver;
-use super::watchers::Watching;
+use super::watchers::WatchOptions;
 use super::workload::kind::Kind;
 use super::workload::values::Values;
 use super::workload::{KEY_PREFIX, KEY_PREFIX_END, STAMP_BYTES, Spec, kube};
@@ -59,8 +59,8 @@ impl BenchArguments {
     /// Returns the selected disturbances.
     pub fn disturbances(&self) -> Vec<Disturbance> {
         let named = self.words.iter().filter_map(|word| match word {
-            Word::Disturbance(disturbance) => Some(*disturbance),
-            Word::Loads(_) => None,
+            WorkloadSelector::Disturbance(disturbance) => Some(*disturbance),
+            WorkloadSelector::Loads(_) => None,
         });
         named.collect()
     }
@@ -113,9 +113,9 @@ impl BenchArguments {
     }
 
     /// The watchers that run during the load.
-    pub fn watching(&self, shape: Shape) -> Watching {
+    pub fn watching(&self, shape: Shape) -> WatchOptions {
         let is_kube = shape.kind == Kind::Kube;
-        Watching {
+        WatchOptions {
             watchers: shape.watchers,
             per_stream: usize::from(self.single.watches_per_stream),
             ranges: match is_kube {
@@ -147,7 +147,9 @@ impl BenchArguments {
         }
         let mut kinds: Vec<Kind> = Vec::new();
         for word in &self.words {
-            let Word::Loads(named) = word else { continue };
+            let WorkloadSelector::Loads(named) = word else {
+                continue;
+            };
             for kind in named {
                 if !kinds.contains(kind) {
                     kinds.push(*kind);

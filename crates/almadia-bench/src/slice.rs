@@ -9,7 +9,7 @@ use super::engine::load::{self, Arrivals, Load, Plan, Window, Workload};
 use super::process::{Usage, disks_written_bytes};
 use super::revision_digest::RevisionDigest;
 use super::target::Target;
-use super::watchers::{self, Board, Expected, Watching};
+use super::watchers::{self, Expected, SharedWatchState, WatchOptions};
 use super::workload::{self, Spec};
 use almadia_client::error::CommandError;
 use almadia_client::global::Address;
@@ -35,7 +35,7 @@ pub struct Slice {
     /// Duration of the measurement.
     pub duration: Duration,
     /// The watchers of the load's writes, and their connections.
-    pub watching: Option<(Watching, Vec<Address>)>,
+    pub watching: Option<(WatchOptions, Vec<Address>)>,
 }
 
 /// The result of a slice.
@@ -78,7 +78,7 @@ pub fn run(
     let Some((watching, places)) = &slice.watching else {
         return Ok(calls(slice, target, connections, seed, None)?.0);
     };
-    let board = Board::default();
+    let board = SharedWatchState::default();
     let (mut result, events) = std::thread::scope(|scope| {
         let listening =
             scope.spawn(|| watchers::run(watching, target.token(), places, slice.spec.stamps_from, &board));
@@ -103,7 +103,7 @@ pub fn run(
     Ok(result)
 }
 
-fn wait_for_watchers(watching: &Watching, board: &Board) -> Result<(), CommandError> {
+fn wait_for_watchers(watching: &WatchOptions, board: &SharedWatchState) -> Result<(), CommandError> {
     let until = Instant::now() + WATCHING_MAX;
     while board.created() < watching.watchers {
         if board.is_broken() || Instant::now() > until {
@@ -124,7 +124,7 @@ fn calls(
     target: &Target,
     connections: &[Address],
     seed: u64,
-    board: Option<&Board>,
+    board: Option<&SharedWatchState>,
 ) -> Result<(SliceResult, Vec<RevisionDigest>), CommandError> {
     let from = Instant::now() + slice.warm_up;
     let window = Window {

@@ -9,7 +9,7 @@ use super::statistics::{median, ratio};
 
 /// The metrics of one cluster, or the ratios between two.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Figures {
+pub struct ClusterMetrics {
     /// Operations per second.
     pub per_second: Option<f64>,
     /// CPU time of all members per operation, in microseconds.
@@ -36,7 +36,7 @@ pub struct Figures {
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// The medians over all slices.
-    pub figures: Figures,
+    pub figures: ClusterMetrics,
     /// Total number of measured operations.
     pub operations: u64,
     /// All failures by reason.
@@ -50,8 +50,8 @@ impl Summary {
     pub fn of(slices: &[SliceResult]) -> Self {
         let mut all = Load::empty();
         slices.iter().for_each(|slice| all.add(&slice.load));
-        let each: Vec<Figures> = slices.iter().map(Figures::of).collect();
-        let mut figures = Figures::combine(&each);
+        let each: Vec<ClusterMetrics> = slices.iter().map(ClusterMetrics::of).collect();
+        let mut figures = ClusterMetrics::combine(&each);
         figures.max_ms = each.iter().filter_map(|one| one.max_ms).reduce(f64::max);
         Self {
             figures,
@@ -65,7 +65,7 @@ impl Summary {
     }
 }
 
-impl Figures {
+impl ClusterMetrics {
     /// Computes the metrics of one slice.
     pub fn of(slice: &SliceResult) -> Self {
         if slice.load.operations == 0 {
@@ -127,14 +127,14 @@ impl Figures {
 }
 
 /// The median, over all rounds, of the ratios between neighbouring slices.
-pub fn ratios(subject: &[SliceResult], reference: &[SliceResult]) -> Figures {
+pub fn ratios(subject: &[SliceResult], reference: &[SliceResult]) -> ClusterMetrics {
     assert_eq!(subject.len(), reference.len(), "slices run in pairs");
-    let each: Vec<Figures> = subject
+    let each: Vec<ClusterMetrics> = subject
         .iter()
         .zip(reference)
-        .map(|(a, b)| Figures::of(a).over(&Figures::of(b)))
+        .map(|(a, b)| ClusterMetrics::of(a).over(&ClusterMetrics::of(b)))
         .collect();
-    Figures::combine(&each)
+    ClusterMetrics::combine(&each)
 }
 
 #[cfg(test)]
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn computes_per_operation_metrics() {
-        let figures = Figures::of(&slice(1_000, 4, 20));
+        let figures = ClusterMetrics::of(&slice(1_000, 4, 20));
         assert_eq!(figures.per_second, Some(500.0));
         assert_eq!(figures.server_cpu_us, Some(20.0));
         assert_eq!(
@@ -169,7 +169,7 @@ mod tests {
         );
         assert_eq!(figures.generator_cpu_us, Some(1.0));
         assert!((figures.p99_ms.expect("some") - 4.0).abs() < 0.01);
-        assert_eq!(Figures::of(&slice(0, 1, 1)).p50_ms, None);
+        assert_eq!(ClusterMetrics::of(&slice(0, 1, 1)).p50_ms, None);
     }
 
     /// The ratio is unaffected when background load slows down both clusters in a round.

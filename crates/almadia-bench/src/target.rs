@@ -10,9 +10,9 @@ use almadia_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, RangeRe
 
 use super::process::disks_written_bytes;
 use super::workload::{self, kube, leases};
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
-use almadia_client::global::{Address, Global};
+use almadia_client::global::{Address, GlobalOptions};
 use almadia_client::login::{Login, LoginArguments};
 use almadia_testbed::remote::{RemoteCluster, claimed_leader};
 
@@ -48,10 +48,10 @@ impl Target {
         name: &str,
         endpoints: &[String],
         pids: &[u32],
-        flags: &Global,
+        flags: &GlobalOptions,
         login: &LoginArguments,
     ) -> Result<Self, CommandError> {
-        let flags = Global {
+        let flags = GlobalOptions {
             endpoints: endpoints.to_vec(),
             ..flags.clone()
         };
@@ -176,7 +176,7 @@ impl Target {
     async fn range(&self, message: RangeRequest) -> Result<RangeResponse, CommandError> {
         let answer = self
             .client()
-            .ask(Repeat::Freely, message, KvClient::range)
+            .ask(RetryPolicy::Freely, message, KvClient::range)
             .await?;
         Ok(answer.into_inner())
     }
@@ -189,7 +189,7 @@ impl Target {
         };
         let client = self.client().with_attempt_max(limit, limit);
         client
-            .ask(Repeat::OnlyIfNotCarriedOut, message, KvClient::compact)
+            .ask(RetryPolicy::OnlyIfNotCarriedOut, message, KvClient::compact)
             .await?;
         Ok(())
     }
@@ -223,7 +223,7 @@ impl Target {
                 prev_kv: false,
             };
             client
-                .ask(Repeat::Freely, message, KvClient::delete_range)
+                .ask(RetryPolicy::Freely, message, KvClient::delete_range)
                 .await?;
         }
         Ok(())

@@ -24,7 +24,7 @@ pub type KeyRange = (&'static [u8], &'static [u8]);
 
 /// The watchers and their keys.
 #[derive(Clone, Debug)]
-pub struct Watching {
+pub struct WatchOptions {
     /// The number of watchers.
     pub watchers: usize,
     /// Watches on each stream.
@@ -50,7 +50,7 @@ pub enum Expected {
 
 /// The state shared by watchers and writers.
 #[derive(Debug, Default)]
-pub struct Board {
+pub struct SharedWatchState {
     /// The measurement window.
     pub window: OnceLock<Window>,
     /// Set when all writes have ended.
@@ -60,7 +60,7 @@ pub struct Board {
     is_broken: AtomicBool,
 }
 
-impl Board {
+impl SharedWatchState {
     /// The number of watches that the server has created.
     pub fn created(&self) -> usize {
         self.created.load(Ordering::Acquire)
@@ -81,11 +81,11 @@ impl Board {
 /// window as operations, and missing or incorrect events as failures. Timestamps in values are relative to
 /// `stamps_from`.
 pub fn run(
-    watching: &Watching,
+    watching: &WatchOptions,
     token: Option<&str>,
     connections: &[Address],
     stamps_from: Instant,
-    board: &Board,
+    board: &SharedWatchState,
 ) -> Load {
     let streams = watching.watchers.div_ceil(watching.per_stream);
     let mut watchers = Watchers::new(watching, stamps_from, board);
@@ -100,9 +100,9 @@ struct Watcher {
 }
 
 struct Watchers<'a> {
-    watching: &'a Watching,
+    watching: &'a WatchOptions,
     stamps_from: Instant,
-    board: &'a Board,
+    board: &'a SharedWatchState,
     each: Vec<Watcher>,
     /// The IDs of each stream's watches, in the order of their creation.
     ids: Vec<Vec<u64>>,
@@ -113,7 +113,7 @@ struct Watchers<'a> {
 }
 
 impl<'a> Watchers<'a> {
-    fn new(watching: &'a Watching, stamps_from: Instant, board: &'a Board) -> Self {
+    fn new(watching: &'a WatchOptions, stamps_from: Instant, board: &'a SharedWatchState) -> Self {
         assert!(watching.per_stream > 0 && !watching.ranges.is_empty());
         let streams = watching.watchers.div_ceil(watching.per_stream);
         Self {

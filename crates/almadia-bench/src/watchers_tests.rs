@@ -9,8 +9,8 @@ use crate::workload::{KEY_PREFIX, KEY_PREFIX_END};
 
 const RANGES: [KeyRange; 2] = [(KEY_PREFIX, KEY_PREFIX_END), (b"x", b"y")];
 
-fn watching(watchers: usize, per_stream: usize, start_revision: u64) -> Watching {
-    Watching {
+fn watching(watchers: usize, per_stream: usize, start_revision: u64) -> WatchOptions {
+    WatchOptions {
         watchers,
         per_stream,
         ranges: RANGES[..1].to_vec(),
@@ -55,7 +55,7 @@ fn digest(revisions: &[u64]) -> RevisionDigest {
 
 /// The errors of a watcher that received these revisions, in these messages, where 5, 7 and 8 were written.
 fn complaints(messages: &[&[i64]], uncertain: u64) -> Vec<(String, u64)> {
-    let (watching, board) = (watching(1, 1, 0), Board::default());
+    let (watching, board) = (watching(1, 1, 0), SharedWatchState::default());
     let mut watchers = Watchers::new(&watching, Instant::now(), &board);
     let now = Instant::now();
     watchers.message(0, &created(0), now);
@@ -99,7 +99,7 @@ fn check_requires_each_event_once_and_in_order() {
 #[test]
 fn check_detects_gaps_after_start_revision() {
     for (revisions, missing) in [(&[3, 4, 5][..], 0), (&[4, 5], 1), (&[3, 5], 1), (&[3, 4], 1)] {
-        let (watching, board) = (watching(1, 1, 3), Board::default());
+        let (watching, board) = (watching(1, 1, 3), SharedWatchState::default());
         let mut watchers = Watchers::new(&watching, Instant::now(), &board);
         watchers.message(0, &created(0), Instant::now());
         watchers.message(0, &told(0, revisions), Instant::now());
@@ -112,7 +112,7 @@ fn check_detects_gaps_after_start_revision() {
 /// Watches on one stream are distinguished by ID, and a cancellation is reported.
 #[test]
 fn watches_share_streams() {
-    let (watching, board) = (watching(5, 2, 0), Board::default());
+    let (watching, board) = (watching(5, 2, 0), SharedWatchState::default());
     let mut watchers = Watchers::new(&watching, Instant::now(), &board);
     assert_eq!([0, 1, 2].map(|stream| watchers.open(stream).len()), [2, 2, 1]);
     let now = Instant::now();
@@ -151,7 +151,7 @@ fn watches_share_streams() {
 /// Latency is measured from the time at which the put was due.
 #[test]
 fn events_are_counted_within_the_window() {
-    let (watching, board) = (watching(1, 1, 0), Board::default());
+    let (watching, board) = (watching(1, 1, 0), SharedWatchState::default());
     let stamps_from = Instant::now();
     let at = |us| stamps_from + Duration::from_micros(us);
     let mut watchers = Watchers::new(&watching, stamps_from, &board);
@@ -174,7 +174,7 @@ fn events_are_counted_within_the_window() {
 
 #[test]
 fn watchers_stop_when_complete_or_timed_out() {
-    let (watching, board) = (watching(1, 1, 0), Board::default());
+    let (watching, board) = (watching(1, 1, 0), SharedWatchState::default());
     let mut watchers = Watchers::new(&watching, Instant::now(), &board);
     let now = Instant::now();
     watchers.message(0, &created(0), now);

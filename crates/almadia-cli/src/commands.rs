@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
-use almadia_client::global::{Global, Output};
+use almadia_client::global::{GlobalOptions, Output};
 use almadia_client::login::{Login, LoginArguments, LoginSource};
 use almadia_client::output::Report;
 use almadia_client::{
@@ -91,20 +91,20 @@ pub enum ClientCommand {
 }
 
 /// Runs a command. If it fails, prints the reason in one line on standard error.
-pub fn run(command: &ClientCommand, global: &Global, login: &LoginArguments) -> ExitCode {
+pub fn run(command: &ClientCommand, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
     run_as(command, global, || Login::new(login))
 }
 
 /// Runs a command as the user that `login` returns, which may prompt for a password.
 pub fn run_as(
     command: &ClientCommand,
-    global: &Global,
+    global: &GlobalOptions,
     login: impl FnOnce() -> Result<Option<Login>, CommandError>,
 ) -> ExitCode {
     run_boxed(command, global, Box::new(login))
 }
 
-fn run_boxed(command: &ClientCommand, global: &Global, login: LoginSource<'_>) -> ExitCode {
+fn run_boxed(command: &ClientCommand, global: &GlobalOptions, login: LoginSource<'_>) -> ExitCode {
     finish(Foreground::new().and_then(|foreground| foreground.block_on(execute(command, global, login))))
 }
 
@@ -123,7 +123,7 @@ fn run_locally(command: &ClientCommand, output: Output) -> Option<Result<Report,
 
 async fn execute(
     command: &ClientCommand,
-    global: &Global,
+    global: &GlobalOptions,
     login: LoginSource<'_>,
 ) -> Result<u8, CommandError> {
     let output = global.print_as()?;

@@ -5,7 +5,7 @@
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
-use almadia_client::global::Global;
+use almadia_client::global::GlobalOptions;
 use almadia_client::login::LoginSource;
 use almadia_client::{du, quota, top};
 
@@ -23,7 +23,11 @@ pub enum UsageCommand {
 }
 
 /// Runs a command as the user that `login` returns, and returns its exit code.
-pub fn run(command: &UsageCommand, global: &Global, login: LoginSource<'_>) -> Result<u8, CommandError> {
+pub fn run(
+    command: &UsageCommand,
+    global: &GlobalOptions,
+    login: LoginSource<'_>,
+) -> Result<u8, CommandError> {
     Foreground::new()?.block_on(async {
         let output = global.print_as()?;
         let cluster = Cluster::new(global)?.with_login(login()?);

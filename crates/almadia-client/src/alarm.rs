@@ -5,9 +5,9 @@ use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, Member};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::members;
 use super::output::{Report, table};
 pub use super::text::alarm_name as name;
@@ -41,7 +41,7 @@ pub async fn run(command: &AlarmCommand, cluster: &Cluster) -> Result<Report, Co
         }
         AlarmCommand::Disarm => disarm(cluster, &answer.alarms, &members).await?,
     };
-    Ok(report.answering(Answer::Alarms(answer)))
+    Ok(report.answering(PrintableResponse::Alarms(answer)))
 }
 
 /// Clears the alarms and lists them again, because a member reports its alarm for as long as the cause persists.
@@ -85,7 +85,7 @@ async fn act(
         alarm: alarm.alarm,
     };
     let answer = cluster
-        .ask(Repeat::Freely, message, MaintenanceClient::alarm)
+        .ask(RetryPolicy::Freely, message, MaintenanceClient::alarm)
         .await?;
     Ok(answer.into_inner())
 }

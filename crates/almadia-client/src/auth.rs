@@ -6,9 +6,9 @@ use almadia_proto::etcdserverpb::{
 };
 use serde_json::json;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::output::Report;
 
 /// The user and the role with all permissions.
@@ -45,29 +45,33 @@ pub async fn run(command: &AuthCommand, cluster: &Cluster) -> Result<Report, Com
             }
             let text = "authentication is enabled; log in with --user\n";
             Ok(Report::new(text, json!({ "enabled": true }))
-                .answering(Answer::Text("Authentication Enabled\n".to_owned())))
+                .answering(PrintableResponse::Text("Authentication Enabled\n".to_owned())))
         }
         AuthCommand::Disable => {
             cluster
-                .ask(Repeat::Freely, AuthDisableRequest {}, AuthClient::auth_disable)
+                .ask(
+                    RetryPolicy::Freely,
+                    AuthDisableRequest {},
+                    AuthClient::auth_disable,
+                )
                 .await?;
             let text = "authentication is disabled\n";
             Ok(Report::new(text, json!({ "enabled": false }))
-                .answering(Answer::Text("Authentication Disabled\n".to_owned())))
+                .answering(PrintableResponse::Text("Authentication Disabled\n".to_owned())))
         }
         AuthCommand::Status => status(cluster).await,
     }
 }
 
 async fn enable(cluster: &Cluster) -> Result<(), CommandError> {
-    let enabled = cluster.ask(Repeat::Freely, AuthEnableRequest {}, AuthClient::auth_enable);
+    let enabled = cluster.ask(RetryPolicy::Freely, AuthEnableRequest {}, AuthClient::auth_enable);
     enabled.await.map(|_| ())
 }
 
 /// Grants the role root to the user root, as etcdctl does when it is missing.
 async fn grant_root(cluster: &Cluster) -> Result<(), CommandError> {
     let added = cluster.ask(
-        Repeat::Freely,
+        RetryPolicy::Freely,
         AuthRoleAddRequest {
             name: ROOT.to_owned(),
         },
@@ -78,7 +82,7 @@ async fn grant_root(cluster: &Cluster) -> Result<(), CommandError> {
         outcome => drop(outcome?),
     }
     let granted = cluster.ask(
-        Repeat::Freely,
+        RetryPolicy::Freely,
         AuthUserGrantRoleRequest {
             user: ROOT.to_owned(),
             role: ROOT.to_owned(),
@@ -90,7 +94,7 @@ async fn grant_root(cluster: &Cluster) -> Result<(), CommandError> {
 
 async fn status(cluster: &Cluster) -> Result<Report, CommandError> {
     let answer = cluster
-        .ask(Repeat::Freely, AuthStatusRequest {}, AuthClient::auth_status)
+        .ask(RetryPolicy::Freely, AuthStatusRequest {}, AuthClient::auth_status)
         .await?
         .into_inner();
     let (is_on, revision) = (answer.enabled, answer.auth_revision);
@@ -101,5 +105,5 @@ async fn status(cluster: &Cluster) -> Result<Report, CommandError> {
         ),
         json!({ "enabled": is_on, "auth_revision": revision }),
     )
-    .answering(Answer::AuthStatus(answer)))
+    .answering(PrintableResponse::AuthStatus(answer)))
 }

@@ -3,17 +3,17 @@
 use almadia_proto::etcdserverpb::ResponseHeader;
 use serde_json::Value;
 
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::output::Report;
 
 /// The result of a successful change; `words` is etcdctl's text.
 pub fn done(text: &str, json: Value, words: String, header: Option<ResponseHeader>) -> Report {
-    Report::new(format!("{text}\n"), json).answering(Answer::done(format!("{words}\n"), header))
+    Report::new(format!("{text}\n"), json).answering(PrintableResponse::done(format!("{words}\n"), header))
 }
 
 /// A list of users or roles for etcdctl's formats.
-pub fn named(field: &'static str, names: &[String], header: Option<ResponseHeader>) -> Answer {
-    Answer::Names {
+pub fn named(field: &'static str, names: &[String], header: Option<ResponseHeader>) -> PrintableResponse {
+    PrintableResponse::Names {
         text: names.iter().map(|name| format!("{name}\n")).collect(),
         field,
         header,

@@ -5,13 +5,16 @@
 use crate::error::{CommandError, EXIT_OK};
 use crate::global::Output;
 use crate::output::Report;
-use almadia_net::tls::certificate::{Facts, read_chain};
-use almadia_net::tls::issue::{self, IssueError, Issued, Purpose, Wish};
+use almadia_net::tls::certificate::{CertificateInfo, read_chain};
+use almadia_net::tls::issue::{self, CertificateParams, IssueError, IssuedCertificate, Purpose};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use self::DirectoryArguments as Place;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -57,7 +60,7 @@ Examples:
 
 /// The directory of the files.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Place {
+pub struct DirectoryArguments {
     /// Directory that contains ca.crt and ca.key; new files are written there.
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,
@@ -71,7 +74,7 @@ pub struct Place {
 pub struct AuthorityArguments {
     /// The directory.
     #[command(flatten)]
-    pub place: Place,
+    pub place: DirectoryArguments,
     /// Common name of the CA.
     #[arg(long, value_name = "NAME", default_value = "almadia CA")]
     pub name: String,
@@ -85,7 +88,7 @@ pub struct AuthorityArguments {
 pub struct HostArguments {
     /// The directory.
     #[command(flatten)]
-    pub place: Place,
+    pub place: DirectoryArguments,
     /// DNS name or IP address that the certificate is valid for. Repeat the flag, or separate several with
     /// commas.
     #[arg(long = "host", value_name = "HOST", value_delimiter = ',', required = true)]
@@ -106,7 +109,7 @@ pub struct HostArguments {
 pub struct UserArguments {
     /// The directory.
     #[command(flatten)]
-    pub place: Place,
+    pub place: DirectoryArguments,
     /// User name, which becomes the common name of the certificate.
     #[arg(long, value_name = "NAME")]
     pub name: String,
@@ -123,7 +126,7 @@ pub struct UserArguments {
 pub struct RevokeArguments {
     /// The directory.
     #[command(flatten)]
-    pub place: Place,
+    pub place: DirectoryArguments,
     /// Name of the CRL file in --dir.
     #[arg(long, value_name = "FILE", default_value = "ca.crl")]
     pub file: String,
@@ -161,7 +164,7 @@ fn execute(command: &CertCommand) -> Result<Report, CommandError> {
         CertCommand::Server(arguments) => for_host(arguments, Purpose::Server, "server"),
         CertCommand::Peer(arguments) => for_host(arguments, Purpose::Peer, "peer"),
         CertCommand::Client(arguments) => {
-            let wish = Wish {
+            let wish = CertificateParams {
                 name: arguments.name.clone(),
                 hosts: Vec::new(),
                 purpose: Purpose::Client,
@@ -177,7 +180,7 @@ fn execute(command: &CertCommand) -> Result<Report, CommandError> {
 }
 
 fn for_host(arguments: &HostArguments, purpose: Purpose, usual_file: &str) -> Result<Report, CommandError> {
-    let wish = Wish {
+    let wish = CertificateParams {
         name: arguments
             .name
             .clone()
@@ -197,7 +200,7 @@ fn for_host(arguments: &HostArguments, purpose: Purpose, usual_file: &str) -> Re
 fn revoke(arguments: &RevokeArguments) -> Result<Report, CommandError> {
     let mut serials = Vec::new();
     for path in &arguments.certificates {
-        serials.extend(read(path)?.iter().take(1).map(Facts::serial_bytes));
+        serials.extend(read(path)?.iter().take(1).map(CertificateInfo::serial_bytes));
     }
     let list = issue::revocations(&authority(&arguments.place.dir)?, &serials, days(arguments.days))
         .map_err(failed)?;
@@ -224,7 +227,7 @@ fn failed(error: IssueError) -> CommandError {
 }
 
 /// Loads the CA's certificate and key.
-fn authority(directory: &Path) -> Result<Issued, CommandError> {
+fn authority(directory: &Path) -> Result<IssuedCertificate, CommandError> {
     let text = |name: &str| {
         let path = directory.join(name);
         std::fs::read_to_string(&path).map_err(|error| {
@@ -235,13 +238,17 @@ fn authority(directory: &Path) -> Result<Issued, CommandError> {
             ))
         })
     };
-    Ok(Issued {
+    Ok(IssuedCertificate {
         certificate: text("ca.crt")?,
         key: text("ca.key")?,
     })
 }
 
-fn save_pair(place: &Place, name: &str, made: &Issued) -> Result<Report, CommandError> {
+fn save_pair(
+    place: &DirectoryArguments,
+    name: &str,
+    made: &IssuedCertificate,
+) -> Result<Report, CommandError> {
     let directory = &place.dir;
     almadia_disk::create_directories(directory, 0o777).map_err(|error| {
         CommandError::failed(format!(
@@ -275,7 +282,7 @@ fn save_pair(place: &Place, name: &str, made: &Issued) -> Result<Report, Command
     Ok(Report::new(text, json))
 }
 
-fn read(path: &Path) -> Result<Vec<Facts>, CommandError> {
+fn read(path: &Path) -> Result<Vec<CertificateInfo>, CommandError> {
     read_chain(path).map_err(|reason| CommandError::failed(format!("{}: {reason}", path.display())))
 }
 
@@ -291,7 +298,7 @@ fn show(paths: &[PathBuf]) -> Result<Report, CommandError> {
     Ok(Report::new(text, Value::Array(all)))
 }
 
-fn describe(facts: &Facts) -> String {
+fn describe(facts: &CertificateInfo) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: &str| {
         let _ = writeln!(text, "  {name:<11} {value}");
@@ -315,7 +322,7 @@ fn describe(facts: &Facts) -> String {
     text
 }
 
-fn as_json(facts: &Facts) -> Value {
+fn as_json(facts: &CertificateInfo) -> Value {
     json!({
         "subject": facts.subject,
         "common_name": facts.common_name,

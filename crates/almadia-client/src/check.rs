@@ -10,13 +10,16 @@ use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{Member, PutRequest, RangeRequest, StatusRequest};
 use serde_json::json;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::{CommandError, EXIT_FAILED};
 use super::fault::ordinal_of;
 use super::global::Output;
 use super::members;
 use super::output::{Report, print};
 use super::position::Position;
+
+#[doc(hidden)]
+pub use self::OutputLanguage as Language;
 
 /// The prefix of all keys of the check.
 const KEY_PREFIX: &str = "almadia-check/";
@@ -41,7 +44,7 @@ Examples:
 pub struct CheckArguments {
     /// Output language.
     #[arg(long, value_enum, default_value = "en")]
-    pub lang: Language,
+    pub lang: OutputLanguage,
     /// etcdctl's `check perf` and `check datascale`, which are not supported; use `almadia bench`.
     #[arg(hide = true)]
     pub measured: Option<String>,
@@ -52,7 +55,7 @@ pub struct CheckArguments {
 
 /// The language of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Language {
+pub enum OutputLanguage {
     /// English.
     En,
     /// Spanish.
@@ -61,7 +64,7 @@ pub enum Language {
 
 /// The log position of a write, as printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Written {
+struct WritePosition {
     index: u64,
     term: u64,
     /// The ordinal of the leader's pod.
@@ -108,17 +111,17 @@ pub async fn run(
 }
 
 struct Check {
-    language: Language,
+    language: OutputLanguage,
     output: Output,
     deadline: Instant,
     cluster: Cluster,
     members: Vec<Member>,
-    written: Vec<Written>,
+    written: Vec<WritePosition>,
 }
 
 impl Check {
     async fn run(&mut self) -> Result<(), CommandError> {
-        let es = self.language == Language::Es;
+        let es = self.language == OutputLanguage::Es;
         self.line(if es {
             "--- INICIO DE PRUEBAS DE CLIENTE ---"
         } else {
@@ -158,13 +161,13 @@ impl Check {
         self.line(&read_line(self.language, read, value))
     }
 
-    async fn write(&mut self, key: &str, value: &str) -> Result<Written, CommandError> {
+    async fn write(&mut self, key: &str, value: &str) -> Result<WritePosition, CommandError> {
         let message = PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
             ..Default::default()
         };
-        let call = self.cluster.ask(Repeat::Freely, message, KvClient::put);
+        let call = self.cluster.ask(RetryPolicy::Freely, message, KvClient::put);
         let answer = in_time(self.deadline, call).await?;
         let position = Position::read(answer.metadata(), answer.get_ref().header.as_ref());
         self.place(position).await
@@ -175,7 +178,7 @@ impl Check {
             key: key.to_owned().into(),
             ..RangeRequest::default()
         };
-        let call = self.cluster.ask(Repeat::Freely, message, KvClient::range);
+        let call = self.cluster.ask(RetryPolicy::Freely, message, KvClient::range);
         let answer = in_time(self.deadline, call).await?.into_inner();
         Ok(answer
             .kvs
@@ -184,13 +187,13 @@ impl Check {
     }
 
     /// The position from the response; if the server sends none, from its status right afterwards.
-    async fn place(&mut self, position: Position) -> Result<Written, CommandError> {
+    async fn place(&mut self, position: Position) -> Result<WritePosition, CommandError> {
         if let (Some(index), Some(term)) = (position.log_index, position.term)
             && let Some(leader) = position.leader_name.as_deref().and_then(ordinal_of)
         {
-            return Ok(Written { index, term, leader });
+            return Ok(WritePosition { index, term, leader });
         }
-        let call = self.cluster.call(Repeat::Freely, |channel| async move {
+        let call = self.cluster.call(RetryPolicy::Freely, |channel| async move {
             MaintenanceClient::new(channel).status(StatusRequest {}).await
         });
         let status = in_time(self.deadline, call).await?.into_inner();
@@ -198,7 +201,7 @@ impl Check {
             self.members = in_time(self.deadline, members::list(&self.cluster, false)).await?;
         }
         let leader = position.leader.unwrap_or(status.leader);
-        Ok(Written {
+        Ok(WritePosition {
             index: position.log_index.unwrap_or(status.raft_index),
             term: position.term.unwrap_or(status.raft_term),
             leader: ordinal_in(&self.members, leader).ok_or_else(|| {
@@ -230,17 +233,17 @@ async fn in_time<T>(
     }
 }
 
-fn write_line(language: Language, Written { index, term, leader }: Written) -> String {
+fn write_line(language: OutputLanguage, WritePosition { index, term, leader }: WritePosition) -> String {
     match language {
-        Language::Es => format!("-> Escritura OK: idx={index}, mandato={term}, lider={leader}"),
-        Language::En => format!("-> Write OK: idx={index}, term={term}, leader={leader}"),
+        OutputLanguage::Es => format!("-> Escritura OK: idx={index}, mandato={term}, lider={leader}"),
+        OutputLanguage::En => format!("-> Write OK: idx={index}, term={term}, leader={leader}"),
     }
 }
 
-fn read_line(language: Language, read: &str, expected: &str) -> String {
+fn read_line(language: OutputLanguage, read: &str, expected: &str) -> String {
     match language {
-        Language::Es => format!("-> Lectura OK: '{read}' == '{expected}' (Esperado)"),
-        Language::En => format!("-> Read OK: '{read}' == '{expected}' (expected)"),
+        OutputLanguage::Es => format!("-> Lectura OK: '{read}' == '{expected}' (Esperado)"),
+        OutputLanguage::En => format!("-> Read OK: '{read}' == '{expected}' (expected)"),
     }
 }
 
@@ -257,21 +260,21 @@ mod tests {
     /// Scripts match on these exact lines.
     #[test]
     fn output_lines_are_stable() {
-        let written = Written {
+        let written = WritePosition {
             index: 17,
             term: 94,
             leader: 1,
         };
         assert_eq!(
-            write_line(Language::Es, written),
+            write_line(OutputLanguage::Es, written),
             "-> Escritura OK: idx=17, mandato=94, lider=1"
         );
         assert_eq!(
-            read_line(Language::Es, "valor_inicial_1", "valor_inicial_1"),
+            read_line(OutputLanguage::Es, "valor_inicial_1", "valor_inicial_1"),
             "-> Lectura OK: 'valor_inicial_1' == 'valor_inicial_1' (Esperado)"
         );
         assert_eq!(
-            write_line(Language::En, written),
+            write_line(OutputLanguage::En, written),
             "-> Write OK: idx=17, term=94, leader=1"
         );
     }

@@ -27,10 +27,13 @@ use tonic::{Request, Response, Status};
 
 use super::error::CommandError;
 use super::error_class::{ErrorClass, classify, refused, without_origin};
-use super::global::{Address, Global};
+use super::global::{Address, GlobalOptions};
 use super::login::{self, Connection, Login};
 use super::output::tell_line;
 use super::tls::{Dialer, Security, SocketDialer, speaks_tls, told_later};
+
+#[doc(hidden)]
+pub use self::RetryPolicy as Repeat;
 
 /// Timeout for connecting to a member.
 const CONNECT_MAX: Duration = Duration::from_millis(1000);
@@ -55,7 +58,7 @@ pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The retry policy for a call without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeat {
+pub enum RetryPolicy {
     /// The call is read-only or idempotent, and may be retried on the next member.
     Freely,
     /// The call is a write, and is retried only if it was definitely not applied.
@@ -64,7 +67,7 @@ pub enum Repeat {
 
 /// The timeout policy for a member's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Patience {
+enum TimeoutPolicy {
     /// Use the command's timeout.
     Timeout,
     /// Allow extra time for password hashing.
@@ -88,7 +91,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// A client for the cluster in the flags. It does not connect yet.
-    pub fn new(global: &Global) -> Result<Self, CommandError> {
+    pub fn new(global: &GlobalOptions) -> Result<Self, CommandError> {
         Ok(Self {
             addresses: global.addresses()?,
             timeout: global.timeout,
@@ -164,18 +167,18 @@ impl Cluster {
     }
 
     /// Tries each member in turn until one serves the call or the timeout expires.
-    pub async fn call<R, F, Done>(&self, repeat: Repeat, call: F) -> Result<Response<R>, CommandError>
+    pub async fn call<R, F, Done>(&self, repeat: RetryPolicy, call: F) -> Result<Response<R>, CommandError>
     where
         F: FnMut(Connection) -> Done,
         Done: Future<Output = Result<Response<R>, Status>>,
     {
-        self.serve(repeat, Patience::Timeout, call).await
+        self.serve(repeat, TimeoutPolicy::Timeout, call).await
     }
 
     /// Calls a method with one message: `cluster.ask(Repeat::Freely, message, KvClient::range)`.
     pub async fn ask<M, C, R>(
         &self,
-        repeat: Repeat,
+        repeat: RetryPolicy,
         message: M,
         method: impl AsyncFn(&mut C, Request<M>) -> Result<Response<R>, Status>,
     ) -> Result<Response<R>, CommandError>
@@ -195,7 +198,8 @@ impl Cluster {
         F: FnMut(Connection) -> Done,
         Done: Future<Output = Result<Response<R>, Status>>,
     {
-        self.serve(Repeat::Freely, Patience::Forever, call).await
+        self.serve(RetryPolicy::Freely, TimeoutPolicy::Forever, call)
+            .await
     }
 
     /// Sends a write that sets a password, allowing extra time for a member that is busy hashing other passwords.
@@ -204,14 +208,14 @@ impl Cluster {
         F: FnMut(Connection) -> Done,
         Done: Future<Output = Result<Response<R>, Status>>,
     {
-        self.serve(Repeat::OnlyIfNotCarriedOut, Patience::Password, call)
+        self.serve(RetryPolicy::OnlyIfNotCarriedOut, TimeoutPolicy::Password, call)
             .await
     }
 
     async fn serve<R, F, Done>(
         &self,
-        repeat: Repeat,
-        patience: Patience,
+        repeat: RetryPolicy,
+        patience: TimeoutPolicy,
         mut call: F,
     ) -> Result<Response<R>, CommandError>
     where
@@ -220,8 +224,8 @@ impl Cluster {
     {
         let mut deadline = Instant::now() + self.timeout;
         let answer_time = match repeat {
-            Repeat::Freely => Duration::ZERO,
-            Repeat::OnlyIfNotCarriedOut => self.timeout / ANSWER_SHARE,
+            RetryPolicy::Freely => Duration::ZERO,
+            RetryPolicy::OnlyIfNotCarriedOut => self.timeout / ANSWER_SHARE,
         };
         let mut back_off = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
         let mut renewed = false;
@@ -243,7 +247,7 @@ impl Cluster {
                         Err(Attempt::TokenOutdated(_)) => renewed = true,
                         Err(Attempt::Next(reason)) => not_served = Some(reason),
                     }
-                    if patience != Patience::Timeout {
+                    if patience != TimeoutPolicy::Timeout {
                         deadline += asked_at.elapsed();
                     }
                 }
@@ -281,7 +285,7 @@ impl Cluster {
         &self,
         member: usize,
         channel: &Channel,
-        repeat: Repeat,
+        repeat: RetryPolicy,
         limit: Instant,
         call: &mut F,
     ) -> Result<Response<R>, Attempt>
@@ -294,7 +298,7 @@ impl Cluster {
         let connection = match logged_in.map_err(late).flatten() {
             Ok(connection) => connection,
             // Only the login was sent, whatever its outcome.
-            Err(status) => return Err(self.failed(member, &status, Repeat::Freely).await),
+            Err(status) => return Err(self.failed(member, &status, RetryPolicy::Freely).await),
         };
         match timeout_at(limit, call(connection)).await.map_err(late).flatten() {
             Ok(answer) => {
@@ -305,7 +309,7 @@ impl Cluster {
         }
     }
 
-    async fn failed(&self, member: usize, status: &Status, repeat: Repeat) -> Attempt {
+    async fn failed(&self, member: usize, status: &Status, repeat: RetryPolicy) -> Attempt {
         *self.last.lock().expect("no panic holds it") = (member, None);
         let address = &self.addresses[member];
         if let Some(error) = wrong_transport(address, status, repeat).await {
@@ -319,8 +323,10 @@ impl Cluster {
         let reason = format!("{}: {words}", address.authority);
         match (classify(status), repeat) {
             (ErrorClass::TokenOutdated, _) if self.forget_token() => Attempt::TokenOutdated(refused(status)),
-            (ErrorClass::NotCarriedOut, _) | (ErrorClass::Unknown, Repeat::Freely) => Attempt::Next(reason),
-            (ErrorClass::Unknown, Repeat::OnlyIfNotCarriedOut) => {
+            (ErrorClass::NotCarriedOut, _) | (ErrorClass::Unknown, RetryPolicy::Freely) => {
+                Attempt::Next(reason)
+            }
+            (ErrorClass::Unknown, RetryPolicy::OnlyIfNotCarriedOut) => {
                 Attempt::Over(CommandError::Unknown { reason })
             }
             (ErrorClass::Refused | ErrorClass::TokenOutdated, _) => Attempt::Over(refused(status)),
@@ -341,14 +347,14 @@ impl Cluster {
         }
     }
 
-    fn attempt_deadline(&self, repeat: Repeat, patience: Patience, deadline: Instant) -> Instant {
+    fn attempt_deadline(&self, repeat: RetryPolicy, patience: TimeoutPolicy, deadline: Instant) -> Instant {
         let now = Instant::now();
         let left = deadline.saturating_duration_since(now);
         let attempt = match (patience, self.attempt_max, repeat) {
-            (Patience::Forever, _, _) => FOREVER,
-            (Patience::Password, _, _) => left.max(PASSWORD_MAX),
+            (TimeoutPolicy::Forever, _, _) => FOREVER,
+            (TimeoutPolicy::Password, _, _) => left.max(PASSWORD_MAX),
             (_, Some(attempt_max), _) => left.min(attempt_max),
-            (_, None, Repeat::Freely) if self.addresses.len() > 1 => left / 2,
+            (_, None, RetryPolicy::Freely) if self.addresses.len() > 1 => left / 2,
             (_, None, _) => left,
         };
         now + attempt
@@ -453,14 +459,14 @@ pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, Stri
 
 /// Detects the two common TLS misconfigurations that only surface during a call. The call was not executed, and retries
 /// cannot succeed.
-async fn wrong_transport(address: &Address, status: &Status, repeat: Repeat) -> Option<CommandError> {
+async fn wrong_transport(address: &Address, status: &Status, repeat: RetryPolicy) -> Option<CommandError> {
     if classify(status) != ErrorClass::Unknown {
         return None;
     }
     let reason = if address.is_tls {
         match told_later(status, address) {
             // A failure on another connection does not prove that a write on this one was not applied.
-            None if status.source().is_some() && matches!(repeat, Repeat::Freely) => {
+            None if status.source().is_some() && matches!(repeat, RetryPolicy::Freely) => {
                 crate::tls::rejection(address).await?
             }
             told => told?,

@@ -54,7 +54,9 @@ fn with_any_values(command: Command) -> Command {
 pub fn normalize(program: &Command, words: &[OsString], dialect: Dialect) -> Option<Normalized> {
     // Whether a flag takes the next word depends on the command, so each command reads the line by its own flags.
     let paths = paths(program);
-    let mut readings = paths.iter().filter_map(|path| Reading::of(path, words, dialect));
+    let mut readings = paths
+        .iter()
+        .filter_map(|path| CommandLineView::of(path, words, dialect));
     let reading = readings.next()?;
     if readings.next().is_some() {
         return None;
@@ -75,7 +77,7 @@ fn paths(command: &Command) -> Vec<Vec<&Command>> {
 }
 
 /// The command line as one command reads it.
-struct Reading<'a> {
+struct CommandLineView<'a> {
     /// The chain of commands from the program to the subcommand.
     path: &'a [&'a Command],
     /// For each command of the path, the items that follow its name.
@@ -92,7 +94,7 @@ struct Item<'a> {
     words: Vec<OsString>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> CommandLineView<'a> {
     fn of(path: &'a [&'a Command], words: &'a [OsString], dialect: Dialect) -> Option<Self> {
         let mut reading = Self {
             path,

@@ -4,9 +4,9 @@ use almadia_proto::etcdserverpb::CompactionRequest;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use serde_json::json;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::output::Report;
 
 /// The arguments of `almadia compact`.
@@ -34,12 +34,14 @@ pub async fn run(arguments: &CompactArguments, cluster: &Cluster) -> Result<Repo
         physical: arguments.physical,
     };
     cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, KvClient::compact)
+        .ask(RetryPolicy::OnlyIfNotCarriedOut, message, KvClient::compact)
         .await?;
     let revision = arguments.revision;
     Ok(Report::new(
         format!("compacted up to revision {revision}\n"),
         json!({ "compacted": revision }),
     )
-    .answering(Answer::Text(format!("compacted revision {revision}\n"))))
+    .answering(PrintableResponse::Text(format!(
+        "compacted revision {revision}\n"
+    ))))
 }

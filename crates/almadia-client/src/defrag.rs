@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, patient_request};
 use super::error::{CommandError, EXIT_FAILED};
-use super::etcdctl::{Answer, duration};
-use super::fan_out::{self, Asked, EachArguments};
+use super::etcdctl::{PrintableResponse, duration};
+use super::fan_out::{self, EndpointResponse, FanOutArguments};
 use super::output::Report;
 
 /// The arguments of `almadia defrag`.
@@ -24,7 +24,7 @@ Examples:
 pub struct DefragArguments {
     /// The members.
     #[command(flatten)]
-    pub each: EachArguments,
+    pub each: FanOutArguments,
 }
 
 /// Runs the command.
@@ -42,15 +42,15 @@ pub async fn run(arguments: &DefragArguments, cluster: &Cluster) -> Result<Repor
     Ok(render(&asked))
 }
 
-fn render(asked: &[Asked<DefragmentResponse>]) -> Report {
-    let line = |asked: &Asked<DefragmentResponse>| {
+fn render(asked: &[EndpointResponse<DefragmentResponse>]) -> Report {
+    let line = |asked: &EndpointResponse<DefragmentResponse>| {
         let endpoint = &asked.address.authority;
         match &asked.answer {
             Ok(_) => format!("{endpoint}: defragmented in {}\n", took(asked.took)),
             Err(reason) => format!("{endpoint}: failed to defragment: {reason}\n"),
         }
     };
-    let json = |asked: &Asked<DefragmentResponse>| {
+    let json = |asked: &EndpointResponse<DefragmentResponse>| {
         json!({
             "endpoint": asked.address.authority,
             "error": asked.answer.as_ref().err(),
@@ -59,7 +59,7 @@ fn render(asked: &[Asked<DefragmentResponse>]) -> Report {
     };
     let members: Vec<Value> = asked.iter().map(json).collect();
     let text: String = asked.iter().map(line).collect();
-    let words = |asked: &Asked<DefragmentResponse>| {
+    let words = |asked: &EndpointResponse<DefragmentResponse>| {
         let (endpoint, took) = (&asked.address.given, duration(asked.took));
         match &asked.answer {
             Ok(_) => format!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
@@ -68,7 +68,8 @@ fn render(asked: &[Asked<DefragmentResponse>]) -> Report {
     };
     let (finished, failed): (Vec<_>, Vec<_>) = asked.iter().partition(|asked| asked.answer.is_ok());
     let finished = finished.into_iter().map(|asked| words(asked) + "\n").collect();
-    let mut report = Report::new(text, json!({ "members": members })).answering(Answer::Text(finished));
+    let mut report =
+        Report::new(text, json!({ "members": members })).answering(PrintableResponse::Text(finished));
     report.complaints.extend(failed.into_iter().map(words));
     if !report.complaints.is_empty() {
         report.exit_code = EXIT_FAILED;
@@ -88,7 +89,7 @@ mod tests {
 
     #[test]
     fn member_failure_sets_exit_code() {
-        let asked = |answer| Asked {
+        let asked = |answer| EndpointResponse {
             address: address("h:1", &crate::tls::Security::default()).expect("valid"),
             answer,
             refusal: None,

@@ -4,10 +4,10 @@ use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::key_range::KeyArguments;
 use super::output::{Report, pair_json, pair_line};
 use super::position::Position;
@@ -72,11 +72,11 @@ impl DelArguments {
 pub async fn run(arguments: &DelArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let message = arguments.to_request()?;
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, KvClient::delete_range)
+        .ask(RetryPolicy::OnlyIfNotCarriedOut, message, KvClient::delete_range)
         .await?;
     let position = Position::read(answer.metadata(), answer.get_ref().header.as_ref());
     let report = render(answer.get_ref(), &position);
-    Ok(report.answering(Answer::Del(answer.into_inner())))
+    Ok(report.answering(PrintableResponse::Del(answer.into_inner())))
 }
 
 fn render(answer: &DeleteRangeResponse, position: &Position) -> Report {

@@ -5,9 +5,9 @@ use almadia_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use serde_json::json;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::output::Report;
 
 /// The subcommands of `almadia downgrade`.
@@ -51,8 +51,8 @@ pub async fn run(command: &DowngradeCommand, cluster: &Cluster) -> Result<Report
         version: version.to_owned(),
     };
     let repeat = match action {
-        DowngradeAction::Validate => Repeat::Freely,
-        _ => Repeat::OnlyIfNotCarriedOut,
+        DowngradeAction::Validate => RetryPolicy::Freely,
+        _ => RetryPolicy::OnlyIfNotCarriedOut,
     };
     let answer = cluster
         .ask(repeat, message, MaintenanceClient::downgrade)
@@ -75,7 +75,7 @@ pub async fn run(command: &DowngradeCommand, cluster: &Cluster) -> Result<Report
         ),
         json!({ "downgrade": done, "target": version, "cluster_version": answer.version }),
     )
-    .answering(Answer::Done {
+    .answering(PrintableResponse::Done {
         text: format!(
             "Downgrade {} success, cluster version {}\n",
             action.as_str_name().to_lowercase(),

@@ -8,7 +8,7 @@ use almadia_proto::almadia_v1::{DiskUsageRequest, DiskUsageResponse, PrefixUsage
 use almadia_proto::message;
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Repeat, Service, patient_request};
+use super::cluster::{Cluster, RetryPolicy, Service, patient_request};
 use super::error::CommandError;
 use super::output::{Report, table};
 use super::usage_output::{bytes, explain, name, named};
@@ -47,7 +47,7 @@ pub async fn run(arguments: &DuArguments, cluster: &Cluster) -> Result<Report, C
         separator: vec![arguments.separator].into(),
         limit: arguments.limit,
     });
-    let response = cluster.call(Repeat::Freely, |connection| {
+    let response = cluster.call(RetryPolicy::Freely, |connection| {
         let request = patient_request(request.clone());
         async move { UsageClient::on(connection).disk_usage(request).await }
     });

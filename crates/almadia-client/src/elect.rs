@@ -7,10 +7,10 @@ use almadia_proto::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, Lea
 use serde_json::{Map, Value};
 use tonic::Streaming;
 
-use super::cluster::{Cluster, Repeat, Service, request};
+use super::cluster::{Cluster, RetryPolicy, Service, request};
 use super::error::CommandError;
-use super::etcdctl::Answer;
-use super::follow::{Followed, Next, follow};
+use super::etcdctl::PrintableResponse;
+use super::follow::{NextStep, ResumableStream, follow};
 use super::get;
 use super::global::Output;
 use super::interrupt::Interrupt;
@@ -49,7 +49,7 @@ pub async fn run(
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
     let Some(value) = &arguments.value else {
-        let mut observed = Observed {
+        let mut observed = ElectionObserver {
             name: arguments.name.clone(),
             output,
             last: None,
@@ -100,7 +100,7 @@ async fn lead(
     };
     *leading = Some(key);
     if let Output::Etcdctl(form) = output {
-        print_answer(form, &Answer::Get(key_itself(&pair, cluster).await?))?;
+        print_answer(form, &PrintableResponse::Get(key_itself(&pair, cluster).await?))?;
     } else {
         print_on(
             output,
@@ -124,7 +124,7 @@ pub async fn key_itself(pair: &KeyValue, cluster: &Cluster) -> Result<RangeRespo
 async fn resign(cluster: &Cluster, lease: i64, leading: Option<LeaderKey>) -> Result<(), CommandError> {
     if let Some(leader) = leading {
         let message = ResignRequest { leader: Some(leader) };
-        let resigned = cluster.ask(Repeat::Freely, message, ElectionClient::resign);
+        let resigned = cluster.ask(RetryPolicy::Freely, message, ElectionClient::resign);
         // Revoking the lease has the same effect, so only that must succeed.
         let _ = resigned.await;
     }
@@ -137,14 +137,14 @@ async fn resign(cluster: &Cluster, lease: i64, leading: Option<LeaderKey>) -> Re
 }
 
 /// A watched election.
-struct Observed {
+struct ElectionObserver {
     name: String,
     output: Output,
     /// Key and revision of the last printed leader: it arrives again when another member continues the stream.
     last: Option<(bytes::Bytes, i64)>,
 }
 
-impl Followed for Observed {
+impl ResumableStream for ElectionObserver {
     type Message = LeaderResponse;
 
     async fn open(&mut self, cluster: &Cluster) -> Result<Streaming<LeaderResponse>, CommandError> {
@@ -159,13 +159,13 @@ impl Followed for Observed {
         Ok(cluster.wait(call).await?.into_inner())
     }
 
-    fn take(&mut self, message: LeaderResponse, _: &Cluster) -> Result<Next, CommandError> {
+    fn take(&mut self, message: LeaderResponse, _: &Cluster) -> Result<NextStep, CommandError> {
         let Some(pair) = message.kv else {
-            return Ok(Next::GoOn);
+            return Ok(NextStep::GoOn);
         };
         let place = Some((pair.key.clone(), pair.mod_revision));
         if self.last == place {
-            return Ok(Next::GoOn);
+            return Ok(NextStep::GoOn);
         }
         self.last = place;
         let json = json(&pair, message.header.as_ref());
@@ -177,13 +177,13 @@ impl Followed for Observed {
                     kvs: vec![pair],
                     ..RangeResponse::default()
                 };
-                print_answer(form, &Answer::Get(answer))
+                print_answer(form, &PrintableResponse::Get(answer))
             }
             output => print_on(output, &line, &json),
         };
         match reader? {
-            Reader::There => Ok(Next::GoOn),
-            Reader::Gone => Ok(Next::End),
+            Reader::There => Ok(NextStep::GoOn),
+            Reader::Gone => Ok(NextStep::End),
         }
     }
 }

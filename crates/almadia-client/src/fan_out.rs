@@ -16,9 +16,12 @@ use super::global::Address;
 use super::login::{self, Connection, Login};
 use super::members;
 
+#[doc(hidden)]
+pub use self::{EndpointResponse as Asked, FanOutArguments as EachArguments};
+
 /// The members to ask.
 #[derive(Clone, Debug, clap::Args)]
-pub struct EachArguments {
+pub struct FanOutArguments {
     /// Use the endpoints of all cluster members instead of only those in --endpoints.
     #[arg(long)]
     pub cluster: bool,
@@ -26,7 +29,7 @@ pub struct EachArguments {
 
 /// The response of one address.
 #[derive(Debug)]
-pub struct Asked<T> {
+pub struct EndpointResponse<T> {
     /// The member's address.
     pub address: Address,
     /// The response, or the reason why there is none.
@@ -38,7 +41,7 @@ pub struct Asked<T> {
 }
 
 /// The addresses from the command line, or those of all started members.
-pub async fn addresses(arguments: &EachArguments, cluster: &Cluster) -> Result<Vec<Address>, CommandError> {
+pub async fn addresses(arguments: &FanOutArguments, cluster: &Cluster) -> Result<Vec<Address>, CommandError> {
     if !arguments.cluster {
         return Ok(cluster.addresses().to_vec());
     }
@@ -54,7 +57,7 @@ pub async fn ask<T, F, Done>(
     timeout: Duration,
     login: Option<Arc<Login>>,
     question: F,
-) -> Vec<Asked<T>>
+) -> Vec<EndpointResponse<T>>
 where
     T: Send + 'static,
     F: Fn(Connection) -> Done + Clone + Send + 'static,
@@ -67,7 +70,7 @@ where
             let began = Instant::now();
             let asked = tokio::time::timeout(timeout, ask_one(&address, timeout, login, question)).await;
             let asked = asked.unwrap_or_else(|_| Err((None, "timed out waiting for a response".to_owned())));
-            let asked = Asked {
+            let asked = EndpointResponse {
                 address,
                 refusal: asked.as_ref().err().and_then(|(code, _)| *code),
                 answer: asked.map_err(|(_, reason)| reason),
@@ -86,7 +89,7 @@ pub(crate) async fn ask_as<T, F, Done>(
     cluster: &Cluster,
     addresses: Vec<Address>,
     question: F,
-) -> Vec<Asked<T>>
+) -> Vec<EndpointResponse<T>>
 where
     T: Send + 'static,
     F: Fn(Connection) -> Done + Clone + Send + 'static,
@@ -119,7 +122,7 @@ where
         .map_err(refused)
 }
 
-impl<T> Asked<T> {
+impl<T> EndpointResponse<T> {
     /// The response with the endpoint as the user wrote it, as etcdctl prints both.
     pub fn shown(&self) -> Option<(String, T)>
     where
@@ -150,7 +153,7 @@ impl<T> Asked<T> {
 }
 
 /// As [`somebody`], but not under the name `etcdctl`, whose report has a line for each endpoint even when none responded.
-pub(crate) fn somebody_unless_etcdctl<T>(asked: &[Asked<T>]) -> Result<(), CommandError> {
+pub(crate) fn somebody_unless_etcdctl<T>(asked: &[EndpointResponse<T>]) -> Result<(), CommandError> {
     if is_called_etcdctl() {
         Ok(())
     } else {
@@ -159,7 +162,7 @@ pub(crate) fn somebody_unless_etcdctl<T>(asked: &[Asked<T>]) -> Result<(), Comma
 }
 
 /// Returns an error when no member responded.
-pub fn somebody<T>(asked: &[Asked<T>]) -> Result<(), CommandError> {
+pub fn somebody<T>(asked: &[EndpointResponse<T>]) -> Result<(), CommandError> {
     if asked.iter().any(|asked| asked.answer.is_ok()) {
         return Ok(());
     }

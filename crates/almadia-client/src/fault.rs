@@ -11,10 +11,13 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::error::{CommandError, EXIT_FAILED};
-use super::fan_out::{self, Asked};
+use super::fan_out::{self, EndpointResponse};
 use super::global::{Address, duration};
 use super::members;
 use super::output::{Report, table};
+
+#[doc(hidden)]
+pub use self::FaultInjection as Exercise;
 
 /// The subcommands of `almadia fault`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -86,7 +89,7 @@ pub struct CrashArguments {
 
 /// A fault injection request to one member.
 #[derive(Clone, Debug)]
-pub enum Exercise {
+pub enum FaultInjection {
     /// Isolate the member.
     Isolate(IsolateRequest),
     /// End the isolation.
@@ -108,11 +111,11 @@ pub async fn run(command: &FaultCommand, cluster: &Cluster) -> Result<Report, Co
             let heal_after_ms = arguments.heal_after.map_or(0, |time| time.as_millis() as u64);
             let peers = ids(&arguments.from)?;
             let message = IsolateRequest { peers, heal_after_ms };
-            (ids(&arguments.members)?, Exercise::Isolate(message))
+            (ids(&arguments.members)?, FaultInjection::Isolate(message))
         }
-        FaultCommand::Heal(arguments) => (ids(&arguments.members)?, Exercise::Heal),
-        FaultCommand::Status => (Vec::new(), Exercise::Status),
-        FaultCommand::Crash(arguments) => (ids(&arguments.members)?, Exercise::Crash),
+        FaultCommand::Heal(arguments) => (ids(&arguments.members)?, FaultInjection::Heal),
+        FaultCommand::Status => (Vec::new(), FaultInjection::Status),
+        FaultCommand::Crash(arguments) => (ids(&arguments.members)?, FaultInjection::Crash),
     };
     let chosen: Vec<&Member> = all
         .iter()
@@ -135,18 +138,18 @@ pub async fn run(command: &FaultCommand, cluster: &Cluster) -> Result<Report, Co
 /// Sends the request to these members at once.
 pub async fn ask(
     addresses: Vec<Address>,
-    exercise: Exercise,
+    exercise: FaultInjection,
     cluster: &Cluster,
-) -> Vec<Asked<FaultsResponse>> {
+) -> Vec<EndpointResponse<FaultsResponse>> {
     fan_out::ask_as(cluster, addresses, move |connection| {
         let exercise = exercise.clone();
         async move {
             let mut client = AdminClient::new(connection);
             match exercise {
-                Exercise::Isolate(message) => client.isolate(message).await,
-                Exercise::Heal => client.heal(HealRequest {}).await,
-                Exercise::Status => client.faults(FaultsRequest {}).await,
-                Exercise::Crash => client.crash(CrashRequest {}).await,
+                FaultInjection::Isolate(message) => client.isolate(message).await,
+                FaultInjection::Heal => client.heal(HealRequest {}).await,
+                FaultInjection::Status => client.faults(FaultsRequest {}).await,
+                FaultInjection::Crash => client.crash(CrashRequest {}).await,
             }
         }
     })
@@ -177,7 +180,7 @@ pub fn ordinal_of(name: &str) -> Option<u64> {
     ordinal.parse().ok()
 }
 
-fn render(chosen: &[&Member], asked: &[Asked<FaultsResponse>], all: &[Member]) -> Report {
+fn render(chosen: &[&Member], asked: &[EndpointResponse<FaultsResponse>], all: &[Member]) -> Report {
     let name_of = |id: &u64| {
         let member = all.iter().find(|member| member.id == *id);
         member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
@@ -263,7 +266,7 @@ mod tests {
     #[test]
     fn formats_fault_status() {
         let members = [member(0xa, "almadia-0"), member(0xb, "almadia-1")];
-        let asked = |answer| Asked {
+        let asked = |answer| EndpointResponse {
             address: crate::global::address("h:1", &Default::default()).expect("valid"),
             answer,
             refusal: None,

@@ -1,6 +1,6 @@
 //! Follows a stream of the cluster across members until Ctrl-C.
 //!
-//! It does not know the content: a [`Followed`] opens its stream at the right position and handles the messages.
+//! It does not know the content: a [`ResumableStream`] opens its stream at the right position and handles the messages.
 
 use std::time::Duration;
 
@@ -12,13 +12,16 @@ use super::error::CommandError;
 use super::interrupt::Interrupt;
 use super::output::tell_line;
 
+#[doc(hidden)]
+pub use self::{NextStep as Next, ResumableStream as Followed};
+
 /// Initial and maximum backoff between attempts to reopen a stream.
 const BACK_OFF_MIN: Duration = Duration::from_millis(50);
 const BACK_OFF_MAX: Duration = Duration::from_secs(2);
 
 /// The next step after a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum NextStep {
     /// Wait for the next message.
     GoOn,
     /// Wait for the next message. This one only confirmed that the stream is open.
@@ -30,7 +33,7 @@ pub enum Next {
 }
 
 /// A stream to follow.
-pub trait Followed {
+pub trait ResumableStream {
     /// The message of the stream.
     type Message;
 
@@ -41,12 +44,12 @@ pub trait Followed {
     ) -> impl Future<Output = Result<Streaming<Self::Message>, CommandError>>;
 
     /// Handles a message.
-    fn take(&mut self, message: Self::Message, cluster: &Cluster) -> Result<Next, CommandError>;
+    fn take(&mut self, message: Self::Message, cluster: &Cluster) -> Result<NextStep, CommandError>;
 }
 
 /// Follows the stream until it ends, Ctrl-C (both succeed) or a cluster error. The stream must first open within the
 /// command timeout. Later attempts retry indefinitely, and report an outage on standard error.
-pub async fn follow<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
+pub async fn follow<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
     let mut interrupt = Interrupt::new()?;
     tokio::select! {
         ended = follow_on(followed, cluster) => ended,
@@ -54,7 +57,7 @@ pub async fn follow<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<
     }
 }
 
-async fn follow_on<F: Followed>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
+async fn follow_on<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
     let mut was_open = false;
     let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
     let mut is_told = false;
@@ -98,7 +101,7 @@ enum Read {
     },
 }
 
-async fn read<F: Followed>(
+async fn read<F: ResumableStream>(
     followed: &mut F,
     stream: &mut Streaming<F::Message>,
     cluster: &Cluster,
@@ -107,10 +110,10 @@ async fn read<F: Followed>(
     let reason = loop {
         match stream.message().await {
             Ok(Some(message)) => match followed.take(message, cluster)? {
-                Next::GoOn => messages += 1,
-                Next::Opened => {}
-                Next::Again => return Ok(Read::Again),
-                Next::End => return Ok(Read::End),
+                NextStep::GoOn => messages += 1,
+                NextStep::Opened => {}
+                NextStep::Again => return Ok(Read::Again),
+                NextStep::End => return Ok(Read::End),
             },
             Ok(None) => break "the member closed the stream".to_owned(),
             Err(status) => match cluster.end_of_stream(&status) {

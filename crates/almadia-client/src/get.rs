@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::error::CommandError;
-use super::etcdctl::{Answer, Form, Kind};
+use super::etcdctl::{EtcdctlFormat, Kind, PrintableResponse};
 pub use super::get_request::{Consistency, GetArguments, Order, SortBy, ask, range};
 use super::get_stream;
 use super::global::Output;
@@ -34,15 +34,15 @@ pub async fn run(
     let report = render(&answer, arguments, is_single);
     let is_for_people = matches!(
         output,
-        Output::Etcdctl(Form {
+        Output::Etcdctl(EtcdctlFormat {
             kind: Kind::Simple,
             ..
         })
     );
     Ok(match (arguments.count, arguments.print_value_only) {
         (true, _) if is_for_people => report,
-        (_, true) => report.answering(Answer::Values(answer)),
-        _ => report.answering(Answer::Get(answer)),
+        (_, true) => report.answering(PrintableResponse::Values(answer)),
+        _ => report.answering(PrintableResponse::Get(answer)),
     })
 }
 

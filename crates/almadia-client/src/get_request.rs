@@ -4,7 +4,7 @@ use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use almadia_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::cluster::{Cluster, Repeat, Service, patient_request, request};
+use super::cluster::{Cluster, RetryPolicy, Service, patient_request, request};
 use super::error::CommandError;
 use super::key_range::KeyArguments;
 
@@ -154,7 +154,7 @@ impl GetArguments {
 /// Sends the read.
 pub async fn range(message: &RangeRequest, cluster: &Cluster) -> Result<RangeResponse, CommandError> {
     let call = |channel| async move { KvClient::on(channel).range(ask(message)).await };
-    Ok(cluster.call(Repeat::Freely, call).await?.into_inner())
+    Ok(cluster.call(RetryPolicy::Freely, call).await?.into_inner())
 }
 
 /// Adds the request metadata. A serializable read does not require a leader.

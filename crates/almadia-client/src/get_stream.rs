@@ -8,7 +8,7 @@ use almadia_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use bytes::Bytes;
 use tonic::Code;
 
-use super::cluster::{Cluster, Repeat, Service};
+use super::cluster::{Cluster, RetryPolicy, Service};
 use super::error::CommandError;
 use super::error_class::without_origin;
 use super::get_request::{self, GetArguments};
@@ -67,7 +67,7 @@ async fn stream(
             .range_stream(get_request::ask(message))
             .await
     };
-    let mut pieces = cluster.call(Repeat::Freely, call).await?.into_inner();
+    let mut pieces = cluster.call(RetryPolicy::Freely, call).await?.into_inner();
     loop {
         let piece = match tokio::time::timeout(cluster.timeout(), pieces.message()).await {
             Ok(Ok(Some(piece))) => piece.range_response.unwrap_or_default(),

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 pub use super::address::{Address, address, addresses};
 use super::error::CommandError;
-use super::etcdctl::{EtcdctlFlags, Form};
+use super::etcdctl::{EtcdctlFlags, EtcdctlFormat};
 use super::security::{Security, TlsArguments};
 use crate::read;
+
+#[doc(hidden)]
+pub use self::GlobalOptions as Global;
 
 /// Minimum and maximum command timeout. Much larger values would overflow the clock.
 const TIME_MIN: Duration = Duration::from_millis(1);
@@ -14,7 +17,7 @@ const TIME_MAX: Duration = Duration::from_secs(1_000_000_000);
 
 /// The cluster's addresses, the time limit and the output format.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Global {
+pub struct GlobalOptions {
     /// Client URLs of the members, tried in order (http://HOST:PORT, https://HOST:PORT, HOST:PORT or
     /// unix://PATH).
     #[arg(
@@ -57,7 +60,7 @@ pub struct Global {
     pub tls: TlsArguments,
 }
 
-impl Global {
+impl GlobalOptions {
     /// Creates flags with the given values and defaults for the rest.
     pub fn of(endpoints: Vec<String>, timeout: Duration, tls: TlsArguments) -> Self {
         Self {
@@ -92,7 +95,7 @@ pub enum Output {
     Json,
     /// For scripts that read etcdctl's output: `--write-out`.
     #[value(skip)]
-    Etcdctl(Form),
+    Etcdctl(EtcdctlFormat),
 }
 
 /// Reads a positive duration: `250ms`, `5s`, `1m30s`; a bare number is seconds.

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, patient_request};
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
-use super::etcdctl::Answer;
-use super::fan_out::{self, Asked, EachArguments};
+use super::etcdctl::PrintableResponse;
+use super::fan_out::{self, EndpointResponse, FanOutArguments};
 use super::global::Output;
 use super::output::{Report, table};
 
@@ -25,7 +25,7 @@ Examples:
 pub struct HashKvArguments {
     /// The members.
     #[command(flatten)]
-    pub each: EachArguments,
+    pub each: FanOutArguments,
     /// Hash the history up to this revision [default: the latest].
     #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true, value_parser = clap::value_parser!(i64).range(0..))]
     pub rev: i64,
@@ -46,7 +46,7 @@ pub async fn run(
     })
     .await;
     fan_out::somebody_unless_etcdctl(&asked)?;
-    let answer = Answer::Hashes(asked.iter().filter_map(Asked::shown).collect());
+    let answer = PrintableResponse::Hashes(asked.iter().filter_map(EndpointResponse::shown).collect());
     let mut report = render(&asked, revision).answering(answer);
     let complaints = asked.iter().filter_map(|asked| asked.complaint("hash"));
     report.complaints.extend(complaints);
@@ -56,7 +56,7 @@ pub async fn run(
     }
     report
         .complaints
-        .extend(asked.iter().rev().find_map(Asked::error_as_etcdctl));
+        .extend(asked.iter().rev().find_map(EndpointResponse::error_as_etcdctl));
     Ok(report)
 }
 
@@ -69,8 +69,8 @@ fn reaches(answer: &HashKvResponse, asked_for: i64) -> i64 {
         .unwrap_or_default()
 }
 
-fn render(asked: &[Asked<HashKvResponse>], asked_for: i64) -> Report {
-    let row = |asked: &Asked<HashKvResponse>| {
+fn render(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64) -> Report {
+    let row = |asked: &EndpointResponse<HashKvResponse>| {
         let mut row = vec![asked.address.authority.clone()];
         match &asked.answer {
             Ok(answer) => row.extend([
@@ -83,7 +83,7 @@ fn render(asked: &[Asked<HashKvResponse>], asked_for: i64) -> Report {
         }
         row
     };
-    let json = |asked: &Asked<HashKvResponse>| match &asked.answer {
+    let json = |asked: &EndpointResponse<HashKvResponse>| match &asked.answer {
         Ok(answer) => json!({
             "endpoint": asked.address.authority,
             "hash": answer.hash,
@@ -109,7 +109,7 @@ fn render(asked: &[Asked<HashKvResponse>], asked_for: i64) -> Report {
 }
 
 /// Whether two hashes over the same history differ, and whether all (at least two) cover the same history.
-fn compare(asked: &[Asked<HashKvResponse>], asked_for: i64) -> (bool, bool) {
+fn compare(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64) -> (bool, bool) {
     let answers: Vec<&HashKvResponse> = asked
         .iter()
         .filter_map(|asked| asked.answer.as_ref().ok())
@@ -132,7 +132,7 @@ mod tests {
     fn verdict(answers: &[(u32, i64, i64)]) -> (String, u8) {
         let asked: Vec<_> = answers
             .iter()
-            .map(|(hash, hash_revision, compact_revision)| Asked {
+            .map(|(hash, hash_revision, compact_revision)| EndpointResponse {
                 address: address("h:1", &crate::tls::Security::default()).expect("valid"),
                 answer: Ok(HashKvResponse {
                     hash: *hash,

@@ -12,8 +12,8 @@ use super::cluster::{Cluster, patient_request};
 use super::defrag::took;
 use super::dialect::is_called_etcdctl;
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
-use super::etcdctl::{Answer, Form, Health, Kind};
-use super::fan_out::{self, Asked, EachArguments};
+use super::etcdctl::{EtcdctlFormat, Health, Kind, PrintableResponse};
+use super::fan_out::{self, EndpointResponse, FanOutArguments};
 use super::global::Output;
 use super::login::Connection;
 use super::output::{Report, table};
@@ -34,7 +34,7 @@ Examples:
 pub struct HealthArguments {
     /// The members.
     #[command(flatten)]
-    pub each: EachArguments,
+    pub each: FanOutArguments,
 }
 
 /// Runs the command.
@@ -56,7 +56,7 @@ pub async fn run_as(
     let mut healths = healths(&asked, &alarms);
     if matches!(
         output,
-        Output::Etcdctl(Form {
+        Output::Etcdctl(EtcdctlFormat {
             kind: Kind::Simple,
             ..
         })
@@ -67,7 +67,7 @@ pub async fn run_as(
     if report.exit_code != EXIT_OK {
         report.complaints.push("Error: unhealthy cluster".to_owned());
     }
-    Ok(report.answering(Answer::Healths(healths)))
+    Ok(report.answering(PrintableResponse::Healths(healths)))
 }
 
 async fn read_key(connection: Connection) -> Result<Response<RangeResponse>, Status> {
@@ -84,7 +84,7 @@ async fn read_key(connection: Connection) -> Result<Response<RangeResponse>, Sta
 
 /// Fetches the alarms from a healthy member. In etcdctl's report, a failure marks those members as unhealthy.
 async fn alarms(
-    asked: &mut [Asked<RangeResponse>],
+    asked: &mut [EndpointResponse<RangeResponse>],
     cluster: &Cluster,
 ) -> Result<Vec<AlarmMember>, CommandError> {
     let mut serving: Vec<_> = asked.iter_mut().filter(|asked| asked.answer.is_ok()).collect();
@@ -104,12 +104,12 @@ async fn alarms(
 }
 
 /// As in etcdctl: with an alarm no member is healthy.
-fn healths(asked: &[Asked<RangeResponse>], alarms: &[AlarmMember]) -> Vec<Health> {
+fn healths(asked: &[EndpointResponse<RangeResponse>], alarms: &[AlarmMember]) -> Vec<Health> {
     let raised: String = alarms
         .iter()
         .map(|alarm| format!("{} ", alarm::name(alarm.alarm)))
         .collect();
-    let health = |asked: &Asked<RangeResponse>| Health {
+    let health = |asked: &EndpointResponse<RangeResponse>| Health {
         endpoint: asked.address.given.clone(),
         took: asked.took,
         error: match &asked.answer {
@@ -121,8 +121,8 @@ fn healths(asked: &[Asked<RangeResponse>], alarms: &[AlarmMember]) -> Vec<Health
     asked.iter().map(health).collect()
 }
 
-fn render(asked: &[Asked<RangeResponse>], alarms: &[AlarmMember]) -> Report {
-    let row = |asked: &Asked<RangeResponse>| {
+fn render(asked: &[EndpointResponse<RangeResponse>], alarms: &[AlarmMember]) -> Report {
+    let row = |asked: &EndpointResponse<RangeResponse>| {
         vec![
             asked.address.authority.clone(),
             if asked.answer.is_ok() { "yes" } else { "no" }.to_owned(),
@@ -130,7 +130,7 @@ fn render(asked: &[Asked<RangeResponse>], alarms: &[AlarmMember]) -> Report {
             asked.answer.as_ref().err().cloned().unwrap_or_default(),
         ]
     };
-    let json = |asked: &Asked<RangeResponse>| {
+    let json = |asked: &EndpointResponse<RangeResponse>| {
         json!({
             "endpoint": asked.address.authority,
             "healthy": asked.answer.is_ok(),
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn formats_health_report() {
-        let asked = |answer| Asked {
+        let asked = |answer| EndpointResponse {
             address: address("h:1", &crate::tls::Security::default()).expect("valid"),
             answer,
             refusal: None,

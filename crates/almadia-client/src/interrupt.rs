@@ -6,9 +6,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::error::CommandError;
 
+#[doc(hidden)]
+pub use self::ReceivedSignal as Wish;
+
 /// The signal that arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ReceivedSignal {
     /// SIGINT (Ctrl-C), which the terminal also sends to child processes.
     Interrupt,
     /// SIGTERM, which a supervisor sends only to this process.
@@ -42,11 +45,11 @@ impl Interrupt {
     }
 
     /// Waits for the next signal. The future may be dropped and created again without missing one.
-    pub async fn wait(&mut self) -> Wish {
+    pub async fn wait(&mut self) -> ReceivedSignal {
         tokio::select! {
-            _ = self.interrupt.recv() => Wish::Interrupt,
-            _ = self.terminate.recv() => Wish::Terminate,
-            () = next(self.hangup.as_mut()) => Wish::Hangup,
+            _ = self.interrupt.recv() => ReceivedSignal::Interrupt,
+            _ = self.terminate.recv() => ReceivedSignal::Terminate,
+            () = next(self.hangup.as_mut()) => ReceivedSignal::Hangup,
         }
     }
 }

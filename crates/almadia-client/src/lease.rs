@@ -7,9 +7,9 @@ use almadia_proto::etcdserverpb::{
 };
 use serde_json::{Map, Value, json};
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::global::{Output, duration};
 use super::interrupt::Interrupt;
 use super::lease_keeper;
@@ -134,7 +134,7 @@ async fn grant(arguments: &GrantArguments, cluster: &Cluster) -> Result<Report, 
         format!("{:x}\n", granted.id),
         json!({ "id": format!("{:x}", granted.id), "ttl": granted.ttl }),
     )
-    .answering(Answer::Grant(granted)))
+    .answering(PrintableResponse::Grant(granted)))
 }
 
 async fn revoke(arguments: &RevokeArguments, cluster: &Cluster) -> Result<Report, CommandError> {
@@ -147,7 +147,7 @@ async fn revoke(arguments: &RevokeArguments, cluster: &Cluster) -> Result<Report
         words.push_str(&format!("lease {id:016x} revoked\n"));
     }
     let ids: Vec<String> = arguments.ids.iter().map(|id| format!("{id:x}")).collect();
-    Ok(Report::new(text, json!({ "revoked": ids })).answering(Answer::done(words, last.header)))
+    Ok(Report::new(text, json!({ "revoked": ids })).answering(PrintableResponse::done(words, last.header)))
 }
 
 async fn keep_alive(
@@ -158,7 +158,7 @@ async fn keep_alive(
     let id = arguments.id;
     let show = |answer: LeaseKeepAliveResponse| {
         if let Output::Etcdctl(form) = output {
-            return print_answer(form, &Answer::KeepAlive(answer)).map(|_| ());
+            return print_answer(form, &PrintableResponse::KeepAlive(answer)).map(|_| ());
         }
         let ttl = answer.ttl;
         let text = format!("lease {id:x} renewed for {ttl} seconds\n");
@@ -190,14 +190,14 @@ async fn ttl(arguments: &TtlArguments, output: Output, cluster: &Cluster) -> Res
         keys: arguments.keys,
     };
     let answer = cluster
-        .ask(Repeat::Freely, message, LeaseClient::lease_time_to_live)
+        .ask(RetryPolicy::Freely, message, LeaseClient::lease_time_to_live)
         .await?
         .into_inner();
     // For scripts that read etcdctl's output, an expired lease is a valid result.
     if answer.ttl < 0 && !matches!(output, Output::Etcdctl(_)) {
         return Err(gone(arguments.id));
     }
-    Ok(render_ttl(&answer, arguments.keys).answering(Answer::TimeToLive(answer, arguments.keys)))
+    Ok(render_ttl(&answer, arguments.keys).answering(PrintableResponse::TimeToLive(answer, arguments.keys)))
 }
 
 fn render_ttl(answer: &LeaseTimeToLiveResponse, with_keys: bool) -> Report {
@@ -228,10 +228,14 @@ fn render_ttl(answer: &LeaseTimeToLiveResponse, with_keys: bool) -> Report {
 
 async fn list(cluster: &Cluster) -> Result<Report, CommandError> {
     let answer = cluster
-        .ask(Repeat::Freely, LeaseLeasesRequest {}, LeaseClient::lease_leases)
+        .ask(
+            RetryPolicy::Freely,
+            LeaseLeasesRequest {},
+            LeaseClient::lease_leases,
+        )
         .await?
         .into_inner();
-    Ok(render_list(&answer).answering(Answer::Leases(answer)))
+    Ok(render_list(&answer).answering(PrintableResponse::Leases(answer)))
 }
 
 fn render_list(answer: &LeaseLeasesResponse) -> Report {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Streaming};
 
-use super::cluster::{Cluster, Repeat, request};
+use super::cluster::{Cluster, RetryPolicy, request};
 use super::error::CommandError;
 
 /// Number of renewals per TTL, so that two may be lost.
@@ -34,7 +34,11 @@ struct Renewals {
 pub async fn grant(cluster: &Cluster, ttl: i64, id: i64) -> Result<LeaseGrantResponse, CommandError> {
     let message = LeaseGrantRequest { ttl, id };
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, LeaseClient::lease_grant)
+        .ask(
+            RetryPolicy::OnlyIfNotCarriedOut,
+            message,
+            LeaseClient::lease_grant,
+        )
         .await?
         .into_inner();
     if answer.error.is_empty() {
@@ -51,7 +55,7 @@ pub async fn grant(cluster: &Cluster, ttl: i64, id: i64) -> Result<LeaseGrantRes
 pub async fn revoke(cluster: &Cluster, id: i64) -> Result<LeaseRevokeResponse, CommandError> {
     let message = LeaseRevokeRequest { id };
     cluster
-        .ask(Repeat::Freely, message, LeaseClient::lease_revoke)
+        .ask(RetryPolicy::Freely, message, LeaseClient::lease_revoke)
         .await
         .map(Response::into_inner)
 }
@@ -142,7 +146,7 @@ impl Renewals {
 async fn open(cluster: &Cluster, id: i64) -> Result<Renewals, CommandError> {
     let mut opened = None;
     let answer = cluster
-        .call(Repeat::Freely, |channel| {
+        .call(RetryPolicy::Freely, |channel| {
             let (asking, receiver) = mpsc::channel(1);
             asking
                 .try_send(LeaseKeepAliveRequest { id })

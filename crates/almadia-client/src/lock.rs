@@ -12,15 +12,15 @@ use almadia_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::cluster::{Cluster, Repeat, request};
+use super::cluster::{Cluster, RetryPolicy, request};
 use super::elect::key_itself;
 use super::error::{CommandError, EXIT_OK};
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::global::{Output, duration};
-use super::interrupt::{Interrupt, Wish};
+use super::interrupt::{Interrupt, ReceivedSignal};
 use super::lease::lifetime;
 use super::lease_keeper;
-use super::lock_command::Running;
+use super::lock_command::RunningCommand;
 use super::output::{Report, escaped, insert_bytes, print_answer, print_on};
 
 /// The arguments of `almadia lock`.
@@ -50,7 +50,7 @@ pub struct LockArguments {
 }
 
 /// A lock that is held.
-struct Held {
+struct HeldLock {
     key: Bytes,
     header: Option<ResponseHeader>,
     lease: i64,
@@ -98,7 +98,7 @@ async fn lock_and_hold(
         _ = interrupt.wait() => return given_up(arguments),
     };
     *held = Some(locked.key.clone());
-    let lock = Held {
+    let lock = HeldLock {
         key: locked.key,
         header: locked.header,
         lease,
@@ -109,19 +109,19 @@ async fn lock_and_hold(
                 key: lock.key,
                 ..KeyValue::default()
             };
-            print_answer(form, &Answer::Get(key_itself(&pair, cluster).await?))?;
+            print_answer(form, &PrintableResponse::Get(key_itself(&pair, cluster).await?))?;
         } else {
             print_on(output, &format!("{}\n", escaped(&lock.key)), &json(&lock))?;
         }
         interrupt.wait().await;
         return Ok(EXIT_OK);
     }
-    let mut running = Running::start(&arguments.command, &environment(&lock))?;
+    let mut running = RunningCommand::start(&arguments.command, &environment(&lock))?;
     loop {
         tokio::select! {
             exit_code = running.ended() => return exit_code,
             // The terminal sends Ctrl-C to the command too; another signal may have reached only this process.
-            wish = interrupt.wait() => if wish != Wish::Interrupt { running.terminate() },
+            wish = interrupt.wait() => if wish != ReceivedSignal::Interrupt { running.terminate() },
         }
     }
 }
@@ -167,7 +167,7 @@ async fn lock(
 async fn release(cluster: &Cluster, lease: i64, key: Option<Bytes>) -> Result<(), CommandError> {
     if let Some(key) = key {
         let message = UnlockRequest { key };
-        let unlocked = cluster.ask(Repeat::Freely, message, LockClient::unlock);
+        let unlocked = cluster.ask(RetryPolicy::Freely, message, LockClient::unlock);
         // Revoking the lease also releases the lock, so only that must succeed.
         let _ = unlocked.await;
     }
@@ -179,7 +179,7 @@ async fn release(cluster: &Cluster, lease: i64, key: Option<Bytes>) -> Result<()
     }
 }
 
-fn environment(lock: &Held) -> [(&'static str, String); 2] {
+fn environment(lock: &HeldLock) -> [(&'static str, String); 2] {
     let revision = lock.header.as_ref().map_or(0, |header| header.revision);
     [
         ("ETCD_LOCK_KEY", String::from_utf8_lossy(&lock.key).into_owned()),
@@ -187,7 +187,7 @@ fn environment(lock: &Held) -> [(&'static str, String); 2] {
     ]
 }
 
-fn json(lock: &Held) -> Value {
+fn json(lock: &HeldLock) -> Value {
     let mut object = Map::new();
     insert_bytes(&mut object, "key", &lock.key);
     object.insert("lease".into(), format!("{:x}", lock.lease).into());

@@ -12,18 +12,21 @@ use tokio::sync::oneshot;
 
 use super::error::CommandError;
 
+#[doc(hidden)]
+pub use self::RunningCommand as Running;
+
 /// Shells add this to the number of the signal that ended a command.
 const EXIT_SIGNAL: i32 = 128;
 
 /// A running command.
-pub struct Running {
+pub struct RunningCommand {
     id: Pid,
     ended: oneshot::Receiver<std::io::Result<ExitStatus>>,
     /// The task that waits for the command to exit, or `None` once it has exited.
     waiting: Option<JoinHandle<()>>,
 }
 
-impl Running {
+impl RunningCommand {
     /// Spawns the command with additional environment variables.
     pub fn start(words: &[OsString], environment: &[(&str, String)]) -> Result<Self, CommandError> {
         let (program, arguments) = words
@@ -83,7 +86,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         self.terminate();
         self.join();
@@ -94,9 +97,9 @@ impl Drop for Running {
 mod tests {
     use super::*;
 
-    fn shell(script: &str) -> Running {
+    fn shell(script: &str) -> RunningCommand {
         let words = ["sh", "-c", script].map(OsString::from);
-        Running::start(&words, &[("ETCD_LOCK_KEY", "a/5b".to_owned())]).expect("there is a shell")
+        RunningCommand::start(&words, &[("ETCD_LOCK_KEY", "a/5b".to_owned())]).expect("there is a shell")
     }
 
     #[tokio::test]
@@ -110,7 +113,7 @@ mod tests {
                 .expect("ended"),
             0
         );
-        let missing = Running::start(&["/no/such/program".into()], &[]).err();
+        let missing = RunningCommand::start(&["/no/such/program".into()], &[]).err();
         assert!(missing.is_some_and(|error| error.to_string().contains("/no/such/program")));
     }
 

@@ -12,10 +12,10 @@ use almadia_proto::etcdserverpb::Member;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::cluster::{Cluster, Repeat, Service, connect};
+use super::cluster::{Cluster, RetryPolicy, Service, connect};
 use super::error::{CommandError, EXIT_FAILED};
 use super::global::Address;
-use super::log_compare::{MemberLog, Place, Verdict, compare};
+use super::log_compare::{EntrySummary, MemberLog, Verdict, compare};
 use super::login::{self, Login};
 use super::members;
 use super::output::{Report, escaped, table};
@@ -85,7 +85,7 @@ pub async fn run(arguments: &LogArguments, cluster: &Cluster) -> Result<Report, 
 /// A part of the log of the first member that responds.
 pub async fn ask(cluster: &Cluster, message: LogRequest) -> Result<LogResponse, CommandError> {
     let call = |channel| async move { AdminClient::on(channel).log(message).await };
-    match cluster.call(Repeat::Freely, call).await {
+    match cluster.call(RetryPolicy::Freely, call).await {
         Ok(answer) => Ok(answer.into_inner()),
         Err(error) if error.is_refused(tonic::Code::Unimplemented) => Err(CommandError::failed(
             "this server does not support 'almadia log': it is not an Almadia member",
@@ -191,8 +191,8 @@ fn not_asked(member: &Member) -> MemberLog {
     }
 }
 
-fn place(entry: &LogEntry) -> Place {
-    Place {
+fn place(entry: &LogEntry) -> EntrySummary {
+    EntrySummary {
         index: entry.index,
         term: entry.term,
         kind: entry.kind,
@@ -364,7 +364,7 @@ INDEX  TERM  KIND     CHECKSUM  BYTES  COMMITTED  DESCRIPTION
 
     #[test]
     fn formats_log_comparison() {
-        let place = |checksum| Place {
+        let place = |checksum| EntrySummary {
             index: 1,
             term: 1,
             kind: 1,

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+#[doc(hidden)]
+pub use self::EntrySummary as Place;
+
 /// The compared values of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct EntrySummary {
     /// Log index.
     pub index: u64,
     /// The entry's term.
@@ -27,7 +30,7 @@ pub struct MemberLog {
     /// The member's commit index.
     pub committed: u64,
     /// The committed entries, in order and without gaps.
-    pub places: Vec<Place>,
+    pub places: Vec<EntrySummary>,
     /// The error, if the log could not be fetched.
     pub failure: Option<String>,
 }
@@ -49,7 +52,7 @@ pub enum Verdict {
         /// The lowest log index with a difference.
         index: u64,
         /// Each member's entry at that index.
-        places: Vec<(String, Option<Place>)>,
+        places: Vec<(String, Option<EntrySummary>)>,
     },
 }
 
@@ -78,7 +81,7 @@ pub fn compare(logs: &[MemberLog]) -> Verdict {
         return Verdict::NothingInCommon;
     }
     for index in from..=to {
-        let places: Vec<(String, Option<Place>)> = logs
+        let places: Vec<(String, Option<EntrySummary>)> = logs
             .iter()
             .map(|log| (log.name.clone(), at(log, index)))
             .collect();
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     fn log(name: &str, from: u64, terms: &[u64]) -> MemberLog {
-        let place = |(at, term): (usize, &u64)| Place {
+        let place = |(at, term): (usize, &u64)| EntrySummary {
             index: from + at as u64,
             term: *term,
             kind: 1,

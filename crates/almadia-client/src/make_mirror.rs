@@ -20,11 +20,11 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::follow::{Followed, Next, follow};
+use super::follow::{NextStep, ResumableStream, follow};
 use super::get;
-use super::global::{Global, Output};
+use super::global::{GlobalOptions, Output};
 use super::key_range::{KeyRange, prefix_range};
 use super::login::{Login, LoginArguments};
 use super::output::{Report, print_on};
@@ -114,7 +114,7 @@ pub async fn run(
     arguments: &MakeMirrorArguments,
     output: Output,
     cluster: &Cluster,
-    global: &Global,
+    global: &GlobalOptions,
 ) -> Result<Report, CommandError> {
     let range = prefix_range(arguments.prefix.as_bytes());
     let mut copy = Copy::new(arguments, global)?;
@@ -123,7 +123,7 @@ pub async fn run(
         revision => revision,
     };
     let (sender, mut changes) = mpsc::channel(WAITING_MAX);
-    let mut watched = Watched {
+    let mut watched = SourceWatch {
         request: WatchCreateRequest {
             key: range.key,
             range_end: range.end,
@@ -155,8 +155,8 @@ fn show(output: Output, count: u64) -> Result<(), CommandError> {
 }
 
 impl Copy {
-    fn new(arguments: &MakeMirrorArguments, global: &Global) -> Result<Self, CommandError> {
-        let there = Global {
+    fn new(arguments: &MakeMirrorArguments, global: &GlobalOptions) -> Result<Self, CommandError> {
+        let there = GlobalOptions {
             endpoints: arguments.destination.clone(),
             tls: TlsArguments {
                 cacert: arguments.dest_cacert.clone(),
@@ -276,7 +276,7 @@ impl Copy {
         };
         // Never sent twice: a late old value would replace a newer one.
         self.cluster
-            .ask(Repeat::OnlyIfNotCarriedOut, message, KvClient::txn)
+            .ask(RetryPolicy::OnlyIfNotCarriedOut, message, KvClient::txn)
             .await?;
         self.count += count;
         Ok(())
@@ -284,13 +284,13 @@ impl Copy {
 }
 
 /// The watch on the source cluster.
-struct Watched {
+struct SourceWatch {
     request: WatchCreateRequest,
     changes: mpsc::Sender<Vec<Event>>,
-    asking: Option<watch::Asking>,
+    asking: Option<watch::WatchRequests>,
 }
 
-impl Followed for Watched {
+impl ResumableStream for SourceWatch {
     type Message = WatchResponse;
 
     async fn open(&mut self, cluster: &Cluster) -> Result<Streaming<WatchResponse>, CommandError> {
@@ -299,19 +299,19 @@ impl Followed for Watched {
         Ok(answers)
     }
 
-    fn take(&mut self, message: WatchResponse, cluster: &Cluster) -> Result<Next, CommandError> {
+    fn take(&mut self, message: WatchResponse, cluster: &Cluster) -> Result<NextStep, CommandError> {
         if message.canceled {
             return watch::canceled(&message, self.request.start_revision, cluster);
         }
         let Some(last) = message.events.last().and_then(|event| event.kv.as_ref()) else {
-            return Ok(Next::Opened);
+            return Ok(NextStep::Opened);
         };
         let after = last.mod_revision + 1;
         // When the other cluster is slower, the watch starts again at its last position.
         if self.changes.try_send(message.events).is_err() {
-            return Ok(Next::Again);
+            return Ok(NextStep::Again);
         }
         self.request.start_revision = after;
-        Ok(Next::GoOn)
+        Ok(NextStep::GoOn)
     }
 }

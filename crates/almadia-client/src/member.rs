@@ -8,9 +8,9 @@ use almadia_proto::etcdserverpb::{
 };
 use serde_json::json;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::etcdctl::{Answer, MembersAnswer, quoted};
+use super::etcdctl::{MembersResponse, PrintableResponse, quoted};
 use super::member_start;
 use super::members::{self, MembersArguments, list, member_json};
 use super::output::Report;
@@ -114,7 +114,11 @@ async fn add(arguments: &MemberAddArguments, cluster: &Cluster) -> Result<Report
         is_learner: arguments.learner,
     };
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, ClusterClient::member_add)
+        .ask(
+            RetryPolicy::OnlyIfNotCarriedOut,
+            message,
+            ClusterClient::member_add,
+        )
         .await?
         .into_inner();
     let member = answer.member.unwrap_or_default();
@@ -134,13 +138,13 @@ async fn add(arguments: &MemberAddArguments, cluster: &Cluster) -> Result<Report
         "initial_cluster": member_start::initial_cluster(&answer.members, &member, &arguments.name),
         "command": command,
     });
-    let answer = MembersAnswer {
+    let answer = MembersResponse {
         text: added_words(arguments, &member, &answer.members, answer.header.as_ref()),
         header: answer.header,
         member: Some(member),
         members: answer.members,
     };
-    Ok(Report::new(text, json).answering(Answer::Members(answer)))
+    Ok(Report::new(text, json).answering(PrintableResponse::Members(answer)))
 }
 
 /// etcdctl's text, with the new member's environment.
@@ -167,7 +171,11 @@ async fn remove(wanted: &str, cluster: &Cluster) -> Result<Report, CommandError>
     let member = find_now(cluster, wanted).await?;
     let message = MemberRemoveRequest { id: member.id };
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, ClusterClient::member_remove)
+        .ask(
+            RetryPolicy::OnlyIfNotCarriedOut,
+            message,
+            ClusterClient::member_remove,
+        )
         .await?
         .into_inner();
     let report = changed(&member, "removed; its data directory can be deleted");
@@ -187,7 +195,7 @@ async fn update(arguments: &MemberUpdateArguments, cluster: &Cluster) -> Result<
         peer_ur_ls: arguments.peer_urls.clone(),
     };
     let answer = cluster
-        .ask(Repeat::Freely, message, ClusterClient::member_update)
+        .ask(RetryPolicy::Freely, message, ClusterClient::member_update)
         .await?
         .into_inner();
     let report = changed(
@@ -210,7 +218,7 @@ async fn promote(wanted: &str, cluster: &Cluster) -> Result<Report, CommandError
     let message = MemberPromoteRequest { id: member.id };
     let answer = cluster
         .ask(
-            Repeat::OnlyIfNotCarriedOut,
+            RetryPolicy::OnlyIfNotCarriedOut,
             message,
             ClusterClient::member_promote,
         )
@@ -226,9 +234,14 @@ async fn promote(wanted: &str, cluster: &Cluster) -> Result<Report, CommandError
     )))
 }
 
-fn changed_answer(id: u64, what: &str, header: Option<ResponseHeader>, members: Vec<Member>) -> Answer {
+fn changed_answer(
+    id: u64,
+    what: &str,
+    header: Option<ResponseHeader>,
+    members: Vec<Member>,
+) -> PrintableResponse {
     let cluster = header.map_or(0, |header| header.cluster_id);
-    Answer::Members(MembersAnswer {
+    PrintableResponse::Members(MembersResponse {
         text: format!("Member {id:16x} {what} cluster {cluster:16x}\n"),
         header,
         member: None,

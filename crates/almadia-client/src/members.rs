@@ -4,9 +4,9 @@ use almadia_proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Repeat, patient_request, request};
+use super::cluster::{Cluster, RetryPolicy, patient_request, request};
 use super::error::CommandError;
-use super::etcdctl::{Answer, MembersAnswer};
+use super::etcdctl::{MembersResponse, PrintableResponse};
 use super::get::Consistency;
 use super::global::{Address, address};
 use super::output::{Report, table};
@@ -31,11 +31,13 @@ pub struct MembersArguments {
 pub async fn run(arguments: &MembersArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let is_serializable = arguments.serializable || arguments.consistency == Consistency::S;
     let answer = ask(cluster, !is_serializable).await?;
-    Ok(render(&answer.members).answering(Answer::Members(MembersAnswer {
-        header: answer.header,
-        members: answer.members,
-        ..MembersAnswer::default()
-    })))
+    Ok(
+        render(&answer.members).answering(PrintableResponse::Members(MembersResponse {
+            header: answer.header,
+            members: answer.members,
+            ..MembersResponse::default()
+        })),
+    )
 }
 
 /// The members, sorted by name.
@@ -45,7 +47,7 @@ pub async fn list(cluster: &Cluster, linearizable: bool) -> Result<Vec<Member>, 
 
 async fn ask(cluster: &Cluster, linearizable: bool) -> Result<MemberListResponse, CommandError> {
     let answer = cluster
-        .call(Repeat::Freely, |channel| {
+        .call(RetryPolicy::Freely, |channel| {
             let message = MemberListRequest { linearizable };
             let message = if linearizable {
                 request(message)

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::cluster::{Cluster, request};
 use super::error::CommandError;
-use super::etcdctl::Answer;
-use super::fan_out::{self, Asked};
+use super::etcdctl::PrintableResponse;
+use super::fan_out::{self, EndpointResponse};
 use super::global::Address;
 use super::member::find;
 use super::members;
@@ -59,14 +59,14 @@ pub async fn run(arguments: &MoveLeaderArguments, cluster: &Cluster) -> Result<R
         format!("{name} is now the leader\n"),
         json!({ "leader": format!("{target_id:x}"), "leader_name": target.name, "before": format!("{leader:x}") }),
     )
-    .answering(Answer::done(
+    .answering(PrintableResponse::done(
         format!("Leadership transferred from {leader:x} to {target_id:x}\n"),
         header,
     )))
 }
 
 /// The leader's ID and address, if this is the leader.
-fn leads(asked: &Asked<StatusResponse>) -> Option<(u64, &Address)> {
+fn leads(asked: &EndpointResponse<StatusResponse>) -> Option<(u64, &Address)> {
     let answer = asked.answer.as_ref().ok()?;
     let id = answer.header.as_ref()?.member_id;
     (answer.leader == id && id != 0).then_some((id, &asked.address))

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use almadia_proto::mvccpb::KeyValue;
 
 use super::error::{CommandError, EXIT_OK};
-use super::etcdctl::{self, Answer};
+use super::etcdctl::{self, PrintableResponse};
 use super::global::Output;
 pub use super::text::{base64, column_widths, escaped, table};
 pub use almadia_metrics::format_size as size;
@@ -22,7 +22,7 @@ pub struct Report {
     /// The JSON output.
     pub json: Value,
     /// The response for etcdctl's formats, if etcdctl has an equivalent.
-    pub answer: Option<Box<Answer>>,
+    pub answer: Option<Box<PrintableResponse>>,
     /// etcdctl's messages on standard error.
     pub complaints: Vec<String>,
     /// Exit code.
@@ -43,7 +43,7 @@ impl Report {
 
     /// Sets the response for etcdctl's formats.
     #[must_use]
-    pub fn answering(self, answer: Answer) -> Self {
+    pub fn answering(self, answer: PrintableResponse) -> Self {
         Self {
             answer: Some(Box::new(answer)),
             ..self
@@ -95,7 +95,10 @@ pub fn print_on(output: Output, text: &str, json: &Value) -> Result<Reader, Comm
 }
 
 /// Prints one response of a stream immediately, in etcdctl's format.
-pub fn print_answer(form: etcdctl::Form, answer: &Answer) -> Result<Reader, CommandError> {
+pub fn print_answer(
+    form: etcdctl::EtcdctlFormat,
+    answer: &PrintableResponse,
+) -> Result<Reader, CommandError> {
     print_now(&etcdctl::render(form, Some(answer), b"", &Value::Null)?)
 }
 

@@ -8,10 +8,10 @@ use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{PutRequest, PutResponse};
 use serde_json::json;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::output::{Report, pair_json, pair_line};
 use super::position::Position;
 
@@ -103,11 +103,11 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
 pub async fn run(arguments: &PutArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let message = arguments.to_request()?;
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, KvClient::put)
+        .ask(RetryPolicy::OnlyIfNotCarriedOut, message, KvClient::put)
         .await?;
     let position = Position::read(answer.metadata(), answer.get_ref().header.as_ref());
     let report = render(answer.get_ref(), &position);
-    Ok(report.answering(Answer::Put(answer.into_inner())))
+    Ok(report.answering(PrintableResponse::Put(answer.into_inner())))
 }
 
 fn render(answer: &PutResponse, position: &Position) -> Report {

@@ -5,9 +5,9 @@ pub mod etcd_directory {
     use crate::error::CommandError;
     use crate::snapshot::unpack_progress;
     use almadia_command::GroupId;
-    use almadia_data_dir::rng::Chance;
+    use almadia_data_dir::rng::OsRng;
     use almadia_snapshot::etcd_directory::{self, ImportError};
-    pub use almadia_snapshot::etcd_directory::{Imported, is_in_use};
+    pub use almadia_snapshot::etcd_directory::{ImportSummary as Imported, is_in_use};
     use std::path::Path;
 
     /// Imports etcd's files, if the directory has any. `wal_dir` is etcd's `--wal-dir`.
@@ -23,7 +23,7 @@ pub mod etcd_directory {
             return Ok(None);
         }
         let mut chance =
-            Chance::open().map_err(|error| CommandError::failed(ImportError::new(directory, error)))?;
+            OsRng::open().map_err(|error| CommandError::failed(ImportError::new(directory, error)))?;
         let random = move || chance.draw();
         let imported =
             etcd_directory::import(directory, wal_dir, group, random, unpack_progress(), |write| {

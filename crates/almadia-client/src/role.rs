@@ -10,9 +10,9 @@ use almadia_proto::etcdserverpb::{
 use serde_json::{Map, Value, json};
 
 use super::auth_report::{done, named, names};
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::key_range::{KeyArguments, prefix_end};
 use super::output::{Report, escaped, insert_bytes, table};
 
@@ -109,7 +109,7 @@ async fn add(name: &str, cluster: &Cluster) -> Result<Report, CommandError> {
         name: name.to_owned(),
     };
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, AuthClient::role_add)
+        .ask(RetryPolicy::OnlyIfNotCarriedOut, message, AuthClient::role_add)
         .await?;
     let (text, json) = (format!("role {name} created"), json!({ "role": name }));
     let words = format!("Role {name} created");
@@ -121,14 +121,16 @@ pub async fn permissions(name: &str, cluster: &Cluster) -> Result<Report, Comman
     let message = AuthRoleGetRequest {
         role: name.to_owned(),
     };
-    let answer = cluster.ask(Repeat::Freely, message, AuthClient::role_get).await?;
+    let answer = cluster
+        .ask(RetryPolicy::Freely, message, AuthClient::role_get)
+        .await?;
     let report = render(name, &answer.get_ref().perm);
-    Ok(report.answering(Answer::Role(name.to_owned(), answer.into_inner())))
+    Ok(report.answering(PrintableResponse::Role(name.to_owned(), answer.into_inner())))
 }
 
 async fn list(cluster: &Cluster) -> Result<Report, CommandError> {
     let answer = cluster
-        .ask(Repeat::Freely, AuthRoleListRequest {}, AuthClient::role_list)
+        .ask(RetryPolicy::Freely, AuthRoleListRequest {}, AuthClient::role_list)
         .await?;
     let roles = &answer.get_ref().roles;
     let report = names(roles, json!({ "roles": roles }));
@@ -140,7 +142,7 @@ async fn delete(name: &str, cluster: &Cluster) -> Result<Report, CommandError> {
         role: name.to_owned(),
     };
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, AuthClient::role_delete)
+        .ask(RetryPolicy::OnlyIfNotCarriedOut, message, AuthClient::role_delete)
         .await?;
     let (text, json) = (format!("role {name} deleted"), json!({ "role": name }));
     let words = format!("Role {name} deleted");
@@ -164,7 +166,7 @@ async fn grant(arguments: &RoleGrantArguments, cluster: &Cluster) -> Result<Repo
         perm: Some(permission.clone()),
     };
     let answer = cluster
-        .ask(Repeat::Freely, message, AuthClient::role_grant_permission)
+        .ask(RetryPolicy::Freely, message, AuthClient::role_grant_permission)
         .await?;
     let text = format!(
         "{} permission on {} granted to role {}",
@@ -189,7 +191,7 @@ async fn revoke(arguments: &RoleRevokeArguments, cluster: &Cluster) -> Result<Re
     };
     let answer = cluster
         .ask(
-            Repeat::OnlyIfNotCarriedOut,
+            RetryPolicy::OnlyIfNotCarriedOut,
             message,
             AuthClient::role_revoke_permission,
         )

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::error::{CommandError, EXIT_FAILED};
-use super::etcdctl::Answer;
-use super::fan_out::{self, Asked, EachArguments};
+use super::etcdctl::PrintableResponse;
+use super::fan_out::{self, EndpointResponse, FanOutArguments};
 use super::global::Address;
 use super::login::Login;
 use super::members;
@@ -23,7 +23,7 @@ use super::status_cluster;
 use super::status_health;
 
 /// The status response of one address.
-pub type MemberStatus = Asked<StatusResponse>;
+pub type MemberStatus = EndpointResponse<StatusResponse>;
 
 /// The arguments of `almadia status`.
 #[derive(Clone, Debug, clap::Args)]
@@ -39,7 +39,7 @@ Examples:
 pub struct StatusArguments {
     /// The members.
     #[command(flatten)]
-    pub each: EachArguments,
+    pub each: FanOutArguments,
 }
 
 /// Runs the command.
@@ -72,7 +72,7 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
         Err(_) if crate::dialect::is_called_etcdctl() => None,
         Err(error) => return Err(error),
     };
-    let answer = Answer::Statuses(statuses.iter().filter_map(Asked::shown).collect());
+    let answer = PrintableResponse::Statuses(statuses.iter().filter_map(EndpointResponse::shown).collect());
     let mut report = render(&statuses, &members, told.as_ref()).answering(answer);
     let complaints = statuses.iter().filter_map(|status| status.complaint("status"));
     report.complaints.extend(complaints);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 
 /// Timeout for the cluster status, which may never arrive without a leader and must not delay the members' own
 /// statuses.
@@ -14,7 +14,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Fetches the cluster status from the leader through any member. Returns `None` for non-Almadia servers.
 pub async fn ask(cluster: &Cluster) -> Option<ClusterResponse> {
-    let answer = cluster.call(Repeat::Freely, |channel| async move {
+    let answer = cluster.call(RetryPolicy::Freely, |channel| async move {
         AdminClient::new(channel).cluster(ClusterRequest {}).await
     });
     let answer = tokio::time::timeout(ANSWER_MAX, answer).await.ok()?;

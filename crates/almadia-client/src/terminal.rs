@@ -17,12 +17,12 @@ const CONTROL_U: u8 = 21;
 const BACKSPACE: [u8; 2] = [8, 127];
 
 /// Disables terminal echo until dropped.
-struct Quiet<'a> {
+struct EchoGuard<'a> {
     terminal: &'a File,
     before: Termios,
 }
 
-impl<'a> Quiet<'a> {
+impl<'a> EchoGuard<'a> {
     /// Disables echo and signal keys, so that Ctrl-C cannot leave the terminal in this mode.
     fn new(terminal: &'a File) -> rustix::io::Result<Self> {
         let before = tcgetattr(terminal)?;
@@ -35,7 +35,7 @@ impl<'a> Quiet<'a> {
     }
 }
 
-impl Drop for Quiet<'_> {
+impl Drop for EchoGuard<'_> {
     fn drop(&mut self) {
         // No error report: when this fails, the terminal is closed.
         let _ = tcsetattr(self.terminal, OptionalActions::Now, &self.before);
@@ -51,7 +51,7 @@ pub fn ask_secret(prompt: &str) -> Result<Option<String>, CommandError> {
     let cannot =
         |error: std::io::Error| CommandError::failed(format!("cannot prompt for the password: {error}"));
     (&terminal).write_all(prompt.as_bytes()).map_err(cannot)?;
-    let quiet = Quiet::new(&terminal).map_err(|error| cannot(error.into()))?;
+    let quiet = EchoGuard::new(&terminal).map_err(|error| cannot(error.into()))?;
     let line = secret_line(&terminal);
     drop(quiet);
     (&terminal).write_all(b"\n").map_err(cannot)?;

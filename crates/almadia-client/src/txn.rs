@@ -8,10 +8,10 @@ use almadia_proto::etcdserverpb::response_op::Response;
 use almadia_proto::etcdserverpb::{ResponseOp, TxnRequest, TxnResponse};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::dialect::Dialect;
 use super::error::CommandError;
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::output::{Report, pair_json, pair_line, print, tell, tell_line};
 use super::position::Position;
 use super::{del, get, txn_script};
@@ -66,14 +66,14 @@ pub async fn run(arguments: &TxnArguments, cluster: &Cluster) -> Result<Report, 
         message => message?,
     };
     let repeat = if writes(&message) {
-        Repeat::OnlyIfNotCarriedOut
+        RetryPolicy::OnlyIfNotCarriedOut
     } else {
-        Repeat::Freely
+        RetryPolicy::Freely
     };
     let answer = cluster.ask(repeat, message, KvClient::txn).await?;
     let position = Position::read(answer.metadata(), answer.get_ref().header.as_ref());
     let report = render(answer.get_ref(), &position);
-    Ok(report.answering(Answer::Txn(answer.into_inner())))
+    Ok(report.answering(PrintableResponse::Txn(answer.into_inner())))
 }
 
 fn script(arguments: &TxnArguments) -> Result<String, CommandError> {

@@ -11,10 +11,10 @@ use almadia_proto::etcdserverpb::{
 use serde_json::{Value, json};
 
 pub use super::auth_report::{done, named, names};
-use super::cluster::{Cluster, Repeat, request};
+use super::cluster::{Cluster, RetryPolicy, request};
 use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
-use super::etcdctl::{self, Answer, Form, Kind};
+use super::etcdctl::{self, EtcdctlFormat, Kind, PrintableResponse};
 use super::login::piped_line;
 use super::output::{Report, tell_line};
 use super::role::permissions;
@@ -173,7 +173,9 @@ async fn get(arguments: &UserGetArguments, cluster: &Cluster) -> Result<Report, 
     let message = AuthUserGetRequest {
         name: name.to_owned(),
     };
-    let answer = cluster.ask(Repeat::Freely, message, AuthClient::user_get).await?;
+    let answer = cluster
+        .ask(RetryPolicy::Freely, message, AuthClient::user_get)
+        .await?;
     let (header, roles) = (answer.get_ref().header, &answer.get_ref().roles);
     if arguments.detail {
         return details(name, roles, cluster).await;
@@ -183,7 +185,7 @@ async fn get(arguments: &UserGetArguments, cluster: &Cluster) -> Result<Report, 
         roles.iter().map(|role| format!(" {role}")).collect::<String>()
     );
     let report = names(roles, json!({ "user": name, "roles": roles }));
-    Ok(report.answering(Answer::Names {
+    Ok(report.answering(PrintableResponse::Names {
         text: words,
         field: "roles",
         header,
@@ -192,7 +194,7 @@ async fn get(arguments: &UserGetArguments, cluster: &Cluster) -> Result<Report, 
 }
 
 /// Plain text, with keys as they are.
-const PLAIN: Form = Form {
+const PLAIN: EtcdctlFormat = EtcdctlFormat {
     kind: Kind::Simple,
     hex: false,
 };
@@ -218,12 +220,12 @@ async fn details(name: &str, roles: &[String], cluster: &Cluster) -> Result<Repo
         )?);
     }
     let words = String::from_utf8_lossy(&words).into_owned();
-    Ok(Report::new(text, json!({ "user": name, "roles": json })).answering(Answer::Text(words)))
+    Ok(Report::new(text, json!({ "user": name, "roles": json })).answering(PrintableResponse::Text(words)))
 }
 
 async fn list(cluster: &Cluster) -> Result<Report, CommandError> {
     let answer = cluster
-        .ask(Repeat::Freely, AuthUserListRequest {}, AuthClient::user_list)
+        .ask(RetryPolicy::Freely, AuthUserListRequest {}, AuthClient::user_list)
         .await?;
     let users = &answer.get_ref().users;
     let report = names(users, json!({ "users": users }));
@@ -235,7 +237,7 @@ async fn delete(name: &str, cluster: &Cluster) -> Result<Report, CommandError> {
         name: name.to_owned(),
     };
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, AuthClient::user_delete)
+        .ask(RetryPolicy::OnlyIfNotCarriedOut, message, AuthClient::user_delete)
         .await?;
     let (text, json) = (format!("user {name} deleted"), json!({ "user": name }));
     let words = format!("User {name} deleted");
@@ -271,7 +273,7 @@ async fn grant_role(arguments: &UserAndRole, cluster: &Cluster) -> Result<Report
         role: arguments.role.clone(),
     };
     let answer = cluster
-        .ask(Repeat::Freely, message, AuthClient::user_grant_role)
+        .ask(RetryPolicy::Freely, message, AuthClient::user_grant_role)
         .await?;
     let UserAndRole { name, role } = arguments;
     Ok(done(
@@ -288,7 +290,11 @@ async fn revoke_role(arguments: &UserAndRole, cluster: &Cluster) -> Result<Repor
         role: arguments.role.clone(),
     };
     let answer = cluster
-        .ask(Repeat::OnlyIfNotCarriedOut, message, AuthClient::user_revoke_role)
+        .ask(
+            RetryPolicy::OnlyIfNotCarriedOut,
+            message,
+            AuthClient::user_revoke_role,
+        )
         .await?;
     let UserAndRole { name, role } = arguments;
     Ok(done(

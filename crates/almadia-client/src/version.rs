@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::etcdctl::Answer;
+use super::etcdctl::PrintableResponse;
 use super::output::Report;
 
 /// Runs the command.
@@ -18,7 +18,7 @@ pub(crate) fn report(program: &str) -> Report {
         format!("almadia version: {own}\nAPI version: {short}\n"),
         json!({ "version": own, "api_version": short }),
     )
-    .answering(Answer::Text(format!(
+    .answering(PrintableResponse::Text(format!(
         "{program} version: {api}\nAPI version: {short}\n"
     )))
 }

@@ -16,16 +16,19 @@ use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
-use super::cluster::{Cluster, Repeat, Service, request};
+use super::cluster::{Cluster, RetryPolicy, Service, request};
 use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
 use super::error_class::without_origin;
-use super::etcdctl::{Answer, quoted};
-use super::follow::{Followed, Next, follow};
+use super::etcdctl::{PrintableResponse, quoted};
+use super::follow::{NextStep, ResumableStream, follow};
 use super::global::Output;
 use super::key_range::KeyArguments;
 use super::login;
 use super::output::{Reader, Report, pair_json, pair_line, print_answer, print_on};
+
+#[doc(hidden)]
+pub use self::WatchRequests as Asking;
 
 /// The arguments of `almadia watch`.
 #[derive(Clone, Debug, clap::Args)]
@@ -81,10 +84,10 @@ pub enum Filter {
 }
 
 /// The requests of a watch stream. Dropping it ends the stream.
-pub type Asking = mpsc::Sender<WatchRequest>;
+pub type WatchRequests = mpsc::Sender<WatchRequest>;
 
 /// A watch in progress.
-struct Watched {
+struct WatchPrinter {
     request: WatchCreateRequest,
     output: Output,
     /// Remaining changes; `None`: no limit.
@@ -92,7 +95,7 @@ struct Watched {
     /// The command to run for each event, or empty for none.
     command: Vec<OsString>,
     /// Keeps the request half of the stream open: the watches end with it.
-    asking: Option<Asking>,
+    asking: Option<WatchRequests>,
 }
 
 impl WatchArguments {
@@ -143,7 +146,7 @@ pub async fn run(
     output: Output,
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
-    let mut watched = Watched {
+    let mut watched = WatchPrinter {
         request: arguments.to_request()?,
         output,
         left: arguments.limit,
@@ -158,13 +161,13 @@ pub async fn run(
 pub async fn open(
     watch: &WatchCreateRequest,
     cluster: &Cluster,
-) -> Result<(Streaming<WatchResponse>, Asking), CommandError> {
+) -> Result<(Streaming<WatchResponse>, WatchRequests), CommandError> {
     let create = WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(watch.clone())),
     };
     let mut asking = None;
     let answer = cluster
-        .call(Repeat::Freely, |channel| {
+        .call(RetryPolicy::Freely, |channel| {
             let (sender, receiver) = mpsc::channel(1);
             sender
                 .try_send(create.clone())
@@ -178,7 +181,7 @@ pub async fn open(
 }
 
 /// Handles a watch that a member has cancelled.
-pub fn canceled(message: &WatchResponse, from: i64, cluster: &Cluster) -> Result<Next, CommandError> {
+pub fn canceled(message: &WatchResponse, from: i64, cluster: &Cluster) -> Result<NextStep, CommandError> {
     let reason = message.cancel_reason.as_str();
     if message.compact_revision > 0 {
         let compacted = message.compact_revision;
@@ -188,12 +191,12 @@ pub fn canceled(message: &WatchResponse, from: i64, cluster: &Cluster) -> Result
         )));
     }
     if login::is_outdated(reason) && cluster.forget_token() {
-        return Ok(Next::Again);
+        return Ok(NextStep::Again);
     }
     Err(refused(reason))
 }
 
-impl Followed for Watched {
+impl ResumableStream for WatchPrinter {
     type Message = WatchResponse;
 
     async fn open(&mut self, cluster: &Cluster) -> Result<Streaming<WatchResponse>, CommandError> {
@@ -202,7 +205,7 @@ impl Followed for Watched {
         Ok(answers)
     }
 
-    fn take(&mut self, message: WatchResponse, cluster: &Cluster) -> Result<Next, CommandError> {
+    fn take(&mut self, message: WatchResponse, cluster: &Cluster) -> Result<NextStep, CommandError> {
         if message.canceled {
             return canceled(&message, self.request.start_revision, cluster);
         }
@@ -212,36 +215,36 @@ impl Followed for Watched {
             if self.request.start_revision == 0 {
                 self.request.start_revision = revision + 1;
             }
-            return Ok(Next::Opened);
+            return Ok(NextStep::Opened);
         }
         if message.events.is_empty() {
             return self.progress(revision);
         }
         if let Output::Etcdctl(form) = self.output
-            && print_answer(form, &Answer::Watch(message.clone()))? == Reader::Gone
+            && print_answer(form, &PrintableResponse::Watch(message.clone()))? == Reader::Gone
         {
-            return Ok(Next::End);
+            return Ok(NextStep::End);
         }
         for event in &message.events {
             self.request.start_revision = revision_of(event) + 1;
             if !matches!(self.output, Output::Etcdctl(_))
                 && self.print(&event_line(event), event_json(event))? == Reader::Gone
             {
-                return Ok(Next::End);
+                return Ok(NextStep::End);
             }
             self.run_command(event, revision)?;
             if let Some(left) = &mut self.left {
                 *left -= 1;
                 if *left == 0 {
-                    return Ok(Next::End);
+                    return Ok(NextStep::End);
                 }
             }
         }
-        Ok(Next::GoOn)
+        Ok(NextStep::GoOn)
     }
 }
 
-impl Watched {
+impl WatchPrinter {
     fn print(&self, text: &str, json: Value) -> Result<Reader, CommandError> {
         print_on(self.output, text, &json)
     }
@@ -270,10 +273,10 @@ impl Watched {
         }
     }
 
-    fn progress(&mut self, revision: i64) -> Result<Next, CommandError> {
+    fn progress(&mut self, revision: i64) -> Result<NextStep, CommandError> {
         self.request.start_revision = self.request.start_revision.max(revision + 1);
         if !self.request.progress_notify {
-            return Ok(Next::GoOn);
+            return Ok(NextStep::GoOn);
         }
         let json = json!({ "type": "progress", "revision": revision });
         let text = match self.output {
@@ -281,8 +284,8 @@ impl Watched {
             _ => format!("{revision}\tPROGRESS\n"),
         };
         match self.print(&text, json)? {
-            Reader::There => Ok(Next::GoOn),
-            Reader::Gone => Ok(Next::End),
+            Reader::There => Ok(NextStep::GoOn),
+            Reader::Gone => Ok(NextStep::End),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! has committed an entry of its own term. Majorities always overlap, because voters change one at a time or through
 //! joint consensus.
 
-use crate::error::Ended;
+use crate::error::ConsensusStopped;
 use crate::membership::{self, ClusterMember};
 use crate::raft::{CommittedLeader, RaftMembership, RaftStoredMembership, Types, to_index, to_position};
 use crate::raft_handle::RaftHandle;
@@ -89,7 +89,7 @@ pub enum ChangeError {
     Again(String),
     /// Consensus has stopped.
     #[error(transparent)]
-    Ended(#[from] Ended),
+    Ended(#[from] ConsensusStopped),
 }
 
 impl MembershipView {
@@ -191,7 +191,7 @@ pub(crate) async fn propose(
     };
     match written {
         Ok(response) => Ok(to_index(response.log_id.index)),
-        Err(RaftError::Fatal(error)) => Err(Ended(error.to_string()).into()),
+        Err(RaftError::Fatal(error)) => Err(ConsensusStopped(error.to_string()).into()),
         Err(RaftError::APIError(error)) => Err(to_change_error(error)),
     }
 }
@@ -202,7 +202,7 @@ async fn announce(
     author: Bytes,
     term: Term,
     change: &MemberChange,
-) -> Result<(), Ended> {
+) -> Result<(), ConsensusStopped> {
     if handle.view().cluster_version() < ClusterVersion::HISTORY {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 /// Consensus has stopped because the member is shutting down or its log failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Raft has stopped: {0}")]
-pub struct Ended(pub String);
+pub struct ConsensusStopped(pub String);
 
 /// Why a read could not be confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,11 +13,11 @@ pub enum ReadIndexError {
     NotLeader,
     /// Consensus has stopped.
     #[error(transparent)]
-    Ended(#[from] Ended),
+    Ended(#[from] ConsensusStopped),
 }
 
-pub(crate) fn ended(error: impl std::fmt::Display) -> Ended {
-    Ended(error.to_string())
+pub(crate) fn ended(error: impl std::fmt::Display) -> ConsensusStopped {
+    ConsensusStopped(error.to_string())
 }
 
 pub(crate) fn to_text(error: impl std::fmt::Display) -> String {

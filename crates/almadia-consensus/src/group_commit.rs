@@ -6,7 +6,7 @@
 //! those of clients that write in a loop do. Without busy members nothing waits.
 
 use crate::batch_delay::BatchDelay;
-use crate::error::{Ended, ended};
+use crate::error::{ConsensusStopped, ended};
 use crate::raft::{CommittedLeader, Payload, RejectionResponder, RejectionSink};
 use crate::state_machine::Raft;
 use almadia_command::{MemberId, Proposal, Term};
@@ -52,7 +52,7 @@ impl GroupCommit {
         Self { tx, delay }
     }
 
-    pub(crate) async fn submit(&self, batch: ProposalBatch) -> Result<(), Ended> {
+    pub(crate) async fn submit(&self, batch: ProposalBatch) -> Result<(), ConsensusStopped> {
         self.tx
             .send(batch)
             .await

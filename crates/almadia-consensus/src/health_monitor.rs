@@ -1,7 +1,7 @@
 //! Checks this member's health periodically and transfers leadership when the placement policy requires it.
 
 use crate::consensus::Consensus;
-use crate::error::Ended;
+use crate::error::ConsensusStopped;
 use crate::liveness::{Health, HealthProblem, Placement, Resources, TransferReason, health};
 use crate::raft_handle::RaftHandle;
 use crate::transfer::transfer_to;
@@ -45,8 +45,8 @@ impl HealthMonitor {
     /// Updates and returns the member's health. On a leader it may start a transfer of leadership, which needs no disk.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended.
-    pub async fn check(&mut self, resources: Resources) -> Result<Health, Ended> {
+    /// [`ConsensusStopped`] when consensus has ended.
+    pub async fn check(&mut self, resources: Resources) -> Result<Health, ConsensusStopped> {
         let standing = *self.handle.standing.borrow();
         if standing.leading {
             update_quorum_health(&self.handle, standing.term, resources);
@@ -81,7 +81,7 @@ impl HealthMonitor {
         liveness.set_health(updated, resources.declines_leadership)
     }
 
-    async fn place_leader(&mut self, term: Term, health: &Health) -> Result<(), Ended> {
+    async fn place_leader(&mut self, term: Term, health: &Health) -> Result<(), ConsensusStopped> {
         if self.term != term {
             (self.term, self.placement, self.transferred_at) = (term, Placement::default(), None);
         }

@@ -7,7 +7,7 @@ mod control_lane;
 pub use control_lane::{ControlService, ControlTraffic};
 
 use crate::error::to_text;
-use crate::keeper::KeeperHandle;
+use crate::keeper::StorageHandle;
 use crate::liveness::Liveness;
 use crate::network::Pipe;
 use crate::raft::{RaftSnapshotMeta, RaftVote, from_position};
@@ -17,7 +17,7 @@ use crate::wire::snapshot;
 use crate::wire::snapshot::{FrameKind, Receipt, ReceiptKind, SnapshotFrame};
 use almadia_command::MemberId;
 use almadia_command::planted::{Bug, planted};
-use almadia_store::disk::{Keeper, MANIFEST_BYTES_MAX, SnapshotSink, SpaceShortage};
+use almadia_store::disk::{DiskStore, MANIFEST_BYTES_MAX, SnapshotSink, SpaceShortage};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use openraft::raft::AppendEntriesRequest;
@@ -126,7 +126,7 @@ impl SnapshotReceptions {
 /// Receives one snapshot, writes its files on the storage thread and installs it.
 pub async fn serve_snapshot(
     raft: Raft,
-    keeper: KeeperHandle,
+    keeper: StorageHandle,
     receptions: SnapshotReceptions,
     from: MemberId,
     mut pipe: Pipe,
@@ -178,7 +178,7 @@ impl From<String> for Rejection {
 
 async fn receive_and_install(
     raft: &Raft,
-    keeper: &KeeperHandle,
+    keeper: &StorageHandle,
     pipe: &mut Pipe,
     mut newer: watch::Receiver<u64>,
 ) -> Result<RaftVote, Rejection> {
@@ -190,7 +190,7 @@ async fn receive_and_install(
 }
 
 async fn receive_snapshot(
-    keeper: &KeeperHandle,
+    keeper: &StorageHandle,
     pipe: &mut Pipe,
 ) -> Result<(RaftVote, SnapshotSink), Rejection> {
     let FrameKind::Header(header) = next_frame(pipe).await? else {
@@ -200,7 +200,7 @@ async fn receive_snapshot(
     };
     let vote: RaftVote = header.vote.into();
     let manifest = receive_manifest(pipe, header).await?;
-    let resume = move |keeper: &mut Keeper| {
+    let resume = move |keeper: &mut DiskStore| {
         let sink = keeper.resume(&manifest).map_err(to_text)?;
         let Some(shortage) = sink.shortage() else {
             return Ok(sink);
@@ -220,12 +220,12 @@ async fn receive_snapshot(
     reply(pipe, receipt).await?;
     let mut sink = receive_files(keeper, pipe, sink).await?;
     // openraft treats corruption found during installation as fatal.
-    let verify = move |_: &mut Keeper| sink.verify_resumed_files().map(|()| sink);
+    let verify = move |_: &mut DiskStore| sink.verify_resumed_files().map(|()| sink);
     Ok((vote, keeper.run(verify).await.map_err(to_text)?.map_err(to_text)?))
 }
 
 async fn receive_files(
-    keeper: &KeeperHandle,
+    keeper: &StorageHandle,
     pipe: &mut Pipe,
     mut sink: SnapshotSink,
 ) -> Result<SnapshotSink, String> {
@@ -246,7 +246,7 @@ async fn receive_files(
         if duplicate_bytes > 0 && duplicate_bytes >= chunk.data.len() as u64 {
             continue;
         }
-        let write = move |_: &mut Keeper| {
+        let write = move |_: &mut DiskStore| {
             let written = sink.write(
                 file,
                 chunk.offset + duplicate_bytes,

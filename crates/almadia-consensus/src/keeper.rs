@@ -1,11 +1,11 @@
 //! Runs segment and checkpoint I/O sequentially on the storage thread.
 //!
-//! Jobs are closures over the store's `Keeper`. They may block on the disk, and no request waits for them. In a
+//! Jobs are closures over the store's `DiskStore`. They may block on the disk, and no request waits for them. In a
 //! simulation the same jobs run in a task.
 
 use crate::background::BackgroundScheduler;
 use almadia_store::View;
-use almadia_store::disk::{Keeper, KeeperError};
+use almadia_store::disk::{DiskStore, StorageError};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl fmt::Debug for NewestView {
 /// Sends the result of a job to its caller.
 type Completion = Box<dyn FnOnce() + Send>;
 
-type JobFn = Box<dyn FnOnce(&mut Keeper) -> Completion + Send>;
+type JobFn = Box<dyn FnOnce(&mut DiskStore) -> Completion + Send>;
 
 enum Job {
     Do(JobFn),
@@ -50,7 +50,7 @@ enum Job {
 
 /// Queues jobs for the storage thread, which stops on request or when all handles are dropped. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct KeeperHandle {
+pub struct StorageHandle {
     jobs: mpsc::Sender<Job>,
     scheduler: BackgroundScheduler,
 }
@@ -58,14 +58,14 @@ pub struct KeeperHandle {
 /// The storage thread has stopped because the member is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the storage thread has stopped because the member is shutting down")]
-pub struct KeeperGone;
+pub struct StorageStopped;
 
-impl KeeperHandle {
+impl StorageHandle {
     /// Spawns the storage thread.
     ///
     /// # Errors
     /// When the thread cannot be created.
-    pub fn spawn_thread(keeper: Keeper) -> std::io::Result<Self> {
+    pub fn spawn_thread(keeper: DiskStore) -> std::io::Result<Self> {
         let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
         std::thread::Builder::new()
             .name("keeper".to_owned())
@@ -85,13 +85,13 @@ impl KeeperHandle {
     }
 
     /// Runs the jobs in a task on the current runtime. Used in simulations, where a thread would break determinism.
-    pub fn spawn_inline(keeper: Keeper) -> Self {
+    pub fn spawn_inline(keeper: DiskStore) -> Self {
         Self::spawn_slow(keeper, || Duration::ZERO)
     }
 
-    /// Like [`KeeperHandle::spawn_inline`], but each job takes the time that `pace` returns. The I/O happens halfway
+    /// Like [`StorageHandle::spawn_inline`], but each job takes the time that `pace` returns. The I/O happens halfway
     /// through, so a member can be killed after the write but before the caller is notified.
-    pub fn spawn_slow(keeper: Keeper, mut pace: impl FnMut() -> Duration + Send + 'static) -> Self {
+    pub fn spawn_slow(keeper: DiskStore, mut pace: impl FnMut() -> Duration + Send + 'static) -> Self {
         let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
         tokio::spawn(async move {
             let mut keeper = keeper;
@@ -122,11 +122,11 @@ impl KeeperHandle {
     /// Runs a job and waits for its result.
     ///
     /// # Errors
-    /// [`KeeperGone`] if the storage thread has stopped.
+    /// [`StorageStopped`] if the storage thread has stopped.
     pub async fn run<T: Send + 'static>(
         &self,
-        job: impl FnOnce(&mut Keeper) -> T + Send + 'static,
-    ) -> Result<T, KeeperGone> {
+        job: impl FnOnce(&mut DiskStore) -> T + Send + 'static,
+    ) -> Result<T, StorageStopped> {
         let (tx, rx) = oneshot::channel();
         let work: JobFn = Box::new(move |keeper| {
             let done = job(keeper);
@@ -135,8 +135,8 @@ impl KeeperHandle {
                 let _ = tx.send(done);
             })
         });
-        self.jobs.send(Job::Do(work)).await.map_err(|_| KeeperGone)?;
-        rx.await.map_err(|_| KeeperGone)
+        self.jobs.send(Job::Do(work)).await.map_err(|_| StorageStopped)?;
+        rx.await.map_err(|_| StorageStopped)
     }
 
     /// Reads data for a snapshot or a backup. If the data is corrupt, all segments are verified and the corrupt ones are rewritten
@@ -147,11 +147,11 @@ impl KeeperHandle {
     pub async fn read_out(
         &self,
         newest: NewestView,
-        read: impl FnOnce() -> Result<Bytes, KeeperError> + Send + 'static,
+        read: impl FnOnce() -> Result<Bytes, StorageError> + Send + 'static,
     ) -> Result<Bytes, String> {
-        let work = move |keeper: &mut Keeper| {
+        let work = move |keeper: &mut DiskStore| {
             let read = read();
-            if matches!(read, Err(KeeperError::Damaged(_))) {
+            if matches!(read, Err(StorageError::Damaged(_))) {
                 match keeper.scrub_all(&newest.load()) {
                     Ok(damages) => tracing::error!(
                         ?damages,
@@ -186,7 +186,7 @@ async fn sleep_unless_zero(time: Duration) {
 }
 
 /// Rejects further jobs, and then reports that the storage thread has stopped.
-fn end(keeper: Keeper, queue: mpsc::Receiver<Job>, ended: oneshot::Sender<()>) {
+fn end(keeper: DiskStore, queue: mpsc::Receiver<Job>, ended: oneshot::Sender<()>) {
     drop((keeper, queue));
     // The caller may have given up.
     let _ = ended.send(());
@@ -202,19 +202,19 @@ mod tests {
     #[tokio::test]
     async fn end_finishes_queued_jobs_and_rejects_later_ones() {
         let open = || {
-            Keeper::open(Arc::new(MemDisk::new()), Options::deterministic())
+            DiskStore::open(Arc::new(MemDisk::new()), Options::deterministic())
                 .unwrap()
                 .0
         };
         for keeper in [
-            KeeperHandle::spawn_thread(open()).unwrap(),
-            KeeperHandle::spawn_inline(open()),
+            StorageHandle::spawn_thread(open()).unwrap(),
+            StorageHandle::spawn_inline(open()),
         ] {
             let done = Arc::new(AtomicUsize::new(0));
             for _ in 0..3 {
                 let (keeper, done) = (keeper.clone(), done.clone());
                 tokio::spawn(async move {
-                    let work = move |_: &mut Keeper| done.fetch_add(1, Ordering::SeqCst);
+                    let work = move |_: &mut DiskStore| done.fetch_add(1, Ordering::SeqCst);
                     keeper.run(work).await
                 });
             }
@@ -226,7 +226,7 @@ mod tests {
             assert!(before >= 1);
             let counted = done.clone();
             let after = keeper.run(move |_| counted.fetch_add(1, Ordering::SeqCst)).await;
-            assert_eq!(after, Err(KeeperGone));
+            assert_eq!(after, Err(StorageStopped));
             assert_eq!(done.load(Ordering::SeqCst), before);
             keeper.end().await;
         }
@@ -234,8 +234,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_job_runs_before_its_result_is_reported() {
-        let (keeper, _) = Keeper::open(Arc::new(MemDisk::new()), Options::deterministic()).unwrap();
-        let keeper = KeeperHandle::spawn_slow(keeper, || Duration::from_millis(100));
+        let (keeper, _) = DiskStore::open(Arc::new(MemDisk::new()), Options::deterministic()).unwrap();
+        let keeper = StorageHandle::spawn_slow(keeper, || Duration::from_millis(100));
         let done = Arc::new(AtomicUsize::new(0));
         let counted = done.clone();
         let caller =

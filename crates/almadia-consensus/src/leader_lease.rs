@@ -28,7 +28,7 @@ const LEASE_DIVISOR: u32 = 2;
 
 /// Proof that this member was the leader at the moment of the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leads {
+pub struct LeadershipProof {
     /// The leader's term. No later term had a leader.
     pub term: Term,
     /// An index that covers every acknowledged write. Reads must wait until it is applied.
@@ -97,7 +97,7 @@ impl LeaderLease {
 
     /// Proof that this member leads now; `None` if it must contact a majority first. The state read here may be
     /// slightly stale, which can only shorten the lease.
-    pub fn leads(&self) -> Option<Leads> {
+    pub fn leads(&self) -> Option<LeadershipProof> {
         let term = {
             let metrics = self.metrics.borrow_watched();
             let term = Term(metrics.vote.leader_id.term);
@@ -117,6 +117,6 @@ impl LeaderLease {
             return None;
         }
         let committed = self.announced.commit_index();
-        Some(Leads { term, committed })
+        Some(LeadershipProof { term, committed })
     }
 }

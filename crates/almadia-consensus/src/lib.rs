@@ -104,15 +104,15 @@ pub use change::{AppliedMembership, ChangeError, MemberChange, MemberProgress, M
 pub use clock::{ClusterClock, WallClock};
 pub use cluster_version::ClusterVersionStatus;
 pub use consensus::{Consensus, Parts, StartOptions};
-pub use error::{Ended, ReadIndexError};
+pub use error::{ConsensusStopped, ReadIndexError};
 pub use health_monitor::HealthMonitor;
-pub use keeper::{KeeperGone, KeeperHandle, NewestView};
-pub use leader_lease::Leads;
+pub use keeper::{NewestView, StorageHandle, StorageStopped};
+pub use leader_lease::LeadershipProof;
 pub use liveness::{Health, HealthProblem, LeaderLossCause, Resources};
 pub use membership::{BadMembership, ClusterMember, MembershipEntry, read_membership_entry};
 pub use metrics::{CommandMetrics, IndexTimeline, PeerMetrics, RaftMetrics, SnapshotsSent};
 pub use network::{
-    DialError, Dialing, FRAME_BYTES_MAX, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe,
+    DialError, DialFuture, FRAME_BYTES_MAX, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe,
 };
 pub use raft::RejectionSink;
 pub use raft_handle::Progress;
@@ -121,5 +121,5 @@ pub use released::*;
 pub use rng::{seed_rng, stir_rng};
 pub use settings::Settings;
 pub use sole_voter::SoleVoter;
-pub use standing::{RaftStatus, Role, Standing};
+pub use standing::{LeaderState, RaftStatus, Role};
 pub use wire::inspect::{brings_own_term, vote_given, vote_question};

@@ -108,10 +108,10 @@ pub enum DialError {
 }
 
 /// A future that resolves to a new connection.
-pub type Dialing = Pin<Box<dyn Future<Output = Result<Pipe, DialError>> + Send>>;
+pub type DialFuture = Pin<Box<dyn Future<Output = Result<Pipe, DialError>> + Send>>;
 
 /// Connects to peers. The owner of the listener passes accepted pipes to [`Consensus::accept`](crate::Consensus::accept).
 pub trait PeerNetwork: Send + Sync + 'static {
     /// Resolves `to`, connects and performs the handshake for one lane.
-    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing;
+    fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture;
 }

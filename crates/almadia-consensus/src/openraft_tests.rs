@@ -5,11 +5,11 @@
 use crate::applier::{AppliedBatch, ApplySink};
 use crate::entry::to_entry;
 use crate::inbound::{install, to_snapshot};
-use crate::keeper::{KeeperHandle, NewestView};
+use crate::keeper::{NewestView, StorageHandle};
 use crate::liveness::Liveness;
 use crate::log_storage::LogStorage;
 use crate::membership::decode_stored;
-use crate::network::{Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
+use crate::network::{DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use crate::outbound::{Outbound, PeerClient, StateSource};
 use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_position, to_vote};
 use crate::settings::Settings;
@@ -20,7 +20,7 @@ use almadia_command::membership::MemberInfo;
 use almadia_command::membership::bootstrap_membership;
 use almadia_command::{LogIndex, MemberId, Term, Ticket};
 use almadia_disk::MemDisk;
-use almadia_store::disk::{Keeper, Options};
+use almadia_store::disk::{DiskStore, Options};
 use almadia_store::{Store, View};
 use almadia_wal::Wal;
 use arc_swap::ArcSwap;
@@ -93,7 +93,7 @@ async fn consensus_thread_reads_only_in_memory_entries() {
     let (release, stalled) = std::sync::mpsc::channel::<()>();
     reader.spawn_blocking(move || stalled.recv());
     let (keeper, store) = empty_store();
-    let (machine, _) = state_machine(store, KeeperHandle::spawn_inline(keeper));
+    let (machine, _) = state_machine(store, StorageHandle::spawn_inline(keeper));
     let liveness = Arc::new(Liveness::new(Settings::default()));
     let mut log = log_storage(&machine, liveness).with_file_reader(Some(reader.handle().clone()));
     sleep(STEP).await;
@@ -129,7 +129,7 @@ async fn start_with_queued_appends(leader: RaftVote) -> (Raft, RaftSnapshot) {
 }
 
 /// A snapshot without keys, as if `keeper` had just received it.
-async fn snapshot(keeper: &KeeperHandle, index: u64, term: u64) -> RaftSnapshot {
+async fn snapshot(keeper: &StorageHandle, index: u64, term: u64) -> RaftSnapshot {
     let (mut sender, mut store) = empty_store();
     store.set_membership(LogIndex(1), Term(0), membership());
     store.note_applied(LogIndex(index), Term(term));
@@ -139,9 +139,9 @@ async fn snapshot(keeper: &KeeperHandle, index: u64, term: u64) -> RaftSnapshot 
 }
 
 /// Starts openraft on the real log and state machine. The member has voted for member 3 in term 1, and does not know that it won.
-async fn start(peers: Peers, is_guarded: bool) -> (Raft, KeeperHandle) {
+async fn start(peers: Peers, is_guarded: bool) -> (Raft, StorageHandle) {
     let (keeper, store) = empty_store();
-    let keeper = KeeperHandle::spawn_slow(keeper, || JOB_TIME);
+    let keeper = StorageHandle::spawn_slow(keeper, || JOB_TIME);
     let liveness = Arc::new(Liveness::new(Settings::default()));
     let (machine, view) = state_machine(store, keeper.clone());
     let log = log_storage(&machine, liveness.clone());
@@ -169,7 +169,7 @@ async fn start(peers: Peers, is_guarded: bool) -> (Raft, KeeperHandle) {
     (raft, keeper)
 }
 
-fn state_machine(store: Store, keeper: KeeperHandle) -> (StateMachine, Arc<ArcSwap<View>>) {
+fn state_machine(store: Store, keeper: StorageHandle) -> (StateMachine, Arc<ArcSwap<View>>) {
     let runtime = tokio::runtime::Handle::current();
     let liveness = Arc::new(Liveness::new(Settings::default()));
     let applier = crate::applier::Applier::new(store, OWN, Arc::new(NoCallers), Arc::default(), liveness);
@@ -204,8 +204,8 @@ fn wal() -> Wal {
     wal
 }
 
-fn empty_store() -> (Keeper, Store) {
-    Keeper::open(Arc::new(MemDisk::new()), Options::deterministic()).unwrap()
+fn empty_store() -> (DiskStore, Store) {
+    DiskStore::open(Arc::new(MemDisk::new()), Options::deterministic()).unwrap()
 }
 
 fn membership() -> Bytes {
@@ -254,7 +254,7 @@ impl Peers {
 }
 
 impl PeerNetwork for Peers {
-    fn dial(&self, to: PeerAddress, _: Lane) -> Dialing {
+    fn dial(&self, to: PeerAddress, _: Lane) -> DialFuture {
         let (peers, (pipe, mut peer)) = (*self, Pipe::pair());
         tokio::spawn(async move {
             while let Some(frame) = peer.receive.recv().await {

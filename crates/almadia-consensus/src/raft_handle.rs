@@ -1,13 +1,13 @@
 //! Queries the running Raft instance, and appends the leader's control entries.
 
 use crate::clock::ClusterClock;
-use crate::error::{Ended, ended};
+use crate::error::{ConsensusStopped, ended};
 use crate::liveness::{HeartbeatResponse, Liveness};
 use crate::membership::{ClusterMember, list};
 use crate::raft::{
     CommittedLeader, Payload, RejectionResponder, RejectionSink, Types, to_index, to_position,
 };
-use crate::standing::Standing;
+use crate::standing::LeaderState;
 use crate::state_machine::Raft;
 use almadia_command::{Actor, Control, ControlKind, Entry, LogIndex, MemberId, Proposal, Term, Ticket};
 use almadia_store::View;
@@ -56,7 +56,7 @@ impl RejectionSink for Rejection {
 pub(crate) struct RaftHandle {
     pub(crate) raft: Raft,
     pub(crate) own: MemberId,
-    pub(crate) standing: watch::Receiver<Standing>,
+    pub(crate) standing: watch::Receiver<LeaderState>,
     pub(crate) view: Arc<ArcSwap<View>>,
     pub(crate) liveness: Arc<Liveness>,
 }
@@ -140,7 +140,7 @@ impl RaftHandle {
         kind: ControlKind,
         author: Bytes,
         time_ms: u64,
-    ) -> Result<Arc<Rejection>, Ended> {
+    ) -> Result<Arc<Rejection>, ConsensusStopped> {
         let mut entry = Entry::from(Control::from(kind)).with_author(author);
         entry.command.actor = Some(Actor::internal());
         let proposal = Proposal::with_time(MemberId(0), Ticket(0), &entry.encode_bytes(), time_ms);

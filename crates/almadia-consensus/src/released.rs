@@ -15,6 +15,12 @@ pub use crate::{
 };
 pub use almadia_metrics::{Histogram as Durations, HistogramSnapshot as Counted};
 
+#[doc(hidden)]
+pub use crate::{
+    ConsensusStopped as Ended, DialFuture as Dialing, LeaderState as Standing, LeadershipProof as Leads,
+    StorageHandle as KeeperHandle, StorageStopped as KeeperGone,
+};
+
 impl Consensus {
     #[doc(hidden)]
     pub fn roster(&self) -> Roster {

@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// openraft's deterministic runtime, which supplies the generator.
-type Seeded = DeterministicRng<TokioRuntime>;
-type Generator = <Seeded as AsyncRuntime>::ThreadLocalRng;
+type SeededRuntime = DeterministicRng<TokioRuntime>;
+type Generator = <SeededRuntime as AsyncRuntime>::ThreadLocalRng;
 
 /// Increment of the Weyl sequence that seeds the generators.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -47,7 +47,7 @@ fn generator() -> Generator {
         }
         None => PROCESS.fetch_add(STEP, Ordering::Relaxed),
     };
-    let drawn = Seeded::scope(seed, async { Seeded::thread_rng() }).now_or_never();
+    let drawn = SeededRuntime::scope(seed, async { SeededRuntime::thread_rng() }).now_or_never();
     drawn.expect("making a generator never waits")
 }
 

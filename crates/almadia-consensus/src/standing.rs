@@ -1,6 +1,6 @@
 //! Publishes this member's role, term and leader.
 //!
-//! There are two channels. Requests that wait on the current leader give up when [`Standing`] changes, so it changes
+//! There are two channels. Requests that wait on the current leader give up when [`LeaderState`] changes, so it changes
 //! only with the term or the leader. [`RaftStatus`] adds the role and the membership, and is for monitoring only.
 
 use crate::metrics::RaftMetrics;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The term and leader known to this member. The leader may be down; see [`has_leader`](crate::Consensus::has_leader).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct LeaderState {
     /// The highest term seen.
     pub term: Term,
     /// The leader of that term, if known.
@@ -79,8 +79,8 @@ pub(crate) fn follow(
     metrics: Arc<RaftMetrics>,
     last_contact: LastContact,
     saved_term: SavedTerm,
-) -> (watch::Receiver<Standing>, watch::Receiver<RaftStatus>) {
-    let (send_standing, standing) = watch::channel(Standing::default());
+) -> (watch::Receiver<LeaderState>, watch::Receiver<RaftStatus>) {
+    let (send_standing, standing) = watch::channel(LeaderState::default());
     let (send_status, status) = watch::channel(RaftStatus::default());
     let mut server = raft.server_metrics();
     tokio::spawn(async move {
@@ -89,7 +89,7 @@ pub(crate) fn follow(
         let mut is_from_disk = true;
         loop {
             let now = superseded(status_of(&server.borrow_and_update()), saved_term.get());
-            let standing = Standing {
+            let standing = LeaderState {
                 term: now.term,
                 leader: now.leader,
                 leading: now.role == Role::Leader && now.leader == Some(own),
@@ -113,7 +113,7 @@ pub(crate) fn follow(
             };
             if has_ended {
                 // Consensus has ended: this member knows no leader any more. Observers keep the last status.
-                send_standing.send_replace(Standing {
+                send_standing.send_replace(LeaderState {
                     leader: None,
                     leading: false,
                     ..standing

@@ -5,7 +5,7 @@
 
 use crate::applier::{AppliedBatch, Applier, ApplyThread, PendingBatch};
 use crate::background::{BackgroundJob, Foreground};
-use crate::keeper::KeeperHandle;
+use crate::keeper::StorageHandle;
 use crate::liveness::Liveness;
 use crate::membership::decode_stored;
 use crate::metrics::RaftMetrics;
@@ -43,7 +43,7 @@ pub struct StateMachine {
     apply_runtime: Handle,
     liveness: Arc<Liveness>,
     published: Arc<ArcSwap<View>>,
-    keeper: KeeperHandle,
+    keeper: StorageHandle,
     checkpoint: NewestCheckpoint,
     metrics: Arc<RaftMetrics>,
 }
@@ -83,7 +83,7 @@ impl StateMachine {
     /// When the membership that the store carries cannot be read.
     pub fn new(
         mut applier: Applier,
-        keeper: KeeperHandle,
+        keeper: StorageHandle,
         apply_runtime: Handle,
     ) -> Result<(Self, Arc<ArcSwap<View>>), io::Error> {
         let view = applier.store.publish();
@@ -293,7 +293,7 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
 #[derive(Clone)]
 pub struct Checkpoints {
     published: Arc<ArcSwap<View>>,
-    keeper: KeeperHandle,
+    keeper: StorageHandle,
     checkpoint: NewestCheckpoint,
     metrics: Arc<RaftMetrics>,
 }

@@ -3,7 +3,7 @@
 //! From the start of a transfer to the end of the term, openraft accepts no write and sends no heartbeat. It cannot cancel
 //! a transfer, so the leader ends its term if no other voter has done so by the deadline.
 
-use crate::error::{Ended, ended};
+use crate::error::{ConsensusStopped, ended};
 use crate::raft::{RaftVote, from_position};
 use crate::raft_handle::RaftHandle;
 use crate::state_machine::Raft;
@@ -22,7 +22,7 @@ const DEADLINE_STEPS: u32 = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts a leadership transfer and its deadline.
-pub(crate) async fn transfer_to(handle: &RaftHandle, to: MemberId) -> Result<(), Ended> {
+pub(crate) async fn transfer_to(handle: &RaftHandle, to: MemberId) -> Result<(), ConsensusStopped> {
     if to == handle.own {
         return Ok(());
     }

@@ -13,11 +13,11 @@ mod wal_dir;
 
 pub use wal_dir::{WalDirectory, recorded_wal_dir};
 
-use crate::rng::Chance;
+use crate::rng::OsRng;
 use almadia_disk::{Disk, DiskError, RealDisk};
 use almadia_identity::IDENT_FILE;
 use almadia_identity::InitialState;
-use almadia_identity::restore::RestoringError;
+use almadia_identity::restore::MemberRestoreError;
 use listing::{Contents, Listing};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -56,8 +56,8 @@ pub fn needs_import(root: &Path) -> bool {
 /// That of `write`, after which the data is unchanged; or the disk's.
 pub fn import<T>(
     root: &Path,
-    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, RestoringError>,
-) -> Result<T, RestoringError> {
+    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
+) -> Result<T, MemberRestoreError> {
     let _lock = RealDisk::open(root)?;
     if Listing::read(root)?.contents() != Contents::Etcd {
         return Err(unusable(
@@ -73,11 +73,11 @@ pub fn import<T>(
 /// restore, or without the marker that it had, which is how etcd's runbooks empty it.
 ///
 /// # Errors
-/// [`RestoringError::NotEmpty`], that of `write`, or the disk's.
+/// [`MemberRestoreError::NotEmpty`], that of `write`, or the disk's.
 pub fn restore<T>(
     root: &Path,
-    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, RestoringError>,
-) -> Result<T, RestoringError> {
+    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
+) -> Result<T, MemberRestoreError> {
     let _lock = RealDisk::open(root)?;
     let listing = Listing::read(root)?;
     match listing.contents() {
@@ -85,7 +85,7 @@ pub fn restore<T>(
         Contents::MarkerRemoved | Contents::InterruptedRestore => {}
         _ => {
             if let Some(name) = listing.first_in_use() {
-                return Err(RestoringError::NotEmpty(name.to_owned()));
+                return Err(MemberRestoreError::NotEmpty(name.to_owned()));
             }
         }
     }
@@ -94,8 +94,8 @@ pub fn restore<T>(
 
 fn replace<T>(
     root: &Path,
-    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, RestoringError>,
-) -> Result<T, RestoringError> {
+    write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
+) -> Result<T, MemberRestoreError> {
     steps::run(root, &steps::discard_staged())?;
     let staging = root.join(INCOMPLETE);
     let written = write(&(Arc::new(RealDisk::open(&staging)?) as Arc<dyn Disk>)).inspect_err(|_| {
@@ -214,7 +214,7 @@ impl Drop for Marker {
 }
 
 fn new_id() -> Result<String, DiskError> {
-    let mut chance = Chance::open().map_err(failed("read", Path::new("/dev/urandom")))?;
+    let mut chance = OsRng::open().map_err(failed("read", Path::new("/dev/urandom")))?;
     Ok(format!("{:016x}", chance.draw()))
 }
 

@@ -5,13 +5,16 @@
 use std::fs::File;
 use std::io::{self, Read};
 
+#[doc(hidden)]
+pub use self::OsRng as Chance;
+
 /// A random number generator backed by `/dev/urandom`.
 #[derive(Debug)]
-pub struct Chance {
+pub struct OsRng {
     source: File,
 }
 
-impl Chance {
+impl OsRng {
     /// Opens the random source.
     ///
     /// # Errors
@@ -44,7 +47,7 @@ mod tests {
     /// Two generators must not repeat each other, or two members could get the same ID.
     #[test]
     fn generators_produce_different_numbers() {
-        let (mut one, mut other) = (Chance::open().unwrap(), Chance::open().unwrap());
+        let (mut one, mut other) = (OsRng::open().unwrap(), OsRng::open().unwrap());
         let mut numbers: Vec<u64> = (0..100).flat_map(|_| [one.draw(), other.draw()]).collect();
         numbers.sort_unstable();
         numbers.dedup();

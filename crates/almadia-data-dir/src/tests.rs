@@ -19,7 +19,7 @@ pub(super) fn put(path: &Path, text: &str) {
     fs::write(path, text).unwrap();
 }
 
-pub(super) fn writing(data: &str) -> impl FnOnce(&Arc<dyn Disk>) -> Result<(), RestoringError> {
+pub(super) fn writing(data: &str) -> impl FnOnce(&Arc<dyn Disk>) -> Result<(), MemberRestoreError> {
     move |disk| {
         ["seg", "wal"]
             .into_iter()
@@ -132,7 +132,7 @@ fn removed_marker_allows_join_and_restore() {
     put(&root.join("backup.db"), "the operator's");
     assert!(matches!(
         restore(root, writing("new")),
-        Err(RestoringError::NotEmpty(_))
+        Err(MemberRestoreError::NotEmpty(_))
     ));
     fs::remove_file(root.join(MEMBER)).unwrap();
     restore(root, writing("new")).unwrap();

@@ -3,7 +3,7 @@
 use almadia_command::{AlarmKind, ClusterId, Command, Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::log::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
-use almadia_member::{Changed, DatabaseSize, DefragmentError, MemberChangeError, MoveLeaderError};
+use almadia_member::{ChangeResult, DatabaseSize, DefragmentError, MemberChangeError, MoveLeaderError};
 use almadia_member::{ClientId, SubmitError};
 use almadia_metrics::MetricsWriter;
 use almadia_store::{Alarm, View, WatchHub};
@@ -18,8 +18,13 @@ pub use almadia_member::backup::Backup;
 use almadia_member::backup::UnconfirmedSnapshot;
 pub use almadia_member::overview::{EventKind, FollowerProgress, MemberObservation, Report, ReportedEvent};
 pub use almadia_member::{
-    Applied, ClusterMember, Health, HealthProblem, LeaderRequestError, Member, MemberInfo, ProposeError,
-    ReadError, Stages, Status, TimeLeft, Vitals,
+    AppliedCommand, ClusterMember, Health, HealthProblem, LeaderRequestError, Member, MemberInfo,
+    MemberStats, ProposeError, ReadError, Stages, Status, TimeLeft,
+};
+
+#[doc(hidden)]
+pub use self::{
+    AppliedCommand as Applied, IsolatedPeers as CutOff, MemberStats as Vitals, OverviewFuture as Looking,
 };
 
 /// The member operations that all services use. The supertraits hold those of individual services.
@@ -31,7 +36,7 @@ pub trait Backend:
     ///
     /// # Errors
     /// [`ProposeError`]; only after [`ProposeError::TimedOut`] the command may have been applied, or may yet be.
-    fn propose(&self, command: Command) -> impl Future<Output = Result<Applied, ProposeError>> + Send;
+    fn propose(&self, command: Command) -> impl Future<Output = Result<AppliedCommand, ProposeError>> + Send;
 
     /// Like [`Backend::propose`], for an entry with an author, and within the fair share of `client`. The default proposes
     /// the command alone, and rejects a control command as malformed.
@@ -42,7 +47,7 @@ pub trait Backend:
         &self,
         entry: Entry,
         _client: ClientId,
-    ) -> impl Future<Output = Result<Applied, SubmitError>> + Send {
+    ) -> impl Future<Output = Result<AppliedCommand, SubmitError>> + Send {
         async move {
             if entry.control.is_some() {
                 return Err(ProposeError::Malformed.into());
@@ -157,7 +162,7 @@ pub trait Backend:
 
     /// Returns the member's statistics. Kept for compatibility, and used by the default methods above.
     #[doc(hidden)]
-    fn vitals(&self) -> Option<Vitals> {
+    fn vitals(&self) -> Option<MemberStats> {
         None
     }
 
@@ -182,7 +187,7 @@ pub trait Backend:
 }
 
 impl Backend for Member {
-    fn propose(&self, command: Command) -> impl Future<Output = Result<Applied, ProposeError>> + Send {
+    fn propose(&self, command: Command) -> impl Future<Output = Result<AppliedCommand, ProposeError>> + Send {
         Self::propose(self, command)
     }
 
@@ -190,7 +195,7 @@ impl Backend for Member {
         &self,
         entry: Entry,
         client: ClientId,
-    ) -> impl Future<Output = Result<Applied, SubmitError>> + Send {
+    ) -> impl Future<Output = Result<AppliedCommand, SubmitError>> + Send {
         Self::submit(self, entry, client)
     }
 
@@ -281,7 +286,7 @@ impl Backend for Member {
         Self::snapshot_bytes_max(self)
     }
 
-    fn vitals(&self) -> Option<Vitals> {
+    fn vitals(&self) -> Option<MemberStats> {
         Some(Self::vitals(self))
     }
 
@@ -321,13 +326,16 @@ pub trait ClusterBackend {
         &self,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send;
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send;
 
     /// Removes a member permanently.
     ///
     /// # Errors
     /// As above.
-    fn remove_member(&self, id: MemberId) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send;
+    fn remove_member(
+        &self,
+        id: MemberId,
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send;
 
     /// Sets the URLs at which peers reach a member.
     ///
@@ -337,14 +345,16 @@ pub trait ClusterBackend {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send;
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send;
 
     /// Promotes a learner to a voter.
     ///
     /// # Errors
     /// As above.
-    fn promote_member(&self, id: MemberId)
-    -> impl Future<Output = Result<Changed, MemberChangeError>> + Send;
+    fn promote_member(
+        &self,
+        id: MemberId,
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send;
 
     /// Like [`ClusterBackend::add_member`], with an encoded author for the journal. The default ignores the author.
     ///
@@ -355,7 +365,7 @@ pub trait ClusterBackend {
         _author: Bytes,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         self.add_member(peer_urls, is_learner)
     }
 
@@ -367,7 +377,7 @@ pub trait ClusterBackend {
         &self,
         _author: Bytes,
         id: MemberId,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         self.remove_member(id)
     }
 
@@ -380,7 +390,7 @@ pub trait ClusterBackend {
         _author: Bytes,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         self.update_member(id, peer_urls)
     }
 
@@ -392,7 +402,7 @@ pub trait ClusterBackend {
         &self,
         _author: Bytes,
         id: MemberId,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         self.promote_member(id)
     }
 
@@ -426,11 +436,14 @@ impl ClusterBackend for Member {
         &self,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::add_member(self, peer_urls, is_learner)
     }
 
-    fn remove_member(&self, id: MemberId) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    fn remove_member(
+        &self,
+        id: MemberId,
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::remove_member(self, id)
     }
 
@@ -438,14 +451,14 @@ impl ClusterBackend for Member {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::update_member(self, id, peer_urls)
     }
 
     fn promote_member(
         &self,
         id: MemberId,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::promote_member(self, id)
     }
 
@@ -454,7 +467,7 @@ impl ClusterBackend for Member {
         author: Bytes,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::add_member_by(self, author, peer_urls, is_learner)
     }
 
@@ -462,7 +475,7 @@ impl ClusterBackend for Member {
         &self,
         author: Bytes,
         id: MemberId,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::remove_member_by(self, author, id)
     }
 
@@ -471,7 +484,7 @@ impl ClusterBackend for Member {
         author: Bytes,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::update_member_by(self, author, id, peer_urls)
     }
 
@@ -479,7 +492,7 @@ impl ClusterBackend for Member {
         &self,
         author: Bytes,
         id: MemberId,
-    ) -> impl Future<Output = Result<Changed, MemberChangeError>> + Send {
+    ) -> impl Future<Output = Result<ChangeResult, MemberChangeError>> + Send {
         Self::promote_member_by(self, author, id)
     }
 
@@ -645,7 +658,7 @@ impl MaintenanceBackend for Member {
 }
 
 /// A future that resolves to the states of all members.
-pub type Looking<'a> = Pin<Box<dyn Future<Output = Vec<MemberObservation>> + Send + 'a>>;
+pub type OverviewFuture<'a> = Pin<Box<dyn Future<Output = Vec<MemberObservation>> + Send + 'a>>;
 
 /// For the console: the state of all members.
 pub trait OverviewBackend {
@@ -653,17 +666,17 @@ pub trait OverviewBackend {
     fn cluster_monitor(&self) -> Box<dyn ClusterMonitor>;
 
     /// Adds the API layer's statistics to this member's reports.
-    fn add_to_reports(&self, _figures: almadia_member::overview::Figures) {}
+    fn add_to_reports(&self, _figures: almadia_member::overview::ProcessStatsSource) {}
 }
 
 /// Polls the state of all members.
 pub trait ClusterMonitor: Send {
     /// Polls each member once. A member that does not respond in time is listed without a state.
-    fn look(&mut self) -> Looking<'_>;
+    fn look(&mut self) -> OverviewFuture<'_>;
 }
 
 impl ClusterMonitor for almadia_member::overview::ClusterMonitor {
-    fn look(&mut self) -> Looking<'_> {
+    fn look(&mut self) -> OverviewFuture<'_> {
         Box::pin(Self::look(self))
     }
 }
@@ -673,14 +686,14 @@ impl OverviewBackend for Member {
         Box::new(Self::cluster_monitor(self))
     }
 
-    fn add_to_reports(&self, figures: almadia_member::overview::Figures) {
+    fn add_to_reports(&self, figures: almadia_member::overview::ProcessStatsSource) {
         Self::add_to_reports(self, figures);
     }
 }
 
 /// The peers that a member is isolated from, for fault injection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum CutOff {
+pub enum IsolatedPeers {
     /// No peers.
     #[default]
     Nobody,
@@ -694,10 +707,10 @@ pub enum CutOff {
 pub trait FaultSwitch: Debug + Send + Sync {
     /// Isolates the member in both directions, including open connections, until `heal_after` if it is set. Replaces
     /// any earlier isolation.
-    fn cut(&self, from: CutOff, heal_after: Option<Duration>);
+    fn cut(&self, from: IsolatedPeers, heal_after: Option<Duration>);
 
     /// Returns the peers that the member is isolated from.
-    fn cut_off(&self) -> CutOff;
+    fn cut_off(&self) -> IsolatedPeers;
 
     /// Terminates the process shortly, without cleanup.
     fn crash(&self);

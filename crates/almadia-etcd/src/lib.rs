@@ -3,7 +3,7 @@
 //! This is the only crate that knows etcd's services, codes and texts. It keeps only local state, such as the login
 //! throttle, the compactor and the console's history. It validates the form of a request; the store checks its content.
 //!
-//! A request's way: [`serve`] (connections) → [`Edge`] (router) → `transport` (bytes to message) → [`check`] (form) →
+//! A request's way: [`serve`] (connections) → [`ApiService`] (router) → `transport` (bytes to message) → [`check`] (form) →
 //! [`translate`] (message to command) → [`Backend`] (the member) → `encode` (outcome to bytes). Errors are in
 //! [`error`].
 //!
@@ -36,10 +36,10 @@ pub use almadia_metrics::{IntoNumber, Labels, Source};
 pub use almadia_proto::password::password_in;
 pub use auth::{AuthConfig, Jwt, JwtError, RootPassword, TokenKind};
 pub use backend::{
-    Applied, Backend, ClusterBackend, ClusterMember, ClusterMonitor, CutOff, EventKind, FaultSwitch, Health,
-    HealthProblem, Identity, LeaderRequestError, LeaseBackend, Looking, MaintenanceBackend, Member,
-    MemberInfo, MemberObservation, OverviewBackend, ProposeError, ReadError, Report, ReportedEvent, Status,
-    TimeLeft, WatchBackend,
+    AppliedCommand, Backend, ClusterBackend, ClusterMember, ClusterMonitor, EventKind, FaultSwitch, Health,
+    HealthProblem, Identity, IsolatedPeers, LeaderRequestError, LeaseBackend, MaintenanceBackend, Member,
+    MemberInfo, MemberObservation, OverviewBackend, OverviewFuture, ProposeError, ReadError, Report,
+    ReportedEvent, Status, TimeLeft, WatchBackend,
 };
 pub use compactor::AutoCompaction;
 pub use config::Config;
@@ -50,7 +50,7 @@ pub use messages::{check, position, translate};
 pub use metrics::Sources;
 #[doc(hidden)]
 pub use released::{Fault, Originated, Sheet, snapshot};
-pub use router::Edge;
+pub use router::ApiService;
 pub use serve::{
     Connection, Connections, Transport, serve, serve_member, serve_starting, serve_starting_member,
     serve_starting_member_traced, serve_starting_traced,
@@ -58,5 +58,11 @@ pub use serve::{
 pub use transport::activity::Activity;
 pub use transport::client_connection::ClientConnection;
 pub use transport::coalesce::{self, Coalesced};
-pub use transport::connection_info::Served;
+pub use transport::connection_info::ServedProtocols;
 pub use transport::connection_info::{CertificateName, ConnectionInfo, Origin};
+
+#[doc(hidden)]
+pub use self::{
+    ApiService as Edge, AppliedCommand as Applied, IsolatedPeers as CutOff, OverviewFuture as Looking,
+    ServedProtocols as Served,
+};

@@ -15,11 +15,11 @@ use crate::services::{
     admin, auth, cluster, election, health, history, kv, lease, lock, maintenance, member_health, quotas,
     reflection, usage, watch,
 };
-use crate::slow::{Answered, request_trace};
+use crate::slow::{CompletedRequest, request_trace};
 use crate::spans::{Observer, Recording, Tracer};
-use crate::transport::activity::{UnderWay, Working, under_way};
+use crate::transport::activity::{InFlightRequests, WorkGuard, under_way};
 use crate::transport::connection::Protocol;
-use crate::transport::connection_info::Served;
+use crate::transport::connection_info::ServedProtocols;
 use crate::transport::connection_table::ConnectionTable;
 use crate::transport::wire::is_grpc;
 use almadia_member::Phase;
@@ -39,9 +39,9 @@ use tonic::codegen::{Service, http};
 const START_MAX: Duration = Duration::from_secs(5);
 
 /// The API layer of a member, as a tower service. Cheap to clone; every connection has one.
-pub struct Edge<B> {
+pub struct ApiService<B> {
     state: Arc<State<B>>,
-    served: Served,
+    served: ServedProtocols,
 }
 
 struct State<B> {
@@ -55,7 +55,7 @@ struct State<B> {
     tracer: Option<Arc<dyn Tracer>>,
 }
 
-impl<B> Clone for Edge<B> {
+impl<B> Clone for ApiService<B> {
     fn clone(&self) -> Self {
         Self {
             state: Arc::clone(&self.state),
@@ -64,7 +64,7 @@ impl<B> Clone for Edge<B> {
     }
 }
 
-impl<B: Backend> Edge<B> {
+impl<B: Backend> ApiService<B> {
     /// Creates the service for a running member.
     pub fn new(backend: Arc<B>, config: Config) -> Self {
         let edge = Self::starting(&config, Arc::new(|| (Phase::Starting, String::new())));
@@ -72,12 +72,12 @@ impl<B: Backend> Edge<B> {
         edge
     }
 
-    /// Creates the service for a starting member. It serves probes, and other requests wait for [`Edge::start`].
+    /// Creates the service for a starting member. It serves probes, and other requests wait for [`ApiService::start`].
     pub fn starting(config: &Config, status: StartupStatus) -> Self {
         Self::starting_traced(config, status, None)
     }
 
-    /// Like [`Edge::starting`], with optional distributed tracing.
+    /// Like [`ApiService::starting`], with optional distributed tracing.
     pub(crate) fn starting_traced(
         config: &Config,
         status: StartupStatus,
@@ -94,7 +94,7 @@ impl<B: Backend> Edge<B> {
         };
         Self {
             state: Arc::new(state),
-            served: Served::Everything,
+            served: ServedProtocols::Everything,
         }
     }
 
@@ -124,7 +124,7 @@ impl<B: Backend> Edge<B> {
 
     /// Returns a clone that is restricted to the protocols of one listener.
     #[must_use]
-    pub fn serving(&self, served: Served) -> Self {
+    pub fn serving(&self, served: ServedProtocols) -> Self {
         Self {
             state: Arc::clone(&self.state),
             served,
@@ -155,7 +155,7 @@ impl<B: Backend> Edge<B> {
     }
 }
 
-impl<B: Backend> Service<http::Request<Body>> for Edge<B> {
+impl<B: Backend> Service<http::Request<Body>> for ApiService<B> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -168,7 +168,7 @@ impl<B: Backend> Service<http::Request<Body>> for Edge<B> {
         let Some(shared) = self.state.shared.get().cloned() else {
             return Box::pin(self.clone().answer_early(request));
         };
-        let working = under_way(request.extensions()).map(UnderWay::begin);
+        let working = under_way(request.extensions()).map(InFlightRequests::begin);
         let served = self.served;
         if !(served.has_grpc() && is_grpc(&request)) {
             // Boxed separately, so that it does not enlarge the gRPC future.
@@ -186,7 +186,7 @@ impl<B: Backend> Service<http::Request<Body>> for Edge<B> {
 }
 
 /// A future that resolves to a service's response, or to `None` for an unknown method.
-type Answering<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> + Send + 'a>>;
+type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> + Send + 'a>>;
 
 /// [`answer`] for the JSON gateway, which must not import the router.
 fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>) -> web::GrpcResponse {
@@ -206,7 +206,7 @@ fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>
 async fn answer_recorded<B: Backend>(
     shared: Arc<Shared<B>>,
     request: http::Request<Body>,
-    working: Option<Working>,
+    working: Option<WorkGuard>,
     mut recording: Recording,
 ) -> Result<http::Response<Body>, Infallible> {
     let Ok(response) = answer(Arc::clone(&shared), request, working, &mut recording).await;
@@ -220,7 +220,7 @@ async fn answer_recorded<B: Backend>(
 async fn answer<B: Backend>(
     shared: Arc<Shared<B>>,
     request: http::Request<Body>,
-    _working: Option<Working>,
+    _working: Option<WorkGuard>,
     observer: impl Observer,
 ) -> Result<http::Response<Body>, Infallible> {
     let (method, uri, call) = begin(&shared, request);
@@ -233,7 +233,7 @@ async fn answer<B: Backend>(
     let stream_connection = call
         .connection()
         .filter(|_| method.is_some_and(Method::is_stream));
-    let open = stream_connection.map(UnderWay::open);
+    let open = stream_connection.map(InFlightRequests::open);
     let unanswered = method.map(Method::unanswered);
     let begun = Instant::now();
     let answering =
@@ -246,7 +246,7 @@ async fn answer<B: Backend>(
     if !method.is_stream() {
         let answered = Instant::now();
         method.note_answer(&response, &trace, begun, answered);
-        let answered = Answered {
+        let answered = CompletedRequest {
             method: method.name(),
             client,
             trace,
@@ -292,7 +292,7 @@ fn route<'a, B: Backend>(
     shared: &'a Arc<Shared<B>>,
     path: &'a str,
     call: Call,
-) -> Result<Answering<'a>, Status> {
+) -> Result<ResponseFuture<'a>, Status> {
     let (service, method) = names(path).ok_or_else(|| unserved(path))?;
     shared.refuse_as_learner(is_for_learners(service, method))?;
     // For every method, also those that this member could answer alone: it may be partitioned from the others.

@@ -1,4 +1,4 @@
-//! Accepts connections for an [`Edge`] and shuts it down gracefully.
+//! Accepts connections for an [`ApiService`] and shuts it down gracefully.
 //!
 //! It opens no socket and checks no certificate; the caller passes connections in.
 
@@ -6,11 +6,11 @@ use crate::backend::Backend;
 use crate::compactor;
 use crate::config::Config;
 use crate::http::startup::StartupStatus;
-use crate::router::Edge;
+use crate::router::ApiService;
 use crate::spans::Tracer;
 use crate::transport::coalesce::Coalesced;
 use crate::transport::connection::{Handler, Protocol, Requests, admit};
-use crate::transport::connection_info::{ConnectionInfo, Origin, Served};
+use crate::transport::connection_info::{ConnectionInfo, Origin, ServedProtocols};
 use crate::transport::connection_table::Pool;
 use almadia_member::Member;
 use std::convert::Infallible;
@@ -49,7 +49,7 @@ pub async fn serve<B, I, IO, E>(
     IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
     E: std::fmt::Display,
 {
-    let edge = Edge::new(Arc::clone(&backend), config.clone());
+    let edge = ApiService::new(Arc::clone(&backend), config.clone());
     let mut tasks = JoinSet::new();
     tasks.spawn(compactor::run(backend, config.auto_compaction));
     accept(edge, &config, tasks, incoming, shutdown).await;
@@ -86,7 +86,7 @@ pub async fn serve_starting_traced<B, I, IO, E>(
     IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
     E: std::fmt::Display,
 {
-    let edge = Edge::starting_traced(&config, status, tracer);
+    let edge = ApiService::starting_traced(&config, status, tracer);
     let mut tasks = JoinSet::new();
     let starting = edge.clone();
     tasks.spawn(async move {
@@ -152,7 +152,7 @@ pub fn serve_starting_member_traced(
 
 /// Serves `incoming` until `shutdown`, then shuts down gracefully. `tasks` run while clients are accepted.
 async fn accept<B, I, IO, E>(
-    edge: Edge<B>,
+    edge: ApiService<B>,
     config: &Config,
     tasks: JoinSet<()>,
     incoming: I,
@@ -204,7 +204,7 @@ async fn accept<B, I, IO, E>(
 /// Serves one connection in a task of its own, if there is a slot for it; closes it otherwise.
 fn begin<B: Backend, IO>(
     io: IO,
-    edge: &Edge<B>,
+    edge: &ApiService<B>,
     protocol: &Protocol,
     mut stopped: watch::Receiver<bool>,
     alive: mpsc::Sender<()>,
@@ -213,9 +213,9 @@ fn begin<B: Backend, IO>(
 {
     let table = edge.connections();
     let slot = match io.served() {
-        Served::Metrics => table.enter(Pool::Metrics),
-        Served::Grpc => table.enter(Pool::Clients),
-        Served::Everything | Served::Http => {
+        ServedProtocols::Metrics => table.enter(Pool::Metrics),
+        ServedProtocols::Grpc => table.enter(Pool::Clients),
+        ServedProtocols::Everything | ServedProtocols::Http => {
             table.enter(Pool::Clients).or_else(|| table.enter(Pool::Overflow))
         }
     };

@@ -10,13 +10,13 @@ use almadia_command::membership::{BOOTSTRAP_POSITION, MemberInfo, bootstrap_memb
 use almadia_command::{ClusterId, GroupId, MemberId, Revision};
 use almadia_disk::{Disk, DiskError};
 use almadia_store::Store;
-use almadia_store::disk::{Archive, Beginning, KeeperError, Options};
+use almadia_store::disk::{Archive, Options, RestoreOverrides, StorageError};
 use almadia_wal::{LogId, Wal, WalError};
 use std::io::Read;
 use std::sync::Arc;
 
 /// The settings of the new cluster.
-pub struct Wishes<'a> {
+pub struct RestoreOptions<'a> {
     /// The new cluster's group, from its token.
     pub group: GroupId,
     /// The name of the member that gets this directory.
@@ -35,7 +35,7 @@ pub struct Wishes<'a> {
 
 /// The result of a restore.
 #[derive(Debug)]
-pub struct Restored {
+pub struct RestoredMember {
     /// The identity of the restored member.
     pub identity: Identity,
     /// The restored store.
@@ -44,7 +44,7 @@ pub struct Restored {
 
 /// Why the restore failed.
 #[derive(Debug, thiserror::Error)]
-pub enum RestoringError {
+pub enum MemberRestoreError {
     /// The directory is in use.
     #[error("the data directory is not empty (it contains {0}); empty it, or specify a new directory")]
     NotEmpty(String),
@@ -60,7 +60,7 @@ pub enum RestoringError {
     },
     /// The backup cannot be used.
     #[error("failed to restore the backup: {0}")]
-    Backup(#[from] KeeperError),
+    Backup(#[from] StorageError),
     /// The log cannot be created.
     #[error("failed to create the WAL: {0}")]
     Log(#[from] WalError),
@@ -76,13 +76,13 @@ pub enum RestoringError {
 /// reject the directory of an interrupted restore.
 ///
 /// # Errors
-/// [`RestoringError`], after which the directory must be emptied.
+/// [`MemberRestoreError`], after which the directory must be emptied.
 pub fn restore<R: Read>(
     disk: Arc<dyn Disk>,
     archive: Archive<R>,
-    wishes: Wishes<'_>,
+    wishes: RestoreOptions<'_>,
     progress: impl FnMut(u64),
-) -> Result<Restored, RestoringError> {
+) -> Result<RestoredMember, MemberRestoreError> {
     restore_with(&disk, archive.revision(), wishes, |beginning| {
         archive.unpack(disk.clone(), Options::default(), Some(beginning), progress)
     })
@@ -95,20 +95,20 @@ pub fn restore<R: Read>(
 pub fn restore_with(
     disk: &Arc<dyn Disk>,
     revision: Revision,
-    wishes: Wishes<'_>,
-    unpack: impl FnOnce(Beginning) -> Result<Store, KeeperError>,
-) -> Result<Restored, RestoringError> {
+    wishes: RestoreOptions<'_>,
+    unpack: impl FnOnce(RestoreOverrides) -> Result<Store, StorageError>,
+) -> Result<RestoredMember, MemberRestoreError> {
     refuse_used(disk.as_ref())?;
     let identity = identity_of(&wishes, revision.get())?;
     let store = write_first_state(disk, &identity.initial, wishes.life, |beginning| {
-        unpack(Beginning {
+        unpack(RestoreOverrides {
             revisions_more: wishes.revisions_more,
             mark_compacted: wishes.mark_compacted,
             ..beginning
         })
     })?;
     identity.save(disk.as_ref())?;
-    Ok(Restored { identity, store })
+    Ok(RestoredMember { identity, store })
 }
 
 /// Writes the log and the store of a new cluster of these members to an empty disk. The caller saves the identity afterwards.
@@ -119,8 +119,8 @@ pub fn write_first_state(
     disk: &Arc<dyn Disk>,
     members: &[InitialMember],
     life: Box<dyn FnMut() -> u64 + Send>,
-    unpack: impl FnOnce(Beginning) -> Result<Store, KeeperError>,
-) -> Result<Store, RestoringError> {
+    unpack: impl FnOnce(RestoreOverrides) -> Result<Store, StorageError>,
+) -> Result<Store, MemberRestoreError> {
     let members: Vec<(MemberId, MemberInfo)> = members
         .iter()
         .map(|member| {
@@ -133,7 +133,7 @@ pub fn write_first_state(
         })
         .collect();
     begin_log(disk, life)?;
-    Ok(unpack(Beginning {
+    Ok(unpack(RestoreOverrides {
         applied: BOOTSTRAP_POSITION,
         membership: bootstrap_membership(&members),
         revisions_more: 0,
@@ -141,18 +141,18 @@ pub fn write_first_state(
     })?)
 }
 
-fn refuse_used(disk: &dyn Disk) -> Result<(), RestoringError> {
+fn refuse_used(disk: &dyn Disk) -> Result<(), MemberRestoreError> {
     for directory in ["", "wal", "seg"].into_iter().chain(ETCD_DIRECTORIES) {
         let files = disk.list(directory)?;
         // This process holds the lock.
         if let Some(name) = files.into_iter().find(|name| name != "LOCK") {
-            return Err(RestoringError::NotEmpty(name));
+            return Err(MemberRestoreError::NotEmpty(name));
         }
     }
     Ok(())
 }
 
-fn identity_of(wishes: &Wishes<'_>, revision: i64) -> Result<Identity, RestoringError> {
+fn identity_of(wishes: &RestoreOptions<'_>, revision: i64) -> Result<Identity, MemberRestoreError> {
     let mut members = wishes.members.clone();
     members.sort();
     let list: Vec<String> = members
@@ -172,7 +172,7 @@ fn identity_of(wishes: &Wishes<'_>, revision: i64) -> Result<Identity, Restoring
         })
         .collect();
     let own = initial.iter().find(|member| member.name == wishes.name);
-    let member = own.ok_or_else(|| RestoringError::NotAMember {
+    let member = own.ok_or_else(|| MemberRestoreError::NotAMember {
         name: wishes.name.clone(),
         members: list.join(", "),
     })?;
@@ -186,7 +186,7 @@ fn identity_of(wishes: &Wishes<'_>, revision: i64) -> Result<Identity, Restoring
 }
 
 /// Creates a log that says that everything up to [`BOOTSTRAP_POSITION`] is in the store.
-fn begin_log(disk: &Arc<dyn Disk>, life: Box<dyn FnMut() -> u64 + Send>) -> Result<(), RestoringError> {
+fn begin_log(disk: &Arc<dyn Disk>, life: Box<dyn FnMut() -> u64 + Send>) -> Result<(), MemberRestoreError> {
     // `step` returns the error of a failed write, too.
     let options = almadia_wal::Options::new(life, Box::new(|_| {}));
     let (wal, mut writer, _) = Wal::open(Arc::clone(disk), options)?;

@@ -12,7 +12,7 @@ use crate::proposer::ProposalFailure;
 use crate::waiters::Rejection;
 use almadia_command::{Command, Entry, Kind, Priority, Proposal};
 use almadia_metrics::{Counter, MetricsWriter};
-use almadia_store::{Need, View};
+use almadia_store::{RequiredPermission, View};
 use bytes::Bytes;
 use rate::{RateCharge, RateLimiter};
 use std::sync::Mutex;
@@ -245,7 +245,10 @@ impl Admission {
 
 fn is_permitted(command: &Command, view: &View) -> bool {
     let actor = command.actor.as_ref();
-    let may_write = |key, range_end| view.permits(actor, Need::Write { key, range_end }).is_ok();
+    let may_write = |key, range_end| {
+        view.permits(actor, RequiredPermission::Write { key, range_end })
+            .is_ok()
+    };
     match &command.kind {
         Some(Kind::Put(put)) => may_write(&put.key, &[]),
         Some(Kind::DeleteRange(delete)) => may_write(&delete.key, &delete.range_end),

@@ -3,7 +3,7 @@
 use crate::member::Member;
 use almadia_command::LogIndex;
 use almadia_command::planted::Mutant;
-use almadia_consensus::{BackgroundJob, KeeperHandle, NewestView, Urgency};
+use almadia_consensus::{BackgroundJob, NewestView, StorageHandle, Urgency};
 use almadia_store::disk::ArchiveSource;
 use bytes::Bytes;
 use std::fmt;
@@ -63,7 +63,7 @@ impl Member {
 #[derive(Debug)]
 pub struct Backup {
     archive: Arc<ArchiveSource>,
-    keeper: KeeperHandle,
+    keeper: StorageHandle,
     newest: NewestView,
 }
 
@@ -72,7 +72,7 @@ impl Backup {
     ///
     /// # Errors
     /// Returns an error message if the disk fails.
-    pub async fn open(keeper: KeeperHandle, newest: NewestView) -> Result<Self, String> {
+    pub async fn open(keeper: StorageHandle, newest: NewestView) -> Result<Self, String> {
         let views = newest.clone();
         let opened = keeper.run(move |keeper| keeper.snapshot(&views.load())).await;
         let snapshot = opened

@@ -22,14 +22,26 @@ mod voting;
 
 pub use almadia_identity::{FOUNDING_FILE, InitialState};
 pub use ballot::{Acceptor, Ballot, Choice, Proposer};
-pub use keeping::KeepingError;
-pub use message::{Accepted, Admitted, Answer, Ask, Found, FoundAck, Frame, FrameError, Prepare, Promise};
-pub use rules::{Heard, Situation, Step, WaitReason, decide};
-pub use service::{
-    Admission, Admittance, Admitting, BootstrapError, BootstrapOptions, BootstrapService, establish,
+pub use keeping::AcceptorStorageError;
+pub use message::{
+    Accepted, Frame, FrameError, InitialConfig, InitialConfigAck, JoinAccepted, MembershipQuery,
+    MembershipReply, Prepare, Promise,
 };
-pub use state::{Asking, BootstrapState, OfferRefusal};
-pub use voting::Learned;
+pub use rules::{BootstrapInput, QueryResult, Step, WaitReason, decide};
+pub use service::{
+    Admission, AdmissionFuture, AdmissionResult, BootstrapError, BootstrapOptions, BootstrapService,
+    establish,
+};
+pub use state::{BootstrapState, OfferRefusal, PendingQuery};
+pub use voting::ChosenCluster;
+
+#[doc(hidden)]
+pub use self::{
+    AcceptorStorageError as KeepingError, AdmissionFuture as Admitting, AdmissionResult as Admittance,
+    BootstrapInput as Situation, ChosenCluster as Learned, InitialConfig as Found,
+    InitialConfigAck as FoundAck, JoinAccepted as Admitted, MembershipQuery as Ask,
+    MembershipReply as Answer, PendingQuery as Asking, QueryResult as Heard,
+};
 
 /// One member of `--initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use crate::leader::{LeaderClient, LeaderRequest, LeaderRequestKind, LeaderRespon
 use almadia_command::{
     Actor, AlarmChange, AlarmKind, Command, Kind, LogIndex, MemberId, Proposal, Term, Ticket,
 };
-use almadia_consensus::{Consensus, Ended, KeeperHandle, MemberProgress, RejectionSink};
+use almadia_consensus::{Consensus, ConsensusStopped, MemberProgress, RejectionSink, StorageHandle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -246,7 +246,7 @@ impl HashChecker {
         let proposal = Proposal::new(self.own, NOBODYS, &command.encode_bytes());
         let before = self.consensus.view().applied().0;
         let term = self.consensus.standing().borrow().term;
-        let unheard: Arc<dyn RejectionSink> = Arc::new(Unheard);
+        let unheard: Arc<dyn RejectionSink> = Arc::new(IgnoreRejections);
         if self.consensus.submit([proposal], term, &unheard).await.is_err() {
             return;
         }
@@ -267,9 +267,9 @@ fn alarm(raise: bool, member: MemberId) -> AlarmChange {
 
 /// Ignores rejections. They mean that this member lost leadership, and the affected member then retries with the next
 /// leader.
-struct Unheard;
+struct IgnoreRejections;
 
-impl RejectionSink for Unheard {
+impl RejectionSink for IgnoreRejections {
     fn refused(&self, _: Ticket) {}
 }
 
@@ -277,7 +277,7 @@ impl RejectionSink for Unheard {
 pub(crate) struct HashReporter {
     pub(crate) own: MemberId,
     pub(crate) consensus: Consensus,
-    pub(crate) keeper: KeeperHandle,
+    pub(crate) keeper: StorageHandle,
     pub(crate) leader_client: LeaderClient,
     pub(crate) hash_checker: HashChecker,
     pub(crate) quarantine: Quarantine,
@@ -340,7 +340,7 @@ impl HashReporter {
     }
 
     /// Rejects client requests and log entries until the leader's state has been installed.
-    async fn repair_from_leader(&mut self, index: LogIndex) -> Result<(), Ended> {
+    async fn repair_from_leader(&mut self, index: LogIndex) -> Result<(), ConsensusStopped> {
         tracing::error!(
             %index,
             "data corruption detected: this member's hash differs from that of the majority; rejecting \
@@ -355,7 +355,7 @@ impl HashReporter {
             let _ = self.leader_client.ask(question).await;
             match tokio::time::timeout(STATE_WITHIN, self.installed.changed()).await {
                 Ok(Ok(())) => break,
-                Ok(Err(_)) => return Err(Ended("the member was stopped".to_owned())),
+                Ok(Err(_)) => return Err(ConsensusStopped("the member was stopped".to_owned())),
                 Err(_) => tracing::warn!(
                     "timed out waiting for a snapshot from the leader to repair this member; retrying"
                 ),

@@ -4,9 +4,9 @@
 
 use crate::maintenance::Sizes;
 use crate::member::Member;
-use almadia_consensus::{BackgroundJob, Ended, Urgency};
+use almadia_consensus::{BackgroundJob, ConsensusStopped, Urgency};
 use almadia_metrics::Gauge;
-use almadia_store::disk::KeeperError;
+use almadia_store::disk::StorageError;
 use std::time::Duration;
 
 /// Polling interval while a compaction finishes in memory.
@@ -44,10 +44,10 @@ impl DatabaseSize {
 pub enum DefragmentError {
     /// The member is stopping.
     #[error("the member is stopping")]
-    Stopped(#[from] Ended),
+    Stopped(#[from] ConsensusStopped),
     /// A file could not be read or written.
     #[error(transparent)]
-    Files(#[from] KeeperError),
+    Files(#[from] StorageError),
 }
 
 impl Member {
@@ -78,7 +78,7 @@ impl Member {
     /// [`DefragmentError`].
     pub async fn defragment(&self) -> Result<(), DefragmentError> {
         let storage = &self.inner.storage;
-        let _running = Running::begin(&storage.sizes().defragmentations);
+        let _running = DefragmentGuard::begin(&storage.sizes().defragmentations);
         let compacted = self.view().compacted();
         loop {
             let (newest, sizes) = (self.inner.consensus.newest_view(), Sizes::clone(storage.sizes()));
@@ -97,7 +97,8 @@ impl Member {
             let piece = self
                 .scheduler()
                 .run(BackgroundJob::GarbageCollection, Urgency::High, piece);
-            let (has_more, is_compacting) = piece.await.map_err(|gone| Ended(gone.to_string()))??;
+            let (has_more, is_compacting) =
+                piece.await.map_err(|gone| ConsensusStopped(gone.to_string()))??;
             match (has_more, is_compacting) {
                 (true, _) => {}
                 (false, true) => tokio::time::sleep(COMPACTION_POLL).await,
@@ -108,16 +109,16 @@ impl Member {
 }
 
 /// Counts a defragmentation until it is dropped, also by a cancelled request.
-struct Running<'a>(&'a Gauge);
+struct DefragmentGuard<'a>(&'a Gauge);
 
-impl<'a> Running<'a> {
+impl<'a> DefragmentGuard<'a> {
     fn begin(gauge: &'a Gauge) -> Self {
         gauge.inc();
         Self(gauge)
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for DefragmentGuard<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }

@@ -101,7 +101,7 @@ struct Node<T> {
     weight: u64,
     items: VecDeque<Item<T>>,
     flows: BTreeMap<u64, Box<Flow<T>>>,
-    turns: BTreeMap<Turn, u64>,
+    turns: BTreeMap<ServiceOrder, u64>,
     /// The flows' weights, multiplied by their strides, with their keys.
     weights: BTreeSet<(u64, u64)>,
     /// The virtual time of the last bulk turn.
@@ -113,7 +113,7 @@ struct Node<T> {
 #[derive(Debug)]
 struct Flow<T> {
     node: Node<T>,
-    turn: Turn,
+    turn: ServiceOrder,
     /// Virtual time for each byte.
     stride: u64,
     /// The cost of all items since the flow was last empty.
@@ -122,13 +122,13 @@ struct Flow<T> {
 
 /// A flow's position in the order of service. Sparse flows have time 0, so they are served round-robin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Turn {
+struct ServiceOrder {
     is_bulk: bool,
     time: u64,
     sequence: u64,
 }
 
-const BEFORE_BULK: Turn = Turn {
+const BEFORE_BULK: ServiceOrder = ServiceOrder {
     is_bulk: true,
     time: 0,
     sequence: 0,
@@ -364,7 +364,7 @@ impl<T> Node<T> {
     }
 
     /// Accounts for serving `cost` of a detached flow, and returns the flow's next turn.
-    fn charge(&mut self, flow: &Flow<T>, cost: u64) -> Turn {
+    fn charge(&mut self, flow: &Flow<T>, cost: u64) -> ServiceOrder {
         if flow.turn.is_bulk {
             self.now = self.now.max(flow.turn.time);
             self.sparse_lead = self.sparse_lead.saturating_sub(cost);
@@ -375,17 +375,17 @@ impl<T> Node<T> {
         self.sparse_turn()
     }
 
-    fn bulk_turn(&mut self, delay: u64) -> Turn {
-        Turn {
+    fn bulk_turn(&mut self, delay: u64) -> ServiceOrder {
+        ServiceOrder {
             is_bulk: true,
             time: self.now + delay,
             ..self.sparse_turn()
         }
     }
 
-    fn sparse_turn(&mut self) -> Turn {
+    fn sparse_turn(&mut self) -> ServiceOrder {
         self.sequence += 1;
-        Turn {
+        ServiceOrder {
             is_bulk: false,
             time: 0,
             sequence: self.sequence,

@@ -93,7 +93,7 @@ pub struct LeaseIds {
 
 /// The results of renewing several leases, in their order.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct KeptAlive {
+pub struct KeepAliveResults {
     /// The granted TTLs in seconds. 0 means that the lease does not exist, and -1 that the caller must retry.
     #[prost(int64, repeated, tag = "1")]
     pub ttls: Vec<i64>,
@@ -101,7 +101,7 @@ pub struct KeptAlive {
 
 /// The granted and remaining TTL of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct LeaseLeft {
+pub struct LeaseTtl {
     /// The granted TTL in seconds.
     #[prost(int64, tag = "1")]
     pub granted: i64,
@@ -131,10 +131,10 @@ pub enum LeaderResponseKind {
     ClusterStatus(ClusterStatus),
     /// See [`LeaderRequestKind::KeepAlive`].
     #[prost(message, tag = "2")]
-    KeptAlive(KeptAlive),
+    KeptAlive(KeepAliveResults),
     /// See [`LeaderRequestKind::LeaseTimeLeft`].
     #[prost(message, tag = "3")]
-    LeaseTimeLeft(LeaseLeft),
+    LeaseTimeLeft(LeaseTtl),
     /// See [`LeaderRequestKind::LeasesByExpiry`].
     #[prost(message, tag = "4")]
     Leases(LeaseIds),
@@ -251,7 +251,7 @@ impl LeaderService {
             }
             LeaderRequestKind::KeepAlive(LeaseIds { leases }) => {
                 let ttls = self.lessor.keep_alive(&leases).await?;
-                LeaderResponseKind::KeptAlive(KeptAlive { ttls })
+                LeaderResponseKind::KeptAlive(KeepAliveResults { ttls })
             }
             LeaderRequestKind::LeaseTimeLeft(lease) => {
                 let (granted, left) = match self.lessor.time_left(LeaseId(lease)).await {
@@ -260,7 +260,7 @@ impl LeaderService {
                     TtlLookup::NotLeader => return None,
                 };
                 let remaining_ms = i64::try_from(left.as_millis()).unwrap_or(i64::MAX);
-                LeaderResponseKind::LeaseTimeLeft(LeaseLeft {
+                LeaderResponseKind::LeaseTimeLeft(LeaseTtl {
                     granted,
                     remaining_ms,
                 })

@@ -14,10 +14,10 @@ use crate::gate::{Access, DiskSpace, SpaceGate};
 use crate::limits::Limits;
 use crate::waiters::ProposalWaiters;
 use almadia_command::{LogIndex, MemberId, Revision};
-use almadia_consensus::{BackgroundJob, Consensus, Ended, KeeperHandle, PeerNetwork};
+use almadia_consensus::{BackgroundJob, Consensus, ConsensusStopped, PeerNetwork, StorageHandle};
 use almadia_disk::Disk;
 use almadia_metrics::{Gauge, metrics};
-use almadia_store::disk::{Keeper, Scrubbed};
+use almadia_store::disk::{DiskStore, ScrubResult};
 use almadia_store::{View, ViewAges};
 use almadia_wal::{Wal, WalError};
 use reserve::{ConsumerLog, DiskReading, DiskReserve};
@@ -83,7 +83,7 @@ metrics! {
 
 impl Sizes {
     /// Measures the store's files. Runs on the storage thread, so that an older measurement never replaces a newer one.
-    pub(crate) fn measure_files(&self, keeper: &Keeper, view: &View) {
+    pub(crate) fn measure_files(&self, keeper: &DiskStore, view: &View) {
         self.disk_bytes.set(keeper.disk_bytes() + keeper.manifest_bytes());
         self.segments.set(keeper.segment_count() as u64);
         self.segment_live_bytes.set(keeper.disk_live_bytes());
@@ -100,7 +100,7 @@ pub struct Maintenance {
     /// Consensus, for checkpoints and purges.
     pub consensus: Consensus,
     /// The handle of the storage thread.
-    pub keeper: KeeperHandle,
+    pub keeper: StorageHandle,
     /// The WAL, whose spare files this task prepares.
     pub wal: Wal,
     /// The disk whose free space is monitored.
@@ -155,7 +155,7 @@ impl Maintenance {
         checkpoint: &mut CheckpointRequest,
         retention: &mut LogRetention,
         files: &DiskState,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), ConsensusStopped> {
         self.waiters.sweep();
         // Spare files come first: a checkpoint that takes the last free space would leave the log without them.
         self.prepare_files(files).await?;
@@ -214,14 +214,14 @@ impl Maintenance {
     /// Verifies one segment, so that corruption is repaired while memory or peers still have the records.
     async fn scrub(&self) {
         let _slice = self.keeper.scheduler().begin(BackgroundJob::Scrub);
-        match self.on_keeper(Keeper::scrub).await {
-            Ok(Ok(Scrubbed::Repaired(damage))) => {
+        match self.on_keeper(DiskStore::scrub).await {
+            Ok(Ok(ScrubResult::Repaired(damage))) => {
                 tracing::error!(
                     ?damage,
                     "found and repaired a corrupt segment file; check the disk for hardware errors"
                 );
             }
-            Ok(Ok(Scrubbed::Nothing | Scrubbed::Clean(_))) => {}
+            Ok(Ok(ScrubResult::Nothing | ScrubResult::Clean(_))) => {}
             Ok(Err(error)) => {
                 tracing::error!(%error, "failed to read a segment file during the periodic integrity check; check the disk for hardware errors")
             }
@@ -232,7 +232,7 @@ impl Maintenance {
 
     /// `previous` is the regular checkpoint before the last. Those for eviction come more often, and must not shorten the log that a late
     /// follower can catch up from.
-    async fn purge(&self, previous: LogIndex, retention: &mut LogRetention) -> Result<(), Ended> {
+    async fn purge(&self, previous: LogIndex, retention: &mut LogRetention) -> Result<(), ConsensusStopped> {
         let progress = self.consensus.progress();
         retention.sample(progress.purged, progress.last, self.wal.counters().bytes);
         let purgeable = self.keeper.run(|keeper| keeper.purgeable()).await;
@@ -256,9 +256,9 @@ impl Maintenance {
         Ok(())
     }
 
-    async fn prepare_files(&self, files: &DiskState) -> Result<(), Ended> {
+    async fn prepare_files(&self, files: &DiskState) -> Result<(), ConsensusStopped> {
         let (wal, sizes) = (self.wal.clone(), self.sizes.clone());
-        let work = move |keeper: &mut Keeper, view: &View| {
+        let work = move |keeper: &mut DiskStore, view: &View| {
             let spares = wal.prepare_spares();
             sizes.measure_files(keeper, view);
             spares.err()

@@ -62,7 +62,7 @@ impl fmt::Debug for Member {
 
 /// An applied command.
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct AppliedCommand {
     /// The result of applying the command.
     pub outcome: Outcome,
     /// The log index of the command's entry.
@@ -166,7 +166,7 @@ impl Member {
     ///
     /// # Errors
     /// [`ProposeError`].
-    pub async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
+    pub async fn propose(&self, command: Command) -> Result<AppliedCommand, ProposeError> {
         Ok(self.submit(command.into(), ClientId::default()).await?)
     }
 
@@ -175,7 +175,7 @@ impl Member {
     ///
     /// # Errors
     /// [`SubmitError`].
-    pub async fn submit(&self, entry: Entry, client: ClientId) -> Result<Applied, SubmitError> {
+    pub async fn submit(&self, entry: Entry, client: ClientId) -> Result<AppliedCommand, SubmitError> {
         if self.inner.quarantine.is_active() {
             return Err(ProposeError::Corrupt.into());
         }
@@ -361,7 +361,7 @@ impl Member {
     }
 
     /// Subscribes to the leadership state.
-    pub fn standing(&self) -> watch::Receiver<almadia_consensus::Standing> {
+    pub fn standing(&self) -> watch::Receiver<almadia_consensus::LeaderState> {
         self.inner.consensus.standing()
     }
 
@@ -392,7 +392,7 @@ impl Member {
     ///
     /// # Errors
     /// When consensus has ended.
-    pub async fn checkpoint_and_purge_all(&self) -> Result<(), almadia_consensus::Ended> {
+    pub async fn checkpoint_and_purge_all(&self) -> Result<(), almadia_consensus::ConsensusStopped> {
         let consensus = &self.inner.consensus;
         let applied = self.view().applied().0;
         consensus.checkpoint().await?;
@@ -404,7 +404,7 @@ impl Member {
 
     /// Waits until consensus stops or fails, and returns the reason. Unless it requested the stop, the process must
     /// exit, because the member no longer participates in the cluster.
-    pub async fn ended(&self) -> almadia_consensus::Ended {
+    pub async fn ended(&self) -> almadia_consensus::ConsensusStopped {
         self.inner.consensus.ended().await
     }
 

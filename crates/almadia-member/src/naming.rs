@@ -6,6 +6,9 @@
 use crate::bootstrap::InitialPeer;
 pub use almadia_identity::MEMBERS_MAX;
 
+#[doc(hidden)]
+pub use self::{MemberNamePattern as Naming, NamePatternError as NamingError};
+
 /// The placeholder for the ordinal in a pattern.
 const PLACE: &str = "%d";
 
@@ -14,7 +17,7 @@ const REPLICA_INFIX: &str = "-replica-";
 
 /// The pattern of member names and peer URLs, which is the same on all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Naming {
+pub struct MemberNamePattern {
     /// The text before the ordinal in a name, and the text after it.
     name: (String, String),
     /// The text before and after the ordinal in a peer URL.
@@ -23,7 +26,7 @@ pub struct Naming {
 
 /// An invalid pattern or member name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NamingError {
+pub enum NamePatternError {
     /// The pattern lacks the ordinal placeholder, or has other placeholders.
     #[error(
         "invalid peer URL pattern {pattern}: it must contain {PLACE} exactly once, for the ordinal, as in \
@@ -55,14 +58,14 @@ pub enum NamingError {
     },
 }
 
-impl Naming {
+impl MemberNamePattern {
     /// Creates the name pattern for `own_name` and the peer URL `pattern`. Names follow the first label of the URL's
     /// host if that contains the ordinal, and `own_name` otherwise.
     ///
     /// # Errors
-    /// [`NamingError`].
-    pub fn new(own_name: &str, pattern: &str) -> Result<Self, NamingError> {
-        let broken = || NamingError::Pattern {
+    /// [`NamePatternError`].
+    pub fn new(own_name: &str, pattern: &str) -> Result<Self, NamePatternError> {
+        let broken = || NamePatternError::Pattern {
             pattern: pattern.to_owned(),
         };
         let url = split(pattern).ok_or_else(broken)?;
@@ -78,8 +81,8 @@ impl Naming {
     /// Returns the voters' name pattern and the ordinal of the read replica `own_name`.
     ///
     /// # Errors
-    /// [`NamingError`].
-    pub fn for_replica(own_name: &str, pattern: &str) -> Result<(Self, u32), NamingError> {
+    /// [`NamePatternError`].
+    pub fn for_replica(own_name: &str, pattern: &str) -> Result<(Self, u32), NamePatternError> {
         let voter = match split(first_label(pattern)) {
             Some((before, after)) => format!("{before}0{after}"),
             None => format!("{}-0", set_of_replica(own_name)?),
@@ -94,15 +97,15 @@ impl Naming {
         self.parse_replica(name).ok()
     }
 
-    fn parse_replica(&self, name: &str) -> Result<u32, NamingError> {
+    fn parse_replica(&self, name: &str) -> Result<u32, NamePatternError> {
         parse_ordinal(name, &format!("{}{REPLICA_INFIX}", self.set_name()), "")
     }
 
     /// Parses the ordinal from a member name.
     ///
     /// # Errors
-    /// [`NamingError::Name`] or [`NamingError::TooHigh`].
-    pub fn own(&self, name: &str) -> Result<u32, NamingError> {
+    /// [`NamePatternError::Name`] or [`NamePatternError::TooHigh`].
+    pub fn own(&self, name: &str) -> Result<u32, NamePatternError> {
         parse_ordinal(name, &self.name.0, &self.name.1)
     }
 
@@ -135,9 +138,9 @@ impl Naming {
 /// Derives the StatefulSet name from a pod name.
 ///
 /// # Errors
-/// [`NamingError::Name`].
-pub fn before_ordinal(name: &str) -> Result<String, NamingError> {
-    let wrong = || NamingError::Name {
+/// [`NamePatternError::Name`].
+pub fn before_ordinal(name: &str) -> Result<String, NamePatternError> {
+    let wrong = || NamePatternError::Name {
         name: name.to_owned(),
         expected: format!("NAME-{PLACE}"),
     };
@@ -149,18 +152,18 @@ pub fn before_ordinal(name: &str) -> Result<String, NamingError> {
 /// Derives the cluster name from a read replica's name.
 ///
 /// # Errors
-/// [`NamingError::Name`].
-pub fn set_of_replica(name: &str) -> Result<&str, NamingError> {
+/// [`NamePatternError::Name`].
+pub fn set_of_replica(name: &str) -> Result<&str, NamePatternError> {
     let set = name.rsplit_once(REPLICA_INFIX).map(|(set, _)| set);
     set.filter(|set| !set.is_empty())
-        .ok_or_else(|| NamingError::Name {
+        .ok_or_else(|| NamePatternError::Name {
             name: name.to_owned(),
             expected: format!("NAME{REPLICA_INFIX}{PLACE}"),
         })
 }
 
-fn parse_ordinal(name: &str, before: &str, after: &str) -> Result<u32, NamingError> {
-    let wrong = || NamingError::Name {
+fn parse_ordinal(name: &str, before: &str, after: &str) -> Result<u32, NamePatternError> {
+    let wrong = || NamePatternError::Name {
         name: name.to_owned(),
         expected: format!("{before}{PLACE}{after}"),
     };
@@ -168,7 +171,7 @@ fn parse_ordinal(name: &str, before: &str, after: &str) -> Result<u32, NamingErr
     let digits = digits.and_then(|rest| rest.strip_suffix(after));
     let ordinal = digits.and_then(number).ok_or_else(wrong)?;
     let low = u32::try_from(ordinal).ok().filter(|low| *low < MEMBERS_MAX);
-    low.ok_or_else(|| NamingError::TooHigh {
+    low.ok_or_else(|| NamePatternError::TooHigh {
         name: name.to_owned(),
         ordinal,
     })
@@ -203,7 +206,7 @@ mod tests {
 
     #[track_caller]
     fn check(name: &str, pattern: &str, expected: Result<u32, &str>) {
-        let found = Naming::new(name, pattern).and_then(|naming| naming.own(name));
+        let found = MemberNamePattern::new(name, pattern).and_then(|naming| naming.own(name));
         match (found, expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{name} {pattern}"),
             (Err(error), Err(words)) => {
@@ -260,7 +263,7 @@ mod tests {
 
     #[test]
     fn name_and_url_are_derived_from_ordinal() {
-        let naming = Naming::new("almadia-1", PATTERN).unwrap();
+        let naming = MemberNamePattern::new("almadia-1", PATTERN).unwrap();
         let peer = naming.peer(2);
         assert_eq!(peer.name, "almadia-2");
         assert_eq!(peer.peer_urls, ["http://almadia-2.almadia-peers:2380"]);
@@ -268,10 +271,10 @@ mod tests {
         assert_eq!(naming.set_name(), "almadia");
         assert_eq!(
             naming,
-            Naming::new("almadia-0", PATTERN).unwrap(),
+            MemberNamePattern::new("almadia-0", PATTERN).unwrap(),
             "all of a set agree"
         );
-        let plain = Naming::new("etcd-2", "http://10.0.0.%d:2380").unwrap();
+        let plain = MemberNamePattern::new("etcd-2", "http://10.0.0.%d:2380").unwrap();
         assert_eq!(plain.peer(1).name, "etcd-1");
         assert_eq!(plain.ordinal("almadia-1"), None);
     }
@@ -281,11 +284,11 @@ mod tests {
         #[test]
         fn name_and_ordinal_round_trip(prefix in "[a-z]([a-z0-9-]{0,10}[a-z0-9])?", ordinal in 0..MEMBERS_MAX, text in ".{0,20}") {
             let own = format!("{prefix}-{ordinal}");
-            let naming = Naming::new(&own, "http://10.1.2.%d:2380").unwrap();
+            let naming = MemberNamePattern::new(&own, "http://10.1.2.%d:2380").unwrap();
             for each in 0..MEMBERS_MAX {
                 prop_assert_eq!(naming.own(&naming.peer(each).name), Ok(each));
             }
-            let _ = Naming::new(&text, &text);
+            let _ = MemberNamePattern::new(&text, &text);
             if let Ok(found) = naming.own(&text) {
                 prop_assert_eq!(&naming.peer(found).name, &text);
             }

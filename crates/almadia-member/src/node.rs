@@ -4,8 +4,8 @@
 //! tests share one startup and shutdown sequence:
 //!
 //! 1. [`Node::open`] loads or generates the member ID that the process presents to peers.
-//! 2. [`Opened::connect`] accepts peer connections. Only bootstrap requests are served until the member runs.
-//! 3. [`Joining::start`] waits until the member belongs to a cluster, opens the log and store, and starts the member.
+//! 2. [`OpenedNode::connect`] accepts peer connections. Only bootstrap requests are served until the member runs.
+//! 3. [`JoiningNode::start`] waits until the member belongs to a cluster, opens the log and store, and starts the member.
 //! 4. [`Node::run`] serves clients until the member stops, leaves its cluster, or fails.
 
 mod force_new_cluster;
@@ -24,15 +24,15 @@ use crate::maintenance::CHECKPOINT_BYTES;
 use crate::member::Member;
 use crate::membership::ChangeRules;
 use crate::membership::read_replica::ReadReplica;
-use crate::membership::reconcile::{EligibleMembers, Reconciling};
-use crate::naming::Naming;
+use crate::membership::reconcile::{EligibleMembers, ReconcileOptions};
+use crate::naming::MemberNamePattern;
 use crate::start::MemberOptions;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterVersion, GroupId};
-use almadia_consensus::{BatchDelay, Ended, PeerNetwork, Settings, StartOptions, WallClock};
+use almadia_consensus::{BatchDelay, ConsensusStopped, PeerNetwork, Settings, StartOptions, WallClock};
 use almadia_disk::{Disk, DiskError};
 use almadia_identity::{Identity, IdentityError};
-use almadia_store::disk::KeeperError;
+use almadia_store::disk::StorageError;
 use almadia_wal::WalError;
 use force_new_cluster::Recovery;
 use std::io;
@@ -44,6 +44,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
+
+#[doc(hidden)]
+pub use self::{JoiningNode as Joining, OpenedNode as Opened, StopReason as Ending};
 
 /// Timeout for draining client requests during shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
@@ -71,7 +74,7 @@ pub struct NodeOptions {
     /// `--initial-cluster`, including this member.
     pub initial: Vec<InitialPeer>,
     /// The name pattern of a cluster whose members follow from the target size. `None` if `initial` lists all members.
-    pub set: Option<Naming>,
+    pub set: Option<MemberNamePattern>,
     /// Whether the leader adds, replaces and removes members automatically.
     pub is_unattended: bool,
     /// The validation rules for membership changes requested by clients.
@@ -151,7 +154,7 @@ pub enum NodeError {
     },
     /// The store cannot be read.
     #[error("failed to open the store: {0}")]
-    Store(#[from] KeeperError),
+    Store(#[from] StorageError),
     /// The keys alone take more than the memory budget.
     #[error(
         "the memory budget is {budget_bytes} bytes, but the key index alone needs {index_bytes} bytes; \
@@ -166,7 +169,7 @@ pub enum NodeError {
     },
     /// Consensus did not start.
     #[error("failed to start Raft: {0}")]
-    Consensus(#[from] Ended),
+    Consensus(#[from] ConsensusStopped),
     /// The WAL writer or storage thread could not be started.
     #[error("failed to start storage threads: {0}; check the process and thread limits")]
     Threads(io::Error),
@@ -174,7 +177,7 @@ pub enum NodeError {
 
 /// The reason why a member stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum StopReason {
     /// The member stopped on request and still belongs to its cluster.
     Stopped,
     /// A scale-down removed the member, and its data directory was wiped.
@@ -184,11 +187,11 @@ pub enum Ending {
     /// A scale-down was cancelled after the member had drained its clients: its process must be restarted.
     ScaleDownCancelled,
     /// Consensus stopped unexpectedly.
-    ConsensusEnded(Ended),
+    ConsensusEnded(ConsensusStopped),
 }
 
 /// A starting member whose identity has been loaded.
-pub struct Opened {
+pub struct OpenedNode {
     options: NodeOptions,
     disk: Arc<dyn Disk>,
     random: Random,
@@ -202,8 +205,8 @@ pub struct Opened {
 }
 
 /// A starting member that accepts peer connections and is bootstrapping or joining a cluster.
-pub struct Joining {
-    opened: Opened,
+pub struct JoiningNode {
+    opened: OpenedNode,
     network: Arc<dyn PeerNetwork>,
     acceptor: PeerAcceptor,
 }
@@ -218,7 +221,7 @@ pub struct Node {
     storage: Box<dyn StorageDriver>,
 }
 
-impl Opened {
+impl OpenedNode {
     /// The identity that this member presents to its peers.
     pub fn peer_identity(&self) -> &PeerIdentity {
         &self.peer_identity
@@ -246,7 +249,7 @@ impl Opened {
     }
 
     /// Sets `--read-replica`: the member serves all requests as a learner. In a set, its name must be that of a replica
-    /// ([`Naming::replica_ordinal`]), and the target size that it starts with is the number of replicas.
+    /// ([`MemberNamePattern::replica_ordinal`]), and the target size that it starts with is the number of replicas.
     #[must_use]
     pub fn with_read_replica(mut self, is_read_replica: bool) -> Self {
         self.is_read_replica = is_read_replica;
@@ -273,11 +276,11 @@ impl Opened {
         self
     }
 
-    /// Attaches the peer network. [`Joining::acceptor`] handles inbound connections, and `network` dials outbound ones.
+    /// Attaches the peer network. [`JoiningNode::acceptor`] handles inbound connections, and `network` dials outbound ones.
     ///
     /// # Errors
     /// [`NodeError::Founding`].
-    pub fn connect(self, network: Arc<dyn PeerNetwork>) -> Result<Joining, NodeError> {
+    pub fn connect(self, network: Arc<dyn PeerNetwork>) -> Result<JoiningNode, NodeError> {
         let options = &self.options;
         let bootstrap = BootstrapService::new(BootstrapOptions {
             disk: self.disk.clone(),
@@ -293,7 +296,7 @@ impl Opened {
             bootstrap.found_by_majority();
         }
         let acceptor = PeerAcceptor::new(bootstrap, options.consensus_runtime.clone());
-        Ok(Joining {
+        Ok(JoiningNode {
             opened: self,
             network,
             acceptor,
@@ -301,7 +304,7 @@ impl Opened {
     }
 }
 
-impl Joining {
+impl JoiningNode {
     /// Returns the handler of inbound peer connections.
     pub fn acceptor(&self) -> &PeerAcceptor {
         &self.acceptor
@@ -318,7 +321,7 @@ impl Joining {
     ) -> Result<Node, NodeError> {
         let identity = self.join(&*target_size).await?;
         let replica_ordinal = self.opened.replica_ordinal();
-        let Opened {
+        let OpenedNode {
             options,
             disk,
             random,
@@ -361,7 +364,7 @@ impl Joining {
             wished = watch::channel(None).1;
         }
         if options.is_unattended {
-            member.reconcile(Reconciling {
+            member.reconcile(ReconcileOptions {
                 roll: options
                     .set
                     .map_or(EligibleMembers::List(options.initial), EligibleMembers::Set),
@@ -411,7 +414,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError::Identity`].
-    pub fn open(options: NodeOptions, disk: Arc<dyn Disk>, random: Random) -> Result<Opened, NodeError> {
+    pub fn open(options: NodeOptions, disk: Arc<dyn Disk>, random: Random) -> Result<OpenedNode, NodeError> {
         Self::open_with(options, disk, random, &ForceNewCluster::default())
     }
 
@@ -424,7 +427,7 @@ impl Node {
         disk: Arc<dyn Disk>,
         random: Random,
         force: &ForceNewCluster,
-    ) -> Result<Opened, NodeError> {
+    ) -> Result<OpenedNode, NodeError> {
         let mut draw = draw_from(&random);
         let (group, name) = (options.group, &options.name);
         // If members are identified by name, a data directory with another name means that the wrong volume is mounted.
@@ -438,7 +441,7 @@ impl Node {
         let identity = recovery
             .as_ref()
             .map_or(identity, |recovery| recovery.identity.clone());
-        Ok(Opened {
+        Ok(OpenedNode {
             options,
             disk,
             random,
@@ -465,7 +468,7 @@ impl Node {
         self,
         stop: watch::Receiver<bool>,
         serve: impl FnOnce(watch::Receiver<bool>) -> Serving,
-    ) -> Result<Ending, NodeError> {
+    ) -> Result<StopReason, NodeError> {
         let (close, closing) = watch::channel(false);
         // Keep serving clients during the leadership transfer, so that their requests reach the new leader.
         let overdue = async {
@@ -475,7 +478,7 @@ impl Node {
         };
         tokio::select! {
             biased;
-            ended = self.member.ended() => return Ok(Ending::ConsensusEnded(ended)),
+            ended = self.member.ended() => return Ok(StopReason::ConsensusEnded(ended)),
             () = self.removed_for(LAST_ANSWERS) => return self.leave().await,
             () = serve(closing.clone()) => {}
             () = overdue => warn!("timed out waiting for client requests to finish; continuing shutdown"),
@@ -488,7 +491,7 @@ impl Node {
             };
             tokio::select! {
                 biased;
-                ended = self.member.ended() => return Ok(Ending::ConsensusEnded(ended)),
+                ended = self.member.ended() => return Ok(StopReason::ConsensusEnded(ended)),
                 () = self.removed_for(Duration::ZERO) => return self.leave().await,
                 () = self.member.is_wanted(), if !planted(Bug::ScaleDownNeverCancelled) => {}
                 () = late => warn!(
@@ -501,8 +504,8 @@ impl Node {
         let has_drained_unasked = *closing.borrow() && !*stop.borrow();
         self.shutdown().await?;
         Ok(match has_drained_unasked {
-            true => Ending::ScaleDownCancelled,
-            false => Ending::Stopped,
+            true => StopReason::ScaleDownCancelled,
+            false => StopReason::Stopped,
         })
     }
 
@@ -547,7 +550,7 @@ impl Node {
 
     /// Stops a removed member. Its data is kept for the operator, except in a self-managed cluster, where the data
     /// directory is wiped so that the next start joins as a new member.
-    async fn leave(self) -> Result<Ending, NodeError> {
+    async fn leave(self) -> Result<StopReason, NodeError> {
         // The leader may have learned of a new size before this member.
         self.target_size.refresh().await;
         let (member, disk) = (self.member.clone(), self.disk.clone());
@@ -569,8 +572,8 @@ impl Node {
             );
         }
         Ok(match is_scaled_down {
-            true => Ending::ScaledDown,
-            false => Ending::Removed,
+            true => StopReason::ScaledDown,
+            false => StopReason::Removed,
         })
     }
 }

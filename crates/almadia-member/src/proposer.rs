@@ -16,7 +16,7 @@ use crate::forward::client::ForwardMessage;
 use crate::overlap::BatchOverlap;
 use crate::waiters::{ProposalResult, ProposalWaiters, Rejection};
 use almadia_command::{MemberId, Proposal, Term, Ticket};
-use almadia_consensus::{Consensus, RejectionSink, Standing};
+use almadia_consensus::{Consensus, LeaderState, RejectionSink};
 use backlog::{BATCH_MAX, Queued};
 use closed_loop::ClosedLoopDetector;
 use queue::{Inbox, QueuedProposal};
@@ -94,7 +94,7 @@ struct Proposer {
     waiters: Arc<ProposalWaiters>,
     rejections: Arc<dyn RejectionSink>,
     forward: mpsc::Sender<ForwardMessage>,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<LeaderState>,
     inbox: Arc<Inbox>,
     wake: mpsc::Receiver<()>,
     window: SendWindow,
@@ -122,7 +122,7 @@ impl Proposer {
                 continue;
             }
             // Without a leader, commands stay in the queue; callers keep their own time limits.
-            let has_leader = |standing: &Standing| standing.leader.is_some();
+            let has_leader = |standing: &LeaderState| standing.leader.is_some();
             let standing = *self.standing.wait_for(has_leader).await.ok()?;
             let time_ms = tokio::select! {
                 biased;
@@ -273,7 +273,7 @@ impl Proposer {
         })
     }
 
-    async fn route(&self, standing: Standing, proposals: Vec<Proposal>) -> Option<()> {
+    async fn route(&self, standing: LeaderState, proposals: Vec<Proposal>) -> Option<()> {
         if standing.leading {
             self.consensus
                 .submit(proposals, standing.term, &self.rejections)

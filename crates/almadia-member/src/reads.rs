@@ -13,7 +13,7 @@ use crate::overlap::BatchOverlap;
 use crate::waiters::ProposalWaiters;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
-use almadia_consensus::{Consensus, Foreground, ReadIndexError, Standing};
+use almadia_consensus::{Consensus, Foreground, LeaderState, ReadIndexError};
 use almadia_wal::LogId;
 use pending::{PendingReads, Watermark};
 use std::sync::Arc;
@@ -258,7 +258,7 @@ impl ReadIndexTask {
     async fn wait_applied(
         &self,
         index: LogIndex,
-        standing: &mut watch::Receiver<Standing>,
+        standing: &mut watch::Receiver<LeaderState>,
     ) -> ApplyWaitResult {
         if *self.applied.borrow() >= index || planted(Bug::ReadNotWaited) {
             return ApplyWaitResult::Applied;
@@ -274,7 +274,7 @@ impl ReadIndexTask {
         }
     }
 
-    async fn request_read_index(&self, standing: &mut watch::Receiver<Standing>) -> ReadIndexResult {
+    async fn request_read_index(&self, standing: &mut watch::Receiver<LeaderState>) -> ReadIndexResult {
         let has_leader = standing.wait_for(|standing| standing.leader.is_some());
         let Ok(standing) = has_leader.await.map(|standing| *standing) else {
             return ReadIndexResult::Stopped;

@@ -6,10 +6,13 @@ use crate::overview::ClusterMonitor;
 
 pub use crate::{ClusterMember as Membered, LeaderRequestError as AskError, MemberOptions as Ingredients};
 
-pub use crate::RequestMetrics as Tally;
 #[doc(hidden)]
-pub use crate::vitals::{Files, Vitals};
+pub use crate::MemberStats as Vitals;
+pub use crate::RequestMetrics as Tally;
 pub use almadia_consensus::{Counted, Durations, PeerTally};
+
+#[doc(hidden)]
+pub use crate::{AppliedCommand as Applied, ChangeResult as Changed, LeaderState as Standing};
 
 /// Now in `almadia_identity`.
 pub mod identity {
@@ -19,7 +22,8 @@ pub mod identity {
 /// Now `almadia_identity::restore`.
 pub mod restoring {
     pub use almadia_identity::restore::{
-        Restored, RestoringError, Wishes, restore, restore_with, write_first_state,
+        MemberRestoreError as RestoringError, RestoreOptions as Wishes, RestoredMember as Restored, restore,
+        restore_with, write_first_state,
     };
 }
 

@@ -24,7 +24,7 @@ use crate::reads::ReadQueue;
 use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{
-    Consensus, Ended, KeeperHandle, MemberInfo, Parts, PeerNetwork, Settings, StartOptions,
+    Consensus, ConsensusStopped, MemberInfo, Parts, PeerNetwork, Settings, StartOptions, StorageHandle,
 };
 use almadia_disk::Disk;
 use almadia_store::Store;
@@ -64,7 +64,7 @@ pub struct MemberOptions {
     /// The store as loaded from its manifest.
     pub store: Store,
     /// The handle of the storage thread.
-    pub keeper: KeeperHandle,
+    pub keeper: StorageHandle,
     /// The network used to dial peers.
     pub network: Arc<dyn PeerNetwork>,
     /// The runtime for consensus. It is separate from the client runtime, so that load does not delay heartbeats.
@@ -145,7 +145,7 @@ fn start_maintenance(
     own: MemberId,
     runtime: &Handle,
     (keeper, wal, disk, limits, gate, checkpoint_bytes): (
-        &KeeperHandle,
+        &StorageHandle,
         &Wal,
         Arc<dyn Disk>,
         Limits,
@@ -201,7 +201,9 @@ impl Member {
     ///
     /// # Errors
     /// Fails if consensus cannot start from the log and the store.
-    pub fn start(parts: MemberOptions) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
+    pub fn start(
+        parts: MemberOptions,
+    ) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
         Self::start_with(parts, StartOptions::default(), CHECKPOINT_BYTES)
     }
 
@@ -209,7 +211,7 @@ impl Member {
         parts: MemberOptions,
         options: StartOptions,
         checkpoint_bytes: u64,
-    ) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
         Box::pin(Self::assemble(parts, options, checkpoint_bytes))
     }
 
@@ -217,7 +219,7 @@ impl Member {
         parts: MemberOptions,
         options: StartOptions,
         checkpoint_bytes: u64,
-    ) -> Result<Self, Ended> {
+    ) -> Result<Self, ConsensusStopped> {
         almadia_consensus::stir_rng(parts.own.0 ^ u64::from(parts.drawn) << 32);
         let (sink, updates) = apply_events::subscribe(&parts.store, parts.drawn);
         let watches = parts.store.watches();
@@ -291,7 +293,7 @@ async fn start_consensus(
     parts: Parts,
     options: StartOptions,
     founders: Vec<(MemberId, MemberInfo)>,
-) -> Result<Consensus, almadia_consensus::Ended> {
+) -> Result<Consensus, almadia_consensus::ConsensusStopped> {
     let started = runtime.spawn(async move {
         let consensus = Consensus::start_with(parts, options).await?;
         consensus.found(&founders).await?;

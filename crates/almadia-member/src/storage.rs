@@ -6,7 +6,7 @@ use crate::gate::SpaceGate;
 use crate::log::LogPage;
 use crate::maintenance::Sizes;
 use almadia_command::LogIndex;
-use almadia_consensus::KeeperHandle;
+use almadia_consensus::StorageHandle;
 use almadia_store::WatchHub;
 use almadia_wal::{Counters, LogId, Wal};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const DISK_FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct MemberStorage {
     watches: WatchHub,
     wal: Wal,
-    keeper: KeeperHandle,
+    keeper: StorageHandle,
     gate: SpaceGate,
     sizes: Arc<Sizes>,
 }
@@ -28,7 +28,7 @@ impl MemberStorage {
     pub(crate) fn new(
         watches: WatchHub,
         wal: Wal,
-        keeper: KeeperHandle,
+        keeper: StorageHandle,
         gate: SpaceGate,
         sizes: Arc<Sizes>,
     ) -> Self {
@@ -45,7 +45,7 @@ impl MemberStorage {
         &self.watches
     }
 
-    pub(crate) fn keeper(&self) -> &KeeperHandle {
+    pub(crate) fn keeper(&self) -> &StorageHandle {
         &self.keeper
     }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// A snapshot of a member's statistics.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
-pub struct Vitals {
+pub struct MemberStats {
     pub member: Member,
     pub status: Status,
     pub phase: Phase,
@@ -59,7 +59,7 @@ pub struct Files {
     pub quota_bytes: u64,
 }
 
-impl Vitals {
+impl MemberStats {
     #[doc(hidden)]
     pub fn tally(&self) -> &RequestMetrics {
         self.member.inner.proposals.metrics()
@@ -68,10 +68,10 @@ impl Vitals {
 
 impl Member {
     #[doc(hidden)]
-    pub fn vitals(&self) -> Vitals {
+    pub fn vitals(&self) -> MemberStats {
         let (inner, view, files) = (&self.inner, self.view(), self.inner.storage.sizes());
         let consensus = inner.consensus.metrics().clone();
-        Vitals {
+        MemberStats {
             member: self.clone(),
             status: self.status(),
             phase: self.phase(),

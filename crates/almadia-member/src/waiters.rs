@@ -301,7 +301,7 @@ impl Drop for ProposalWaiters {
 mod tests {
     use super::*;
     use almadia_command::{LogIndex, MemberId, Revision};
-    use almadia_store::{Answer, Outcome};
+    use almadia_store::{CommandResponse, Outcome};
     use std::time::Duration;
 
     const OWN: MemberId = MemberId(7);
@@ -324,7 +324,7 @@ mod tests {
             term: Term(term),
             outcome: Outcome {
                 revision: Revision(2),
-                result: Ok(Answer::Compact),
+                result: Ok(CommandResponse::Compact),
             },
         };
         let outcomes = own.iter().map(outcome).collect();

@@ -6,12 +6,15 @@
 
 mod operation;
 
-pub use operation::{Answer, Effect};
+pub use operation::{Effect, ModelResponse};
 
 use almadia_command::Compare;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
+
+#[doc(hidden)]
+pub use self::ModelResponse as Answer;
 
 /// One version of a key, or a tombstone. The fields match etcd's `mvccpb.KeyValue`.
 #[allow(missing_docs, reason = "they are etcd's")]

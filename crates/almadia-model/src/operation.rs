@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// The response to an operation, without headers. The fields match etcd's responses.
 #[allow(missing_docs, reason = "they are etcd's")]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ModelResponse {
     Put {
         prev_kv: Option<KeyValue>,
     },
@@ -27,7 +27,7 @@ pub enum Answer {
     Txn {
         succeeded: bool,
         /// The responses with their header revisions. A nested transaction has 0, because its header is empty.
-        responses: Vec<(i64, Answer)>,
+        responses: Vec<(i64, ModelResponse)>,
     },
 }
 
@@ -35,7 +35,7 @@ pub enum Answer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
     /// The response.
-    pub answer: Answer,
+    pub answer: ModelResponse,
     /// The changes, in order, all at the same new revision.
     pub changes: Vec<KeyValue>,
 }
@@ -45,7 +45,7 @@ impl Model {
     ///
     /// Returns `None` if etcd rejects it: an empty operation, or a put that keeps the value or lease of a missing key.
     pub fn carry_out(&self, operation: &OperationKind, revision: i64) -> Option<Effect> {
-        let mut running = Running {
+        let mut running = Execution {
             model: self,
             revision,
             changes: Vec::new(),
@@ -67,14 +67,14 @@ impl Model {
 }
 
 /// An operation in progress: the state at a revision, overlaid with the changes so far.
-struct Running<'a> {
+struct Execution<'a> {
     model: &'a Model,
     revision: i64,
     changes: Vec<KeyValue>,
 }
 
-impl Running<'_> {
-    fn operation(&mut self, operation: &OperationKind) -> Option<Answer> {
+impl Execution<'_> {
+    fn operation(&mut self, operation: &OperationKind) -> Option<ModelResponse> {
         match operation {
             OperationKind::Range(range) => Some(self.range(range)),
             OperationKind::Put(put) => self.put(put),
@@ -98,7 +98,7 @@ impl Running<'_> {
         present.into_values().filter(|kv| !kv.is_deletion()).collect()
     }
 
-    fn put(&mut self, put: &Put) -> Option<Answer> {
+    fn put(&mut self, put: &Put) -> Option<ModelResponse> {
         let prev_kv = self.present(&put.key, &[]).pop();
         if (put.ignore_value || put.ignore_lease) && prev_kv.is_none() {
             return None;
@@ -118,24 +118,24 @@ impl Running<'_> {
             version: old.version + 1,
             lease: if put.ignore_lease { old.lease } else { put.lease },
         });
-        Some(Answer::Put {
+        Some(ModelResponse::Put {
             prev_kv: prev_kv.filter(|_| put.prev_kv),
         })
     }
 
-    fn delete(&mut self, delete: &DeleteRange) -> Answer {
+    fn delete(&mut self, delete: &DeleteRange) -> ModelResponse {
         let gone = self.present(&delete.key, &delete.range_end);
         let deletions = gone
             .iter()
             .map(|kv| KeyValue::deletion(kv.key.clone(), self.revision + 1));
         self.changes.extend(deletions);
-        Answer::DeleteRange {
+        ModelResponse::DeleteRange {
             deleted: gone.len() as i64,
             prev_kvs: if delete.prev_kv { gone } else { Vec::new() },
         }
     }
 
-    fn txn(&mut self, txn: &Txn) -> Option<Answer> {
+    fn txn(&mut self, txn: &Txn) -> Option<ModelResponse> {
         // Inner transactions compare with the state before the outermost one, too, as in etcd.
         let succeeded = self.model.all_hold(&txn.compares, self.revision);
         let operations = if succeeded { &txn.success } else { &txn.failure };
@@ -149,11 +149,11 @@ impl Running<'_> {
             };
             responses.push((revision, answer));
         }
-        Some(Answer::Txn { succeeded, responses })
+        Some(ModelResponse::Txn { succeeded, responses })
     }
 
     /// Executes a range request by following etcd's algorithm.
-    fn range(&self, range: &Range) -> Answer {
+    fn range(&self, range: &Range) -> ModelResponse {
         let mut kvs = if range.revision <= 0 || range.revision > self.revision {
             self.present(&range.key, &range.range_end)
         } else {
@@ -162,7 +162,7 @@ impl Running<'_> {
         };
         let count = kvs.len() as i64;
         if range.count_only {
-            return Answer::Range {
+            return ModelResponse::Range {
                 kvs: Vec::new(),
                 count,
                 more: false,
@@ -191,7 +191,7 @@ impl Running<'_> {
         if range.keys_only {
             kvs.iter_mut().for_each(|kv| kv.value.clear());
         }
-        Answer::Range { kvs, count, more }
+        ModelResponse::Range { kvs, count, more }
     }
 }
 

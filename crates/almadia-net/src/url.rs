@@ -7,6 +7,9 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
 
+#[doc(hidden)]
+pub use self::ConfiguredUrl as GivenUrl;
+
 /// An address to listen on or to dial.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
@@ -66,14 +69,14 @@ impl ClientUrl {
 /// A parsed URL with the text that the operator wrote, for messages.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct GivenUrl {
+pub struct ConfiguredUrl {
     /// The URL as written.
     pub text: String,
     /// The parsed URL.
     pub url: ClientUrl,
 }
 
-impl GivenUrl {
+impl ConfiguredUrl {
     /// Parses a list of URLs. `error` is called with the first invalid URL and the reason.
     pub fn parse_all<E>(texts: &[String], error: impl Fn(String, UrlError) -> E) -> Result<Vec<Self>, E> {
         let parse = |text: String| match ClientUrl::parse(&text) {

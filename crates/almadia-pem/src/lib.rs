@@ -175,7 +175,7 @@ pub enum PemError {
 pub fn read(file: &[u8]) -> Result<Vec<Part>, PemError> {
     let text = text::plain(file);
     let mut parts = Vec::new();
-    let mut open: Option<Open> = None;
+    let mut open: Option<OpenBlock> = None;
     let mut lines = text::Lines::default();
     let mut passed = 0;
     while let Some(marker) = Marker::next(&text, passed) {
@@ -188,11 +188,11 @@ pub fn read(file: &[u8]) -> Result<Vec<Part>, PemError> {
         let (name, end) = marker.name(&text).ok_or(PemError::Marker { line })?;
         let label = Label::of(name);
         match (open.take(), marker.begins) {
-            (Some(Open { line, label, .. }), true) => return Err(PemError::NoEnd { line, label }),
+            (Some(OpenBlock { line, label, .. }), true) => return Err(PemError::NoEnd { line, label }),
             (None, false) => return Err(PemError::NoBeginning { line, label }),
             (None, true) if !text::is_margin(before) => return Err(PemError::BehindText { line, label }),
             (None, true) => {
-                open = Some(Open {
+                open = Some(OpenBlock {
                     name,
                     label,
                     line,
@@ -210,13 +210,13 @@ pub fn read(file: &[u8]) -> Result<Vec<Part>, PemError> {
         passed = end;
     }
     match open {
-        Some(Open { line, label, .. }) => Err(PemError::NoEnd { line, label }),
+        Some(OpenBlock { line, label, .. }) => Err(PemError::NoEnd { line, label }),
         None => Ok(parts),
     }
 }
 
 /// A block whose END marker has not been seen yet.
-struct Open<'a> {
+struct OpenBlock<'a> {
     name: &'a [u8],
     label: Label,
     line: usize,
@@ -224,7 +224,7 @@ struct Open<'a> {
     body: usize,
 }
 
-impl Open<'_> {
+impl OpenBlock<'_> {
     fn close(&self, body: &[u8]) -> Result<Part, PemError> {
         let (headers, body) = text::headers(body);
         let digits: Vec<u8> = body

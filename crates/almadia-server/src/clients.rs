@@ -5,11 +5,11 @@
 mod socket;
 
 use crate::handshakes::Handshakes;
-use crate::listen::{self, ListenError, Listening, Speaks};
+use crate::listen::{self, BoundListener, DetectedProtocol, ListenError};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::{Socket, Transport};
 use almadia_net::tls::{Acceptor, CLIENT_CERTIFICATE_FLAGS, HandshakeFailure};
-use almadia_net::url::GivenUrl;
+use almadia_net::url::ConfiguredUrl;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -21,6 +21,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, warn};
+
+#[doc(hidden)]
+pub use self::ListenerKind as Entrance;
 
 /// Maximum number of accepted connections queued for the API layer.
 const BACKLOG_MAX: usize = 128;
@@ -36,7 +39,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The kind of a listening socket, which determines the services that the API layer exposes on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entrance {
+pub enum ListenerKind {
     /// `--listen-client-urls`.
     Clients,
     /// `--listen-client-http-urls`.
@@ -52,8 +55,8 @@ pub struct ClientListener {
     give: mpsc::Sender<ClientStream>,
     log_throttle: Arc<SharedLogThrottle>,
     addresses: Vec<SocketAddr>,
-    urls: Vec<(Entrance, String)>,
-    sockets: Vec<Arc<Listening>>,
+    urls: Vec<(ListenerKind, String)>,
+    sockets: Vec<Arc<BoundListener>>,
     /// The accept tasks, which are aborted when the listener is dropped.
     accepting: JoinSet<()>,
 }
@@ -64,7 +67,7 @@ pub struct ClientStream {
     stream: Transport,
     peer: Option<SocketAddr>,
     user: Option<String>,
-    entrance: Entrance,
+    entrance: ListenerKind,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -81,7 +84,7 @@ impl ClientListener {
     ) -> Result<Self, ListenError> {
         let mut listener = Self::without_sockets();
         listener
-            .open(Entrance::Clients, urls, connections_max, tls)
+            .open(ListenerKind::Clients, urls, connections_max, tls)
             .await?;
         Ok(listener)
     }
@@ -105,7 +108,7 @@ impl ClientListener {
     /// See [`ClientListener::bind`].
     pub async fn open(
         &mut self,
-        entrance: Entrance,
+        entrance: ListenerKind,
         urls: &[String],
         connections_max: usize,
         tls: Option<Arc<Acceptor>>,
@@ -116,14 +119,14 @@ impl ClientListener {
 
     pub(crate) async fn open_parsed(
         &mut self,
-        entrance: Entrance,
-        urls: &[GivenUrl],
+        entrance: ListenerKind,
+        urls: &[ConfiguredUrl],
         connections_max: usize,
         tls: Option<Arc<Acceptor>>,
     ) -> Result<(), ListenError> {
         let listeners = listen::bind(urls).await?;
         self.addresses.extend(listen::addresses(&listeners));
-        let bound = listeners.iter().flat_map(Listening::urls);
+        let bound = listeners.iter().flat_map(BoundListener::urls);
         self.urls.extend(bound.map(|url| (entrance, url)));
         let permits = Arc::new(Semaphore::new(connections_max));
         for listener in listeners {
@@ -137,7 +140,7 @@ impl ClientListener {
                     });
                 }
             };
-            let door = Door {
+            let door = ClientAcceptor {
                 permits: permits.clone(),
                 give: self.give.clone(),
                 log_throttle: self.log_throttle.clone(),
@@ -156,7 +159,7 @@ impl ClientListener {
     }
 
     /// Returns the bound URLs of one kind of listener.
-    pub fn urls(&self, entrance: Entrance) -> Vec<&str> {
+    pub fn urls(&self, entrance: ListenerKind) -> Vec<&str> {
         let bound = self.urls.iter().filter(|(bound, _)| *bound == entrance);
         bound.map(|(_, url)| url.as_str()).collect()
     }
@@ -196,13 +199,13 @@ impl ClientStream {
     }
 
     /// Returns the kind of listener that accepted this connection.
-    pub fn entrance(&self) -> Entrance {
+    pub fn entrance(&self) -> ListenerKind {
         self.entrance
     }
 }
 
 /// An accepted connection before its handshake.
-struct Comer {
+struct IncomingConnection {
     socket: Socket,
     peer: Option<SocketAddr>,
     permit: OwnedSemaphorePermit,
@@ -210,15 +213,15 @@ struct Comer {
 
 /// Accepts the clients of one listening socket.
 #[derive(Clone)]
-struct Door {
+struct ClientAcceptor {
     permits: Arc<Semaphore>,
     give: mpsc::Sender<ClientStream>,
     log_throttle: Arc<SharedLogThrottle>,
-    entrance: Entrance,
+    entrance: ListenerKind,
 }
 
-impl Door {
-    async fn accept_all(self, listener: Arc<Listening>, tls: Option<Arc<Acceptor>>) {
+impl ClientAcceptor {
+    async fn accept_all(self, listener: Arc<BoundListener>, tls: Option<Arc<Acceptor>>) {
         let mut handshakes = Handshakes::new(HANDSHAKES_MAX);
         loop {
             let permit = listen::permit(&self.permits).await;
@@ -229,14 +232,14 @@ impl Door {
                 debug!(?peer, %error, "client disconnected before its socket was configured");
                 continue;
             }
-            let (door, comer) = (self.clone(), Comer { socket, peer, permit });
+            let (door, comer) = (self.clone(), IncomingConnection { socket, peer, permit });
             match tls.clone() {
                 None => {
                     if !door.let_in(comer).await {
                         return;
                     }
                 }
-                Some(tls) if listener.speaks == Speaks::Either => {
+                Some(tls) if listener.speaks == DetectedProtocol::Either => {
                     handshakes.begin(door.tell_apart(tls, comer));
                 }
                 Some(tls) => handshakes.begin(door.shake_hands(tls, comer)),
@@ -245,7 +248,7 @@ impl Door {
     }
 
     /// Queues a plaintext connection. Returns false if the listener was dropped.
-    async fn let_in(&self, comer: Comer) -> bool {
+    async fn let_in(&self, comer: IncomingConnection) -> bool {
         let stream = ClientStream {
             stream: Transport::Plain(comer.socket),
             peer: comer.peer,
@@ -257,7 +260,7 @@ impl Door {
     }
 
     /// Detects TLS from the client's first byte, which no plaintext request shares with a TLS handshake.
-    async fn tell_apart(self, tls: Arc<Acceptor>, comer: Comer) {
+    async fn tell_apart(self, tls: Arc<Acceptor>, comer: IncomingConnection) {
         match timeout(HANDSHAKE_MAX, comer.socket.peek()).await {
             Ok(Ok(Some(TLS_HANDSHAKE))) => self.shake_hands(tls, comer).await,
             // It fails only when the listener is gone, and the server with it.
@@ -267,8 +270,8 @@ impl Door {
         }
     }
 
-    async fn shake_hands(self, tls: Arc<Acceptor>, comer: Comer) {
-        let Comer { socket, peer, permit } = comer;
+    async fn shake_hands(self, tls: Arc<Acceptor>, comer: IncomingConnection) {
+        let IncomingConnection { socket, peer, permit } = comer;
         match timeout(HANDSHAKE_MAX, tls.accept(socket)).await {
             Ok(Ok(shaken)) => {
                 let user = shaken.certificate.as_ref().and_then(|facts| tls.user(facts));

@@ -24,7 +24,7 @@ use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::ForceNewCluster;
 use almadia_net::initial_cluster::{self, InitialClusterError};
 use almadia_net::tls::{PEER_CERTIFICATE_FLAGS, TlsSettings};
-use almadia_net::url::{GivenUrl, UrlError};
+use almadia_net::url::{ConfiguredUrl, UrlError};
 use std::path::PathBuf;
 use std::time::Duration;
 use urls::FlagUrls;
@@ -371,7 +371,8 @@ impl ServerConfig {
     /// Returns the hosts of the listed peers.
     pub(crate) fn hosts_of_peers(&self) -> Vec<String> {
         let peers = self.listed_peers();
-        let parse = |peer: &InitialPeer| GivenUrl::parse_all(&peer.peer_urls, |_, _| ()).unwrap_or_default();
+        let parse =
+            |peer: &InitialPeer| ConfiguredUrl::parse_all(&peer.peer_urls, |_, _| ()).unwrap_or_default();
         urls::hosts(&Vec::from_iter(peers.iter().flat_map(parse)))
     }
 
@@ -382,7 +383,7 @@ impl ServerConfig {
             check_name(&peer.name)?;
             let peer = FlagUrls::parse("initial-cluster", &peer.peer_urls)?;
             peer.check_not_empty()?;
-            for GivenUrl { text, url, .. } in &peer.urls {
+            for ConfiguredUrl { text, url, .. } in &peer.urls {
                 if seen.contains(url) {
                     return Err(ConfigError::SharedUrl { url: text.clone() });
                 }

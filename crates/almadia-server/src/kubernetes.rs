@@ -32,7 +32,7 @@ const OBJECT_BYTES_MAX: usize = 1024 * 1024;
 
 /// The permission that a request needs, for the message when it is missing.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Right {
+pub(crate) struct RbacPermission {
     /// The RBAC verbs, as written in a Role.
     pub(crate) verbs: &'static str,
     /// The kind of the object.
@@ -40,16 +40,16 @@ pub(crate) struct Right {
 }
 
 /// An API request with its dedicated connection.
-pub(crate) struct Conversation {
+pub(crate) struct ApiConnection {
     answer: Response<Incoming>,
     read: Vec<u8>,
     /// The task that drives the connection, aborted on drop.
     _driver: JoinSet<()>,
 }
 
-impl Conversation {
+impl ApiConnection {
     /// Gets the object at a path.
-    pub(crate) async fn get(object: &ApiObject, right: Right, path: &str) -> Result<Self, String> {
+    pub(crate) async fn get(object: &ApiObject, right: RbacPermission, path: &str) -> Result<Self, String> {
         let request = Request::get(path).body(String::new());
         Self::open(object, right, request).await
     }
@@ -57,7 +57,7 @@ impl Conversation {
     /// Merges this JSON into the object at a path.
     pub(crate) async fn patch(
         object: &ApiObject,
-        right: Right,
+        right: RbacPermission,
         path: &str,
         merge: String,
     ) -> Result<Self, String> {
@@ -67,13 +67,13 @@ impl Conversation {
 
     async fn open(
         object: &ApiObject,
-        right: Right,
+        right: RbacPermission,
         request: Result<Request<String>, hyper::http::Error>,
     ) -> Result<Self, String> {
         let request = request.map_err(|error| error.to_string())?;
         let opened = timeout(ANSWER_MAX, Self::ask(object, request)).await;
         let conversation = opened.map_err(|_| "the Kubernetes API request timed out".to_owned())??;
-        let (Right { verbs, kind }, name) = (right, &object.name);
+        let (RbacPermission { verbs, kind }, name) = (right, &object.name);
         match conversation.answer.status() {
             StatusCode::OK => Ok(conversation),
             StatusCode::FORBIDDEN => Err(format!(

@@ -5,7 +5,7 @@
 //! if the old leader cannot reach the API. Clients that reach the wrong member are served all the same.
 
 use crate::config::ApiObject;
-use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
+use crate::kubernetes::{ANSWER_MAX, ApiConnection, RbacPermission};
 use almadia_member::Member;
 use almadia_pacing::Backoff;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 const LEADER_LABEL: &str = "almadia/leader";
 
 /// The permission that the pod's account needs.
-const RIGHT: Right = Right {
+const RIGHT: RbacPermission = RbacPermission {
     verbs: "patch",
     kind: "Pod",
 };
@@ -75,7 +75,7 @@ async fn label(pod: &ApiObject, leads: bool) -> Result<(), String> {
     let path = format!("/api/v1/namespaces/{}/pods/{}", pod.namespace, pod.name);
     let value = if leads { "\"true\"" } else { "null" };
     let merge = format!("{{\"metadata\":{{\"labels\":{{\"{LEADER_LABEL}\":{value}}}}}}}");
-    let mut patched = Conversation::patch(pod, RIGHT, &path, merge).await?;
+    let mut patched = ApiConnection::patch(pod, RIGHT, &path, merge).await?;
     let read = timeout(ANSWER_MAX, patched.whole()).await;
     read.map_err(|_| "the Kubernetes API request timed out".to_owned())?
         .map(drop)

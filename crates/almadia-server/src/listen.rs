@@ -8,7 +8,7 @@ mod tests;
 
 use crate::peers::{RESOLVE_MAX, Resolve, SystemResolver};
 use crate::transport::Socket;
-use almadia_net::url::{ClientUrl, GivenUrl, Url, UrlError};
+use almadia_net::url::{ClientUrl, ConfiguredUrl, Url, UrlError};
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -69,14 +69,14 @@ fn remedy(cause: &io::Error) -> &'static str {
 
 /// A listening socket for peers or clients.
 #[derive(Debug)]
-pub(crate) struct Listening {
-    pub(crate) speaks: Speaks,
-    place: Place,
+pub(crate) struct BoundListener {
+    pub(crate) speaks: DetectedProtocol,
+    place: ListenSocket,
 }
 
 /// The protocol that a listener expects on new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speaks {
+pub(crate) enum DetectedProtocol {
     Plain,
     /// Connections start with a TLS handshake.
     Tls,
@@ -84,7 +84,7 @@ pub(crate) enum Speaks {
     Either,
 }
 
-impl Speaks {
+impl DetectedProtocol {
     fn new(is_tls: bool) -> Self {
         if is_tls { Self::Tls } else { Self::Plain }
     }
@@ -100,7 +100,7 @@ impl Speaks {
 }
 
 #[derive(Debug)]
-enum Place {
+enum ListenSocket {
     /// A TCP listener and its configured address, which may differ: `0.0.0.0` is bound as `[::]`.
     Tcp(TcpListener, SocketAddr),
     Unix(UnixListener, RemoveOnDrop),
@@ -118,18 +118,18 @@ impl Drop for RemoveOnDrop {
 }
 
 /// Parses a list of URLs.
-pub(crate) fn parse(urls: &[String]) -> Result<Vec<GivenUrl>, ListenError> {
-    GivenUrl::parse_all(urls, |url, reason| ListenError::Url { url, reason })
+pub(crate) fn parse(urls: &[String]) -> Result<Vec<ConfiguredUrl>, ListenError> {
+    ConfiguredUrl::parse_all(urls, |url, reason| ListenError::Url { url, reason })
 }
 
 /// Binds every address of every URL. An address given with and without TLS accepts both.
-pub(crate) async fn bind(urls: &[GivenUrl]) -> Result<Vec<Listening>, ListenError> {
-    let mut listeners: Vec<Listening> = Vec::new();
+pub(crate) async fn bind(urls: &[ConfiguredUrl]) -> Result<Vec<BoundListener>, ListenError> {
+    let mut listeners: Vec<BoundListener> = Vec::new();
     let mut places: Vec<(&ClientUrl, Range<usize>)> = Vec::new();
-    for GivenUrl { text, url, .. } in urls {
+    for ConfiguredUrl { text, url, .. } in urls {
         if let Some((_, bound)) = places.iter().find(|(known, _)| is_same_place(known, url)) {
             for listener in &mut listeners[bound.clone()] {
-                listener.speaks = listener.speaks.and(Speaks::new(url.is_tls()));
+                listener.speaks = listener.speaks.and(DetectedProtocol::new(url.is_tls()));
             }
             continue;
         }
@@ -141,9 +141,9 @@ pub(crate) async fn bind(urls: &[GivenUrl]) -> Result<Vec<Listening>, ListenErro
                     url: text.clone(),
                     cause,
                 })?;
-                listeners.push(Listening {
-                    speaks: Speaks::new(*is_tls),
-                    place: Place::Unix(listener, RemoveOnDrop(path.clone())),
+                listeners.push(BoundListener {
+                    speaks: DetectedProtocol::new(*is_tls),
+                    place: ListenSocket::Unix(listener, RemoveOnDrop(path.clone())),
                 });
             }
         }
@@ -164,8 +164,8 @@ fn is_same_place(one: &ClientUrl, other: &ClientUrl) -> bool {
 }
 
 /// A wildcard leaves the other address family to the other hosts that `urls` name for its port.
-fn families(url: &Url, urls: &[GivenUrl]) -> Families {
-    let shares_port = |other: &GivenUrl| matches!(&other.url, ClientUrl::Net(other) if other.port == url.port && other.host != url.host);
+fn families(url: &Url, urls: &[ConfiguredUrl]) -> Families {
+    let shares_port = |other: &ConfiguredUrl| matches!(&other.url, ClientUrl::Net(other) if other.port == url.port && other.host != url.host);
     if url.port != 0 && urls.iter().any(shares_port) {
         Families::Own
     } else {
@@ -173,14 +173,14 @@ fn families(url: &Url, urls: &[GivenUrl]) -> Families {
     }
 }
 
-async fn bind_net(text: &str, url: &Url, families: Families) -> Result<Vec<Listening>, ListenError> {
+async fn bind_net(text: &str, url: &Url, families: Families) -> Result<Vec<BoundListener>, ListenError> {
     let error = |cause| ListenError::Bind {
         url: text.to_owned(),
         cause,
     };
-    let listening = |(listener, address)| Listening {
-        speaks: Speaks::new(url.is_tls),
-        place: Place::Tcp(listener, address),
+    let listening = |(listener, address)| BoundListener {
+        speaks: DetectedProtocol::new(url.is_tls),
+        place: ListenSocket::Tcp(listener, address),
     };
     let mut listeners = Vec::new();
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
@@ -241,25 +241,25 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-impl Listening {
+impl BoundListener {
     /// The bound address; a unix socket has none.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         match &self.place {
-            Place::Tcp(_, address) => Some(*address),
-            Place::Unix(..) => None,
+            ListenSocket::Tcp(_, address) => Some(*address),
+            ListenSocket::Unix(..) => None,
         }
     }
 
     /// The listener as URLs, with the port that the system chose: one URL, or `http://` and `https://` if both are spoken.
     pub(crate) fn urls(&self) -> Vec<String> {
         let (schemes, place) = match &self.place {
-            Place::Tcp(_, address) => (["http", "https"], address.to_string()),
-            Place::Unix(_, path) => (["unix", "unixs"], path.0.display().to_string()),
+            ListenSocket::Tcp(_, address) => (["http", "https"], address.to_string()),
+            ListenSocket::Unix(_, path) => (["unix", "unixs"], path.0.display().to_string()),
         };
         let spoken = match self.speaks {
-            Speaks::Plain => &schemes[..1],
-            Speaks::Tls => &schemes[1..],
-            Speaks::Either => &schemes[..],
+            DetectedProtocol::Plain => &schemes[..1],
+            DetectedProtocol::Tls => &schemes[1..],
+            DetectedProtocol::Either => &schemes[..],
         };
         spoken
             .iter()
@@ -269,7 +269,7 @@ impl Listening {
 
     /// Makes the kernel refuse new TCP connections now, although a task may still hold the socket.
     pub(crate) fn stop(&self) {
-        if let Place::Tcp(listener, _) = &self.place {
+        if let ListenSocket::Tcp(listener, _) = &self.place {
             // If this fails, as on macOS, the socket stops listening when it is closed.
             let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Read);
         }
@@ -279,7 +279,7 @@ impl Listening {
     pub(crate) async fn accept(&self) -> (Socket, Option<SocketAddr>) {
         loop {
             let accepted = match &self.place {
-                Place::Tcp(listener, _) => {
+                ListenSocket::Tcp(listener, _) => {
                     let accepted = listener.accept().await;
                     accepted.map(|(stream, mut peer)| {
                         // A socket for both families shows 192.0.2.1 as ::ffff:192.0.2.1.
@@ -287,7 +287,7 @@ impl Listening {
                         (Socket::Tcp(stream), Some(peer))
                     })
                 }
-                Place::Unix(listener, _) => {
+                ListenSocket::Unix(listener, _) => {
                     let accepted = listener.accept().await;
                     accepted.map(|(stream, _)| (Socket::Unix(stream), None))
                 }
@@ -308,8 +308,8 @@ async fn wait_out(error: &io::Error) {
 }
 
 /// The bound addresses.
-pub(crate) fn addresses(listeners: &[Listening]) -> Vec<SocketAddr> {
-    listeners.iter().filter_map(Listening::address).collect()
+pub(crate) fn addresses(listeners: &[BoundListener]) -> Vec<SocketAddr> {
+    listeners.iter().filter_map(BoundListener::address).collect()
 }
 
 /// Waits for a free connection slot.

@@ -3,7 +3,7 @@
 //! The store evicts to stay within its budget; the member refuses puts when the process is near the limit all the same.
 
 use almadia_member::MemoryBudget;
-use almadia_store::Paging;
+use almadia_store::PagingBudget;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ pub(crate) struct Budgets {
     asked_bytes: Option<u64>,
     /// The process memory limit, or `u64::MAX` if the system reports none.
     limit_bytes: AtomicU64,
-    pub(crate) paging: Arc<Paging>,
+    pub(crate) paging: Arc<PagingBudget>,
 }
 
 impl Budgets {
@@ -64,7 +64,7 @@ impl Budgets {
     }
 
     fn read(asked_bytes: Option<u64>, root: &Path) -> Arc<Self> {
-        let paging = Paging::new(
+        let paging = PagingBudget::new(
             asked_bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX),
             wait_for_disk,
         );

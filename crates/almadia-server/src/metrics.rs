@@ -51,7 +51,7 @@ pub struct ServerMetrics {
 pub use ServerMetrics as BodyVitals;
 
 /// The purpose and expiry of each certificate, in Unix seconds.
-pub type Ends = Vec<(&'static str, i64)>;
+pub type CertificateExpiries = Vec<(&'static str, i64)>;
 
 /// Traffic of the peer port. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -83,14 +83,14 @@ pub struct PeerTraffic {
 
 /// A connection to a peer, counted as open until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Connected(Arc<PeerTraffic>);
+pub(crate) struct ConnectionGuard(Arc<PeerTraffic>);
 
 #[derive(Debug)]
 struct Certificates {
     /// The purpose and path of each certificate file.
     files: Vec<(&'static str, PathBuf)>,
     /// The cached expiry times, and when they were read.
-    read: Mutex<Option<(Instant, Ends)>>,
+    read: Mutex<Option<(Instant, CertificateExpiries)>>,
 }
 
 impl Traffic {
@@ -114,10 +114,10 @@ impl Traffic {
     }
 
     /// Counts a connection with this peer.
-    pub(crate) fn connect(&self, peer: MemberId) -> Connected {
+    pub(crate) fn connect(&self, peer: MemberId) -> ConnectionGuard {
         let traffic = self.peers().entry(peer).or_default().clone();
         traffic.open.fetch_add(1, Ordering::Relaxed);
-        Connected(traffic)
+        ConnectionGuard(traffic)
     }
 }
 
@@ -136,7 +136,7 @@ impl Drop for UnidentifiedConnection {
     }
 }
 
-impl Connected {
+impl ConnectionGuard {
     pub(crate) fn note_sent(&self, bytes: usize) {
         self.0.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -146,7 +146,7 @@ impl Connected {
     }
 }
 
-impl Drop for Connected {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         if self.0.open.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.0.disconnected.fetch_add(1, Ordering::Relaxed);
@@ -207,7 +207,7 @@ impl ServerMetrics {
     }
 
     /// Returns the expiry times of this member's certificates, and the latest expiry in each CA file.
-    pub fn certificates_end(&self) -> Ends {
+    pub fn certificates_end(&self) -> CertificateExpiries {
         let certificates = &self.certificates;
         let mut read = certificates.read.lock().unwrap_or_else(PoisonError::into_inner);
         let known = read.as_ref().filter(|(at, _)| at.elapsed() < CERTIFICATES_KEPT);
@@ -224,7 +224,7 @@ impl ServerMetrics {
             }
         };
         let files = certificates.files.iter();
-        let ends: Ends = files
+        let ends: CertificateExpiries = files
             .filter_map(|(purpose, path)| Some((*purpose, end(purpose, path)?)))
             .collect();
         *read = Some((Instant::now(), ends.clone()));

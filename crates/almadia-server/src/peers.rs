@@ -16,8 +16,8 @@ mod socket;
 #[doc(hidden)]
 pub use crate::released::{Cut, Who};
 pub use dialer::PeerDialer;
-pub use listener::{Accept, Accepted, PeerListener};
-pub use resolver::{Resolve, Resolving, SystemResolver};
+pub use listener::{Accept, AcceptedPipe, PeerListener};
+pub use resolver::{Resolve, ResolveFuture, SystemResolver};
 
 use crate::metrics::Traffic;
 use almadia_command::MemberId;
@@ -32,6 +32,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
+
+#[doc(hidden)]
+pub use self::{AcceptedPipe as Accepted, ResolveFuture as Resolving};
 
 /// Timeout for connecting to one address.
 pub const CONNECT_MAX: Duration = Duration::from_secs(1);

@@ -16,8 +16,9 @@ pub mod data_dir {
 /// Now `almadia_net::tls`.
 pub mod tls {
     pub use almadia_net::tls::{
-        Acceptor, CipherSuite, ClientFiles, Connector, FileError, HandshakeFailure, Handshaken, NotConnected,
-        Scope, TlsError, TlsFiles, TlsSettings, Trust, Version, certificate, issue, server_name, wording,
+        AcceptedStream as Handshaken, Acceptor, CipherSuite, ClientFiles, Connector, FileError,
+        HandshakeFailure, NotConnected, Scope, TlsError, TlsFiles, TlsSettings, Trust, Version, certificate,
+        issue, server_name, wording,
     };
 }
 
@@ -27,7 +28,7 @@ use crate::metrics::ServerMetrics;
 use crate::peers::LocalPeer;
 use crate::server::{ServerError, run_from_start};
 use crate::signals::Stop;
-use crate::starting::Starting;
+use crate::starting::StartupHandles;
 use almadia_member::Member;
 use std::pin::Pin;
 
@@ -71,7 +72,7 @@ pub type Serve<'a> = Box<dyn FnOnce(Serving) -> Pin<Box<dyn Future<Output = ()> 
 /// # Errors
 /// [`ServerError`].
 pub fn run(config: &ServerConfig, serve: Serve<'_>) -> Result<(), ServerError> {
-    let serve_later = |starting: Starting| -> Pin<Box<dyn Future<Output = ()> + '_>> {
+    let serve_later = |starting: StartupHandles| -> Pin<Box<dyn Future<Output = ()> + '_>> {
         Box::pin(async move {
             // An error means that the start has failed, which ends this too.
             if let Ok(started) = starting.started.await {

@@ -5,23 +5,23 @@
 
 mod storage;
 
-use crate::clients::{ClientListener, Entrance};
+use crate::clients::{ClientListener, ListenerKind};
 use crate::config::{CheckedConfig, ConfigError, OwnUrls, ServerConfig};
 use crate::first_start;
 use crate::leader_label;
 use crate::listen::ListenError;
 use crate::memory;
 use crate::metrics::{LogTimes, ServerMetrics};
-use crate::peers::{Accept, Accepted, LocalPeer, PeerDialer, PeerListener};
+use crate::peers::{Accept, AcceptedPipe, LocalPeer, PeerDialer, PeerListener};
 use crate::signals::Stop;
-use crate::starting::{ServeFromStart, Started, Starting, StartupState};
+use crate::starting::{MemberHandles, ServeFromStart, StartupHandles, StartupState};
 use crate::target_size::TargetSizeWatch;
-use almadia_data_dir::rng::Chance;
+use almadia_data_dir::rng::OsRng;
 use almadia_data_dir::{Marker, WalDirectory};
 use almadia_disk::{Disk, DiskError, RealDisk};
 use almadia_identity::IdentityError;
 use almadia_member::bootstrap::BootstrapError;
-use almadia_member::node::{Ending, Node, NodeError, NodeOptions, Random};
+use almadia_member::node::{Node, NodeError, NodeOptions, Random, StopReason};
 use almadia_member::{Limits, Member};
 use almadia_net::tls::{Acceptor, Certificates, TlsError};
 use std::io;
@@ -85,10 +85,10 @@ pub enum ServerError {
     },
     /// The store cannot be read.
     #[error("cannot open the store: {0}")]
-    Store(#[from] almadia_store::disk::KeeperError),
+    Store(#[from] almadia_store::disk::StorageError),
     /// Consensus did not start.
     #[error("cannot start Raft: {0}")]
-    Consensus(#[from] almadia_consensus::Ended),
+    Consensus(#[from] almadia_consensus::ConsensusStopped),
     /// The member was removed from the cluster.
     #[error(
         "member {member} was removed from cluster {cluster} and cannot rejoin with this ID. To use this machine \
@@ -107,7 +107,7 @@ pub enum ServerError {
     #[error(
         "{0}; exiting because the member cannot continue. Check the preceding log messages, then restart it"
     )]
-    Ended(almadia_consensus::Ended),
+    Ended(almadia_consensus::ConsensusStopped),
     /// The operating system failed to provide threads, randomness or signal handlers.
     #[error("failed to obtain {what} from the operating system: {cause}")]
     System {
@@ -159,7 +159,7 @@ pub fn run_from_start(config: &ServerConfig, serve: ServeFromStart<'_>) -> Resul
 }
 
 /// Runs a server until a signal stops it or a scale-down removes it. Starts the member, runs `serve` until at most 3 s
-/// after [`Starting::stop`], then transfers leadership and closes the log. Waits for the cluster without a timeout.
+/// after [`StartupHandles::stop`], then transfers leadership and closes the log. Waits for the cluster without a timeout.
 ///
 /// # Errors
 /// [`ServerError`], after which the process should exit with a failure status.
@@ -197,7 +197,7 @@ async fn run_until_stopped(
     let clients = listen_for_clients(urls, config.client_connections_max, &certificates).await?;
     let (state, (start, started)) = (StartupState::default(), oneshot::channel());
     let (close, closing) = Stop::by_hand();
-    let mut serving = serve(Starting {
+    let mut serving = serve(StartupHandles {
         clients,
         state: state.clone(),
         started,
@@ -213,7 +213,7 @@ async fn run_until_stopped(
     let _label = pod.map(|pod| leader_label::keep(pod, &member));
     let (id, cluster) = (member.id(), member.cluster());
     // An error means that `serving` has ended, which the node sees below.
-    let _ = start.send(Started {
+    let _ = start.send(MemberHandles {
         member,
         who: server.local_peer.clone(),
         metrics: ServerMetrics::new(
@@ -235,11 +235,11 @@ async fn run_until_stopped(
         refusal = server.local_peer.rejected_as_duplicate() => return Err(duplicate_error(config, refusal)),
     };
     match ending {
-        Ending::Stopped | Ending::ScaledDown => Ok(()),
-        Ending::Removed => Err(ServerError::Removed { member: id, cluster }),
-        Ending::ScaleDownCancelled => Err(ServerError::WantedAgain),
+        StopReason::Stopped | StopReason::ScaledDown => Ok(()),
+        StopReason::Removed => Err(ServerError::Removed { member: id, cluster }),
+        StopReason::ScaleDownCancelled => Err(ServerError::WantedAgain),
         // The stop was not requested, so the supervisor must see a failure.
-        Ending::ConsensusEnded(error) => Err(ServerError::Ended(error)),
+        StopReason::ConsensusEnded(error) => Err(ServerError::Ended(error)),
     }
 }
 
@@ -265,9 +265,13 @@ async fn listen_for_clients(
 ) -> Result<ClientListener, ServerError> {
     let mut clients = ClientListener::without_sockets();
     for (entrance, listen, connections_max) in [
-        (Entrance::Clients, &urls.listen_client, connections_max),
-        (Entrance::Http, &urls.listen_http, connections_max),
-        (Entrance::Metrics, &urls.listen_metrics, METRICS_CONNECTIONS_MAX),
+        (ListenerKind::Clients, &urls.listen_client, connections_max),
+        (ListenerKind::Http, &urls.listen_http, connections_max),
+        (
+            ListenerKind::Metrics,
+            &urls.listen_metrics,
+            METRICS_CONNECTIONS_MAX,
+        ),
     ] {
         let tls = certificates.clients.clone();
         clients
@@ -325,7 +329,7 @@ impl Server {
         state.asks(joining.acceptor().bootstrap().clone());
         let acceptor = joining.acceptor().clone();
         let accept: Accept =
-            Arc::new(move |Accepted { lane, from, pipe, .. }| acceptor.accept(lane, from, pipe));
+            Arc::new(move |AcceptedPipe { lane, from, pipe, .. }| acceptor.accept(lane, from, pipe));
         let offers = dialer.clone().offer_reverse_connections(accept.clone());
         let listening = AbortOnDrop(peers.spawn(async move {
             tokio::join!(listener.serve(accept), offers);
@@ -397,7 +401,7 @@ fn node_options(config: &ServerConfig, peers: &Handle, budgets: &Arc<memory::Bud
 }
 
 fn random() -> Result<Random, ServerError> {
-    let opened = Chance::open().map_err(|cause| ServerError::System {
+    let opened = OsRng::open().map_err(|cause| ServerError::System {
         what: "random numbers",
         cause,
     })?;

@@ -14,19 +14,19 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
 /// The handles that a program needs to serve clients during startup.
-pub struct Starting {
+pub struct StartupHandles {
     /// The client listener, which is already accepting.
     pub clients: ClientListener,
     /// The progress of the start.
     pub state: StartupState,
     /// The member, once it has started.
-    pub started: oneshot::Receiver<Started>,
+    pub started: oneshot::Receiver<MemberHandles>,
     /// The shutdown signal.
     pub stop: Stop,
 }
 
 /// The handles that become available once the member has started.
-pub struct Started {
+pub struct MemberHandles {
     /// The running member.
     pub member: Member,
     /// The handle for isolating the member from its peers.
@@ -36,7 +36,7 @@ pub struct Started {
 }
 
 /// A callback that serves clients. It is boxed so that the server is compiled in this crate rather than the caller's.
-pub type ServeFromStart<'a> = Box<dyn FnOnce(Starting) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
+pub type ServeFromStart<'a> = Box<dyn FnOnce(StartupHandles) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
 
 /// The progress of a member's start. Clones share it.
 #[derive(Clone, Debug, Default)]

@@ -2,11 +2,14 @@
 //!
 //! Each component has its own stream, so that removing one fault changes the rest of the run as little as possible.
 
+#[doc(hidden)]
+pub use self::SeededRng as Chance;
+
 /// SplitMix64 (Steele, Lea and Flood 2014): small, and the same on every machine.
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     /// Creates the generator for the stream named `concern`.
     pub fn new(seed: u64, concern: &str) -> Self {
         let salt = concern.bytes().fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| {
@@ -65,7 +68,7 @@ mod tests {
 
     #[test]
     fn streams_are_independent_and_reproducible() {
-        let draw = |seed, concern| Chance::new(seed, concern).draw();
+        let draw = |seed, concern| SeededRng::new(seed, concern).draw();
         assert_eq!(draw(1, "net"), draw(1, "net"));
         assert_ne!(draw(1, "net"), draw(1, "disk"));
         assert_ne!(draw(1, "net"), draw(2, "net"));
@@ -73,7 +76,7 @@ mod tests {
 
     #[test]
     fn between_covers_exactly_the_inclusive_range() {
-        let mut chance = Chance::new(3, "bounds");
+        let mut chance = SeededRng::new(3, "bounds");
         let drawn: Vec<u64> = (0..200).map(|_| chance.between(4, 6)).collect();
         assert!((4..=6).all(|wanted| drawn.contains(&wanted)));
         assert!(drawn.iter().all(|number| (4..=6).contains(number)));

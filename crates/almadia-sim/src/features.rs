@@ -1,6 +1,6 @@
 //! Draws the optional features of a run, independently of its faults and of each other.
 
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use crate::scenario::{ALL, Scenario};
 
 /// The checkpoint interval of a run with stress, so that its logs pass their retention many times.
@@ -35,7 +35,7 @@ impl Features {
         if scenarios.any(|scenario| scenario.plan.seed == seed) {
             return Self::default();
         }
-        let mut chance = Chance::new(seed, "features");
+        let mut chance = SeededRng::new(seed, "features");
         Self {
             has_stress: chance.per_mille(300),
             has_priorities: chance.per_mille(200),

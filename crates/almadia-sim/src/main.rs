@@ -2,7 +2,7 @@
 
 use almadia_sim::jobs::Share;
 use almadia_sim::pace::core_us;
-use almadia_sim::report::{Floors, Sum, print_batch_failure, print_failure, print_timeline};
+use almadia_sim::report::{MinimumCoverage, Sum, print_batch_failure, print_failure, print_timeline};
 use almadia_sim::run::{Plan, Report, is_same_again, run};
 use almadia_sim::scenario::{ALL, Scenario};
 use std::process::ExitCode;
@@ -141,7 +141,7 @@ fn seeds(arguments: &Arguments) -> Result<bool, String> {
     }
     println!("{sum}");
     println!("in {:.0} s", began.elapsed().as_secs_f64());
-    let floors = Floors {
+    let floors = MinimumCoverage {
         hours: arguments.number("--at-least-hours")?.unwrap_or(0),
         operations: arguments.number("--at-least-operations")?.unwrap_or(0),
         at_once: arguments.number("--at-least-at-once")?.unwrap_or(0) as usize,

@@ -12,6 +12,9 @@ use crate::scenario::{ALL, Scenario};
 use almadia_command::planted::{Mutant, plant};
 use std::fmt;
 
+#[doc(hidden)]
+pub use self::{CaughtBug as Caught, MutantRun as Course};
+
 /// The recorded runs.
 const RECORD: &str = include_str!("../mutants.txt");
 
@@ -23,28 +26,28 @@ pub const RUN_MS: u64 = 40_000;
 
 /// A run that can catch a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Course {
+pub enum MutantRun {
     /// The run of this seed.
     Seed(u64),
     /// The scenario of this name.
     Scenario(&'static str),
 }
 
-impl fmt::Display for Course {
+impl fmt::Display for MutantRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Course::Seed(seed) => write!(f, "{seed}"),
-            Course::Scenario(name) => f.write_str(name),
+            MutantRun::Seed(seed) => write!(f, "{seed}"),
+            MutantRun::Scenario(name) => f.write_str(name),
         }
     }
 }
 
-impl Course {
+impl MutantRun {
     /// Returns the run's plan, or `None` if the scenario does not exist.
     pub fn plan(self) -> Option<Plan> {
         match self {
-            Course::Seed(seed) => Some(Plan::draw(seed, RUN_MS)),
-            Course::Scenario(wanted) => {
+            MutantRun::Seed(seed) => Some(Plan::draw(seed, RUN_MS)),
+            MutantRun::Scenario(wanted) => {
                 let (name, text) = ALL.iter().find(|(name, _)| *name == wanted)?;
                 Scenario::parse(name, text).ok().map(|scenario| scenario.plan)
             }
@@ -54,9 +57,9 @@ impl Course {
 
 /// A bug that was caught.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Caught {
+pub struct CaughtBug {
     /// The run that caught it.
-    pub by: Course,
+    pub by: MutantRun,
     /// The check that failed.
     pub check: String,
     /// The message of the check.
@@ -64,12 +67,12 @@ pub struct Caught {
 }
 
 /// The recorded run for a bug, by the bug's name.
-pub fn recorded(bug: &str) -> Option<Course> {
+pub fn recorded(bug: &str) -> Option<MutantRun> {
     RECORD.lines().find_map(|line| {
         let (name, by) = line.split_once(' ')?;
         let course = match by.parse() {
-            Ok(seed) => Course::Seed(seed),
-            Err(_) => Course::Scenario(by),
+            Ok(seed) => MutantRun::Seed(seed),
+            Err(_) => MutantRun::Scenario(by),
         };
         (name == bug).then_some(course)
     })
@@ -77,13 +80,13 @@ pub fn recorded(bug: &str) -> Option<Course> {
 
 /// Executes a run with the bug planted and returns the first failure, if any.
 #[cfg(feature = "planted")]
-pub fn attempt(bug: impl Into<Mutant>, by: Course) -> Option<Caught> {
+pub fn attempt(bug: impl Into<Mutant>, by: MutantRun) -> Option<CaughtBug> {
     let plan = by.plan()?;
     bug.into().plant();
     let report = run(&plan);
     plant(None);
     let failure = report.failures.into_iter().next()?;
-    Some(Caught {
+    Some(CaughtBug {
         by,
         check: failure.check.to_owned(),
         text: failure.text,
@@ -92,18 +95,18 @@ pub fn attempt(bug: impl Into<Mutant>, by: Course) -> Option<Caught> {
 
 /// Catches a bug: with the recorded run, with a scenario, or with the first matching seed from `from` on. None when all pass.
 #[cfg(feature = "planted")]
-pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Option<Caught> {
+pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Option<CaughtBug> {
     let bug = bug.into();
     let recorded = recorded(bug.name()).filter(|_| replay);
-    let scenarios = ALL.iter().map(|(name, _)| Course::Scenario(name));
-    let seeds = (from..from + tries).map(Course::Seed);
+    let scenarios = ALL.iter().map(|(name, _)| MutantRun::Scenario(name));
+    let seeds = (from..from + tries).map(MutantRun::Seed);
     let mut courses = recorded.into_iter().chain(scenarios).chain(seeds);
     courses.find_map(|course| attempt(bug, course))
 }
 
 /// Whether the run passes without a bug. If not, it proves nothing about a planted one.
 #[cfg(feature = "planted")]
-pub fn is_clean(by: Course) -> bool {
+pub fn is_clean(by: MutantRun) -> bool {
     plant(None);
     by.plan().is_some_and(|plan| run(&plan).failures.is_empty())
 }

@@ -6,17 +6,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
+#[doc(hidden)]
+pub use self::SimulationSpeed as Pace;
+
 /// The file in which Linux counts this thread's processor time, in nanoseconds.
 const SPENT: &str = "/proc/thread-self/schedstat";
 
 /// Simulated time and the CPU time that it took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Spent {
+struct TimeSpent {
     simulated_ms: u64,
     core_us: u64,
 }
 
-impl Spent {
+impl TimeSpent {
     fn add(&mut self, other: Self) {
         self.simulated_ms += other.simulated_ms;
         self.core_us += other.core_us;
@@ -29,12 +32,12 @@ impl Spent {
 
 /// The speed of many runs, by cluster size.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Pace(BTreeMap<usize, Spent>);
+pub struct SimulationSpeed(BTreeMap<usize, TimeSpent>);
 
-impl Pace {
+impl SimulationSpeed {
     /// Adds a run that began with `size` members.
     pub fn add(&mut self, size: usize, simulated_ms: u64, core_us: u64) {
-        let spent = Spent {
+        let spent = TimeSpent {
             simulated_ms,
             core_us,
         };
@@ -49,9 +52,9 @@ impl Pace {
     }
 }
 
-impl fmt::Display for Pace {
+impl fmt::Display for SimulationSpeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut all = Spent::default();
+        let mut all = TimeSpent::default();
         self.0.values().for_each(|spent| all.add(*spent));
         write!(
             f,
@@ -79,9 +82,9 @@ mod tests {
 
     #[test]
     fn speed_is_reported_per_cluster_size() {
-        let mut pace = Pace::default();
+        let mut pace = SimulationSpeed::default();
         pace.add(3, 300_000, 3_000_000);
-        let mut other = Pace::default();
+        let mut other = SimulationSpeed::default();
         other.add(3, 300_000, 1_000_000);
         other.add(7, 100_000, 4_000_000);
         pace.merge(other);

@@ -3,13 +3,16 @@
 use crate::checks::cluster::Failure;
 use crate::faults::KINDS;
 use crate::history::{Call, Outcome};
-use crate::pace::Pace;
+use crate::pace::SimulationSpeed;
 use crate::run::{Plan, Report};
 use crate::shrink::shrink_within;
 use almadia_command::planted::Mutant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+
+#[doc(hidden)]
+pub use self::MinimumCoverage as Floors;
 
 /// Lines of the timeline printed with a failure.
 const LINES_SHOWN: usize = 80;
@@ -34,7 +37,7 @@ pub struct Sum {
     leader_after_ms: u64,
     faults: BTreeMap<String, u64>,
     /// Simulation speed.
-    pub pace: Pace,
+    pub pace: SimulationSpeed,
     /// Number of seeds that ran twice to check determinism.
     pub twice: u64,
     /// Number of bugs planted.
@@ -100,7 +103,7 @@ fn says_something(call: &Call) -> bool {
 
 /// The minimum coverage that a batch of runs must reach.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Floors {
+pub struct MinimumCoverage {
     /// Simulated hours.
     pub hours: u64,
     /// Client calls that were checked.
@@ -111,7 +114,7 @@ pub struct Floors {
     pub every_fault: bool,
 }
 
-impl Floors {
+impl MinimumCoverage {
     /// Describes the first unmet minimum, if any.
     pub fn missing(self, sum: &Sum) -> Option<String> {
         if sum.simulated_ms < self.hours * 3_600_000 {
@@ -289,16 +292,16 @@ mod tests {
             ..Sum::default()
         };
         let missing = |hours, operations| {
-            let floors = Floors {
+            let floors = MinimumCoverage {
                 hours,
                 operations,
-                ..Floors::default()
+                ..MinimumCoverage::default()
             };
             floors.missing(&sum)
         };
-        let crowded = Floors {
+        let crowded = MinimumCoverage {
             at_once: 5,
-            ..Floors::default()
+            ..MinimumCoverage::default()
         };
         assert_eq!(crowded.missing(&sum).unwrap(), "4 concurrent faults of 5");
         assert_eq!(missing(2, 50), None);
@@ -308,9 +311,9 @@ mod tests {
 
     #[test]
     fn reports_fault_kind_never_injected() {
-        let floors = Floors {
+        let floors = MinimumCoverage {
             every_fault: true,
-            ..Floors::default()
+            ..MinimumCoverage::default()
         };
         let (last, others) = KINDS.split_last().unwrap();
         let mut sum = Sum {

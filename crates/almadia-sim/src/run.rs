@@ -3,19 +3,19 @@
 //! To check liveness, the faults stop at the end and the cluster must recover: it has a leader, all members have
 //! applied the same entries, and every member serves requests.
 
-use crate::chance::{Chance, mix};
+use crate::chance::{SeededRng, mix};
 use crate::checks::cluster::{Failure, Observer};
 use crate::checks::{LeaseBounds, check_all};
-use crate::clients::{Clients, Manner};
+use crate::clients::{Clients, WorkloadConfig};
 use crate::faults::stress::Stress;
-use crate::faults::{self, Applier, Planned};
+use crate::faults::{self, Applier, ScheduledFault};
 use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
-use crate::theme::Theme;
+use crate::theme::RunProfile;
 use crate::trace::Trace;
 use crate::watchdog;
 use crate::world::host::Event;
 use crate::world::set::{PODS_MAX, SPARE};
-use crate::world::{Beginning, World};
+use crate::world::{World, WorldConfig};
 use almadia_command::ClusterVersion;
 use almadia_member::Settings;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ pub struct Plan {
     /// Whether the members are StatefulSet pods that join and leave automatically.
     pub is_set: bool,
     /// The focus of the run, if it has one.
-    pub theme: Option<Theme>,
+    pub theme: Option<RunProfile>,
     /// The timers and batch sizes of all members.
     pub settings: Settings,
     /// Machines that start late, with their start times. They are never a majority.
@@ -69,7 +69,7 @@ pub struct Plan {
     /// End of the fault phase.
     pub until_ms: u64,
     /// The faults, sorted by time.
-    pub faults: Vec<Planned>,
+    pub faults: Vec<ScheduledFault>,
 }
 
 impl Plan {
@@ -78,10 +78,10 @@ impl Plan {
         if SETS.contains(&(seed % ROUND)) {
             return Self::draw_for_set(seed, until_ms);
         }
-        if let Some(theme) = Theme::of(seed) {
+        if let Some(theme) = RunProfile::of(seed) {
             return Self::draw_for_theme(theme, seed, until_ms);
         }
-        let mut chance = Chance::new(seed, "plan");
+        let mut chance = SeededRng::new(seed, "plan");
         let size = *chance.pick(&[1, 3, 3, 3, 3, 3, 5, 5, 7]);
         let mut faults = faults::draw(seed, size, machines(size), QUIET_MS, until_ms);
         faults::version_hold::add_restarts(&mut faults, seed, machines(size), until_ms);
@@ -97,8 +97,8 @@ impl Plan {
         }
     }
 
-    fn draw_for_theme(theme: Theme, seed: u64, until_ms: u64) -> Self {
-        let mut chance = Chance::new(seed, "theme plan");
+    fn draw_for_theme(theme: RunProfile, seed: u64, until_ms: u64) -> Self {
+        let mut chance = SeededRng::new(seed, "theme plan");
         let size = *chance.pick(&[3, 3, 3, 5]);
         Self {
             seed,
@@ -114,7 +114,7 @@ impl Plan {
 
     /// Generates the plan for a StatefulSet, with faults from time zero.
     fn draw_for_set(seed: u64, until_ms: u64) -> Self {
-        let mut chance = Chance::new(seed, "set plan");
+        let mut chance = SeededRng::new(seed, "set plan");
         let size = *chance.pick(&[1, 3, 3, 3, 5]);
         Self {
             seed,
@@ -139,7 +139,7 @@ impl Plan {
 
 /// In a third of the runs some machines start late: the others may have formed the cluster long before, or are about to.
 fn draw_late(seed: u64, size: usize) -> Vec<(usize, u64)> {
-    let mut chance = Chance::new(seed, "late");
+    let mut chance = SeededRng::new(seed, "late");
     if !chance.per_mille(333) {
         return Vec::new();
     }
@@ -228,8 +228,8 @@ fn run_into(plan: &Plan, trace: Trace) -> Report {
 }
 
 fn simulate(plan: &Plan, trace: Trace) -> Report {
-    let mut chance = Chance::new(plan.seed, "manner");
-    let beginning = Beginning {
+    let mut chance = SeededRng::new(plan.seed, "manner");
+    let beginning = WorldConfig {
         seed: plan.seed,
         size: plan.size,
         spare: plan.spare(),
@@ -239,7 +239,7 @@ fn simulate(plan: &Plan, trace: Trace) -> Report {
         late: plan.late.clone(),
     };
     let world = World::new(&beginning, trace);
-    let manner = Manner::draw(&mut chance);
+    let manner = WorkloadConfig::draw(&mut chance);
     let manner = plan.theme.map_or(manner, |theme| manner.for_theme(theme));
     let clients = Clients::start(&world, plan.seed, manner);
     let applier = Applier::new(&world, plan.faults.clone(), mix(plan.seed));
@@ -473,7 +473,7 @@ impl Run {
     }
 
     fn are_all_members_up(&self) -> bool {
-        let on = |host: &&crate::world::host::Host| host.power != crate::world::host::Power::Off;
+        let on = |host: &&crate::world::host::Host| host.power != crate::world::host::PowerState::Off;
         let mut hosts = self.world.hosts.iter().filter(on);
         hosts.all(|host| host.member().is_some() && !host.is_stopping())
     }

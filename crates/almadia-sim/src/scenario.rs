@@ -4,7 +4,7 @@
 //! with the phrases that the timeline must contain (`shows`) and the full timeline (`expect`), which `UPDATE=1`
 //! regenerates.
 
-use crate::faults::{Fault, LEADER, Planned};
+use crate::faults::{Fault, LEADER, ScheduledFault};
 use crate::run::{Plan, Report, run};
 use almadia_disk::Loss;
 use almadia_member::Settings;
@@ -195,7 +195,7 @@ impl Scenario {
             ["until", ms] => self.plan.until_ms = parse(ms)?,
             ["at", ms, rest @ ..] => {
                 let (at_ms, fault) = (parse(ms)?, fault(rest)?);
-                self.plan.faults.push(Planned { at_ms, fault });
+                self.plan.faults.push(ScheduledFault { at_ms, fault });
             }
             _ => return Err(format!("cannot be read: {line:?}")),
         }

@@ -2,18 +2,21 @@
 //!
 //! Four in twenty seeds have a theme; the others are random.
 
+#[doc(hidden)]
+pub use self::RunProfile as Theme;
+
 /// Length of the seed cycle.
 const ROUND: u64 = 20;
 
 /// The seeds of each cycle that rotate through the themes.
 const THEMED: std::ops::RangeInclusive<u64> = 9..=11;
 
-/// The seed of each cycle that uses [`Theme::Eviction`].
+/// The seed of each cycle that uses [`RunProfile::Eviction`].
 const EVICTING: u64 = 8;
 
 /// The focus of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Theme {
+pub enum RunProfile {
     /// A member loses power right after it has voted.
     Votes,
     /// A bit flips in the middle of the newest log file.
@@ -30,15 +33,15 @@ pub enum Theme {
     Eviction,
 }
 
-impl Theme {
+impl RunProfile {
     /// The themes used in rotation.
-    pub const ALL: [Theme; 6] = [
-        Theme::Votes,
-        Theme::LogRot,
-        Theme::SegmentRot,
-        Theme::Leases,
-        Theme::Watches,
-        Theme::Restarts,
+    pub const ALL: [RunProfile; 6] = [
+        RunProfile::Votes,
+        RunProfile::LogRot,
+        RunProfile::SegmentRot,
+        RunProfile::Leases,
+        RunProfile::Watches,
+        RunProfile::Restarts,
     ];
 
     /// Returns the theme of a seed, if any.
@@ -61,8 +64,8 @@ mod tests {
     #[test]
     fn forty_seeds_cover_all_themes() {
         let (evicting, others): (Vec<_>, Vec<_>) = (0..40)
-            .filter_map(Theme::of)
-            .partition(|theme| *theme == Theme::Eviction);
-        assert_eq!((evicting.len(), others), (2, Theme::ALL.to_vec()));
+            .filter_map(RunProfile::of)
+            .partition(|theme| *theme == RunProfile::Eviction);
+        assert_eq!((evicting.len(), others), (2, RunProfile::ALL.to_vec()));
     }
 }

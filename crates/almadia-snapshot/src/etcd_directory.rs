@@ -9,12 +9,15 @@ use std::sync::Arc;
 use almadia_command::{ClusterId, GroupId, Revision};
 use almadia_disk::Disk;
 use almadia_identity::Identity;
-use almadia_identity::restore::{RestoringError, write_first_state};
+use almadia_identity::restore::{MemberRestoreError, write_first_state};
 use almadia_store::View;
 use almadia_store::disk::Options;
 
 use crate::etcd::EtcdMembership;
 use crate::file::{SnapshotFile, UnpackProgress, short_digest};
+
+#[doc(hidden)]
+pub use self::ImportSummary as Imported;
 
 const DATABASE: &str = "member/snap/db";
 const WAL: &str = "member/wal";
@@ -22,7 +25,7 @@ const WAL: &str = "member/wal";
 /// The result of an import.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Imported {
+pub struct ImportSummary {
     /// The member that starts from the directory.
     pub identity: Identity,
     /// The revision of the data.
@@ -53,7 +56,8 @@ impl ImportError {
 }
 
 /// Writes the converted data to an empty disk.
-pub type WriteImported<'a> = Box<dyn FnOnce(&Arc<dyn Disk>) -> Result<Imported, RestoringError> + 'a>;
+pub type WriteImported<'a> =
+    Box<dyn FnOnce(&Arc<dyn Disk>) -> Result<ImportSummary, MemberRestoreError> + 'a>;
 
 /// Whether a running etcd has the directory open.
 pub fn is_in_use(directory: &Path) -> bool {
@@ -76,8 +80,8 @@ pub fn import(
     group: GroupId,
     random: impl FnMut() -> u64 + Send + 'static,
     progress: impl FnMut(UnpackProgress),
-    replace: impl FnOnce(WriteImported<'_>) -> Result<Imported, RestoringError>,
-) -> Result<Imported, ImportError> {
+    replace: impl FnOnce(WriteImported<'_>) -> Result<ImportSummary, MemberRestoreError>,
+) -> Result<ImportSummary, ImportError> {
     let cannot = |why: &dyn Display| ImportError::new(directory, why);
     // The lock keeps etcd out until its files are set aside.
     let database = lock_database(directory).map_err(|why| cannot(&why))?;
@@ -96,7 +100,7 @@ pub fn import(
             initial: etcd.members,
         };
         identity.save(disk.as_ref())?;
-        Ok(Imported {
+        Ok(ImportSummary {
             identity,
             revision: view.revision(),
             keys: view.sizes().keys,

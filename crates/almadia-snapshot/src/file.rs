@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use almadia_command::Revision;
 use almadia_disk::Disk;
-use almadia_store::disk::{Archive, Beginning, ForeignState, KeeperError, Options, Summary};
-use almadia_store::{Paging, Store};
+use almadia_store::disk::{Archive, ForeignState, Options, RestoreOverrides, StorageError, Summary};
+use almadia_store::{PagingBudget, Store};
 use aws_lc_rs::digest::{Context, SHA256, digest};
 
 use crate::etcd::{EtcdSnapshot, FileStatus, ReadError, is_bbolt};
@@ -144,13 +144,13 @@ impl SnapshotFile {
     }
 
     /// Checks the whole content without writing anything. The hash is that at `hash_revision`, or at the newest revision.
-    pub fn inspect(self, hash_revision: Option<Revision>) -> Result<Summary, KeeperError> {
+    pub fn inspect(self, hash_revision: Option<Revision>) -> Result<Summary, StorageError> {
         match self.content {
             Content::Almadia(archive) => archive.inspect(hash_revision),
             Content::Etcd(mut snapshot, state) => {
                 let records = snapshot
                     .records()
-                    .map_err(|error| KeeperError::Transfer(error.to_string()))?;
+                    .map_err(|error| StorageError::Transfer(error.to_string()))?;
                 state.inspect(hash_revision, records)
             }
         }
@@ -177,11 +177,11 @@ impl SnapshotFile {
         self,
         disk: &Arc<dyn Disk>,
         options: Options,
-        beginning: Option<Beginning>,
+        beginning: Option<RestoreOverrides>,
         mut progress: impl FnMut(UnpackProgress),
-    ) -> Result<Store, KeeperError> {
+    ) -> Result<Store, StorageError> {
         raise_open_files_limit();
-        let paging = Paging::eager(BUFFER_BYTES as u64);
+        let paging = PagingBudget::eager(BUFFER_BYTES as u64);
         let (total, counts_bytes) = match &self.content {
             Content::Almadia(_) => (self.bytes, true),
             Content::Etcd(snapshot, _) => (snapshot.changes(), false),
@@ -206,7 +206,7 @@ impl SnapshotFile {
                 let quotas = snapshot.quotas().to_vec();
                 let records = snapshot
                     .records()
-                    .map_err(|error| KeeperError::Transfer(error.to_string()))?
+                    .map_err(|error| StorageError::Transfer(error.to_string()))?
                     .inspect(|_| advance(1));
                 state.unpack_with_quotas(disk, options, &paging, beginning, &quotas, records)
             }

@@ -40,13 +40,13 @@ const OTHERS: [(usize, &[u8], &str, &str); 11] = [
 
 /// The formats that are unpacked.
 #[derive(Clone, Copy, Debug)]
-enum Packing {
+enum ContainerFormat {
     Gzip,
     Zip,
     Zstd,
 }
 
-impl Packing {
+impl ContainerFormat {
     fn of(beginning: &[u8]) -> Option<Self> {
         match beginning {
             [0x1f, 0x8b, ..] => Some(Self::Gzip),
@@ -75,15 +75,15 @@ pub(super) fn unpacked(file: File, scratch: &[&Path]) -> Result<File, String> {
 fn unpacked_within(mut file: File, scratch: &[&Path], bytes_max: u64) -> Result<File, String> {
     let beginning = beginning(&mut file).and_then(|beginning| file.rewind().map(|()| beginning));
     let beginning = beginning.map_err(|error| format!("cannot read the file: {error}"))?;
-    let Some(packing) = Packing::of(&beginning) else {
+    let Some(packing) = ContainerFormat::of(&beginning) else {
         return check_is_snapshot(&beginning).map(|()| file);
     };
     let unpack = || {
         let mut copy = Scratch::create(scratch, bytes_max)?;
         match packing {
-            Packing::Gzip => copy.fill(flate2::read::MultiGzDecoder::new(file)),
-            Packing::Zip => unzip(file, &mut copy),
-            Packing::Zstd => copy.fill(ZstdReader::new(BufReader::new(file))),
+            ContainerFormat::Gzip => copy.fill(flate2::read::MultiGzDecoder::new(file)),
+            ContainerFormat::Zip => unzip(file, &mut copy),
+            ContainerFormat::Zstd => copy.fill(ZstdReader::new(BufReader::new(file))),
         }?;
         Ok(copy.file)
     };
@@ -107,7 +107,7 @@ fn check_is_snapshot(beginning: &[u8]) -> Result<(), String> {
             .is_some_and(|bytes| bytes.starts_with(signature))
     };
     let other = OTHERS.iter().find(|(at, signature, ..)| has(*at, signature));
-    Err(match (other, Packing::of(beginning)) {
+    Err(match (other, ContainerFormat::of(beginning)) {
         (Some((.., what, command)), _) => format!("the file is {what}; unpack it first with '{command}'"),
         (_, Some(packing)) => format!(
             "it is another {} file; unpack the outer file first",

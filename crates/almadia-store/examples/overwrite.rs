@@ -34,7 +34,7 @@ struct Bench {
 
 /// CPU time of the puts (with publishing) and of the compaction after them.
 #[derive(Default)]
-struct Spent {
+struct CpuTimes {
     puts: u64,
     compaction: u64,
 }
@@ -47,8 +47,8 @@ impl Bench {
     }
 
     /// Puts these keys; with `compacting`, a slice of compaction follows each batch.
-    fn put_all(&mut self, mut numbers: impl Iterator<Item = u64>, compacting: bool) -> Spent {
-        let mut spent = Spent::default();
+    fn put_all(&mut self, mut numbers: impl Iterator<Item = u64>, compacting: bool) -> CpuTimes {
+        let mut spent = CpuTimes::default();
         loop {
             let puts: Vec<Command> = numbers
                 .by_ref()

@@ -14,7 +14,7 @@ use std::time::Instant;
 use almadia_command::{Command, Kind, LogIndex, Operation, OperationKind, Put, Term, Txn};
 use almadia_disk::{Disk, RealDisk};
 use almadia_store::Store;
-use almadia_store::disk::{Keeper, Options};
+use almadia_store::disk::{DiskStore, Options};
 use almadia_test_support::TestRng;
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ fn main() -> Result<(), Failure> {
     };
 
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&root)?);
-    let (mut keeper, mut store) = measure("open, fresh", || Keeper::open(Arc::clone(&disk), options))?;
+    let (mut keeper, mut store) = measure("open, fresh", || DiskStore::open(Arc::clone(&disk), options))?;
     measure("apply", || fill(&mut store, keys, value_bytes));
     let view = store.publish();
     measure("checkpoint of everything", || keeper.checkpoint(&view))?;
@@ -57,7 +57,7 @@ fn main() -> Result<(), Failure> {
     let revision = view.revision();
     drop((keeper, store, view));
 
-    let (_, mut store) = measure("open again", || Keeper::open(disk, options))?;
+    let (_, mut store) = measure("open again", || DiskStore::open(disk, options))?;
     assert_eq!(store.publish().revision(), revision, "what was written is found");
     Ok(())
 }

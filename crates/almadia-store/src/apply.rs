@@ -9,7 +9,7 @@ use crate::import;
 use crate::index::UsageChange;
 use crate::journal::Content;
 use crate::lease;
-use crate::outcome::{Answer, RangeAnswer, Refusal};
+use crate::outcome::{CommandResponse, RangeResult, Refusal};
 use crate::quota;
 use crate::read;
 use crate::record::{Position, Record, RecordParts};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 /// Whether a client is waiting for the command's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum ResponseMode {
     Yes,
     No,
 }
@@ -35,8 +35,8 @@ pub(crate) fn apply(
     state: &mut View,
     term: Term,
     command: &Command,
-    heard: Heard,
-) -> Result<Answer, Refusal> {
+    heard: ResponseMode,
+) -> Result<CommandResponse, Refusal> {
     apply_command(state, term, command, &[], heard)
 }
 
@@ -47,8 +47,8 @@ pub(crate) fn apply_command(
     term: Term,
     command: &Command,
     provenance: &[u8],
-    heard: Heard,
-) -> Result<Answer, Refusal> {
+    heard: ResponseMode,
+) -> Result<CommandResponse, Refusal> {
     let kind = command.kind.as_ref().ok_or(Refusal::EmptyOperation)?;
     check_alarms(state, kind)?;
     auth::check(state, command)?;
@@ -66,8 +66,8 @@ fn execute(
     term: Term,
     kind: &Kind,
     provenance: &[u8],
-    heard: Heard,
-) -> Result<Answer, Refusal> {
+    heard: ResponseMode,
+) -> Result<CommandResponse, Refusal> {
     match kind {
         Kind::Put(put) => quota::enforce(state, kind, heard, |state| apply_put(state, put, provenance)),
         Kind::DeleteRange(delete) => apply_delete(state, delete, provenance),
@@ -79,7 +79,7 @@ fn execute(
         Kind::LeaseRevoke(revoke) => lease::apply_revoke(state, term, revoke, provenance),
         Kind::LeaseCheckpoint(checkpoint) => lease::apply_checkpoint(state, term, checkpoint),
         Kind::Auth(change) => auth::apply_change(state, change),
-        Kind::Alarm(change) => Ok(Answer::Alarm(state.alarms.change(change))),
+        Kind::Alarm(change) => Ok(CommandResponse::Alarm(state.alarms.change(change))),
         Kind::Downgrade(change) => state.downgrade.change(change),
         Kind::Import(step) => import::apply(state, step, provenance),
     }
@@ -120,7 +120,7 @@ fn operation_stores(operation: &Operation) -> bool {
     }
 }
 
-fn apply_put(state: &mut View, put: &Put, provenance: &[u8]) -> Result<Answer, Refusal> {
+fn apply_put(state: &mut View, put: &Put, provenance: &[u8]) -> Result<CommandResponse, Refusal> {
     txn::check_key(&put.key)?;
     txn::check_lease(state, put)?;
     txn::check_kept(state, put)?;
@@ -130,7 +130,11 @@ fn apply_put(state: &mut View, put: &Put, provenance: &[u8]) -> Result<Answer, R
     Ok(answer)
 }
 
-fn apply_delete(state: &mut View, delete: &DeleteRange, provenance: &[u8]) -> Result<Answer, Refusal> {
+fn apply_delete(
+    state: &mut View,
+    delete: &DeleteRange,
+    provenance: &[u8],
+) -> Result<CommandResponse, Refusal> {
     txn::check_key(&delete.key)?;
     let mut writer = Writer::new(state, provenance);
     let answer = writer.delete(delete)?;
@@ -138,7 +142,12 @@ fn apply_delete(state: &mut View, delete: &DeleteRange, provenance: &[u8]) -> Re
     Ok(answer)
 }
 
-fn apply_txn(state: &mut View, txn: &Txn, provenance: &[u8], heard: Heard) -> Result<Answer, Refusal> {
+fn apply_txn(
+    state: &mut View,
+    txn: &Txn,
+    provenance: &[u8],
+    heard: ResponseMode,
+) -> Result<CommandResponse, Refusal> {
     let path = txn::decide(state, txn)?;
     // A delete up to the end of the key space may delete what a later put of this transaction needs as its previous value. (The check for
     // duplicate keys allows this; etcd panics here.) So keep the state before the transaction.
@@ -166,10 +175,10 @@ fn apply_txn(state: &mut View, txn: &Txn, provenance: &[u8], heard: Heard) -> Re
     if done.is_err() {
         *state = before.expect("nothing else fails after the checks");
     }
-    done.map(Answer::Txn)
+    done.map(CommandResponse::Txn)
 }
 
-fn apply_compact(state: &mut View, revision: Revision) -> Result<Answer, Refusal> {
+fn apply_compact(state: &mut View, revision: Revision) -> Result<CommandResponse, Refusal> {
     if revision <= state.compacted {
         return Err(Refusal::Compacted);
     }
@@ -178,7 +187,7 @@ fn apply_compact(state: &mut View, revision: Revision) -> Result<Answer, Refusal
     }
     let before = std::mem::replace(&mut state.compacted, revision);
     state.sealed = Some(Arc::new(seal(state, before)));
-    Ok(Answer::Compact)
+    Ok(CommandResponse::Compact)
 }
 
 /// Captures the current state in constant time, for comparison between members.
@@ -207,7 +216,7 @@ struct Writer<'a> {
     /// Changes so far; also the sub-revision of the next one.
     changes: u32,
     provenance: &'a [u8],
-    heard: Heard,
+    heard: ResponseMode,
 }
 
 impl<'a> Writer<'a> {
@@ -218,7 +227,7 @@ impl<'a> Writer<'a> {
             main,
             changes: 0,
             provenance,
-            heard: Heard::Yes,
+            heard: ResponseMode::Yes,
         }
     }
 
@@ -300,15 +309,15 @@ impl Executor for Writer<'_> {
         }
     }
 
-    fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
-        if self.heard == Heard::No {
-            return Ok(RangeAnswer::default());
+    fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
+        if self.heard == ResponseMode::No {
+            return Ok(RangeResult::default());
         }
         let at = read::in_transaction(self.state, range.revision)?;
         read::range(self.state, range, at)
     }
 
-    fn put(&mut self, put: &Put) -> Result<Answer, Refusal> {
+    fn put(&mut self, put: &Put) -> Result<CommandResponse, Refusal> {
         txn::check_kept(self.state, put)?;
         let (position, provenance) = ((self.main, self.changes), self.provenance);
         let kept = put.ignore_value.then(|| self.state.newest(&put.key)).flatten();
@@ -319,12 +328,12 @@ impl Executor for Writer<'_> {
             let live = newest.filter(|newest| !newest.is_tombstone());
             put_over(kept.as_ref().or(live), put, position, provenance)
         });
-        Ok(Answer::Put {
+        Ok(CommandResponse::Put {
             prev: previous.filter(|_| put.prev_kv),
         })
     }
 
-    fn delete(&mut self, delete: &DeleteRange) -> Result<Answer, Refusal> {
+    fn delete(&mut self, delete: &DeleteRange) -> Result<CommandResponse, Refusal> {
         let (mut prev, changes_before) = (Vec::new(), self.changes);
         let mut keep = |record: &Record| prev.extend(delete.prev_kv.then(|| record.clone()));
         if !delete.range_end.is_empty() {
@@ -335,7 +344,7 @@ impl Executor for Writer<'_> {
         }
         prev.shrink_to_fit();
         let deleted = i64::from(self.changes - changes_before);
-        Ok(Answer::DeleteRange { deleted, prev })
+        Ok(CommandResponse::DeleteRange { deleted, prev })
     }
 }
 

@@ -3,9 +3,9 @@
 //! Below [`ClusterVersion::HISTORY`] the table is empty and nothing here has an effect, so that the state equals that
 //! of a member of an earlier release.
 
-use crate::auth::Need;
+use crate::auth::RequiredPermission;
 use crate::journal::Content;
-use crate::outcome::{Answer, Refusal};
+use crate::outcome::{CommandResponse, Refusal};
 use crate::provenance;
 use crate::quota;
 use crate::table::{Table, TableError};
@@ -132,15 +132,15 @@ impl View {
     }
 }
 
-/// Applies a control command, whose entry has this stored provenance. [`Answer`] has no variant for these commands,
+/// Applies a control command, whose entry has this stored provenance. [`CommandResponse`] has no variant for these commands,
 /// so they share that of another command without a result.
 pub(crate) fn apply(
     state: &mut View,
     actor: Option<&Actor>,
     control: &Control,
     provenance: &[u8],
-) -> Result<Answer, Refusal> {
-    state.permits(actor, Need::Root)?;
+) -> Result<CommandResponse, Refusal> {
+    state.permits(actor, RequiredPermission::Root)?;
     let is_quota = matches!(
         control.kind,
         Some(ControlKind::SetQuota(_) | ControlKind::DeleteQuota(_) | ControlKind::InitialQuotas(_))
@@ -170,7 +170,7 @@ pub(crate) fn apply(
             }
         }
     }
-    Ok(Answer::LeaseCheckpoint)
+    Ok(CommandResponse::LeaseCheckpoint)
 }
 
 /// Executes a permitted control command, without journaling it.

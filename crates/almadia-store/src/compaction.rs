@@ -3,7 +3,7 @@
 //! The `Compact` command advances the compacted revision immediately. Reads depend only on that revision, never on the
 //! progress of the slices. A record is removed from the revision log first, then swept from the index.
 
-use crate::index::{Holds, Trim};
+use crate::index::{SweepFlags, Trim};
 use crate::view::View;
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
@@ -43,7 +43,7 @@ pub(crate) struct Compaction {
 
 /// The revisions with which the last complete sweeps began.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Swept {
+pub(crate) struct SweptRevisions {
     pub(crate) compacted: Revision,
     pub(crate) superseded: Revision,
     pub(crate) values: Revision,
@@ -75,16 +75,16 @@ impl Compaction {
             assert_evicted_on_disk(state, paged.segments.revision);
         }
         let effort = |each: u64| each.saturating_mul(revisions_max as u64);
-        let visits =
-            Holds::HISTORY.when(state.compaction_pending()) | Holds::SUPERSEDED.when(has_superseded(state));
-        if self.history.is_some() || visits != Holds::default() {
+        let visits = SweepFlags::HISTORY.when(state.compaction_pending())
+            | SweepFlags::SUPERSEDED.when(has_superseded(state));
+        if self.history.is_some() || visits != SweepFlags::default() {
             self.sweep_history(state, visits, effort(history_effort));
         }
         self.evict_values(state, value_horizon(state), effort(EFFORT_PER_REVISION));
     }
 
     /// Continues the sweep over histories, or begins one.
-    pub(crate) fn sweep_history(&mut self, state: &mut View, visits: Holds, effort: u64) {
+    pub(crate) fn sweep_history(&mut self, state: &mut View, visits: SweepFlags, effort: u64) {
         if let Some(began) = advance(&mut self.history, state, visits, state.released, effort) {
             (state.swept.compacted, state.swept.superseded) = (began.compacted, began.evictable);
         }
@@ -108,7 +108,7 @@ impl Compaction {
             paged.evicts_values = true;
         }
         state.fit_cache();
-        if let Some(began) = advance(&mut self.values, state, Holds::VALUES, horizon, effort) {
+        if let Some(began) = advance(&mut self.values, state, SweepFlags::VALUES, horizon, effort) {
             state.swept.values = began.evictable;
         }
         true
@@ -137,7 +137,7 @@ fn evict_regardless_of_budget(sweep: &mut Option<Sweep>, state: &mut View, effor
         paged.evicts_values = true;
         paged.pager.clear_cache();
     }
-    advance(sweep, state, Holds::VALUES, state.released, effort)
+    advance(sweep, state, SweepFlags::VALUES, state.released, effort)
 }
 
 /// The newest revision whose values may be evicted now. A key that was written recently is likely to be written again,
@@ -152,7 +152,7 @@ fn value_horizon(state: &View) -> Revision {
 fn advance(
     sweep: &mut Option<Sweep>,
     state: &mut View,
-    visits: Holds,
+    visits: SweepFlags,
     horizon: Revision,
     effort: u64,
 ) -> Option<Trim> {

@@ -1,6 +1,6 @@
 //! Stores the target version of a pending downgrade, for display only.
 
-use crate::outcome::{Answer, Refusal};
+use crate::outcome::{CommandResponse, Refusal};
 use crate::table::{Table, TableError};
 use almadia_command::DowngradeChange;
 use bytes::Bytes;
@@ -18,14 +18,14 @@ impl Downgrade {
         self.target.as_deref().unwrap_or("")
     }
 
-    pub(crate) fn change(&mut self, change: &DowngradeChange) -> Result<Answer, Refusal> {
+    pub(crate) fn change(&mut self, change: &DowngradeChange) -> Result<CommandResponse, Refusal> {
         match (self.target().is_empty(), change.target.is_empty()) {
             (true, true) => return Err(Refusal::NoDowngrade),
             (false, false) => return Err(Refusal::DowngradeInProgress),
             (true, false) => self.target = Some(change.target.as_str().into()),
             (false, true) => self.target = None,
         }
-        Ok(Answer::Downgrade)
+        Ok(CommandResponse::Downgrade)
     }
 }
 
@@ -55,13 +55,13 @@ mod tests {
         };
         let mut downgrade = Downgrade::default();
         assert_eq!(downgrade.change(&change("")), Err(Refusal::NoDowngrade));
-        assert_eq!(downgrade.change(&change("3.6.0")), Ok(Answer::Downgrade));
+        assert_eq!(downgrade.change(&change("3.6.0")), Ok(CommandResponse::Downgrade));
         assert_eq!(
             downgrade.change(&change("3.6.0")),
             Err(Refusal::DowngradeInProgress)
         );
         assert_eq!(Downgrade::decode(downgrade.encode()), Ok(downgrade.clone()));
-        assert_eq!(downgrade.change(&change("")), Ok(Answer::Downgrade));
+        assert_eq!(downgrade.change(&change("")), Ok(CommandResponse::Downgrade));
         assert_eq!(downgrade, Downgrade::default());
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::auth::AuthTable;
 use crate::journal::Content;
-use crate::outcome::{Answer, ImportRefusal, Refusal};
+use crate::outcome::{CommandResponse, ImportRefusal, Refusal};
 use crate::record::{Record, end_of};
 use crate::restore::follows;
 use crate::table::{Table, TableError};
@@ -69,7 +69,11 @@ pub(crate) fn check(state: &View, kind: &Kind) -> Result<(), Refusal> {
 }
 
 /// Applies a step. Its revisions get the stored `provenance`; only the start and the end of an import are journaled.
-pub(crate) fn apply(state: &mut View, import: &Import, provenance: &[u8]) -> Result<Answer, Refusal> {
+pub(crate) fn apply(
+    state: &mut View,
+    import: &Import,
+    provenance: &[u8],
+) -> Result<CommandResponse, Refusal> {
     let (table, was_importing) = (&state.import, state.is_importing());
     let is_current = state.has_import() && (table.source, table.importer) == (import.source, import.importer);
     match import.step {
@@ -84,7 +88,7 @@ pub(crate) fn apply(state: &mut View, import: &Import, provenance: &[u8]) -> Res
     if state.is_importing() != was_importing {
         state.record_event(Content::Import(was_importing), provenance, false);
     }
-    Ok(Answer::Import {
+    Ok(CommandResponse::Import {
         is_finished: state.import.is_finished,
     })
 }

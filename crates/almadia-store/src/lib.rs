@@ -4,7 +4,7 @@
 //! use without locks. The result depends only on the log: there is no clock, no randomness and no hash map order, and no command makes it
 //! panic. `docs/internals/store.md` describes the parts.
 //!
-//! Only [`disk`], which keeps checkpoints, uses files. With [`Paging`], records that a checkpoint holds may leave memory.
+//! Only [`disk`], which keeps checkpoints, uses files. With [`PagingBudget`], records that a checkpoint holds may leave memory.
 
 mod alarm;
 mod apply;
@@ -41,14 +41,16 @@ pub mod watch;
 
 pub use alarm::{Alarm, AlarmTable};
 pub use apply::stores;
-pub use auth::{AuthTable, Need, Role, User};
+pub use auth::{AuthTable, RequiredPermission, Role, User};
 pub use changes::{Change, ChangePage, ChangeQuery};
 pub use downgrade::Downgrade;
 pub use hash::{HistoryHash, Sealed};
 pub use journal::{EventKind, Journal, JournalEvent};
 pub use lease::{HeldKey, Lease, LeaseChange, LeaseTable};
-pub use outcome::{Answer, AuthRefusal, ImportRefusal, OpAnswer, Outcome, RangeAnswer, Refusal, TxnAnswer};
-pub use paging::{Blocking, Memory, MemoryPlan, MemoryShare, Paging};
+pub use outcome::{
+    AuthRefusal, CommandResponse, ImportRefusal, OpResult, Outcome, RangeResult, Refusal, TxnResult,
+};
+pub use paging::{BlockingRunner, Memory, MemoryPlan, MemoryShare, PagingBudget};
 pub use provenance::Provenance;
 pub use quota::{QuotaExceeded, QuotaStatus, QuotaTable};
 pub use record::{KEY_BYTES_MAX, Position, Record, RecordError, RecordParts};
@@ -60,3 +62,9 @@ pub use usage::{SpaceConsumers, Usage, UsageQuery, UsageReport};
 pub use view::{Sizes, View};
 pub use view_age::ViewAges;
 pub use watch::WatchHub;
+
+#[doc(hidden)]
+pub use self::{
+    BlockingRunner as Blocking, CommandResponse as Answer, OpResult as OpAnswer, PagingBudget as Paging,
+    RangeResult as RangeAnswer, RequiredPermission as Need, TxnResult as TxnAnswer,
+};

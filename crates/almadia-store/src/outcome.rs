@@ -10,12 +10,12 @@ pub struct Outcome {
     /// The store's revision after the command.
     pub revision: Revision,
     /// The response for the client.
-    pub result: Result<Answer, Refusal>,
+    pub result: Result<CommandResponse, Refusal>,
 }
 
 /// The response to a command or to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CommandResponse {
     /// A value was stored.
     Put {
         /// The previous record, if it existed and was requested.
@@ -29,11 +29,11 @@ pub enum Answer {
         prev: Vec<Record>,
     },
     /// A transaction was executed.
-    Txn(TxnAnswer),
+    Txn(TxnResult),
     /// The compacted revision was moved.
     Compact,
     /// Keys were read.
-    Range(RangeAnswer),
+    Range(RangeResult),
     /// A lease was granted.
     LeaseGrant {
         /// The lease ID.
@@ -63,26 +63,26 @@ pub enum Answer {
 
 /// The response to a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TxnAnswer {
+pub struct TxnResult {
     /// Whether all compares succeeded.
     pub succeeded: bool,
     /// One response for each operation of the executed branch.
-    pub responses: Vec<OpAnswer>,
+    pub responses: Vec<OpResult>,
 }
 
 /// The response to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OpAnswer {
+pub struct OpResult {
     /// The revision in the response header: the one before the transaction until an operation writes, then the
     /// transaction's own. It is 0 for a nested transaction, which has an empty header.
     pub revision: Revision,
     /// The operation's response.
-    pub answer: Answer,
+    pub answer: CommandResponse,
 }
 
 /// The response to a range request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RangeAnswer {
+pub struct RangeResult {
     /// The records in the requested order. They may contain values even if the request asked only for keys: the encoder leaves them out.
     pub records: Vec<Record>,
     /// The number of keys in the range at that revision, before limit and filters.

@@ -5,7 +5,7 @@
 
 use crate::bounds::{Bounds, End};
 use crate::index::{EntryRef, Span, Version};
-use crate::outcome::{RangeAnswer, Refusal};
+use crate::outcome::{RangeResult, Refusal};
 use crate::record::Record;
 use crate::view::View;
 use almadia_command::planted::{Bug, planted};
@@ -17,7 +17,7 @@ use std::cmp::Ordering;
 const KEYS_PER_EVICTED_CHANGE: u64 = 16;
 
 /// The revision to read at; `None` is the current state, which inside a transaction includes its own writes.
-pub(crate) type At = Option<Revision>;
+pub(crate) type ReadRevision = Option<Revision>;
 
 /// Checks that apply to every range, in a transaction or not.
 pub(crate) fn check(range: &Range) -> Result<(), Refusal> {
@@ -29,7 +29,7 @@ pub(crate) fn check(range: &Range) -> Result<(), Refusal> {
 }
 
 /// The revision rule for a range outside a transaction: 0 and below mean the current state.
-pub(crate) fn standing_alone(view: &View, revision: i64) -> Result<At, Refusal> {
+pub(crate) fn standing_alone(view: &View, revision: i64) -> Result<ReadRevision, Refusal> {
     if revision <= 0 {
         Ok(None)
     } else {
@@ -39,7 +39,7 @@ pub(crate) fn standing_alone(view: &View, revision: i64) -> Result<At, Refusal> 
 
 /// The revision rule for a range in a transaction: only 0 means the current state. The revision that the transaction itself makes is in the
 /// future.
-pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<At, Refusal> {
+pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<ReadRevision, Refusal> {
     if revision == 0 {
         return Ok(None);
     }
@@ -60,7 +60,7 @@ pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<At, Refusal> 
 }
 
 /// Executes a validated range. The response may contain stubs. Only sorting by value loads records and can fail.
-pub(crate) fn range(view: &View, range: &Range, at: At) -> Result<RangeAnswer, Refusal> {
+pub(crate) fn range(view: &View, range: &Range, at: ReadRevision) -> Result<RangeResult, Refusal> {
     let bounds = Bounds::new(&range.key, &range.range_end);
     if bounds.end == End::Only {
         return Ok(one(view, range, at));
@@ -73,17 +73,17 @@ pub(crate) fn range(view: &View, range: &Range, at: At) -> Result<RangeAnswer, R
     } else {
         select(view, range, span, at)?
     };
-    Ok(RangeAnswer { records, count, more })
+    Ok(RangeResult { records, count, more })
 }
 
 /// Executes a validated range without counting the keys.
-pub(crate) fn range_uncounted(view: &View, range: &Range, at: At) -> Result<RangeAnswer, Refusal> {
+pub(crate) fn range_uncounted(view: &View, range: &Range, at: ReadRevision) -> Result<RangeResult, Refusal> {
     let bounds = Bounds::new(&range.key, &range.range_end);
     if bounds.end == End::Only {
         return Ok(one(view, range, at));
     }
     let (records, more) = select(view, range, view.index.span(bounds), at)?;
-    Ok(RangeAnswer {
+    Ok(RangeResult {
         records,
         count: 0,
         more,
@@ -152,12 +152,12 @@ fn answered(range: &Range, record: Cow<'_, Record>) -> Record {
 }
 
 /// Reads a single key, which needs no limit and no order.
-fn one(view: &View, range: &Range, at: At) -> RangeAnswer {
+fn one(view: &View, range: &Range, at: ReadRevision) -> RangeResult {
     let seen = view.index.get(&range.key).and_then(|entry| entry.at(at));
     let count = i64::from(seen.is_some());
     let shown = seen.filter(|record| !range.count_only && passes(range, record));
     let records = shown.into_iter().map(|record| answered(range, record)).collect();
-    RangeAnswer {
+    RangeResult {
         records,
         count,
         more: false,
@@ -165,7 +165,12 @@ fn one(view: &View, range: &Range, at: At) -> RangeAnswer {
 }
 
 /// Returns the records for the response, and whether there are more.
-fn select<'a>(view: &'a View, range: &Range, span: Span, at: At) -> Result<(Vec<Record>, bool), Refusal> {
+fn select<'a>(
+    view: &'a View,
+    range: &Range,
+    span: Span,
+    at: ReadRevision,
+) -> Result<(Vec<Record>, bool), Refusal> {
     let limit = limit_of(range);
     let see = |entry: EntryRef<'a>| entry.at(at).filter(|record| passes(range, record));
     let answered = |record| answered(range, record);
@@ -287,7 +292,7 @@ fn filters(range: &Range) -> bool {
 /// At an old revision it either visits the range, or starts from the current count and visits each change since then that created or
 /// deleted a key in the range, whichever is less. So reading a long list in pages, at a recent revision, does not visit the whole list for
 /// each page.
-fn count(view: &View, bounds: Bounds<'_>, span: Span, at: At) -> u64 {
+fn count(view: &View, bounds: Bounds<'_>, span: Span, at: ReadRevision) -> u64 {
     let now = span.inside;
     let Some(revision) = at else { return now.live };
     let recent = view.revlog.end()

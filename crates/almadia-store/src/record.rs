@@ -50,7 +50,7 @@ pub const KEY_BYTES_MAX: usize = (u32::MAX >> FLAG_BITS) as usize;
 /// hold the key and the modification revision only, as etcd's DELETE event does.
 ///
 /// A *stub* stands for an evicted record and has all of its fields but the value. Only the outcomes of a store with
-/// [`Paging`](crate::Paging) hold stubs, until [`View::load_answer`](crate::View::load_answer) replaces them.
+/// [`PagingBudget`](crate::PagingBudget) hold stubs, until [`View::load_answer`](crate::View::load_answer) replaces them.
 #[derive(Clone)]
 pub struct Record {
     inner: ThinArc<Header, u8>,

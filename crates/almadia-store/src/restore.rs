@@ -1,8 +1,8 @@
 //! Builds a store from the contents of a checkpoint or a snapshot.
 
 use crate::compaction::{self, Compaction};
-use crate::index::Holds;
-use crate::paging::{Paged, Pager};
+use crate::index::SweepFlags;
+use crate::paging::{EvictedRecords, Pager};
 use crate::record::{Position, Record};
 use crate::table::{self, Table, TableError};
 use crate::view::View;
@@ -134,7 +134,7 @@ impl Restorer {
             self.state.revision
         };
         self.state.released = self.state.released.max(evict_to);
-        self.state.paged = Some(Paged {
+        self.state.paged = Some(EvictedRecords {
             segments: pager.newest.load_full(),
             pager,
             evict_to,
@@ -173,7 +173,7 @@ impl Restorer {
         }
         if first <= state.compacted.max(state.released) {
             // No stub may stay in the index as if it were a record.
-            let visits = Holds::SUPERSEDED | Holds::VALUES.when(has_stubs);
+            let visits = SweepFlags::SUPERSEDED | SweepFlags::VALUES.when(has_stubs);
             self.compaction.sweep_history(state, visits, u64::MAX);
         }
         // The run has added values behind the sweep, so a sweep that ends here has not evicted all.

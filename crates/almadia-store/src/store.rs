@@ -2,7 +2,7 @@
 //!
 //! It waits for the disk only when a command needs an evicted value. Readers never wait for it.
 
-use crate::apply::{self, Heard};
+use crate::apply::{self, ResponseMode};
 use crate::cluster;
 use crate::compaction::{self, Compaction};
 use crate::journal::{Content, Membership};
@@ -139,7 +139,7 @@ impl Store {
             .is_ok()
     }
 
-    /// [`Store::apply`] if `is_awaited`, else [`Store::apply_unheard`], for a store with [`Paging`](crate::Paging). Pass the answer to
+    /// [`Store::apply`] if `is_awaited`, else [`Store::apply_unheard`], for a store with [`PagingBudget`](crate::PagingBudget). Pass the answer to
     /// [`View::load_answer`] before using its records. Before it revokes a very large lease, it publishes the earlier entries.
     ///
     /// # Errors
@@ -170,7 +170,7 @@ impl Store {
     }
 
     /// Like [`Store::try_apply`], for a whole entry. Its time and author are kept from [`ClusterVersion::HISTORY`] on.
-    /// A control command answers [`Answer::LeaseCheckpoint`](crate::Answer), or [`Refusal::EmptyOperation`] if the
+    /// A control command answers [`CommandResponse::LeaseCheckpoint`](crate::CommandResponse), or [`Refusal::EmptyOperation`] if the
     /// cluster version is too low for it.
     ///
     /// # Errors
@@ -204,7 +204,11 @@ impl Store {
         is_awaited: bool,
     ) -> Result<Outcome, Unreadable> {
         let command = entry.command;
-        let heard = if is_awaited { Heard::Yes } else { Heard::No };
+        let heard = if is_awaited {
+            ResponseMode::Yes
+        } else {
+            ResponseMode::No
+        };
         if let Some(Kind::LeaseRevoke(revoke)) = &command.kind
             && self.is_large_lease(LeaseId(revoke.id))
         {

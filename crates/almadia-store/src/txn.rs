@@ -4,7 +4,7 @@
 //! the chosen branches is rejected before the first write. An `Executor` does the puts and deletes.
 
 use crate::bounds::Bounds;
-use crate::outcome::{Answer, OpAnswer, RangeAnswer, Refusal, TxnAnswer};
+use crate::outcome::{CommandResponse, OpResult, RangeResult, Refusal, TxnResult};
 use crate::read;
 use crate::record::{KEY_BYTES_MAX, Record};
 use crate::view::View;
@@ -32,9 +32,9 @@ pub fn is_read_only(txn: &Txn) -> bool {
 pub(crate) trait Executor {
     /// Returns the revision for the next response header.
     fn revision(&self) -> Revision;
-    fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal>;
-    fn put(&mut self, put: &Put) -> Result<Answer, Refusal>;
-    fn delete(&mut self, delete: &DeleteRange) -> Result<Answer, Refusal>;
+    fn range(&self, range: &Range) -> Result<RangeResult, Refusal>;
+    fn put(&mut self, put: &Put) -> Result<CommandResponse, Refusal>;
+    fn delete(&mut self, delete: &DeleteRange) -> Result<CommandResponse, Refusal>;
 }
 
 /// For each transaction on the path, depth first: whether its compares succeeded.
@@ -167,7 +167,7 @@ fn check_put_in_txn(view: &View, put: &Put) -> Result<(), Refusal> {
 /// # Errors
 /// Only errors that [`decide`] cannot find: an executor that does not write, an unreadable value, or a put that keeps the value of a key which the transaction
 /// itself has deleted. The executor has then done a part of the operations.
-pub(crate) fn execute(txn: &Txn, path: &Path, executor: &mut impl Executor) -> Result<TxnAnswer, Refusal> {
+pub(crate) fn execute(txn: &Txn, path: &Path, executor: &mut impl Executor) -> Result<TxnResult, Refusal> {
     execute_next(txn, &mut path.taken.iter().copied(), executor)
 }
 
@@ -175,27 +175,27 @@ fn execute_next(
     txn: &Txn,
     taken: &mut impl Iterator<Item = bool>,
     executor: &mut impl Executor,
-) -> Result<TxnAnswer, Refusal> {
+) -> Result<TxnResult, Refusal> {
     let succeeded = taken
         .next()
         .expect("every transaction on the way has been decided");
     let mut responses = Vec::with_capacity(branch(txn, succeeded).len());
     for operation in branch(txn, succeeded) {
         let answer = match operation.kind.as_ref().ok_or(Refusal::EmptyOperation)? {
-            OperationKind::Range(range) => Answer::Range(executor.range(range)?),
+            OperationKind::Range(range) => CommandResponse::Range(executor.range(range)?),
             OperationKind::Put(put) => executor.put(put)?,
             OperationKind::DeleteRange(delete) => executor.delete(delete)?,
-            OperationKind::Txn(nested) => Answer::Txn(execute_next(nested, taken, executor)?),
+            OperationKind::Txn(nested) => CommandResponse::Txn(execute_next(nested, taken, executor)?),
         };
-        let nested = matches!(answer, Answer::Txn(_));
+        let nested = matches!(answer, CommandResponse::Txn(_));
         let revision = if nested { Revision(0) } else { executor.revision() };
-        responses.push(OpAnswer { revision, answer });
+        responses.push(OpResult { revision, answer });
     }
-    Ok(TxnAnswer { succeeded, responses })
+    Ok(TxnResult { succeeded, responses })
 }
 
 /// Executes a transaction that only reads.
-pub(crate) fn read(view: &View, txn: &Txn) -> Result<TxnAnswer, Refusal> {
+pub(crate) fn read(view: &View, txn: &Txn) -> Result<TxnResult, Refusal> {
     let path = decide(view, txn)?;
     execute(txn, &path, &mut Reader { view })
 }
@@ -209,16 +209,16 @@ impl Executor for Reader<'_> {
         self.view.revision
     }
 
-    fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
+    fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         let at = read::in_transaction(self.view, range.revision)?;
         read::range(self.view, range, at)
     }
 
-    fn put(&mut self, _: &Put) -> Result<Answer, Refusal> {
+    fn put(&mut self, _: &Put) -> Result<CommandResponse, Refusal> {
         Err(Refusal::NotReadOnly)
     }
 
-    fn delete(&mut self, _: &DeleteRange) -> Result<Answer, Refusal> {
+    fn delete(&mut self, _: &DeleteRange) -> Result<CommandResponse, Refusal> {
         Err(Refusal::NotReadOnly)
     }
 }

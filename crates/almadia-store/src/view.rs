@@ -4,15 +4,15 @@ use crate::alarm::AlarmTable;
 use crate::auth::AuthTable;
 use crate::bounds::Bounds;
 use crate::cluster::ClusterTable;
-use crate::compaction::{self, Swept};
+use crate::compaction::{self, SweptRevisions};
 use crate::downgrade::Downgrade;
 use crate::hash::{HistoryHash, Sealed};
 use crate::import::ImportTable;
 use crate::index::{Index, UsageChange};
 use crate::journal::Journal;
 use crate::lease::LeaseTable;
-use crate::outcome::{RangeAnswer, Refusal, TxnAnswer};
-use crate::paging::{Paged, Pinned};
+use crate::outcome::{RangeResult, Refusal, TxnResult};
+use crate::paging::{EvictedRecords, Pinned};
 use crate::quota::QuotaTable;
 use crate::read;
 use crate::record::{Position, Record, end_of};
@@ -44,12 +44,12 @@ pub struct View {
     pub(crate) revlog_bytes: u64,
     /// The revision log has every record after this revision. The others are compacted, or in the segments of `paged`.
     pub(crate) released: Revision,
-    pub(crate) swept: Swept,
+    pub(crate) swept: SweptRevisions,
     /// Encoded bytes of the versions that the index has dropped since the state was loaded, and the newest of them.
     pub(crate) dropped_bytes: u64,
     pub(crate) last_dropped: Position,
     /// `None` in a store that evicts nothing.
-    pub(crate) paged: Option<Paged>,
+    pub(crate) paged: Option<EvictedRecords>,
     pub(crate) pinned: Pinned,
     pub(crate) sizes: Sizes,
     pub(crate) leases: LeaseTable,
@@ -95,7 +95,7 @@ impl View {
             revlog: Sequence::default(),
             released: Revision(0),
             revlog_bytes: 0,
-            swept: Swept::default(),
+            swept: SweptRevisions::default(),
             dropped_bytes: 0,
             last_dropped: Position::default(),
             paged: None,
@@ -215,7 +215,7 @@ impl View {
     /// # Errors
     /// [`Refusal`] for an empty key, an unknown sort target, a revision that is compacted or in the future, and an evicted record that
     /// cannot be read.
-    pub fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
+    pub fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         read::check(range)?;
         let at = read::standing_alone(self, range.revision)?;
         let mut answer = read::range(self, range, at)?;
@@ -227,7 +227,7 @@ impl View {
     ///
     /// # Errors
     /// See [`View::range`].
-    pub fn range_uncounted(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
+    pub fn range_uncounted(&self, range: &Range) -> Result<RangeResult, Refusal> {
         read::check(range)?;
         let at = read::standing_alone(self, range.revision)?;
         let mut answer = read::range_uncounted(self, range, at)?;
@@ -239,7 +239,7 @@ impl View {
     ///
     /// # Errors
     /// As [`View::range`], for the chosen branch; [`Refusal::NotReadOnly`] when that branch writes.
-    pub fn read_txn(&self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
+    pub fn read_txn(&self, txn: &Txn) -> Result<TxnResult, Refusal> {
         let mut answer = txn::read(self, txn)?;
         self.load_txn(&mut answer)?;
         Ok(answer)

@@ -7,7 +7,7 @@ use almadia_consensus::{Lane, PeerAddress};
 use almadia_disk::{Disk, MemDisk, SplitDisk};
 use almadia_identity::{Identity, InitialMember};
 use almadia_member::node::{ForceNewCluster, Node, NodeError, NodeOptions, PeerIdentity, Random};
-use almadia_member::{Limits, Member, Standing, WallClock};
+use almadia_member::{LeaderState, Limits, Member, WallClock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -294,7 +294,7 @@ impl TestCluster {
                         .collect()
                 };
                 let newest = standings.iter().map(|standing| standing.term).max();
-                let leads = |standing: &&Standing| standing.leading && Some(standing.term) == newest;
+                let leads = |standing: &&LeaderState| standing.leading && Some(standing.term) == newest;
                 if let Some(leader) = standings.iter().find(leads).and_then(|standing| standing.leader) {
                     return leader;
                 }

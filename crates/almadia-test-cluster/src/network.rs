@@ -1,7 +1,7 @@
 //! Carries frames between members over in-memory pipes that can be delayed and broken.
 
 use almadia_command::MemberId;
-use almadia_consensus::{DialError, Dialing, FRAME_BYTES_MAX, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_consensus::{DialError, DialFuture, FRAME_BYTES_MAX, Lane, PeerAddress, PeerNetwork, Pipe};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -134,7 +134,7 @@ type Router = dyn Fn(&PeerAddress, Lane) -> Option<Route> + Send + Sync;
 struct Dialer(Network, Arc<Router>);
 
 impl PeerNetwork for Dialer {
-    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing {
+    fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture {
         let (network, router) = (self.0.clone(), self.1.clone());
         Box::pin(async move {
             if network.links().vanished.contains(&to.member) {

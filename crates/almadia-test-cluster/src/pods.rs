@@ -11,8 +11,8 @@ use almadia_disk::MemDisk;
 use almadia_identity::Identity;
 use almadia_member::Member;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
-use almadia_member::naming::Naming;
-use almadia_member::node::{Ending, Joining, Node, NodeOptions, PeerAcceptor, PeerIdentity, Random};
+use almadia_member::naming::MemberNamePattern;
+use almadia_member::node::{JoiningNode, Node, NodeOptions, PeerAcceptor, PeerIdentity, Random, StopReason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -42,7 +42,7 @@ struct PodProcess {
     process: JoinHandle<()>,
     /// The running member, and whether it has stopped accepting requests.
     serving: Option<(Member, watch::Receiver<bool>)>,
-    ending: Option<Ending>,
+    ending: Option<StopReason>,
 }
 
 type Shared = Arc<Mutex<ProcessTable>>;
@@ -75,7 +75,7 @@ pub struct Pods {
     network: Network,
     /// The volume of each pod, by ordinal.
     pub disks: BTreeMap<u32, MemDisk>,
-    naming: Naming,
+    naming: MemberNamePattern,
     founders: u32,
     target_size: watch::Sender<Option<u32>>,
     replica_count: watch::Sender<Option<u32>>,
@@ -91,7 +91,7 @@ impl Pods {
             table: Shared::default(),
             network: Network::default(),
             disks: BTreeMap::new(),
-            naming: Naming::new("m-0", "http://m-%d.pods:2380").unwrap(),
+            naming: MemberNamePattern::new("m-0", "http://m-%d.pods:2380").unwrap(),
             founders,
             target_size: watch::Sender::new(Some(founders)),
             replica_count: watch::Sender::new(Some(2)),
@@ -224,12 +224,12 @@ impl Pods {
     }
 
     /// Returns the exit reason of a process that has exited by itself.
-    pub fn ending(&self, run: ProcessId) -> Option<Ending> {
+    pub fn ending(&self, run: ProcessId) -> Option<StopReason> {
         lock(&self.table).runs.get(&run)?.ending.clone()
     }
 
     /// Waits for a process to exit by itself.
-    pub async fn end_of(&self, run: ProcessId) -> Ending {
+    pub async fn end_of(&self, run: ProcessId) -> StopReason {
         self.until("it has ended", |pods| pods.ending(run).is_some())
             .await;
         self.ending(run).expect("there is no way back")
@@ -334,7 +334,7 @@ fn replica_peer(ordinal: u32) -> InitialPeer {
 
 /// Runs a pod's process, which never receives a stop signal.
 async fn live(
-    joining: Joining,
+    joining: JoiningNode,
     run: ProcessId,
     table: Shared,
     target_size: watch::Receiver<Option<u32>>,

@@ -1,9 +1,9 @@
 //! Runs a member's file I/O in tasks on the current runtime.
 
-use almadia_consensus::{ApplyPace, KeeperHandle};
+use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_member::node::{LogEnd, StorageDriver};
-use almadia_store::Paging;
-use almadia_store::disk::Keeper;
+use almadia_store::PagingBudget;
+use almadia_store::disk::DiskStore;
 use almadia_wal::{Options, Wal, Writer};
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl SyncTime {
 /// A storage driver whose WAL task ends when it is dropped, as if the process had exited.
 #[derive(Default)]
 pub struct TestStorage {
-    paging: Option<Arc<Paging>>,
+    paging: Option<Arc<PagingBudget>>,
     sync_time: SyncTime,
     apply_pace: Option<ApplyPace>,
     log: JoinSet<()>,
@@ -59,7 +59,7 @@ impl TestStorage {
     }
 
     /// Creates a driver with a memory budget for the store.
-    pub fn paged(paging: Arc<Paging>) -> Self {
+    pub fn paged(paging: Arc<PagingBudget>) -> Self {
         Self {
             paging: Some(paging),
             ..Self::default()
@@ -68,7 +68,7 @@ impl TestStorage {
 }
 
 impl StorageDriver for TestStorage {
-    fn paging(&self) -> Option<Arc<Paging>> {
+    fn paging(&self) -> Option<Arc<PagingBudget>> {
         self.paging.clone()
     }
 
@@ -86,8 +86,8 @@ impl StorageDriver for TestStorage {
         Ok(())
     }
 
-    fn drive_store(&mut self, keeper: Keeper) -> io::Result<KeeperHandle> {
-        Ok(KeeperHandle::spawn_inline(keeper))
+    fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
+        Ok(StorageHandle::spawn_inline(keeper))
     }
 
     fn log_end(&mut self) -> LogEnd {

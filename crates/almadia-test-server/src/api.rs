@@ -4,7 +4,7 @@
 
 use crate::FakeBackend;
 use almadia_etcd::spans::Tracer;
-use almadia_etcd::{Config, Connection, Connections, Edge, Served, StartupStatus};
+use almadia_etcd::{ApiService, Config, Connection, Connections, ServedProtocols, StartupStatus};
 use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -17,17 +17,17 @@ use tonic::codegen::http::{Request, Response};
 
 /// The API layer as a tower service, without a transport.
 #[derive(Clone)]
-pub struct FakeApi(Edge<FakeBackend>);
+pub struct FakeApi(ApiService<FakeBackend>);
 
 impl FakeApi {
     /// Creates the service.
     #[inline(never)]
     pub fn new(backend: Arc<FakeBackend>, config: Config) -> Self {
-        Self(Edge::new(backend, config))
+        Self(ApiService::new(backend, config))
     }
 
     /// Restricts the service to the protocols of one listener.
-    pub fn serving(&self, served: Served) -> Self {
+    pub fn serving(&self, served: ServedProtocols) -> Self {
         Self(self.0.serving(served))
     }
 }

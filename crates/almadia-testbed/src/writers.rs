@@ -2,9 +2,9 @@
 //!
 //! A write of unknown outcome is stored as such and never counts as acknowledged.
 
-use almadia_client::cluster::{Cluster, Repeat, patient_request};
+use almadia_client::cluster::{Cluster, RetryPolicy, patient_request};
 use almadia_client::error::CommandError;
-use almadia_client::global::Global;
+use almadia_client::global::GlobalOptions;
 use almadia_client::tls::TlsArguments;
 use almadia_proto::etcdserverpb::PutRequest;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
@@ -14,13 +14,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+#[doc(hidden)]
+pub use self::AcknowledgedWrite as Acknowledged;
+
 /// Timeouts for one attempt, after which the outcome is unknown, and for the whole write.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 const WRITE_MAX: Duration = Duration::from_secs(10);
 
 /// An acknowledged write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acknowledged {
+pub struct AcknowledgedWrite {
     /// The written value.
     pub value: String,
     /// The revision of the write.
@@ -33,7 +36,7 @@ pub struct Acknowledged {
 #[derive(Debug, Default)]
 pub struct WriteHistory {
     /// The acknowledged writes, by key.
-    pub acknowledged: BTreeMap<String, Acknowledged>,
+    pub acknowledged: BTreeMap<String, AcknowledgedWrite>,
     /// Keys and values of writes whose outcome is unknown.
     pub unknown: BTreeMap<String, String>,
     /// Number of rejected writes, by reason.
@@ -73,7 +76,11 @@ impl Writers {
             // Each writer begins with another member, so that all of them serve.
             let mut endpoints = urls.to_vec();
             endpoints.rotate_left(writer % urls.len().max(1));
-            clusters.push(Cluster::new(&Global::of(endpoints, WRITE_MAX, tls.clone()))?);
+            clusters.push(Cluster::new(&GlobalOptions::of(
+                endpoints,
+                WRITE_MAX,
+                tls.clone(),
+            ))?);
         }
         Ok(Self::start_on(clusters, prefix))
     }
@@ -123,7 +130,7 @@ async fn write_until_stopped(
             ..PutRequest::default()
         };
         let answer = cluster
-            .call(Repeat::OnlyIfNotCarriedOut, |channel| {
+            .call(RetryPolicy::OnlyIfNotCarriedOut, |channel| {
                 let put = put.clone();
                 async move { KvClient::new(channel).put(patient_request(put)).await }
             })
@@ -139,7 +146,7 @@ async fn write_until_stopped(
                 last_revision = revision;
                 history.acknowledged.insert(
                     key,
-                    Acknowledged {
+                    AcknowledgedWrite {
                         value,
                         revision,
                         at: Instant::now(),
@@ -223,7 +230,7 @@ mod tests {
         let mut history = WriteHistory::default();
         for (number, at_ms) in [(1, 10), (2, 20), (3, 900), (4, 910)] {
             let at = start + Duration::from_millis(at_ms);
-            let acknowledged = Acknowledged {
+            let acknowledged = AcknowledgedWrite {
                 value: format!("v{number}"),
                 revision: number,
                 at,

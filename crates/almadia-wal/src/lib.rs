@@ -27,10 +27,10 @@ mod writer;
 
 pub use error::WalError;
 pub use options::{Counters, GroupStats, Observer, Options};
-pub use recover::{Recovered, RepairedBit, TornTail};
+pub use recover::{RecoveredLog, RepairedBit, TornTail};
 pub use segment_pool::SegmentPool;
 pub use thread::{WalThread, spawn_thread};
-pub use types::{Done, Entry, EntryKind, LogId, Vote};
+pub use types::{CompletionCallback, Entry, EntryKind, LogId, Vote};
 pub use wal::Wal;
 pub use writer::Writer;
 

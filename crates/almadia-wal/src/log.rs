@@ -12,7 +12,7 @@ use almadia_disk::Disk;
 use crate::positions::Positions;
 use crate::segment::{PreallocatedSegment, Segment};
 use crate::tail::Tail;
-use crate::types::{Done, Entry, LogId, LogMetadata, Vote};
+use crate::types::{CompletionCallback, Entry, LogId, LogMetadata, Vote};
 use crate::{Counters, WalError};
 
 /// After a group the writer waits this long for another one to carry the committed hint. Until then a hint does not wake it, which saves a
@@ -21,14 +21,14 @@ const HINT_DELAY: Duration = Duration::from_millis(1);
 
 /// A request that waits for the writer.
 pub(crate) enum WriteRequest {
-    Append(Vec<Entry>, Done),
-    Vote(Vote, Done),
-    Truncate(LogId, Done),
+    Append(Vec<Entry>, CompletionCallback),
+    Vote(Vote, CompletionCallback),
+    Truncate(LogId, CompletionCallback),
     Purge(LogId),
 }
 
 impl WriteRequest {
-    pub(crate) fn into_done(self) -> Option<Done> {
+    pub(crate) fn into_done(self) -> Option<CompletionCallback> {
         match self {
             WriteRequest::Append(_, done) | WriteRequest::Vote(_, done) | WriteRequest::Truncate(_, done) => {
                 Some(done)

@@ -9,7 +9,7 @@ use almadia_disk::Disk;
 use crate::commit_file;
 use crate::format::{FRAME_HEADER_BYTES, HEADER_BYTES, SegmentHeader};
 use crate::log::{LogState, SharedLog};
-use crate::recover::{self, Recovered};
+use crate::recover::{self, RecoveredLog};
 use crate::segment::{self, Segment};
 use crate::types::LogMetadata;
 use crate::writer::{self, SMALL_ITEM_BYTES, Writer};
@@ -18,7 +18,7 @@ use crate::{Options, WalError};
 pub(crate) fn open(
     disk: Arc<dyn Disk>,
     mut options: Options,
-) -> Result<(Arc<SharedLog>, Writer, Recovered), WalError> {
+) -> Result<(Arc<SharedLog>, Writer, RecoveredLog), WalError> {
     check(&options);
     let files = recover::list(&*disk, &options)?;
     let scan = recover::scan(&*disk, &files)?;
@@ -41,7 +41,7 @@ pub(crate) fn open(
     if let Some(committed) = commit_file::read(&*disk, &state) {
         state.metadata.commit(committed);
     }
-    let recovered = Recovered {
+    let recovered = RecoveredLog {
         vote: metadata.vote,
         committed: state.metadata.committed,
         purged: metadata.purged,

@@ -19,7 +19,7 @@ use crate::{Options, WalError};
 
 /// The contents of the log after opening.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// The last vote.
     pub vote: Option<Vote>,
     /// Lower bound on the commit index. It may be older than the last hint, but never newer.
@@ -36,7 +36,7 @@ pub struct Recovered {
     pub mended: Option<RepairedBit>,
 }
 
-impl Recovered {
+impl RecoveredLog {
     /// Whether the log was never used: no entry, no vote and no purge.
     pub fn is_blank(&self) -> bool {
         self.last.is_none() && self.vote.is_none()

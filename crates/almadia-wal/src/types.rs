@@ -9,7 +9,7 @@ use crate::WalError;
 
 /// Called once, when a call's effect is durable or has failed for good. Runs on the wal thread (on the caller's when the log has stopped or
 /// is closed): it must be cheap and must not wait for the log.
-pub type Done = Box<dyn FnOnce(Result<(), WalError>) + Send>;
+pub type CompletionCallback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// The kind of an entry. The discriminants are part of the on-disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

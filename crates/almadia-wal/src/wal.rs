@@ -13,9 +13,9 @@ use crate::log::{LogState, SharedLog, WriteRequest};
 use crate::open;
 use crate::positions::EntryRun;
 use crate::segment::Segment;
-use crate::types::{Done, Entry, LogId, Vote};
+use crate::types::{CompletionCallback, Entry, LogId, Vote};
 use crate::writer::Writer;
-use crate::{Counters, Options, Recovered, WalError};
+use crate::{Counters, Options, RecoveredLog, WalError};
 
 /// A handle of the log; clones are cheap. After the last one is dropped, the writer's thread completes the queue and ends.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ impl std::fmt::Debug for Wal {
 
 impl Wal {
     /// Opens the log in `wal/`, or makes a new one. Everything recovered is synced before this returns.
-    pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<(Wal, Writer, Recovered), WalError> {
+    pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<(Wal, Writer, RecoveredLog), WalError> {
         let (shared, writer, recovered) = open::open(disk, options)?;
         let wal = Wal {
             _close_on_drop: Arc::new(CloseOnDrop(Arc::clone(&shared))),
@@ -55,7 +55,7 @@ impl Wal {
 
     /// Appends entries: readable when this returns, durable when `done` reports success. They must follow the last one without a gap (an
     /// empty log that was never purged may begin anywhere): a gap is a bug and panics.
-    pub fn append(&self, entries: Vec<Entry>, done: Done) {
+    pub fn append(&self, entries: Vec<Entry>, done: CompletionCallback) {
         let mut state = self.shared.lock();
         if let Err(error) = state.check() {
             drop(state);
@@ -77,7 +77,7 @@ impl Wal {
     }
 
     /// Stores the vote of this member; the vote counts only after `done` reports that it is durable.
-    pub fn save_vote(&self, vote: Vote, done: Done) {
+    pub fn save_vote(&self, vote: Vote, done: CompletionCallback) {
         self.request(done, |state, done| {
             state.metadata.vote = Some(vote);
             WriteRequest::Vote(vote, done)
@@ -86,7 +86,7 @@ impl Wal {
 
     /// Drops the entries after `index`, which were never committed. 0 drops all. Truncating purged or committed entries is a bug and
     /// panics.
-    pub fn truncate_after(&self, index: LogIndex, done: Done) {
+    pub fn truncate_after(&self, index: LogIndex, done: CompletionCallback) {
         self.request(done, |state, done| {
             assert!(
                 index >= state.metadata.purged_index(),
@@ -113,7 +113,11 @@ impl Wal {
         });
     }
 
-    fn request(&self, done: Done, change: impl FnOnce(&mut LogState, Done) -> WriteRequest) {
+    fn request(
+        &self,
+        done: CompletionCallback,
+        change: impl FnOnce(&mut LogState, CompletionCallback) -> WriteRequest,
+    ) {
         let mut state = self.shared.lock();
         if let Err(error) = state.check() {
             drop(state);

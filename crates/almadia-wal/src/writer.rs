@@ -17,7 +17,7 @@ use crate::options::GroupStats;
 use crate::positions::{FramePosition, PositionChange};
 use crate::segment::{self, DIRECTORY, PreallocatedSegment, Segment};
 use crate::segment_pool::check_space;
-use crate::types::{Done, Entry, LogId, LogMetadata};
+use crate::types::{CompletionCallback, Entry, LogId, LogMetadata};
 use crate::{Observer, Options, WalError};
 
 /// Space for any item that is not an entry.
@@ -60,7 +60,7 @@ struct WriteGroup {
     effects: Vec<PositionChange>,
     truncations: usize,
     /// Callbacks of the calls in this group.
-    waiting: Vec<Done>,
+    waiting: Vec<CompletionCallback>,
     /// The frame's position, after it is written.
     position: Option<FramePosition>,
     is_open: bool,

@@ -78,14 +78,14 @@ fn visible_part(command: &Command) -> Command {
 mod tests {
     use super::*;
     use crate::commands::ClientCommand;
-    use almadia_client::global::Global;
+    use almadia_client::global::GlobalOptions;
     use clap::Parser;
 
     #[derive(Parser)]
     #[command(name = "almadia")]
     struct Program {
         #[command(flatten)]
-        _global: Global,
+        _global: GlobalOptions,
         #[command(subcommand)]
         _command: ClientCommand,
     }

@@ -47,7 +47,7 @@ Examples:
 )]
 struct Program {
     #[command(flatten)]
-    global: global::Global,
+    global: global::GlobalOptions,
     #[command(flatten)]
     login: login::LoginArguments,
     /// Authenticate with this JWT instead of a user name and password.
@@ -70,7 +70,7 @@ struct Program {
 #[command(mut_arg("timeout", |flag| flag.value_parser(almadia_client::read::duration)))]
 struct Etcdutl {
     #[command(flatten)]
-    global: global::Global,
+    global: global::GlobalOptions,
     #[command(subcommand)]
     command: etcdutl::EtcdutlCommand,
 }

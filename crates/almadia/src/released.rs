@@ -48,7 +48,9 @@ pub mod demo {
 
     /// Writers, and the history of their writes.
     pub mod writer {
-        pub use almadia_testbed::writers::{Acknowledged, WriteHistory as Journal, Writers};
+        pub use almadia_testbed::writers::{
+            AcknowledgedWrite as Acknowledged, WriteHistory as Journal, Writers,
+        };
     }
 
     /// Functions that poll members until a condition holds.

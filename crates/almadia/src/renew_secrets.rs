@@ -5,7 +5,7 @@ use std::time::Duration;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::foreground::Foreground;
 use almadia_client::output::print;
-use almadia_net::tls::issue::{Purpose, Wish};
+use almadia_net::tls::issue::{CertificateParams, Purpose};
 use almadia_server::tls::secrets;
 
 /// The arguments of `almadia renew-secrets`.
@@ -51,7 +51,7 @@ pub fn run(arguments: Arguments) -> Result<u8, CommandError> {
         for (part, purpose, name, hosts) in wanted {
             let (secret, wish) = (
                 secret(part)?,
-                Wish {
+                CertificateParams {
                     name,
                     hosts,
                     purpose,

@@ -9,7 +9,7 @@ use std::fmt;
 use almadia_client::error::CommandError;
 
 use super::name::{Chunk, Mark, NAME_PREFIX, Position, Snapshot, Timeline};
-use crate::place::Place;
+use crate::place::BackupLocation;
 use crate::point::format_point;
 
 /// The objects of an archive, each kind sorted by timeline and then by position.
@@ -58,7 +58,7 @@ pub struct Hole {
 
 impl Catalog {
     /// Lists the folder of an archive.
-    pub async fn load(folder: &Place) -> Result<Self, CommandError> {
+    pub async fn load(folder: &BackupLocation) -> Result<Self, CommandError> {
         Ok(Self::of(folder.files(NAME_PREFIX).await?))
     }
 

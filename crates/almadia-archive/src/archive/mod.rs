@@ -37,14 +37,14 @@ pub use self::format::{Query, Records, encode as encode_chunk};
 pub use self::leases::{ASSUMED_TTL_SECONDS, is_placeholder, placeholder};
 pub use self::name::{Chunk, Mark, Position, Snapshot, Timeline, Witness};
 use self::object::ReadError;
-pub use self::replay::Restored;
+pub use self::replay::RestoreSummary;
 pub use self::resolve::{Scope, Target};
 pub use self::retention::expired;
 use self::timelines::Route;
 pub use self::timelines::Transition;
-pub use self::walk::{Walked, Window};
+pub use self::walk::{WalkItem, Window};
 use crate::encryption::{Identities, IdentityArguments};
-use crate::place::Place;
+use crate::place::BackupLocation;
 
 /// The folder of a backup location that has the archive. `backup create --keep` never looks into it.
 pub const FOLDER: &str = "archive";
@@ -52,7 +52,7 @@ pub const FOLDER: &str = "archive";
 /// An archive that is open for reading. Displays as its backup location.
 pub struct Archive {
     location: String,
-    folder: Place,
+    folder: BackupLocation,
     identities: Identities,
     /// The catalog, excluding the objects in `unusable`.
     catalog: RefCell<Rc<Catalog>>,
@@ -67,12 +67,15 @@ impl Archive {
         identity: &IdentityArguments,
         retry_for: Duration,
     ) -> Result<Self, CommandError> {
-        let place = Place::open(location, retry_for)?;
+        let place = BackupLocation::open(location, retry_for)?;
         Self::find(&place, identity).await?.ok_or_else(|| absent(&place))
     }
 
     /// Opens the archive of a backup location, or returns `None` if it has none.
-    pub async fn find(place: &Place, identity: &IdentityArguments) -> Result<Option<Self>, CommandError> {
+    pub async fn find(
+        place: &BackupLocation,
+        identity: &IdentityArguments,
+    ) -> Result<Option<Self>, CommandError> {
         let (folder, identities) = (place.subfolder(FOLDER), identity.load()?);
         let mut catalog = Catalog::load(&folder).await?;
         // A listing is not atomic: it can miss both a merged chunk and the chunks that it replaces.
@@ -254,7 +257,7 @@ impl fmt::Display for Archive {
 }
 
 /// The error for a location without an archive.
-pub fn absent(place: &Place) -> CommandError {
+pub fn absent(place: &BackupLocation) -> CommandError {
     CommandError::failed(format!(
         "no archive found at {place}; specify the location that 'almadia backup follow' writes to"
     ))

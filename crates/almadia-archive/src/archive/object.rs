@@ -7,7 +7,7 @@ use almadia_client::error::CommandError;
 use bytes::Bytes;
 
 use crate::encryption::{Identities, UnlockError};
-use crate::place::Place;
+use crate::place::BackupLocation;
 
 /// age encrypts frames of this size, and appends a tag to each.
 const FRAME_BYTES: u64 = 64 << 10;
@@ -31,15 +31,15 @@ pub(crate) enum ReadError {
 
 /// An object that is open for reading.
 pub(super) struct Object<'a> {
-    place: &'a Place,
+    place: &'a BackupLocation,
     name: String,
-    fetched: Fetched,
+    fetched: FetchedParts,
     /// For an encrypted object, the keys and the offset of the first frame.
     encryption: Option<(&'a Identities, u64)>,
 }
 
 /// The fetched parts of an object, readable like a file.
-struct Fetched {
+struct FetchedParts {
     bytes: u64,
     /// The fetched parts with their offsets. The first is the start of the object.
     parts: Vec<(u64, Bytes)>,
@@ -76,7 +76,7 @@ impl ReadError {
 impl<'a> Object<'a> {
     /// Fetches the front of an object of this size. It is encrypted if there are `identities`.
     pub(super) async fn open(
-        place: &'a Place,
+        place: &'a BackupLocation,
         name: String,
         bytes: u64,
         identities: Option<&'a Identities>,
@@ -87,7 +87,7 @@ impl<'a> Object<'a> {
         let mut object = Self {
             place,
             name,
-            fetched: Fetched {
+            fetched: FetchedParts {
                 bytes,
                 parts: Vec::new(),
                 offset: 0,
@@ -152,7 +152,7 @@ impl<'a> Object<'a> {
     }
 }
 
-impl Read for Fetched {
+impl Read for FetchedParts {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.offset >= self.bytes {
             return Ok(0);
@@ -167,7 +167,7 @@ impl Read for Fetched {
     }
 }
 
-impl Seek for Fetched {
+impl Seek for FetchedParts {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let offset = match to {
             SeekFrom::Start(offset) => Some(offset),

@@ -8,8 +8,8 @@ use almadia_client::error::CommandError;
 use almadia_client::snapshot::restore::{self, RestoreArguments};
 use almadia_command::Revision;
 use almadia_proto::almadia_v1::RevisionChanges;
-use almadia_store::disk::{self, KeeperError, Options, ReplayTarget, Replayed};
-use almadia_store::{Paging, Provenance, Record, View};
+use almadia_store::disk::{self, Options, ReplayTarget, ReplayedChange, StorageError};
+use almadia_store::{PagingBudget, Provenance, Record, View};
 use bytes::Bytes;
 use prost::Message;
 use serde_json::Value;
@@ -33,11 +33,11 @@ const BATCH_BYTES: usize = 1 << 20;
 const VALUES_BYTES_MAX: u64 = 8 << 20;
 
 /// Changes for the store; `None` after the last ones.
-type Batch = Option<Vec<Replayed>>;
+type Batch = Option<Vec<ReplayedChange>>;
 
 /// Describes the data that is missing from a restored state.
 #[non_exhaustive]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The prefixes that were not archived.
     pub excluded: Vec<Bytes>,
     /// The lease events between the snapshot and the point that were not archived.
@@ -51,7 +51,7 @@ impl Archive {
         point: Point,
         arguments: &RestoreArguments,
         scratch: &Path,
-    ) -> Result<(Value, Restored), CommandError> {
+    ) -> Result<(Value, RestoreSummary), CommandError> {
         self.around_damage(async || {
             let directory = &arguments.data_dir;
             if directory.exists() {
@@ -66,7 +66,7 @@ impl Archive {
         .await
     }
 
-    async fn plan_restore(&self, point: Point) -> Result<(Route, Restored), CommandError> {
+    async fn plan_restore(&self, point: Point) -> Result<(Route, RestoreSummary), CommandError> {
         let mut route = self
             .catalog()
             .stable_route(point)
@@ -79,7 +79,7 @@ impl Archive {
         let excluded = self.excluded_on(&route).await?;
         Ok((
             route,
-            Restored {
+            RestoreSummary {
                 excluded,
                 dropped_events,
             },
@@ -102,7 +102,7 @@ impl Archive {
         &self,
         route: &Route,
         point: Point,
-        restored: &Restored,
+        restored: &RestoreSummary,
         arguments: &RestoreArguments,
         scratch: &Path,
     ) -> Result<Value, ReadError> {
@@ -134,7 +134,7 @@ impl Archive {
         for (from, to) in &route.legs {
             let mut changes = self.changes(*from, *to, &query);
             while let Some(item) = changes.next().await? {
-                bytes += size_of::<Replayed>() + add_item(&mut batch, item, repair.as_mut())?;
+                bytes += size_of::<ReplayedChange>() + add_item(&mut batch, item, repair.as_mut())?;
                 if bytes >= BATCH_BYTES {
                     bytes = 0;
                     if tx.send(Some(std::mem::take(&mut batch))).await.is_err() {
@@ -146,7 +146,7 @@ impl Archive {
         let grants = repair
             .into_iter()
             .flat_map(|repair| repair.finish(point.revision));
-        batch.extend(grants.map(Replayed::Event));
+        batch.extend(grants.map(ReplayedChange::Event));
         for last in [Some(batch), None] {
             let _ = tx.send(last).await;
         }
@@ -156,7 +156,7 @@ impl Archive {
 
 /// Returns the name from which the IDs are derived, along with the revision and the flags. Members compare state
 /// hashes, so the name includes the snapshot exactly when that affects the state.
-fn state_name(point: Point, base: Snapshot, tables: &View, restored: &Restored) -> String {
+fn state_name(point: Point, base: Snapshot, tables: &View, restored: &RestoreSummary) -> String {
     let (timeline, start) = (point.timeline, base.mark.position);
     let mut name = format!(
         "{} {} {} {} {}",
@@ -179,7 +179,7 @@ fn state_name(point: Point, base: Snapshot, tables: &View, restored: &Restored) 
 
 /// Adds an item to the batch and returns its size.
 fn add_item(
-    batch: &mut Vec<Replayed>,
+    batch: &mut Vec<ReplayedChange>,
     item: Item,
     repair: Option<&mut LeaseRepair>,
 ) -> Result<usize, CommandError> {
@@ -194,15 +194,15 @@ fn add_item(
         }
         Item::Event(event) => {
             match repair {
-                Some(repair) => batch.extend(repair.repair(&event).into_iter().map(Replayed::Event)),
-                None => batch.push(Replayed::Event(Bytes::copy_from_slice(&event.payload))),
+                Some(repair) => batch.extend(repair.repair(&event).into_iter().map(ReplayedChange::Event)),
+                None => batch.push(ReplayedChange::Event(Bytes::copy_from_slice(&event.payload))),
             }
             Ok(event.payload.len())
         }
     }
 }
 
-fn replayed(revision: RevisionChanges) -> Result<Replayed, CommandError> {
+fn replayed(revision: RevisionChanges) -> Result<ReplayedChange, CommandError> {
     let author = revision.author.map(|author| author.encode_to_vec());
     let provenance = Provenance::new(revision.time_ms, author.unwrap_or_default().into());
     let changes = revision.changes.into_iter();
@@ -213,7 +213,7 @@ fn replayed(revision: RevisionChanges) -> Result<Replayed, CommandError> {
             revision.revision
         ))
     })?;
-    Ok(Replayed::Revision(provenance, records))
+    Ok(ReplayedChange::Revision(provenance, records))
 }
 
 fn write(
@@ -229,7 +229,7 @@ fn write(
     });
     let mut damage = None;
     let report = restore::run_with(arguments, target.revision, state_name, |disk, beginning| {
-        let snapshot = snapshot.paged(Paging::eager(VALUES_BYTES_MAX));
+        let snapshot = snapshot.paged(PagingBudget::eager(VALUES_BYTES_MAX));
         let store = snapshot.replay(
             disk,
             Options::default(),
@@ -237,7 +237,7 @@ fn write(
             target,
             batches.flatten(),
         );
-        if let Err(error @ KeeperError::Damaged(_)) = &store {
+        if let Err(error @ StorageError::Damaged(_)) = &store {
             damage = Some(ReadError::damaged(error));
         }
         store

@@ -28,7 +28,7 @@ pub struct Window {
 
 /// An element of a walk.
 #[derive(Debug)]
-pub enum Walked {
+pub enum WalkItem {
     /// The next items follow this point without a gap.
     Start(Point),
     /// A revision or an event.
@@ -55,7 +55,7 @@ pub struct Walk<'a> {
     reached: Option<Point>,
     /// The changes after `reached`, and the point at which to continue after them.
     reading: Option<(Changes<'a>, Point)>,
-    pending: VecDeque<Walked>,
+    pending: VecDeque<WalkItem>,
 }
 
 impl Archive {
@@ -95,7 +95,7 @@ impl Archive {
         Ok(Walk {
             pending: missed
                 .filter_map(|timeline| self.incompleteness(timeline))
-                .map(Walked::Missing)
+                .map(WalkItem::Missing)
                 .collect(),
             newest: restorable.max_by_key(|timeline| listed.recency(*timeline)),
             planned: self.catalog(),
@@ -123,7 +123,7 @@ impl Archive {
 
 impl Walk<'_> {
     /// The next element; `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Walked>, CommandError> {
+    pub async fn next(&mut self) -> Result<Option<WalkItem>, CommandError> {
         while self.pending.is_empty() && !self.branches.is_empty() {
             if self.reading.is_none() {
                 self.planned = self.archive.catalog();
@@ -153,26 +153,27 @@ impl Walk<'_> {
             Item::Revision(part) => (reached.revision, reached.time_ms) = (part.revision, part.time_ms),
             Item::Event(event) => (reached.revision, reached.sequence) = (event.revision, event.sequence),
         }
-        self.pending.push_back(Walked::Item(item));
+        self.pending.push_back(WalkItem::Item(item));
         Ok(())
     }
 
     async fn open_span(&mut self) -> Result<(), CommandError> {
-        self.pending.extend(self.branches[0].0.take().map(Walked::Branch));
+        self.pending
+            .extend(self.branches[0].0.take().map(WalkItem::Branch));
         let Some((first, last)) = next_span(&self.archive.intervals(), &self.branches[0].1, self.reached)
         else {
             return self.close_branch();
         };
         if let Some(before) = self.reached.replace(first) {
             self.pending
-                .extend(self.missing(before, first).map(Walked::Missing));
+                .extend(self.missing(before, first).map(WalkItem::Missing));
         }
         if !self.window.overlaps(first, last) {
             self.reached = Some(last);
             return Ok(());
         }
         let (from, to) = self.narrow(first, last).await?;
-        self.pending.push_back(Walked::Start(from));
+        self.pending.push_back(WalkItem::Start(from));
         self.reached = Some(from);
         self.reading = Some((self.archive.changes(from, to, self.query), last));
         Ok(())
@@ -188,7 +189,7 @@ impl Walk<'_> {
             if self.newest.is_some_and(|newest| ranks.contains_key(&newest)) {
                 return Err(self.archive.lost(end));
             }
-            self.pending.push_back(Walked::Missing(notice));
+            self.pending.push_back(WalkItem::Missing(notice));
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use almadia_archive::archive::{self, Chunk};
 use almadia_archive::encryption::{RecipientArguments, Recipients};
-use almadia_archive::place::Place;
+use almadia_archive::place::BackupLocation;
 use almadia_archive::point::{Target, format_time, parse_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
@@ -35,7 +35,7 @@ use tokio::time::{sleep, timeout};
 use self::feed::Feed;
 use self::monitor::Monitor;
 use self::source::Source;
-use self::timeline::Ended;
+use self::timeline::EndedTimeline;
 use self::writer::Writer;
 use crate::download::DownloadArguments;
 
@@ -93,7 +93,7 @@ struct Job<'a> {
     source: Source,
     /// The backup location, for messages.
     location: String,
-    folder: Place,
+    folder: BackupLocation,
     download: DownloadArguments,
     recipients: Recipients,
     /// The excluded prefixes, sorted, with none a prefix of another.
@@ -145,7 +145,7 @@ pub(crate) async fn run(arguments: &Arguments, cluster: &Cluster) -> Result<Repo
 
 impl<'a> Job<'a> {
     fn new(arguments: &Arguments, cluster: &'a Cluster) -> Result<Self, CommandError> {
-        let place = Place::open(&arguments.place, REQUEST_RETRY_MAX)?;
+        let place = BackupLocation::open(&arguments.place, REQUEST_RETRY_MAX)?;
         let mut excluded = arguments.exclude.clone();
         excluded.sort_unstable();
         excluded.dedup_by(|later, earlier| later.starts_with(earlier));
@@ -192,13 +192,13 @@ impl<'a> Job<'a> {
     }
 
     /// Stores changes until the timeline cannot be continued, or with `None` until a signal arrives.
-    async fn extend(&self, progress: &Progress, stop: &watch::Sender<bool>) -> Option<Ended> {
+    async fn extend(&self, progress: &Progress, stop: &watch::Sender<bool>) -> Option<EndedTimeline> {
         let head = *progress.stored.borrow();
         let (mut feed, queue) = Feed::after(self, progress);
         // The queue closes when the feed is dropped.
         let reading = async move {
             tokio::select! {
-                reason = feed.follow() => return Some(Ended { timeline: head.timeline, reason }),
+                reason = feed.follow() => return Some(EndedTimeline { timeline: head.timeline, reason }),
                 () = wait_until_true(stop) => {}
             }
             if !matches!(timeout(STOP_STEP_MAX, feed.catch_up()).await, Ok(Ok(()))) {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use almadia_archive::archive::{Mark, Position, Witness};
-use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, request};
+use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, RetryPolicy, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::without_origin;
 use almadia_proto::almadia_v1::history_client::HistoryClient;
@@ -250,7 +250,7 @@ impl Source {
             let mut client = HistoryClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
             client.changes(request(message.clone())).await
         };
-        let responses = cluster.call(Repeat::Freely, call).await?.into_inner();
+        let responses = cluster.call(RetryPolicy::Freely, call).await?.into_inner();
         Ok(ChangeStream {
             cluster,
             cluster_id,
@@ -303,7 +303,7 @@ pub(super) async fn status(cluster: &Cluster) -> Result<RevisionAtResponse, Comm
         let message = request(RevisionAtRequest::default());
         HistoryClient::new(connection).revision_at(message).await
     };
-    Ok(cluster.call(Repeat::Freely, call).await?.into_inner())
+    Ok(cluster.call(RetryPolicy::Freely, call).await?.into_inner())
 }
 
 /// Moves a mark and its witness past a response. Neither goes back: a resumed stream repeats an unfinished revision.

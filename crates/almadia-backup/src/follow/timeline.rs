@@ -23,7 +23,7 @@ const STORE_REFUSALS: [&str; 4] = [
 ];
 
 /// A timeline that this job could not continue.
-pub(super) struct Ended {
+pub(super) struct EndedTimeline {
     pub timeline: Timeline,
     pub reason: String,
 }
@@ -36,7 +36,7 @@ enum OpenError {
 }
 
 /// Waits for the cluster and the location. At the job's start, a wrong bucket, password or permission is an error.
-pub(super) async fn open(job: &Job<'_>, ended: Option<&Ended>) -> Result<Progress, CommandError> {
+pub(super) async fn open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result<Progress, CommandError> {
     loop {
         match try_open(job, ended).await {
             Ok(progress) => return Ok(progress),
@@ -51,7 +51,7 @@ pub(super) async fn open(job: &Job<'_>, ended: Option<&Ended>) -> Result<Progres
     }
 }
 
-async fn try_open(job: &Job<'_>, ended: Option<&Ended>) -> Result<Progress, OpenError> {
+async fn try_open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result<Progress, OpenError> {
     let failed = |operation| move |error| OpenError::Failed(operation, error);
     let catalog = Catalog::load(&job.folder)
         .await

@@ -28,7 +28,7 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of deletions per round, so that snapshots are not delayed.
 const DELETIONS_MAX: usize = 1000;
 
-struct Upkeep<'a> {
+struct ArchiveMaintenance<'a> {
     job: &'a Job<'a>,
     progress: &'a Progress,
     /// The chunks that were covered at the last listing. Waiting a round lets readers finish with them.
@@ -39,7 +39,7 @@ struct Upkeep<'a> {
 
 pub(super) async fn run(job: &Job<'_>, progress: &Progress) -> Infallible {
     let interval = Duration::from_millis(job.snapshot_interval_ms / 4).clamp(RETRY_PAUSE, ROUND_MAX);
-    let mut upkeep = Upkeep {
+    let mut upkeep = ArchiveMaintenance {
         job,
         progress,
         covered: BTreeSet::new(),
@@ -67,7 +67,7 @@ pub(super) async fn delete_covered(job: &Job<'_>) -> Result<(), CommandError> {
     delete(job, covered.iter().map(Chunk::name)).await
 }
 
-impl Upkeep<'_> {
+impl ArchiveMaintenance<'_> {
     async fn round(&mut self) -> Result<(), CommandError> {
         let job = self.job;
         // Before the listing, which therefore has it.

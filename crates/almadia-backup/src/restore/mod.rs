@@ -15,7 +15,7 @@ use std::time::Duration;
 use almadia_archive::archive::{self, Archive, Point, Scope, Target};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::IdentityArguments;
-use almadia_archive::place::{self, Place};
+use almadia_archive::place::{self, BackupLocation};
 use almadia_archive::point::PointArguments;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, tell};
@@ -79,13 +79,18 @@ pub(crate) async fn run(arguments: &Arguments, retry_for: Duration) -> Result<Re
         }
         _ => {
             let directory = destination::resolve(&directory)?;
-            restore_place(&Place::open(&snapshot.file, retry_for)?, arguments, &directory).await
+            restore_place(
+                &BackupLocation::open(&snapshot.file, retry_for)?,
+                arguments,
+                &directory,
+            )
+            .await
         }
     }
 }
 
 async fn restore_place(
-    place: &Place,
+    place: &BackupLocation,
     arguments: &Arguments,
     directory: &Path,
 ) -> Result<Report, CommandError> {
@@ -111,7 +116,7 @@ async fn restore_place(
 
 /// The point of the archive to restore; `None` if no point is requested, and a single backup is the newest state.
 async fn choose_point(
-    place: &Place,
+    place: &BackupLocation,
     arguments: &Arguments,
     scope: Scope,
 ) -> Result<Option<(Archive, Point)>, CommandError> {

@@ -1,7 +1,7 @@
 //! Reports which cluster a restore created, and what the restored state omits.
 
 use almadia_archive::archive::{
-    ASSUMED_TTL_SECONDS, Archive, Item, Point, Query, Restored, Timeline, Walked, Window,
+    ASSUMED_TTL_SECONDS, Archive, Item, Point, Query, RestoreSummary, Timeline, WalkItem, Window,
 };
 use almadia_archive::point::format_time;
 use almadia_client::error::CommandError;
@@ -56,7 +56,7 @@ pub(super) async fn add_point(
     report: &mut Report,
     archive: &Archive,
     point: Point,
-    restored: &Restored,
+    restored: &RestoreSummary,
     bump: u64,
 ) {
     let excluded = Vec::from_iter(restored.excluded.iter().map(|prefix| escaped(prefix)));
@@ -90,7 +90,7 @@ pub(super) async fn add_point(
     report.json["warnings"] = warnings.into();
 }
 
-fn warnings(archive: &Archive, point: Point, restored: &Restored, bump: u64) -> Vec<String> {
+fn warnings(archive: &Archive, point: Point, restored: &RestoreSummary, bump: u64) -> Vec<String> {
     let catalog = archive.catalog();
     let own = catalog
         .chunks
@@ -129,10 +129,10 @@ impl LaterChanges {
             .await?;
         while let Some(walked) = walk.next().await? {
             match walked {
-                Walked::Start(start) => is_own = start.timeline == point.timeline,
-                Walked::Missing(why) => self.unread = Some(why),
+                WalkItem::Start(start) => is_own = start.timeline == point.timeline,
+                WalkItem::Missing(why) => self.unread = Some(why),
                 // A restored cluster uses sequence numbers again.
-                Walked::Item(Item::Event(event))
+                WalkItem::Item(Item::Event(event))
                     if event.kind() == EventKind::Auth
                         && (event.sequence > point.sequence || !is_own && event.time_ms > point.time_ms) =>
                 {

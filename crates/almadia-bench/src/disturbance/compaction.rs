@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::{Course, Disturber, Done};
+use super::{DisturbanceDriver, DisturbanceResult, DisturbanceRun};
 use almadia_client::error::CommandError;
 
 /// Compacts all old revisions.
@@ -17,20 +17,20 @@ impl Compaction {
     }
 }
 
-impl Disturber for Compaction {
-    fn prepare(&mut self, course: &Course<'_>) -> Result<(), CommandError> {
+impl DisturbanceDriver for Compaction {
+    fn prepare(&mut self, course: &DisturbanceRun<'_>) -> Result<(), CommandError> {
         course.write_history(self.revisions)
     }
 
-    fn disturb(&mut self, course: &Course<'_>) -> Result<Done, CommandError> {
+    fn disturb(&mut self, course: &DisturbanceRun<'_>) -> Result<DisturbanceResult, CommandError> {
         let until = Instant::now() + course.done_max;
         let compacted = async {
             let revision = course.target.revision().await?;
             course.target.compact(revision, course.done_max).await
         };
         match course.foreground.block_on(compacted) {
-            Ok(()) => Ok(Done::now()),
-            Err(_) if Instant::now() >= until => Ok(Done::given_up()),
+            Ok(()) => Ok(DisturbanceResult::now()),
+            Err(_) if Instant::now() >= until => Ok(DisturbanceResult::given_up()),
             Err(error) => Err(error),
         }
     }

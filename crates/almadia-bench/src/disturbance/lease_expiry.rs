@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Course, Disturber, Done};
+use super::{DisturbanceDriver, DisturbanceResult, DisturbanceRun};
 use crate::slice::complete;
 use crate::target::Target;
 use crate::workload::leases::{Action, LEASED_PREFIX, LEASED_PREFIX_END, Pass};
@@ -47,8 +47,8 @@ impl LeaseExpiry {
     }
 }
 
-impl Disturber for LeaseExpiry {
-    fn prepare(&mut self, course: &Course<'_>) -> Result<(), CommandError> {
+impl DisturbanceDriver for LeaseExpiry {
+    fn prepare(&mut self, course: &DisturbanceRun<'_>) -> Result<(), CommandError> {
         tell(format_args!(
             "{}: granting {} leases",
             course.target.name,
@@ -93,15 +93,15 @@ impl Disturber for LeaseExpiry {
         self.due_at
     }
 
-    fn disturb(&mut self, course: &Course<'_>) -> Result<Done, CommandError> {
+    fn disturb(&mut self, course: &DisturbanceRun<'_>) -> Result<DisturbanceResult, CommandError> {
         let until = Instant::now() + course.done_max;
         loop {
             let keys = course.target.count((LEASED_PREFIX, LEASED_PREFIX_END));
             if course.foreground.block_on(keys)? == 0 {
-                return Ok(Done::now());
+                return Ok(DisturbanceResult::now());
             }
             if Instant::now() >= until {
-                return Ok(Done::given_up());
+                return Ok(DisturbanceResult::given_up());
             }
             std::thread::sleep(LOOK);
         }

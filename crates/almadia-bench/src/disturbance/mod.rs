@@ -1,6 +1,6 @@
 //! Measures how much a disturbance delays writes.
 //!
-//! A `Disturber` sets up, then clients write continuously. After a baseline period, the disturbance runs to completion.
+//! A `DisturbanceDriver` sets up, then clients write continuously. After a baseline period, the disturbance runs to completion.
 //! Calls are split into those before and during the disturbance. Only the clients' puts are measured; errors that the
 //! disturber detects are listed separately.
 
@@ -21,8 +21,8 @@ use super::flags::SingleFlags;
 use super::slice::{Sample, complete, sample_at};
 use super::target::Target;
 use super::workload::Spec;
-use super::workload::plain::Plain;
-use super::workload::preload::{Limited, UntilStopped};
+use super::workload::plain::SimpleWorkload;
+use super::workload::preload::{LimitedWorkload, UntilStopped};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Address;
@@ -57,7 +57,7 @@ impl Disturbance {
     }
 
     /// The disturber for one cluster and all rounds. `seed` differs from run to run.
-    pub fn of(self, flags: &SingleFlags, seed: u64) -> Box<dyn Disturber> {
+    pub fn of(self, flags: &SingleFlags, seed: u64) -> Box<dyn DisturbanceDriver> {
         match self {
             Self::Compaction => Box::new(compaction::Compaction::new(flags.revisions)),
             Self::LeaseExpiry => {
@@ -70,15 +70,15 @@ impl Disturbance {
 }
 
 /// Disturbs one cluster.
-pub trait Disturber {
+pub trait DisturbanceDriver {
     /// Performs setup before the writes begin.
-    fn prepare(&mut self, course: &Course<'_>) -> Result<(), CommandError>;
+    fn prepare(&mut self, course: &DisturbanceRun<'_>) -> Result<(), CommandError>;
     /// The start time, if `prepare` has fixed it.
     fn begins_at(&self) -> Option<Instant> {
         None
     }
     /// Runs the disturbance to completion.
-    fn disturb(&mut self, course: &Course<'_>) -> Result<Done, CommandError>;
+    fn disturb(&mut self, course: &DisturbanceRun<'_>) -> Result<DisturbanceResult, CommandError>;
     /// Removes the data that the disturber created, after the last round.
     fn clean_up(&mut self, _target: &Target, _places: &[Address]) -> Result<(), CommandError> {
         Ok(())
@@ -87,7 +87,7 @@ pub trait Disturber {
 
 /// The result of a disturbance.
 #[derive(Debug)]
-pub struct Done {
+pub struct DisturbanceResult {
     /// The end time.
     pub at: Instant,
     /// Whether the disturbance completed, as opposed to being abandoned.
@@ -96,7 +96,7 @@ pub struct Done {
     pub failures: BTreeMap<String, u64>,
 }
 
-impl Done {
+impl DisturbanceResult {
     /// Returns a result for a disturbance that just completed without errors.
     fn now() -> Self {
         Self {
@@ -116,7 +116,7 @@ impl Done {
 }
 
 /// The parameters of one disturbance run against one cluster.
-pub struct Course<'a> {
+pub struct DisturbanceRun<'a> {
     /// The cluster under test.
     pub target: &'a Target,
     /// The runtime for calls to the cluster.
@@ -140,16 +140,16 @@ pub struct Course<'a> {
 }
 
 /// CPU time samples at the phase boundaries, and the result of the disturbance.
-struct Marks {
+struct PhaseSamples {
     quiet: Sample,
     disturbed: Sample,
     end: Sample,
-    done: Done,
+    done: DisturbanceResult,
 }
 
-impl Course<'_> {
+impl DisturbanceRun<'_> {
     /// Runs the setup, the baseline measurement and the disturbance.
-    pub fn run(&self, disturber: &mut dyn Disturber) -> Result<Outcome, CommandError> {
+    pub fn run(&self, disturber: &mut dyn DisturbanceDriver) -> Result<Outcome, CommandError> {
         disturber.prepare(self)?;
         let from = Instant::now();
         let plan = Plan {
@@ -175,14 +175,14 @@ impl Course<'_> {
         })
     }
 
-    fn observe(&self, disturber: &mut dyn Disturber) -> Result<Marks, CommandError> {
+    fn observe(&self, disturber: &mut dyn DisturbanceDriver) -> Result<PhaseSamples, CommandError> {
         let from = Instant::now() + self.warm_up;
         let quiet = sample_at(from, self.target)?;
         let begin = disturber.begins_at().unwrap_or(from + self.duration);
         let disturbed = sample_at(begin, self.target)?;
         let done = disturber.disturb(self)?;
         let end = sample_at(done.at.max(disturbed.at + DISTURBED_MIN), self.target)?;
-        Ok(Marks {
+        Ok(PhaseSamples {
             quiet,
             disturbed,
             end,
@@ -196,7 +196,7 @@ impl Course<'_> {
             "{}: writing {revisions} revisions",
             self.target.name
         ));
-        let mut puts = Limited::new(self.puts(HISTORY_CLIENTS), revisions);
+        let mut puts = LimitedWorkload::new(self.puts(HISTORY_CLIENTS), revisions);
         let load = complete(&mut puts, self.target, &self.places, HISTORY_CLIENTS);
         match load.failures.iter().next() {
             None => Ok(()),
@@ -207,8 +207,8 @@ impl Course<'_> {
         }
     }
 
-    fn puts(&self, clients: usize) -> Plain {
-        Plain::new(self.spec.clone(), 0, clients, self.seed)
+    fn puts(&self, clients: usize) -> SimpleWorkload {
+        SimpleWorkload::new(self.spec.clone(), 0, clients, self.seed)
     }
 }
 
@@ -243,7 +243,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    fn of(load: &Load, marks: &Marks) -> Self {
+    fn of(load: &Load, marks: &PhaseSamples) -> Self {
         let moments = [marks.quiet.at, marks.disturbed.at, marks.end.at];
         let [mut before, mut during] = split(&load.calls, moments);
         before.server_cpu = used(&marks.quiet, &marks.disturbed);
@@ -350,11 +350,11 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let outcome = |is_complete| {
-            let marks = Marks {
+            let marks = PhaseSamples {
                 quiet: Sample::idle(at(0)),
                 disturbed: Sample::idle(at(10)),
                 end: Sample::idle(at(50)),
-                done: Done {
+                done: DisturbanceResult {
                     at: at(30),
                     is_complete,
                     failures: BTreeMap::new(),

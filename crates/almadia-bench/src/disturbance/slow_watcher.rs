@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Course, Disturber, Done};
-use crate::watchers::{self, Board, Expected, Watching};
+use super::{DisturbanceDriver, DisturbanceResult, DisturbanceRun};
+use crate::watchers::{self, Expected, SharedWatchState, WatchOptions};
 use crate::workload::{KEY_PREFIX, KEY_PREFIX_END};
 use almadia_client::error::CommandError;
 
@@ -27,22 +27,22 @@ impl SlowWatcher {
     }
 }
 
-impl Disturber for SlowWatcher {
-    fn prepare(&mut self, course: &Course<'_>) -> Result<(), CommandError> {
+impl DisturbanceDriver for SlowWatcher {
+    fn prepare(&mut self, course: &DisturbanceRun<'_>) -> Result<(), CommandError> {
         self.start_revision = course.foreground.block_on(course.target.revision())? + 1;
         course.write_history(self.behind)
     }
 
-    fn disturb(&mut self, course: &Course<'_>) -> Result<Done, CommandError> {
+    fn disturb(&mut self, course: &DisturbanceRun<'_>) -> Result<DisturbanceResult, CommandError> {
         let newest = course.foreground.block_on(course.target.revision())?;
-        let watching = Watching {
+        let watching = WatchOptions {
             watchers: 1,
             per_stream: 1,
             ranges: vec![(KEY_PREFIX, KEY_PREFIX_END)],
             start_revision: self.start_revision,
             as_kubernetes: false,
         };
-        let board = Board::default();
+        let board = SharedWatchState::default();
         let (token, places) = (course.target.token(), &course.places[..1]);
         std::thread::scope(|scope| {
             let listening =
@@ -53,9 +53,9 @@ impl Disturber for SlowWatcher {
             }
             let is_given_up = board.reached() < newest && !board.is_broken();
             let mut done = if is_given_up {
-                Done::given_up()
+                DisturbanceResult::given_up()
             } else {
-                Done::now()
+                DisturbanceResult::now()
             };
             let expected = match is_given_up {
                 true => Expected::Nothing,

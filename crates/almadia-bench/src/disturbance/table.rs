@@ -27,7 +27,7 @@ const FIGURES: [(&str, &str); FIGURES_COUNT] = [
     ("generator µs/put", "generator_cpu_us_per_put"),
 ];
 
-type Figures = [Option<f64>; FIGURES_COUNT];
+type MetricValues = [Option<f64>; FIGURES_COUNT];
 
 /// The results of one disturbance.
 pub struct Cell {
@@ -35,12 +35,12 @@ pub struct Cell {
     clients: usize,
     sides: Vec<Side>,
     /// The first cluster's metrics divided by the second's, if two are compared.
-    ratios: Option<Figures>,
+    ratios: Option<MetricValues>,
 }
 
 struct Side {
     name: String,
-    figures: Figures,
+    figures: MetricValues,
     failures: BTreeMap<String, u64>,
     is_wrong: bool,
 }
@@ -48,14 +48,14 @@ struct Side {
 impl Cell {
     /// Aggregates all rounds of each cluster into medians, and medians of the ratios between paired rounds.
     pub fn new(name: String, clients: usize, outcomes: Vec<(String, Vec<Outcome>)>) -> Self {
-        let each: Vec<Vec<Figures>> = outcomes
+        let each: Vec<Vec<MetricValues>> = outcomes
             .iter()
             .map(|(_, rounds)| rounds.iter().map(figures).collect())
             .collect();
         let ratios = match &each[..] {
             [subject, reference] => {
                 let pairs = subject.iter().zip(reference);
-                let ratios: Vec<Figures> = pairs.map(|(a, b)| over(a, b)).collect();
+                let ratios: Vec<MetricValues> = pairs.map(|(a, b)| over(a, b)).collect();
                 Some(medians(&ratios))
             }
             _ => None,
@@ -79,7 +79,7 @@ impl Cell {
 }
 
 impl Side {
-    fn new(name: String, rounds: &[Outcome], figures: Figures) -> Self {
+    fn new(name: String, rounds: &[Outcome], figures: MetricValues) -> Self {
         let mut failures = BTreeMap::new();
         for (reason, count) in rounds.iter().flat_map(|round| &round.failures) {
             *failures.entry(reason.clone()).or_default() += count;
@@ -93,7 +93,7 @@ impl Side {
     }
 }
 
-fn figures(outcome: &Outcome) -> Figures {
+fn figures(outcome: &Outcome) -> MetricValues {
     let both = |figure: &dyn Fn(&Phase) -> Option<f64>| [&outcome.before, &outcome.during].map(figure);
     let quantile = |quantile: f64| {
         move |phase: &Phase| {
@@ -124,11 +124,11 @@ fn figures(outcome: &Outcome) -> Figures {
     ]
 }
 
-fn over(a: &Figures, b: &Figures) -> Figures {
+fn over(a: &MetricValues, b: &MetricValues) -> MetricValues {
     std::array::from_fn(|at| ratio(a[at], b[at]))
 }
 
-fn medians(each: &[Figures]) -> Figures {
+fn medians(each: &[MetricValues]) -> MetricValues {
     std::array::from_fn(|at| median(each.iter().filter_map(|figures| figures[at])))
 }
 
@@ -163,7 +163,13 @@ pub fn table(cells: &[Cell]) -> String {
     markdown(&header, &rows)
 }
 
-fn row(front: [String; 2], side: &str, figures: &Figures, is_ratio: bool, failed: String) -> Vec<String> {
+fn row(
+    front: [String; 2],
+    side: &str,
+    figures: &MetricValues,
+    is_ratio: bool,
+    failed: String,
+) -> Vec<String> {
     let shown = figures.map(|figure| figure.map_or("–".to_owned(), |figure| number(figure, is_ratio)));
     let mut row = front.to_vec();
     row.push(side.to_owned());
@@ -205,7 +211,7 @@ pub fn json(cells: &[Cell]) -> Value {
     cells.iter().map(of_cell).collect()
 }
 
-fn figures_json(figures: &Figures) -> Value {
+fn figures_json(figures: &MetricValues) -> Value {
     let named = FIGURES.iter().zip(figures);
     let map: Map<String, Value> = named
         .map(|((_, name), figure)| ((*name).to_owned(), json!(figure)))

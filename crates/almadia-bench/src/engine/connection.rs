@@ -10,6 +10,9 @@ use super::frame::{self, FrameHeader};
 use super::hpack::{self, Trailers};
 use super::method::{Method, OpenStream, Style, split_message};
 
+#[doc(hidden)]
+pub use self::CallEvent as Finished;
+
 /// Our receive window: as wide as HTTP/2 allows.
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
 /// The window both sides start with (RFC 9113, section 6.9.2).
@@ -36,7 +39,7 @@ pub enum ConnectionError {
 
 /// A finished call, or a message on a stream that stays open.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Finished {
+pub struct CallEvent {
     /// The number given to `start`.
     pub client: usize,
     /// The reason for a failure, which ends the stream. `None` if the call succeeded or a message arrived.
@@ -74,7 +77,7 @@ pub struct Connection {
     open: Vec<Option<OpenStream>>,
     known_blocks: Vec<(Vec<u8>, Option<String>)>,
     partial_block: Option<(FrameHeader, Vec<u8>)>,
-    finished: Vec<Finished>,
+    finished: Vec<CallEvent>,
 }
 
 impl Connection {
@@ -150,7 +153,7 @@ impl Connection {
         } else {
             open.is_awaited = false;
             let failure = Some("the server's flow-control window for the stream is exhausted".to_owned());
-            self.finished.push(Finished { client, failure });
+            self.finished.push(CallEvent { client, failure });
         }
     }
 
@@ -185,7 +188,7 @@ impl Connection {
     }
 
     /// Moves the newly finished calls to `into`.
-    pub fn take_finished(&mut self, into: &mut Vec<Finished>) {
+    pub fn take_finished(&mut self, into: &mut Vec<CallEvent>) {
         into.append(&mut self.finished);
     }
 
@@ -357,7 +360,7 @@ impl Connection {
         if open.is_awaited && split_message(&self.bodies[client]).is_some() {
             open.is_awaited = false;
             let failure = None;
-            self.finished.push(Finished { client, failure });
+            self.finished.push(CallEvent { client, failure });
         }
     }
 
@@ -445,13 +448,13 @@ impl Connection {
             self.streams_base += 2;
         }
         let Some(open) = self.open[client].take() else {
-            self.finished.push(Finished { client, failure });
+            self.finished.push(CallEvent { client, failure });
             return;
         };
         // Between two calls no client waits on an exchange: the next call opens a new stream.
         if open.is_awaited || open.style == Style::Subscription {
             let failure = failure.or_else(|| Some("the server ended the stream".to_owned()));
-            self.finished.push(Finished { client, failure });
+            self.finished.push(CallEvent { client, failure });
         }
     }
 }

@@ -28,7 +28,7 @@ fn trailers(status: &str) -> Vec<u8> {
     block
 }
 
-fn finished(connection: &mut Connection) -> Vec<Finished> {
+fn finished(connection: &mut Connection) -> Vec<CallEvent> {
     let mut finished = Vec::new();
     connection.take_finished(&mut finished);
     finished
@@ -76,7 +76,7 @@ fn out_of_order_responses_reach_their_clients() {
     let used = connection.receive(&bytes[..half]).expect("valid");
     assert_eq!(
         finished(&mut connection),
-        [Finished {
+        [CallEvent {
             client: 1,
             failure: None
         }]
@@ -87,7 +87,7 @@ fn out_of_order_responses_reach_their_clients() {
     );
     assert_eq!(
         finished(&mut connection),
-        [Finished {
+        [CallEvent {
             client: 0,
             failure: None
         }]
@@ -111,7 +111,7 @@ fn errors_are_reported_with_status_code() {
     connection.receive(&bytes).expect("valid");
     assert_eq!(
         finished(&mut connection),
-        [Finished {
+        [CallEvent {
             client: 0,
             failure: Some("gRPC code 14: ".into())
         }]
@@ -207,7 +207,7 @@ fn exchange_reuses_its_stream() {
         write_frame(&mut bytes, frame::DATA, 0, 1, &answer[3..]);
         connection.receive(&bytes).expect("valid");
         let failure = None;
-        assert_eq!(finished(&mut connection), [Finished { client: 0, failure }]);
+        assert_eq!(finished(&mut connection), [CallEvent { client: 0, failure }]);
         assert_eq!(
             (connection.answer(0), connection.waiting_clients().count()),
             (&[round][..], 0)

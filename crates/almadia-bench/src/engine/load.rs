@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::connection::Finished;
+use super::connection::CallEvent;
 use super::method::Method;
 use super::socket::{Socket, SocketError, wait};
 use crate::workload::values::Random;
@@ -189,7 +189,7 @@ struct Runner<'a> {
     next_link: usize,
     is_exhausted: bool,
     message: Vec<u8>,
-    finished: Vec<Finished>,
+    finished: Vec<CallEvent>,
     load: Load,
 }
 
@@ -360,7 +360,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn note(&mut self, at: usize, finished: &Finished, now: Instant) {
+    fn note(&mut self, at: usize, finished: &CallEvent, now: Instant) {
         let count = self.links.len();
         let link = &mut self.links[at];
         link.free.push_back((finished.client, now));

@@ -55,12 +55,12 @@ pub struct Socket {
 #[derive(Debug)]
 enum Wire {
     Plain(TcpStream),
-    Tls(Box<Secured>),
+    Tls(Box<TlsSocket>),
 }
 
 /// A socket with TLS.
 #[derive(Debug)]
-struct Secured {
+struct TlsSocket {
     /// Buffered, because rustls reads only 4 KiB at a time.
     stream: BufReader<TcpStream>,
     session: rustls::ClientConnection,
@@ -200,7 +200,7 @@ fn connect_one(resolved: &SocketAddr, address: &Address) -> std::io::Result<Wire
     Ok(wire)
 }
 
-fn shake_hands(mut stream: TcpStream, address: &Address) -> std::io::Result<Secured> {
+fn shake_hands(mut stream: TcpStream, address: &Address) -> std::io::Result<TlsSocket> {
     let connector = address
         .security
         .connector()
@@ -219,7 +219,7 @@ fn shake_hands(mut stream: TcpStream, address: &Address) -> std::io::Result<Secu
         })?;
     }
     let stream = BufReader::with_capacity(READ_BYTES / 2, stream);
-    Ok(Secured { stream, session })
+    Ok(TlsSocket { stream, session })
 }
 
 impl Wire {
@@ -259,7 +259,7 @@ impl Wire {
     }
 }
 
-impl Secured {
+impl TlsSocket {
     fn push(&mut self) -> std::io::Result<()> {
         while self.session.wants_write() {
             match self.session.write_tls(self.stream.get_mut()) {

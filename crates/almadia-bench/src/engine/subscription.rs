@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::connection::Finished;
+use super::connection::CallEvent;
 use super::method::Method;
 use super::socket::{Socket, SocketError, wait};
 use almadia_client::global::Address;
@@ -103,12 +103,12 @@ impl Line {
         }
     }
 
-    fn read(&mut self, finished: &mut Vec<Finished>, subscriber: &mut dyn Subscriber) {
+    fn read(&mut self, finished: &mut Vec<CallEvent>, subscriber: &mut dyn Subscriber) {
         let Some(socket) = &mut self.socket else { return };
         let outcome = socket.read();
         let now = Instant::now();
         socket.connection().take_finished(finished);
-        for Finished { client, failure } in finished.drain(..) {
+        for CallEvent { client, failure } in finished.drain(..) {
             let stream = self.streams[client];
             socket
                 .connection()

@@ -18,7 +18,7 @@ mod watch;
 
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
-use almadia_client::global::Global;
+use almadia_client::global::GlobalOptions;
 use almadia_client::login::LoginArguments;
 use almadia_client::output::Report;
 
@@ -29,7 +29,7 @@ use crate::target::Target;
 /// Runs the benchmark, prints the timeline meanwhile, and returns the summary.
 pub fn run(
     arguments: &KubernetesArguments,
-    global: &Global,
+    global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
     let foreground = Foreground::new()?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::dialer::{Dialer, Probe, is_unauthenticated};
 use super::requests::Request;
-use crate::engine::connection::Finished;
+use crate::engine::connection::CallEvent;
 use crate::engine::method::Method;
 use crate::engine::socket::Socket;
 use crate::target::Target;
@@ -22,7 +22,7 @@ pub struct ConnectionPool {
     last_used: usize,
     message_bytes_max: usize,
     next_timeout_check: Duration,
-    finished: Vec<Finished>,
+    finished: Vec<CallEvent>,
 }
 
 struct Endpoint {
@@ -142,7 +142,7 @@ impl ConnectionPool {
         };
         endpoint.failure = socket.read().err().map(|error| error.to_string());
         socket.connection().take_finished(&mut self.finished);
-        for Finished {
+        for CallEvent {
             client: slot,
             failure,
         } in self.finished.drain(..)

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::output::tell;
@@ -196,7 +196,7 @@ impl BlockingClient {
                 success: batch.map(&mut put).collect(),
                 ..TxnRequest::default()
             };
-            self.retry(|| self.cluster.ask(Repeat::Freely, txn.clone(), KvClient::txn))?;
+            self.retry(|| self.cluster.ask(RetryPolicy::Freely, txn.clone(), KvClient::txn))?;
         }
         Ok(count)
     }
@@ -234,7 +234,10 @@ impl BlockingClient {
     }
 
     fn range(&self, request: &RangeRequest) -> Result<RangeResponse, CommandError> {
-        let response = self.retry(|| self.cluster.ask(Repeat::Freely, request.clone(), KvClient::range))?;
+        let response = self.retry(|| {
+            self.cluster
+                .ask(RetryPolicy::Freely, request.clone(), KvClient::range)
+        })?;
         Ok(response.into_inner())
     }
 

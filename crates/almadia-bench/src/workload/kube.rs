@@ -6,7 +6,7 @@
 
 use std::time::Instant;
 
-use super::plain::{Pending as Read, Plain, judge_read};
+use super::plain::{Pending as Read, SimpleWorkload, judge_read};
 use super::{Calls, KEY_PREFIX, KEY_PREFIX_END, Spec, key};
 use crate::engine::load::{Verdict, Workload};
 use crate::engine::method::Method;
@@ -32,7 +32,7 @@ const UPDATES: u64 = 35;
 
 /// The calls of all clients of a thread.
 pub struct Kube {
-    plain: Plain,
+    plain: SimpleWorkload,
     first_client: usize,
     clients: Vec<Client>,
     /// Acknowledged writes to objects and to events.
@@ -68,7 +68,7 @@ impl Kube {
             events: [0; EVENTS_EACH],
         };
         Self {
-            plain: Plain::new(spec, first_client, clients, seed),
+            plain: SimpleWorkload::new(spec, first_client, clients, seed),
             first_client,
             clients: vec![client; clients],
             written: [RevisionDigest::default(); 2],
@@ -83,7 +83,7 @@ impl Kube {
     }
 
     fn new_value(&mut self, began: Instant) {
-        let Plain {
+        let SimpleWorkload {
             spec, random, value, ..
         } = &mut self.plain;
         spec.stamped_value(random, began, value);

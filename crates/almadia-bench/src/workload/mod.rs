@@ -68,7 +68,7 @@ pub fn calls(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Box<
     match spec.kind {
         Kind::Kube => Box::new(kube::Kube::new(spec, first_client, clients, seed)),
         Kind::Keepalive => Box::new(leases::Keepalives::new(clients)),
-        _ => Box::new(plain::Plain::new(spec, first_client, clients, seed)),
+        _ => Box::new(plain::SimpleWorkload::new(spec, first_client, clients, seed)),
     }
 }
 

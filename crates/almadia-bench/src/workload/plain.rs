@@ -26,7 +26,7 @@ pub(super) enum Pending {
 }
 
 /// Calls of one kind for all clients of a thread.
-pub struct Plain {
+pub struct SimpleWorkload {
     pub(super) spec: Spec,
     pub(super) random: Random,
     /// The first client of this thread, so that no two threads swap the same key.
@@ -40,7 +40,7 @@ pub struct Plain {
     written: RevisionDigest,
 }
 
-impl Plain {
+impl SimpleWorkload {
     /// Creates the workload for `clients` clients, numbered from `first_client`.
     pub fn new(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Self {
         assert!(spec.keys > 0, "there is at least one key");
@@ -142,7 +142,7 @@ impl Plain {
     }
 }
 
-impl Workload for Plain {
+impl Workload for SimpleWorkload {
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         let pending = match self.spec.kind {
             Kind::Put => self.put(message),
@@ -208,7 +208,7 @@ pub(super) fn judge_read(pairs_min: u64, answer: &[u8]) -> Verdict {
     }
 }
 
-impl Calls for Plain {
+impl Calls for SimpleWorkload {
     fn written(&self) -> Vec<RevisionDigest> {
         vec![self.written]
     }
@@ -237,7 +237,7 @@ mod tests {
             }
             .encode_to_vec()
         };
-        let mut calls = Plain::new(test_spec(Kind::Txn, 10), 0, 1, 1);
+        let mut calls = SimpleWorkload::new(test_spec(Kind::Txn, 10), 0, 1, 1);
         let (mut message, now) = (Vec::new(), Instant::now());
         assert_eq!(calls.request(0, now, &mut message), Some(message::PUT));
         assert_eq!(calls.answer(0, &answer(7, false)), Verdict::Prepared);
@@ -256,7 +256,7 @@ mod tests {
     fn watched_puts_are_timestamped_and_recorded() {
         let spec = test_spec(Kind::Watch, 10);
         let began = spec.stamps_from + Duration::from_nanos(12_345);
-        let mut calls = Plain::new(spec, 0, 1, 1);
+        let mut calls = SimpleWorkload::new(spec, 0, 1, 1);
         let mut message = Vec::new();
         assert_eq!(calls.request(0, began, &mut message), Some(message::PUT));
         let put = PutRequest::decode(&message[..]).expect("valid");

@@ -71,12 +71,12 @@ impl Workload for Preload {
 }
 
 /// A workload that ends after a number of calls.
-pub struct Limited<W> {
+pub struct LimitedWorkload<W> {
     calls: W,
     left: u64,
 }
 
-impl<W> Limited<W> {
+impl<W> LimitedWorkload<W> {
     /// Limits a workload to `calls_max` calls.
     pub fn new(calls: W, calls_max: u64) -> Self {
         let left = calls_max;
@@ -84,7 +84,7 @@ impl<W> Limited<W> {
     }
 }
 
-impl<W: Workload> Workload for Limited<W> {
+impl<W: Workload> Workload for LimitedWorkload<W> {
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         self.left = self.left.checked_sub(1)?;
         self.calls.request(client, began, message)
@@ -131,7 +131,7 @@ impl<W: Workload> Workload for UntilStopped<'_, W> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{kind::Kind, plain::Plain, test_spec};
+    use super::super::{kind::Kind, plain::SimpleWorkload, test_spec};
     use super::*;
     use almadia_proto::etcdserverpb::TxnRequest;
     use almadia_proto::etcdserverpb::request_op::Request;
@@ -157,12 +157,12 @@ mod tests {
 
     #[test]
     fn bounded_workloads_terminate() {
-        let calls = || Plain::new(test_spec(Kind::Put, 10), 0, 1, 1);
+        let calls = || SimpleWorkload::new(test_spec(Kind::Put, 10), 0, 1, 1);
         let count = |workload: &mut dyn Workload| {
             let is_call = |_: &usize| workload.request(0, Instant::now(), &mut Vec::new()).is_some();
             (0..100).take_while(is_call).count()
         };
-        assert_eq!(count(&mut Limited::new(calls(), 7)), 7);
+        assert_eq!(count(&mut LimitedWorkload::new(calls(), 7)), 7);
         let stop = AtomicBool::new(false);
         let mut stoppable = UntilStopped::new(calls(), &stop);
         assert_eq!(count(&mut stoppable), 100);

@@ -12,7 +12,7 @@ use prost::Message;
 
 /// A response to print in one of etcdctl's formats.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum PrintableResponse {
     /// The response to a put.
     Put(PutResponse),
     /// Keys with their values.
@@ -34,7 +34,7 @@ pub enum Answer {
     /// All leases.
     Leases(LeaseLeasesResponse),
     /// The member list, possibly after a change.
-    Members(MembersAnswer),
+    Members(MembersResponse),
     /// The status of each endpoint.
     Statuses(Vec<(String, StatusResponse)>),
     /// The health of each endpoint.
@@ -73,7 +73,7 @@ pub enum Answer {
 
 /// The response to a member command.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct MembersAnswer {
+pub struct MembersResponse {
     /// The plain text; empty for the list itself.
     pub text: String,
     /// The message's header.
@@ -106,7 +106,7 @@ impl Health {
     }
 }
 
-impl Answer {
+impl PrintableResponse {
     /// A successful change.
     pub fn done(text: String, header: Option<ResponseHeader>) -> Self {
         let version = String::new();
@@ -149,7 +149,7 @@ impl Answer {
     }
 }
 
-impl MembersAnswer {
+impl MembersResponse {
     fn encode(&self) -> Vec<u8> {
         let (header, members) = (self.header, self.members.clone());
         match &self.member {

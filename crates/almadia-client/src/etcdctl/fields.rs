@@ -11,7 +11,7 @@ use almadia_proto::etcdserverpb::{
 };
 use almadia_proto::mvccpb::KeyValue;
 
-use super::answer::{Answer, Health};
+use super::answer::{Health, PrintableResponse};
 use super::go::{duration, quoted};
 use crate::text::alarm_name;
 
@@ -21,17 +21,17 @@ struct Fields {
 }
 
 /// Formats a response.
-pub fn render(answer: &Answer, hex: bool) -> String {
+pub fn render(answer: &PrintableResponse, hex: bool) -> String {
     let mut fields = Fields {
         text: String::new(),
         hex,
     };
     match answer {
-        Answer::Put(answer) => fields.put(answer),
-        Answer::Get(answer) | Answer::Values(answer) => fields.range(answer),
-        Answer::Del(answer) => fields.deleted(answer),
-        Answer::Txn(answer) => fields.transaction(answer),
-        Answer::Watch(answer) => {
+        PrintableResponse::Put(answer) => fields.put(answer),
+        PrintableResponse::Get(answer) | PrintableResponse::Values(answer) => fields.range(answer),
+        PrintableResponse::Del(answer) => fields.deleted(answer),
+        PrintableResponse::Txn(answer) => fields.transaction(answer),
+        PrintableResponse::Watch(answer) => {
             fields.header(answer.header);
             for event in &answer.events {
                 fields.add("Type", if event.r#type == 0 { "PUT" } else { "DELETE" });
@@ -39,41 +39,41 @@ pub fn render(answer: &Answer, hex: bool) -> String {
                 event.kv.iter().for_each(|pair| fields.pair("", pair));
             }
         }
-        Answer::Grant(answer) => fields.lease(answer.header, answer.id, answer.ttl),
-        Answer::KeepAlive(answer) => fields.lease(answer.header, answer.id, answer.ttl),
-        Answer::TimeToLive(answer, _) => {
+        PrintableResponse::Grant(answer) => fields.lease(answer.header, answer.id, answer.ttl),
+        PrintableResponse::KeepAlive(answer) => fields.lease(answer.header, answer.id, answer.ttl),
+        PrintableResponse::TimeToLive(answer, _) => {
             fields.lease(answer.header, answer.id, answer.ttl);
             fields.add("GrantedTTL", answer.granted_ttl);
             answer.keys.iter().for_each(|key| fields.add("Key", quoted(key)));
         }
-        Answer::Leases(answer) => {
+        PrintableResponse::Leases(answer) => {
             fields.header(answer.header);
             answer
                 .leases
                 .iter()
                 .for_each(|lease| fields.lease_id("ID", lease.id));
         }
-        Answer::Members(answer) => {
+        PrintableResponse::Members(answer) => {
             fields.header(answer.header);
             answer.members.iter().for_each(|member| fields.member(member));
         }
-        Answer::Statuses(answers) => answers
+        PrintableResponse::Statuses(answers) => answers
             .iter()
             .for_each(|(endpoint, answer)| fields.status(endpoint, answer)),
-        Answer::Hashes(answers) => answers.iter().for_each(|answer| fields.hash(answer)),
-        Answer::Healths(healths) => healths.iter().for_each(|health| fields.health(health)),
-        Answer::Alarms(answer) => {
+        PrintableResponse::Hashes(answers) => answers.iter().for_each(|answer| fields.hash(answer)),
+        PrintableResponse::Healths(healths) => healths.iter().for_each(|health| fields.health(health)),
+        PrintableResponse::Alarms(answer) => {
             fields.header(answer.header);
             answer.alarms.iter().for_each(|alarm| fields.alarm(alarm));
         }
-        Answer::Role(_, answer) => {
+        PrintableResponse::Role(_, answer) => {
             fields.header(answer.header);
             answer
                 .perm
                 .iter()
                 .for_each(|permission| fields.permission(permission));
         }
-        Answer::Names {
+        PrintableResponse::Names {
             field, header, names, ..
         } => {
             fields.header(*header);
@@ -81,13 +81,13 @@ pub fn render(answer: &Answer, hex: bool) -> String {
             let field = if *field == "roles" { "Roles" } else { "Users" };
             fields.add(field, names.join(" "));
         }
-        Answer::AuthStatus(answer) => {
+        PrintableResponse::AuthStatus(answer) => {
             fields.header(answer.header);
             fields.add("Enabled", answer.enabled);
             fields.add("AuthRevision", answer.auth_revision);
         }
-        Answer::Done { header, .. } => fields.header(*header),
-        Answer::Text(text) => fields.text.push_str(text),
+        PrintableResponse::Done { header, .. } => fields.header(*header),
+        PrintableResponse::Text(text) => fields.text.push_str(text),
     }
     fields.text
 }

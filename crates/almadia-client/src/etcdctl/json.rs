@@ -13,7 +13,7 @@ use almadia_proto::etcdserverpb::{
 use almadia_proto::mvccpb::{Event, KeyValue};
 use serde_json::Value;
 
-use super::answer::{Answer, Health, MembersAnswer};
+use super::answer::{Health, MembersResponse, PrintableResponse};
 use super::go;
 use crate::text::base64;
 
@@ -86,37 +86,37 @@ fn list(items: Vec<String>) -> String {
 }
 
 /// Formats a response. `hex` affects only members, as in etcdctl.
-pub fn render(answer: &Answer, hex: bool) -> String {
+pub fn render(answer: &PrintableResponse, hex: bool) -> String {
     let with_header = |header: &Option<ResponseHeader>| Object::default().with_some("header", json(header));
     match answer {
-        Answer::Put(answer) => put(answer).to_string(),
-        Answer::Get(answer) | Answer::Values(answer) => range(answer).to_string(),
-        Answer::Del(answer) => deleted(answer).to_string(),
-        Answer::Txn(answer) => transaction(answer).to_string(),
-        Answer::Watch(answer) => changes(answer).to_string(),
-        Answer::Grant(answer) => Object::default()
+        PrintableResponse::Put(answer) => put(answer).to_string(),
+        PrintableResponse::Get(answer) | PrintableResponse::Values(answer) => range(answer).to_string(),
+        PrintableResponse::Del(answer) => deleted(answer).to_string(),
+        PrintableResponse::Txn(answer) => transaction(answer).to_string(),
+        PrintableResponse::Watch(answer) => changes(answer).to_string(),
+        PrintableResponse::Grant(answer) => Object::default()
             .and(json(&answer.header))
             .with("ID", answer.id)
             .with("TTL", answer.ttl)
             .with("Error", text(&answer.error))
             .to_string(),
-        Answer::KeepAlive(answer) => Object::default()
+        PrintableResponse::KeepAlive(answer) => Object::default()
             .and(json(&answer.header))
             .with("ID", answer.id)
             .with("TTL", answer.ttl)
             .to_string(),
-        Answer::TimeToLive(answer, _) => time_to_live(answer).to_string(),
-        Answer::Leases(answer) => {
+        PrintableResponse::TimeToLive(answer, _) => time_to_live(answer).to_string(),
+        PrintableResponse::Leases(answer) => {
             let leases = answer.leases.iter();
             let leases = leases.map(|lease| Object::default().with("id", lease.id).to_string());
             let header = Object::default().and(json(&answer.header));
             header.with("leases", list(leases.collect())).to_string()
         }
-        Answer::Members(answer) => members(answer, hex),
-        Answer::Statuses(answers) => each(answers, "Status", status),
-        Answer::Hashes(answers) => each(answers, "HashKV", hash),
-        Answer::Healths(healths) => list(healths.iter().map(health).collect()),
-        Answer::Alarms(answer) => {
+        PrintableResponse::Members(answer) => members(answer, hex),
+        PrintableResponse::Statuses(answers) => each(answers, "Status", status),
+        PrintableResponse::Hashes(answers) => each(answers, "HashKV", hash),
+        PrintableResponse::Healths(healths) => list(healths.iter().map(health).collect()),
+        PrintableResponse::Alarms(answer) => {
             let alarms = answer.alarms.iter().map(|alarm| {
                 let member = Object::default().number("memberID", alarm.member_id);
                 member.number("alarm", alarm.alarm).to_string()
@@ -125,21 +125,23 @@ pub fn render(answer: &Answer, hex: bool) -> String {
                 .list("alarms", alarms.collect())
                 .to_string()
         }
-        Answer::Role(_, answer) => {
+        PrintableResponse::Role(_, answer) => {
             let permissions = answer.perm.iter().map(permission).collect();
             with_header(&answer.header).list("perm", permissions).to_string()
         }
-        Answer::Names {
+        PrintableResponse::Names {
             field, header, names, ..
         } => with_header(header)
             .list(field, names.iter().map(|name| text(name)).collect())
             .to_string(),
-        Answer::AuthStatus(answer) => with_header(&answer.header)
+        PrintableResponse::AuthStatus(answer) => with_header(&answer.header)
             .flag("enabled", answer.enabled)
             .number("authRevision", answer.auth_revision)
             .to_string(),
-        Answer::Done { header, version, .. } => with_header(header).text("version", version).to_string(),
-        Answer::Text(words) => text(words),
+        PrintableResponse::Done { header, version, .. } => {
+            with_header(header).text("version", version).to_string()
+        }
+        PrintableResponse::Text(words) => text(words),
     }
 }
 
@@ -241,7 +243,7 @@ fn time_to_live(answer: &LeaseTimeToLiveResponse) -> Object {
         .with("keys", keys)
 }
 
-fn members(answer: &MembersAnswer, hex: bool) -> String {
+fn members(answer: &MembersResponse, hex: bool) -> String {
     let member = |member: &Member| self::member(member, hex).to_string();
     let header = match (&answer.header, hex) {
         (Some(header), true) => Some(

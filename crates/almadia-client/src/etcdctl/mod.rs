@@ -12,12 +12,15 @@ mod table;
 
 use serde_json::Value;
 
-pub use answer::{Answer, Health, MembersAnswer};
+pub use answer::{Health, MembersResponse, PrintableResponse};
 pub use go::{duration, quoted};
 
 use super::dialect::Dialect;
 pub use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
+
+#[doc(hidden)]
+pub use self::{EtcdctlFormat as Form, MembersResponse as MembersAnswer, PrintableResponse as Answer};
 
 /// The formats of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -36,7 +39,7 @@ pub enum Kind {
 
 /// The output format of etcdctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Form {
+pub struct EtcdctlFormat {
     /// The kind of format.
     pub kind: Kind,
     /// Keys, values and IDs as hexadecimal numbers.
@@ -102,7 +105,7 @@ impl EtcdctlFlags {
     ///
     /// # Errors
     /// The request is not possible.
-    pub fn form(&self) -> Result<Option<Form>, CommandError> {
+    pub fn form(&self) -> Result<Option<EtcdctlFormat>, CommandError> {
         if self
             .discovery_srv
             .as_ref()
@@ -117,7 +120,7 @@ impl EtcdctlFlags {
             None => written_out(std::env::var("ETCDCTL_WRITE_OUT").ok().as_deref())?
                 .or_else(|| (Dialect::of_program() == Dialect::Etcd).then_some(Kind::Simple)),
         };
-        Ok(kind.map(|kind| Form { kind, hex: self.hex }))
+        Ok(kind.map(|kind| EtcdctlFormat { kind, hex: self.hex }))
     }
 }
 
@@ -138,8 +141,8 @@ fn written_out(variable: Option<&str>) -> Result<Option<Kind>, CommandError> {
 /// # Errors
 /// The response has no etcd message.
 pub fn render(
-    form: Form,
-    answer: Option<&Answer>,
+    form: EtcdctlFormat,
+    answer: Option<&PrintableResponse>,
     text: &[u8],
     value: &Value,
 ) -> Result<Vec<u8>, CommandError> {
@@ -149,7 +152,7 @@ pub fn render(
         ))
     };
     match (form.kind, answer) {
-        (_, Some(Answer::Text(text))) => Ok(text.clone().into_bytes()),
+        (_, Some(PrintableResponse::Text(text))) => Ok(text.clone().into_bytes()),
         (Kind::Simple, Some(answer)) => Ok(simple::render(answer, form.hex)),
         (Kind::Table, Some(answer)) => {
             Ok(table::render(answer).map_or_else(|| simple::render(answer, form.hex), String::into_bytes))

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Answer, Kind, go, table};
+use super::{Kind, PrintableResponse, go, table};
 use crate::error::CommandError;
 
 /// One value of a result.
@@ -47,10 +47,10 @@ fn plain(value: &Value) -> String {
 }
 
 /// Formats a result.
-pub(crate) fn render(kind: Kind, columns: &[Column]) -> Result<Answer, CommandError> {
+pub(crate) fn render(kind: Kind, columns: &[Column]) -> Result<PrintableResponse, CommandError> {
     let each = |format: &dyn Fn(&Column) -> String| columns.iter().map(format).collect::<Vec<_>>();
     let row = each(&|column| column.text.clone());
-    Ok(Answer::Text(match kind {
+    Ok(PrintableResponse::Text(match kind {
         Kind::Simple => format!("{}\n", row.join(", ")),
         Kind::Table => table::draw(&each(&|column| column.names[0].to_owned()).join(","), vec![row]),
         Kind::Json => {

@@ -9,7 +9,7 @@ use almadia_proto::etcdserverpb::{
 };
 use almadia_proto::mvccpb::KeyValue;
 
-use super::answer::Answer;
+use super::answer::PrintableResponse;
 use super::{go, table};
 use crate::key_range::prefix_end;
 use crate::text::alarm_name;
@@ -24,18 +24,18 @@ struct Lines {
 }
 
 /// Formats a response.
-pub fn render(answer: &Answer, hex: bool) -> Vec<u8> {
+pub fn render(answer: &PrintableResponse, hex: bool) -> Vec<u8> {
     let mut lines = Lines {
         bytes: Vec::new(),
         hex,
     };
     match answer {
-        Answer::Put(answer) => lines.put(answer),
-        Answer::Get(answer) => lines.pairs(&answer.kvs),
-        Answer::Values(answer) => answer.kvs.iter().for_each(|pair| lines.key(&pair.value)),
-        Answer::Del(answer) => lines.deleted(answer),
-        Answer::Txn(answer) => lines.transaction(answer),
-        Answer::Watch(answer) => {
+        PrintableResponse::Put(answer) => lines.put(answer),
+        PrintableResponse::Get(answer) => lines.pairs(&answer.kvs),
+        PrintableResponse::Values(answer) => answer.kvs.iter().for_each(|pair| lines.key(&pair.value)),
+        PrintableResponse::Del(answer) => lines.deleted(answer),
+        PrintableResponse::Txn(answer) => lines.transaction(answer),
+        PrintableResponse::Watch(answer) => {
             for event in &answer.events {
                 lines.line(if event.r#type == 0 { "PUT" } else { "DELETE" });
                 event
@@ -45,31 +45,33 @@ pub fn render(answer: &Answer, hex: bool) -> Vec<u8> {
                     .for_each(|pair| lines.pair(pair));
             }
         }
-        Answer::Grant(answer) => {
+        PrintableResponse::Grant(answer) => {
             lines.line(&format!(
                 "lease {:016x} granted with TTL({}s)",
                 answer.id, answer.ttl
             ));
         }
-        Answer::KeepAlive(answer) => {
+        PrintableResponse::KeepAlive(answer) => {
             lines.line(&format!(
                 "lease {:016x} keepalived with TTL({})",
                 answer.id, answer.ttl
             ));
         }
-        Answer::TimeToLive(answer, with_keys) => lines.time_to_live(answer, *with_keys),
-        Answer::Leases(answer) => {
+        PrintableResponse::TimeToLive(answer, with_keys) => lines.time_to_live(answer, *with_keys),
+        PrintableResponse::Leases(answer) => {
             lines.line(&format!("found {} leases", answer.leases.len()));
             for lease in &answer.leases {
                 lines.line(&format!("{:016x}", lease.id));
             }
         }
-        Answer::Members(answer) if answer.text.is_empty() => lines.rows(table::members(&answer.members)),
-        Answer::Members(answer) => lines.bytes.extend_from_slice(answer.text.as_bytes()),
-        Answer::Statuses(answers) => lines.rows(answers.iter().map(table::status).collect()),
-        Answer::Hashes(answers) => lines.rows(answers.iter().map(table::hash).collect()),
-        Answer::Healths(healths) => healths.iter().for_each(|health| lines.line(&health.line())),
-        Answer::Alarms(answer) => {
+        PrintableResponse::Members(answer) if answer.text.is_empty() => {
+            lines.rows(table::members(&answer.members))
+        }
+        PrintableResponse::Members(answer) => lines.bytes.extend_from_slice(answer.text.as_bytes()),
+        PrintableResponse::Statuses(answers) => lines.rows(answers.iter().map(table::status).collect()),
+        PrintableResponse::Hashes(answers) => lines.rows(answers.iter().map(table::hash).collect()),
+        PrintableResponse::Healths(healths) => healths.iter().for_each(|health| lines.line(&health.line())),
+        PrintableResponse::Alarms(answer) => {
             for one in &answer.alarms {
                 lines.line(&format!(
                     "memberID:{} alarm:{}",
@@ -78,12 +80,14 @@ pub fn render(answer: &Answer, hex: bool) -> Vec<u8> {
                 ));
             }
         }
-        Answer::Role(name, answer) => lines.role(name, answer),
-        Answer::AuthStatus(answer) => {
+        PrintableResponse::Role(name, answer) => lines.role(name, answer),
+        PrintableResponse::AuthStatus(answer) => {
             lines.line(&format!("Authentication Status: {}", answer.enabled));
             lines.line(&format!("AuthRevision: {}", answer.auth_revision));
         }
-        Answer::Names { text, .. } | Answer::Done { text, .. } | Answer::Text(text) => {
+        PrintableResponse::Names { text, .. }
+        | PrintableResponse::Done { text, .. }
+        | PrintableResponse::Text(text) => {
             lines.bytes.extend_from_slice(text.as_bytes());
         }
     }

@@ -2,24 +2,28 @@
 
 use almadia_proto::etcdserverpb::{HashKvResponse, Member, StatusResponse};
 
-use super::answer::{Answer, Health};
+use super::answer::{Health, PrintableResponse};
 use super::go;
 use crate::text::column_widths;
 
 /// Formats a response as a table; `None` where etcdctl has none.
-pub fn render(answer: &Answer) -> Option<String> {
+pub fn render(answer: &PrintableResponse) -> Option<String> {
     Some(match answer {
-        Answer::Members(answer) if answer.text.is_empty() => draw(
+        PrintableResponse::Members(answer) if answer.text.is_empty() => draw(
             "ID,STATUS,NAME,PEER ADDRS,CLIENT ADDRS,IS LEARNER",
             members(&answer.members),
         ),
-        Answer::Statuses(answers) => draw(
+        PrintableResponse::Statuses(answers) => draw(
             "ENDPOINT,ID,VERSION,STORAGE VERSION,DB SIZE,IN USE,PERCENTAGE NOT IN USE,QUOTA,IS LEADER,IS LEARNER,RAFT TERM,\
              RAFT INDEX,RAFT APPLIED INDEX,ERRORS,DOWNGRADE TARGET VERSION,DOWNGRADE ENABLED",
             answers.iter().map(status).collect(),
         ),
-        Answer::Hashes(answers) => draw("ENDPOINT,HASH,HASH REVISION", answers.iter().map(hash).collect()),
-        Answer::Healths(healths) => draw("ENDPOINT,HEALTH,TOOK,ERROR", healths.iter().map(health).collect()),
+        PrintableResponse::Hashes(answers) => {
+            draw("ENDPOINT,HASH,HASH REVISION", answers.iter().map(hash).collect())
+        }
+        PrintableResponse::Healths(healths) => {
+            draw("ENDPOINT,HEALTH,TOOK,ERROR", healths.iter().map(health).collect())
+        }
         _ => return None,
     })
 }

@@ -34,14 +34,15 @@ fn pair() -> KeyValue {
 const PAIR_JSON: &str = r#"{"key":"YQ==","create_revision":2,"mod_revision":3,"version":2,"value":"Mg=="}"#;
 
 #[track_caller]
-fn check(answer: &Answer, kind: Kind, hex: bool, expected: &str) {
-    let printed = render(Form { kind, hex }, Some(answer), b"", &Value::Null).expect("a form that exists");
+fn check(answer: &PrintableResponse, kind: Kind, hex: bool, expected: &str) {
+    let printed =
+        render(EtcdctlFormat { kind, hex }, Some(answer), b"", &Value::Null).expect("a form that exists");
     assert_eq!(String::from_utf8_lossy(&printed), expected);
 }
 
 #[test]
 fn formats_key_responses() {
-    let put = Answer::Put(PutResponse {
+    let put = PrintableResponse::Put(PutResponse {
         header: Some(HEADER),
         prev_kv: Some(pair()),
     });
@@ -61,10 +62,15 @@ fn formats_key_responses() {
         more: true,
         count: 3,
     };
-    check(&Answer::Values(range.clone()), Kind::Simple, false, "2\n");
+    check(
+        &PrintableResponse::Values(range.clone()),
+        Kind::Simple,
+        false,
+        "2\n",
+    );
     let json = format!("{{\"header\":{HEADER_JSON},\"kvs\":[{PAIR_JSON}],\"more\":true,\"count\":3}}\n");
-    check(&Answer::Get(range), Kind::Json, true, &json);
-    let nothing = Answer::Get(RangeResponse {
+    check(&PrintableResponse::Get(range), Kind::Json, true, &json);
+    let nothing = PrintableResponse::Get(RangeResponse {
         header: Some(HEADER),
         ..RangeResponse::default()
     });
@@ -82,7 +88,7 @@ fn formats_txn_and_watch_responses() {
     let response = |response| ResponseOp {
         response: Some(response),
     };
-    let txn = Answer::Txn(TxnResponse {
+    let txn = PrintableResponse::Txn(TxnResponse {
         header: Some(HEADER),
         succeeded: true,
         responses: vec![
@@ -108,7 +114,7 @@ fn formats_txn_and_watch_responses() {
         }),
         prev_kv: Some(pair()),
     };
-    let watch = Answer::Watch(WatchResponse {
+    let watch = PrintableResponse::Watch(WatchResponse {
         header: Some(HEADER),
         events: vec![event],
         ..WatchResponse::default()
@@ -123,7 +129,7 @@ fn formats_txn_and_watch_responses() {
 
 #[test]
 fn formats_lease_responses() {
-    let grant = Answer::Grant(LeaseGrantResponse {
+    let grant = PrintableResponse::Grant(LeaseGrantResponse {
         header: Some(HEADER),
         id: 0x5b,
         ttl: 100,
@@ -148,9 +154,14 @@ fn formats_lease_responses() {
         keys: vec!["l".into(), "m".into()],
     };
     let text = "lease 000000000000005b granted with TTL(100s), remaining(99s), attached keys([l m])\n";
-    check(&Answer::TimeToLive(left.clone(), true), Kind::Simple, false, text);
+    check(
+        &PrintableResponse::TimeToLive(left.clone(), true),
+        Kind::Simple,
+        false,
+        text,
+    );
     (left.ttl, left.granted_ttl, left.keys) = (-1, 0, Vec::new());
-    let gone = Answer::TimeToLive(left, false);
+    let gone = PrintableResponse::TimeToLive(left, false);
     check(
         &gone,
         Kind::Simple,
@@ -166,7 +177,7 @@ fn formats_lease_responses() {
 
 #[test]
 fn formats_member_and_endpoint_responses() {
-    let members = Answer::Members(MembersAnswer {
+    let members = PrintableResponse::Members(MembersResponse {
         header: Some(ResponseHeader {
             revision: 0,
             ..HEADER
@@ -178,7 +189,7 @@ fn formats_member_and_endpoint_responses() {
             client_ur_ls: vec!["http://c:1".to_owned()],
             is_learner: false,
         }],
-        ..MembersAnswer::default()
+        ..MembersResponse::default()
     });
     let line = "bfd7f0ef5eaceece, started, m1, http://p:1, http://c:1, false\n";
     check(&members, Kind::Simple, false, line);
@@ -193,7 +204,7 @@ fn formats_member_and_endpoint_responses() {
     let json = "{\"header\":{\"cluster_id\":\"32f7fe31dd7b14db\",\"member_id\":\"bfd7f0ef5eaceece\",\"raft_term\":2},\
         \"members\":[{\"ID\":\"bfd7f0ef5eaceece\",\"name\":\"m1\",\"peerURLs\":[\"http://p:1\"],\"clientURLs\":[\"http://c:1\"]}]}\n";
     check(&members, Kind::Json, true, json);
-    let health = Answer::Healths(vec![Health {
+    let health = PrintableResponse::Healths(vec![Health {
         endpoint: "h:1".to_owned(),
         took: Duration::from_nanos(2_549_922),
         error: String::new(),

@@ -21,7 +21,7 @@ use tonic::Streaming;
 use super::source::Source;
 use super::target::Target;
 use super::{OUTAGE_MAX, Stop, UNBOUNDED, between, range};
-use crate::cluster::{Cluster, Repeat};
+use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 use crate::output::tell;
 use crate::progress::Progress;
@@ -39,7 +39,7 @@ const PAGE_KEYS_MAX: i64 = 1024;
 pub(super) struct Mirror<'a> {
     pub(super) source: &'a Source,
     pub(super) target: &'a mut Target,
-    watch: Option<(Streaming<WatchResponse>, watch::Asking)>,
+    watch: Option<(Streaming<WatchResponse>, watch::WatchRequests)>,
     caught_up_at: Instant,
     /// After [`Mirror::compare_all`], all other keys are equal on both sides at the target's revision.
     unverified: BTreeSet<Bytes>,
@@ -241,7 +241,7 @@ async fn get(cluster: &Cluster, keys: &[Bytes]) -> Result<Vec<KeyValue>, Command
         ..TxnRequest::default()
     };
     let responses = cluster
-        .ask(Repeat::Freely, request, KvClient::txn)
+        .ask(RetryPolicy::Freely, request, KvClient::txn)
         .await?
         .into_inner()
         .responses;

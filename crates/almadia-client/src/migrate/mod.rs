@@ -20,9 +20,9 @@ use serde_json::json;
 use self::mirror::Mirror;
 use self::source::Source;
 use self::target::Target;
-use crate::cluster::{Cluster, Repeat};
+use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
-use crate::global::Global;
+use crate::global::GlobalOptions;
 use crate::interrupt::Interrupt;
 use crate::output::{Report, tell};
 
@@ -89,7 +89,7 @@ impl From<CommandError> for Stop {
 pub async fn run(
     arguments: &MigrateArguments,
     cluster: &Cluster,
-    global: &Global,
+    global: &GlobalOptions,
 ) -> Result<Report, CommandError> {
     let source = source_cluster(arguments, global)?;
     match kine::is_kine(&source).await.map_err(unreachable_source)? {
@@ -99,12 +99,12 @@ pub async fn run(
 }
 
 /// A client for `--from`, without a user.
-fn source_cluster(arguments: &MigrateArguments, global: &Global) -> Result<Cluster, CommandError> {
+fn source_cluster(arguments: &MigrateArguments, global: &GlobalOptions) -> Result<Cluster, CommandError> {
     let mut tls = global.tls.clone();
     tls.cacert = arguments.from_cacert.clone().or(tls.cacert);
     tls.cert = arguments.from_cert.clone().or(tls.cert);
     tls.key = arguments.from_key.clone().or(tls.key);
-    Cluster::new(&Global::of(arguments.from.clone(), global.timeout, tls))
+    Cluster::new(&GlobalOptions::of(arguments.from.clone(), global.timeout, tls))
 }
 
 /// Rewrites the error for the source, because the default advice refers to the target's flags.
@@ -241,7 +241,7 @@ fn between(key: Bytes, range_end: Bytes) -> RangeRequest {
 
 async fn range(cluster: &Cluster, request: RangeRequest) -> Result<RangeResponse, CommandError> {
     Ok(cluster
-        .ask(Repeat::Freely, request, KvClient::range)
+        .ask(RetryPolicy::Freely, request, KvClient::range)
         .await?
         .into_inner())
 }

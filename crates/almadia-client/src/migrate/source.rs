@@ -15,7 +15,7 @@ use almadia_store::Alarm;
 use tonic::Code;
 
 use super::{current_header, patient, unreachable_source};
-use crate::cluster::{Cluster, Repeat};
+use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 
 /// Maximum number of lease list attempts, enough to reach a current member among nine behind a random load balancer.
@@ -58,9 +58,11 @@ impl Source {
     pub(super) async fn leases(&self) -> Result<Vec<i64>, CommandError> {
         let confirm = async || Ok(current_header(&self.cluster).await?.member_id);
         let list = async || {
-            let asked = self
-                .cluster
-                .ask(Repeat::Freely, LeaseLeasesRequest {}, LeaseClient::lease_leases);
+            let asked = self.cluster.ask(
+                RetryPolicy::Freely,
+                LeaseLeasesRequest {},
+                LeaseClient::lease_leases,
+            );
             let listed = asked.await?.into_inner();
             let ids = listed.leases.iter().map(|lease| lease.id).collect();
             Ok((listed.header.unwrap_or_default().member_id, ids))
@@ -71,7 +73,7 @@ impl Source {
     /// Returns a lease's granted TTL, or 0 if it no longer exists.
     pub(super) async fn granted_ttl(&self, id: i64) -> Result<i64, CommandError> {
         let asked = self.cluster.ask(
-            Repeat::Freely,
+            RetryPolicy::Freely,
             LeaseTimeToLiveRequest { id, keys: false },
             LeaseClient::lease_time_to_live,
         );
@@ -82,7 +84,7 @@ impl Source {
     pub(super) async fn auth_status(&self) -> Result<Option<AuthStatusResponse>, CommandError> {
         match self
             .cluster
-            .ask(Repeat::Freely, AuthStatusRequest {}, AuthClient::auth_status)
+            .ask(RetryPolicy::Freely, AuthStatusRequest {}, AuthClient::auth_status)
             .await
         {
             Err(error) if error.is_refused(Code::Unimplemented) => Ok(None),
@@ -93,7 +95,11 @@ impl Source {
     pub(super) async fn cut_over_alarms(&self) -> Result<Vec<Alarm>, CommandError> {
         let listed = self
             .cluster
-            .ask(Repeat::Freely, AlarmRequest::default(), MaintenanceClient::alarm)
+            .ask(
+                RetryPolicy::Freely,
+                AlarmRequest::default(),
+                MaintenanceClient::alarm,
+            )
             .await?
             .into_inner();
         let alarms = listed.alarms.iter().map(|alarm| Alarm {
@@ -125,7 +131,7 @@ impl Source {
             alarm: alarm.kind,
         };
         self.cluster
-            .ask(Repeat::Freely, request, MaintenanceClient::alarm)
+            .ask(RetryPolicy::Freely, request, MaintenanceClient::alarm)
             .await
             .map(drop)
     }

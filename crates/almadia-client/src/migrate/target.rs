@@ -1,7 +1,7 @@
 //! Sends records to the new cluster in batches of whole revisions.
 
 use almadia_command::{ImportBatch, ImportedAuth, ImportedLease, ImportedRecord};
-use almadia_data_dir::rng::Chance;
+use almadia_data_dir::rng::OsRng;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{ImportRequest, ImportResponse};
 use almadia_proto::etcdserverpb::kv_client::KvClient;
@@ -14,7 +14,7 @@ use prost::Message;
 use tonic::{Code, Streaming};
 
 use super::{Stop, UNBOUNDED, between, current_header, patient, range};
-use crate::cluster::{Cluster, Repeat};
+use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 
 /// A batch ends with the revision that brings it to this size. Applying one delays a member's heartbeats.
@@ -45,7 +45,7 @@ impl Target {
                 "--from and --endpoints refer to the same cluster; --endpoints must be the new Almadia cluster",
             ));
         }
-        let importer = Chance::open()
+        let importer = OsRng::open()
             .map_err(|error| {
                 CommandError::failed(format!("cannot open the system's random number source: {error}"))
             })?
@@ -158,7 +158,7 @@ impl Target {
         };
         self.applied = self
             .cluster
-            .ask(Repeat::Freely, request, AdminClient::import)
+            .ask(RetryPolicy::Freely, request, AdminClient::import)
             .await?
             .into_inner();
         self.next.step += 1;
@@ -192,7 +192,7 @@ impl Target {
         Ok(Pages(
             self.cluster
                 .again()
-                .ask(Repeat::Freely, request, KvClient::range_stream)
+                .ask(RetryPolicy::Freely, request, KvClient::range_stream)
                 .await?
                 .into_inner(),
         ))

@@ -18,7 +18,7 @@ use almadia_proto::quota_preset::{self, KUBERNETES_PREFIX};
 use bytes::Bytes;
 use tonic::Code;
 
-use super::cluster::{Cluster, Repeat};
+use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
 use super::output::Report;
 use super::usage_output::explain;
@@ -208,7 +208,11 @@ fn read_file(path: &Path) -> Result<BTreeMap<Bytes, Quota>, CommandError> {
 }
 
 pub(crate) async fn list(cluster: &Cluster) -> Result<BTreeMap<Bytes, QuotaStatus>, CommandError> {
-    let response = cluster.ask(Repeat::Freely, QuotaListRequest::default(), QuotasClient::list);
+    let response = cluster.ask(
+        RetryPolicy::Freely,
+        QuotaListRequest::default(),
+        QuotasClient::list,
+    );
     let statuses = response.await?.into_inner().quotas.into_iter();
     Ok(statuses
         .filter_map(|status| Some((status.quota.as_ref()?.prefix.clone(), status)))
@@ -225,12 +229,12 @@ async fn set(
         return Ok(current.clone());
     }
     let request = message!(QuotaSetRequest { quota: Some(quota) });
-    let response = cluster.ask(Repeat::OnlyIfNotCarriedOut, request, QuotasClient::set);
+    let response = cluster.ask(RetryPolicy::OnlyIfNotCarriedOut, request, QuotasClient::set);
     Ok(response.await?.into_inner().status.unwrap_or_default())
 }
 
 async fn delete(cluster: &Cluster, prefix: Bytes) -> Result<(), CommandError> {
     let request = message!(QuotaDeleteRequest { prefix });
-    let response = cluster.ask(Repeat::OnlyIfNotCarriedOut, request, QuotasClient::delete);
+    let response = cluster.ask(RetryPolicy::OnlyIfNotCarriedOut, request, QuotasClient::delete);
     response.await.map(drop)
 }

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use almadia_command::Revision;
-use almadia_data_dir::rng::Chance;
+use almadia_data_dir::rng::OsRng;
 use almadia_disk::Disk;
 use almadia_identity::Identity;
-use almadia_identity::restore::{RestoringError, Wishes, restore_with};
+use almadia_identity::restore::{MemberRestoreError, RestoreOptions, restore_with};
 use almadia_identity::{group_from_token, parse_group};
 use almadia_net::initial_cluster;
 use almadia_snapshot::{SnapshotFile, raise_open_files_limit, short_digest};
-use almadia_store::disk::{Beginning, KeeperError, Options};
+use almadia_store::disk::{Options, RestoreOverrides, StorageError};
 use almadia_store::{Store, View};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use serde_json::json;
@@ -131,26 +131,26 @@ pub fn run_with(
     arguments: &RestoreArguments,
     revision: Revision,
     state_name: &str,
-    unpack: impl FnOnce(&Arc<dyn Disk>, Beginning) -> Result<Store, KeeperError>,
+    unpack: impl FnOnce(&Arc<dyn Disk>, RestoreOverrides) -> Result<Store, StorageError>,
 ) -> Result<Report, CommandError> {
     raise_open_files_limit();
-    let wishes = Wishes {
+    let wishes = RestoreOptions {
         digest: &|bytes| short_digest(&[state_name.as_bytes(), b"\n", bytes].concat()),
         ..wishes_of(arguments)?
     };
     write_directory(arguments, wishes, revision, unpack)
 }
 
-fn wishes_of(arguments: &RestoreArguments) -> Result<Wishes<'static>, CommandError> {
+fn wishes_of(arguments: &RestoreArguments) -> Result<RestoreOptions<'static>, CommandError> {
     let members = members_of(arguments)?;
     let group = match &arguments.group {
         Some(text) => parse_group(text).map_err(CommandError::usage)?,
         None => group_from_token(&arguments.initial_cluster_token),
     };
-    let mut chance = Chance::open().map_err(|error| {
+    let mut chance = OsRng::open().map_err(|error| {
         CommandError::failed(format!("cannot open the system's random number source: {error}"))
     })?;
-    Ok(Wishes {
+    Ok(RestoreOptions {
         group,
         name: arguments.name.clone(),
         members,
@@ -163,9 +163,9 @@ fn wishes_of(arguments: &RestoreArguments) -> Result<Wishes<'static>, CommandErr
 
 fn write_directory(
     arguments: &RestoreArguments,
-    wishes: Wishes<'_>,
+    wishes: RestoreOptions<'_>,
     revision: Revision,
-    unpack: impl FnOnce(&Arc<dyn Disk>, Beginning) -> Result<Store, KeeperError>,
+    unpack: impl FnOnce(&Arc<dyn Disk>, RestoreOverrides) -> Result<Store, StorageError>,
 ) -> Result<Report, CommandError> {
     let arguments = &RestoreArguments {
         data_dir: arguments.directory(),
@@ -176,12 +176,12 @@ fn write_directory(
     let restored = almadia_data_dir::restore(&arguments.data_dir, |disk| {
         restore_with(disk, revision, wishes, |beginning| unpack(disk, beginning))
     });
-    if is_new && matches!(restored, Err(RestoringError::Backup(_))) {
+    if is_new && matches!(restored, Err(MemberRestoreError::Backup(_))) {
         // Only the first error matters.
         let _ = std::fs::remove_dir_all(&arguments.data_dir);
     }
     let mut restored = restored.map_err(|error| match error {
-        RestoringError::NotEmpty(_) => {
+        MemberRestoreError::NotEmpty(_) => {
             CommandError::failed(format!("{}: {error}", arguments.data_dir.display()))
         }
         error => CommandError::failed(format!("{}: {error}", arguments.file.display())),

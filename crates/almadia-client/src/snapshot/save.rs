@@ -20,11 +20,11 @@ use serde_json::json;
 use tonic::{Request, Streaming};
 
 use super::rate_limit::{MaxRate, RateLimiter};
-use crate::cluster::{Cluster, Repeat, Service, patient_request};
+use crate::cluster::{Cluster, RetryPolicy, Service, patient_request};
 use crate::dialect::is_called_etcdctl;
 use crate::error::CommandError;
 use crate::error_class::without_origin;
-use crate::etcdctl::Answer;
+use crate::etcdctl::PrintableResponse;
 use crate::interrupt::Interrupt;
 use crate::output::{Report, size, tell};
 use crate::progress::Progress;
@@ -91,14 +91,14 @@ pub async fn run(arguments: &SaveArguments, cluster: &Cluster) -> Result<Report,
         ),
         json!({ "file": file, "bytes": saved.bytes, "sha256": saved.digest, "version": saved.version, "warning": saved.warning }),
     )
-    .answering(Answer::Text(format!(
+    .answering(PrintableResponse::Text(format!(
         "Snapshot saved at {file}\nServer version {}\n",
         saved.version
     ))))
 }
 
 /// The saved file.
-pub(crate) struct Saved {
+pub(crate) struct SavedSnapshot {
     is_etcd: bool,
     bytes: u64,
     digest: String,
@@ -136,7 +136,11 @@ fn cannot_write(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
     move |error| CommandError::failed(format!("cannot write {}: {error}", path.display()))
 }
 
-async fn receive(part: &Path, format: Option<Format>, cluster: &Cluster) -> Result<Saved, CommandError> {
+async fn receive(
+    part: &Path,
+    format: Option<Format>,
+    cluster: &Cluster,
+) -> Result<SavedSnapshot, CommandError> {
     let file = create(part).map_err(cannot_write(part))?;
     let usual = if is_called_etcdctl() {
         Format::Etcd
@@ -166,7 +170,7 @@ pub(crate) async fn download(
     path: &Path,
     format: Format,
     cluster: &Cluster,
-) -> Result<Saved, CommandError> {
+) -> Result<SavedSnapshot, CommandError> {
     // A member sends etcd's format to a request without Almadia's metadata.
     let request = || match format {
         Format::Almadia => patient_request(SnapshotRequest {}),
@@ -218,16 +222,16 @@ async fn download_by(
     path: &Path,
     cluster: &Cluster,
     max_rate: Option<MaxRate>,
-) -> Result<Saved, CommandError> {
+) -> Result<SavedSnapshot, CommandError> {
     let call = |channel| async move { MaintenanceClient::on(channel).snapshot(request()).await };
-    let (metadata, mut pieces, _) = cluster.call(Repeat::Freely, call).await?.into_parts();
+    let (metadata, mut pieces, _) = cluster.call(RetryPolicy::Freely, call).await?.into_parts();
     let warning = metadata
         .get(SNAPSHOT_WARNING)
         .and_then(|value| value.to_str().ok());
     if let Some(warning) = warning {
         tell(format!("warning: {warning}"));
     }
-    let mut received = Received::new();
+    let mut received = DownloadState::new();
     let mut limiter = RateLimiter::new(max_rate);
     let mut progress = Progress::new();
     let (mut version, mut is_etcd) = (String::new(), false);
@@ -250,7 +254,7 @@ async fn download_by(
         version = piece.version;
     }
     let digest = received.check()?;
-    Ok(Saved {
+    Ok(SavedSnapshot {
         is_etcd,
         bytes: received.bytes,
         digest,
@@ -289,13 +293,13 @@ fn rename(part: &Path, file: &Path) -> Result<(), CommandError> {
 }
 
 /// The data received so far. The last bytes are not hashed yet: if no more follow, they are the checksum.
-struct Received {
+struct DownloadState {
     sum: Context,
     bytes: u64,
     held_back: Vec<u8>,
 }
 
-impl Received {
+impl DownloadState {
     fn new() -> Self {
         Self {
             sum: Context::new(&SHA256),
@@ -333,7 +337,7 @@ mod tests {
     use aws_lc_rs::digest::digest;
 
     fn check(pieces: &[&[u8]]) -> Result<String, CommandError> {
-        let mut received = Received::new();
+        let mut received = DownloadState::new();
         for piece in pieces {
             received.take(&Bytes::copy_from_slice(piece));
         }

@@ -9,7 +9,7 @@ mod rules;
 use crate::membership::{self, ClusterMember};
 use crate::raft_handle::RaftHandle;
 use almadia_command::{Author, Cause, ClusterVersion, ControlKind, LogIndex, Term};
-use rules::{Hold, Support};
+use rules::{Support, UpgradeBlocker};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -45,7 +45,7 @@ pub(crate) struct VersionUpgrader {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Proposals wait until this leader has checked the version for the first time.
     delays_writes: watch::Sender<bool>,
-    hold: Mutex<Option<Hold>>,
+    hold: Mutex<Option<UpgradeBlocker>>,
 }
 
 impl VersionUpgrader {
@@ -63,7 +63,7 @@ impl VersionUpgrader {
         self.delays_writes.send_replace(false);
     }
 
-    fn hold(&self) -> MutexGuard<'_, Option<Hold>> {
+    fn hold(&self) -> MutexGuard<'_, Option<UpgradeBlocker>> {
         self.hold.lock().expect("no panic while the hold is locked")
     }
 
@@ -71,7 +71,7 @@ impl VersionUpgrader {
         ClusterVersionStatus {
             version: self.handle.view().cluster_version(),
             version_max: self.version_max,
-            hold: self.hold().as_ref().map(Hold::to_string),
+            hold: self.hold().as_ref().map(UpgradeBlocker::to_string),
         }
     }
 
@@ -164,7 +164,7 @@ impl VersionUpgrader {
         Some(())
     }
 
-    fn next_version(&self, term: Term, members: &[ClusterMember]) -> Result<ClusterVersion, Hold> {
+    fn next_version(&self, term: Term, members: &[ClusterMember]) -> Result<ClusterVersion, UpgradeBlocker> {
         let named = |member: &ClusterMember| match member.info.name.as_str() {
             "" => (member.id.to_string(), self.support_of(member, term)),
             name => (name.to_owned(), self.support_of(member, term)),

@@ -19,21 +19,21 @@ pub(super) enum Support {
 
 /// Why the cluster version is not raised.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Hold {
+pub(super) enum UpgradeBlocker {
     /// etcd's Downgrade API has a target.
     Downgrade,
     /// The member with this name does not accept a higher version.
     Member(String, Support),
 }
 
-impl Hold {
+impl UpgradeBlocker {
     /// Returns whether the next heartbeat may lift the hold.
     pub(super) fn may_be_brief(&self) -> bool {
         matches!(self, Self::Member(_, Support::Unreachable))
     }
 }
 
-impl fmt::Display for Hold {
+impl fmt::Display for UpgradeBlocker {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self::Member(name, support) = self else {
             return formatter.write_str("a downgrade is enabled; end it with 'almadia downgrade cancel'");
@@ -57,9 +57,9 @@ pub(super) fn next_version(
     current: ClusterVersion,
     is_downgrading: bool,
     members: &[(String, Support)],
-) -> Result<ClusterVersion, Hold> {
+) -> Result<ClusterVersion, UpgradeBlocker> {
     if is_downgrading {
-        return Err(Hold::Downgrade);
+        return Err(UpgradeBlocker::Downgrade);
     }
     let accepted = |support: &Support| match support {
         Support::UpTo(version) => *version,
@@ -76,7 +76,7 @@ pub(super) fn next_version(
         .expect("the leader is a member");
     match accepted(support) {
         version if version > current => Ok(version),
-        _ => Err(Hold::Member(name.clone(), *support)),
+        _ => Err(UpgradeBlocker::Member(name.clone(), *support)),
     }
 }
 
@@ -109,12 +109,12 @@ mod tests {
         ] {
             assert_eq!(decide(false, &supports), Err(reason.to_owned()));
         }
-        assert_eq!(decide(true, &[three]), Err(Hold::Downgrade.to_string()));
+        assert_eq!(decide(true, &[three]), Err(UpgradeBlocker::Downgrade.to_string()));
     }
 
     #[test]
     fn hold_at_version_3_mentions_earlier_release() {
-        let hold = Hold::Member("m2".to_owned(), Support::UpTo(ClusterVersion::HISTORY));
+        let hold = UpgradeBlocker::Member("m2".to_owned(), Support::UpTo(ClusterVersion::HISTORY));
         assert_eq!(
             hold.to_string(),
             "member m2 runs an earlier release or has --max-cluster-version 3"

@@ -1,8 +1,8 @@
 //! Confirms and transfers leadership.
 
 use super::Consensus;
-use crate::error::{Ended, ReadIndexError};
-use crate::leader_lease::Leads;
+use crate::error::{ConsensusStopped, ReadIndexError};
+use crate::leader_lease::LeadershipProof;
 use crate::{transfer, voters};
 use almadia_command::{LogIndex, MemberId, Term};
 
@@ -28,7 +28,7 @@ impl Consensus {
 
     /// Confirms leadership from the leader lease, without any message. Returns `None` if [`Consensus::read_index`] is
     /// needed. Assumes that clock rates differ by less than a factor of two.
-    pub fn leader_lease(&self) -> Option<Leads> {
+    pub fn leader_lease(&self) -> Option<LeadershipProof> {
         self.lease.leads()
     }
 
@@ -36,8 +36,8 @@ impl Consensus {
     /// it is not the leader or is the only voter.
     ///
     /// # Errors
-    /// [`Ended`] if consensus has stopped.
-    pub async fn hand_over(&self, own: MemberId) -> Result<(), Ended> {
+    /// [`ConsensusStopped`] if consensus has stopped.
+    pub async fn hand_over(&self, own: MemberId) -> Result<(), ConsensusStopped> {
         let mut standing = self.standing();
         while standing.borrow_and_update().leading {
             let Some(successor) = voters::successor(&self.handle) else {
@@ -56,8 +56,8 @@ impl Consensus {
     /// time, an election follows, which this member may win.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended.
-    pub async fn transfer_to(&self, to: MemberId) -> Result<(), Ended> {
+    /// [`ConsensusStopped`] when consensus has ended.
+    pub async fn transfer_to(&self, to: MemberId) -> Result<(), ConsensusStopped> {
         transfer::transfer_to(&self.handle, to).await
     }
 

@@ -13,11 +13,11 @@ use crate::clock::WallClock;
 use crate::clock_sync;
 use crate::cluster_version::VersionUpgrader;
 use crate::elections::{self, RestartVoteDelay};
-use crate::error::{Ended, ended};
+use crate::error::{ConsensusStopped, ended};
 use crate::group_commit::{GroupCommit, ProposalBatch};
 use crate::idle::{self, Ticker};
 use crate::inbound::{self, ControlService, ControlTraffic};
-use crate::keeper::{KeeperHandle, NewestView};
+use crate::keeper::{NewestView, StorageHandle};
 use crate::leader_lease::{Announcements, LeaderLease};
 use crate::liveness::Liveness;
 use crate::log_storage::LogStorage;
@@ -56,7 +56,7 @@ pub struct Parts {
     /// The store as restored from its manifest.
     pub store: Store,
     /// Handle to the storage thread.
-    pub keeper: KeeperHandle,
+    pub keeper: StorageHandle,
     /// Connections to peers.
     pub network: Arc<dyn PeerNetwork>,
     /// Receives applied batches.
@@ -105,7 +105,7 @@ pub struct Consensus {
     wal: Wal,
     group_commit: GroupCommit,
     checkpoints: Checkpoints,
-    keeper: KeeperHandle,
+    keeper: StorageHandle,
     network: Arc<dyn PeerNetwork>,
     state: StateSource,
     receptions: inbound::SnapshotReceptions,
@@ -122,7 +122,7 @@ impl Consensus {
     ///
     /// # Errors
     /// When the log or the store cannot be loaded.
-    pub fn start(parts: Parts) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
+    pub fn start(parts: Parts) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
         Self::start_with(parts, StartOptions::default())
     }
 
@@ -133,7 +133,7 @@ impl Consensus {
     pub fn start_with(
         parts: Parts,
         options: StartOptions,
-    ) -> Pin<Box<dyn Future<Output = Result<Self, Ended>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
         Box::pin(async move {
             let liveness = Arc::new(Liveness::new(parts.settings));
             if let Some(wall_clock) = options.wall_clock.clone() {
@@ -148,7 +148,11 @@ impl Consensus {
         })
     }
 
-    async fn assemble(parts: Parts, liveness: Arc<Liveness>, options: StartOptions) -> Result<Self, Ended> {
+    async fn assemble(
+        parts: Parts,
+        liveness: Arc<Liveness>,
+        options: StartOptions,
+    ) -> Result<Self, ConsensusStopped> {
         let (own, settings, wal) = (parts.own, parts.settings, parts.wal);
         let (keeper, network) = (parts.keeper, parts.network);
         let voted = wal.vote();
@@ -244,8 +248,8 @@ impl Consensus {
     /// where the log already has entries, and without members.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended.
-    pub async fn found(&self, members: &[(MemberId, MemberInfo)]) -> Result<(), Ended> {
+    /// [`ConsensusStopped`] when consensus has ended.
+    pub async fn found(&self, members: &[(MemberId, MemberInfo)]) -> Result<(), ConsensusStopped> {
         // A member that joins an existing cluster does not bootstrap.
         if members.is_empty() || self.handle.raft.is_initialized().await.map_err(ended)? {
             return Ok(());
@@ -322,13 +326,13 @@ impl Consensus {
     /// term is will never be applied.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended; then the outcome of the proposals is unknown.
+    /// [`ConsensusStopped`] when consensus has ended; then the outcome of the proposals is unknown.
     pub async fn submit(
         &self,
         proposals: impl IntoIterator<Item = Proposal>,
         term: Term,
         rejections: &Arc<dyn RejectionSink>,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), ConsensusStopped> {
         self.versions.wait_for_first_version(term).await;
         if !self.handle.liveness.syncs.has_capacity() && !self.wait_for_disk(term).await {
             for proposal in proposals {
@@ -373,8 +377,8 @@ impl Consensus {
     /// the log still has all entries.
     ///
     /// # Errors
-    /// [`Ended`] if consensus has stopped.
-    pub async fn checkpoint(&self) -> Result<(), Ended> {
+    /// [`ConsensusStopped`] if consensus has stopped.
+    pub async fn checkpoint(&self) -> Result<(), ConsensusStopped> {
         if let Err(reason) = self.checkpoints.make().await {
             tracing::warn!(
                 reason,
@@ -389,8 +393,8 @@ impl Consensus {
     /// those entries gets a snapshot.
     ///
     /// # Errors
-    /// [`Ended`] when consensus has ended.
-    pub async fn purge(&self, upto: LogIndex) -> Result<(), Ended> {
+    /// [`ConsensusStopped`] when consensus has ended.
+    pub async fn purge(&self, upto: LogIndex) -> Result<(), ConsensusStopped> {
         let progress = self.progress();
         self.state
             .purge_guards
@@ -414,8 +418,8 @@ impl Consensus {
     /// Drops a slice of compacted versions between two batches. Returns true if more remain.
     ///
     /// # Errors
-    /// [`Ended`] if consensus has stopped.
-    pub async fn compact_slice(&self, revisions_max: usize) -> Result<bool, Ended> {
+    /// [`ConsensusStopped`] if consensus has stopped.
+    pub async fn compact_slice(&self, revisions_max: usize) -> Result<bool, ConsensusStopped> {
         let slice = self
             .handle
             .raft
@@ -462,7 +466,7 @@ impl Consensus {
     }
 
     /// Waits until consensus stops, through [`Consensus::shutdown`] or an error, and returns the reason.
-    pub async fn ended(&self) -> Ended {
+    pub async fn ended(&self) -> ConsensusStopped {
         // The server metrics change less often than the full metrics, and their channel also closes when openraft stops.
         let mut server_metrics = self.handle.raft.server_metrics();
         while server_metrics.changed().await.is_ok() {}

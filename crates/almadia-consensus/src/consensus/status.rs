@@ -6,14 +6,14 @@ use crate::cluster_version::ClusterVersionStatus;
 use crate::liveness::{Health, LeaderLossCause};
 use crate::metrics::{RaftMetrics, SnapshotsSent};
 use crate::raft_handle::Progress;
-use crate::standing::{RaftStatus, Standing};
+use crate::standing::{LeaderState, RaftStatus};
 use almadia_command::{LogIndex, MemberId, Term};
 use std::sync::Arc;
 use tokio::sync::watch;
 
 impl Consensus {
     /// Subscribes to changes of the term and leader.
-    pub fn standing(&self) -> watch::Receiver<Standing> {
+    pub fn standing(&self) -> watch::Receiver<LeaderState> {
         self.handle.standing.clone()
     }
 
@@ -30,7 +30,7 @@ impl Consensus {
     /// Whether there is proof of a leader: this member has had a message from one within two of the longest election
     /// timeouts, or leads itself and a majority has responded to it within that time.
     ///
-    /// [`Standing::leader`] proves nothing: it stays set on a follower after its
+    /// [`LeaderState::leader`] proves nothing: it stays set on a follower after its
     /// leader crashed with the rest of the majority, and on an isolated leader. Cheap.
     pub fn has_leader(&self) -> bool {
         // With a majority alive another leader would have sent a heartbeat by then.

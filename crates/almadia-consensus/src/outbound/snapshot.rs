@@ -4,7 +4,7 @@
 //! the disk space reports how much it has; the leader then removes the garbage from its files, and may compact its history.
 
 use crate::background::{BackgroundJob, Urgency};
-use crate::keeper::{KeeperHandle, NewestView};
+use crate::keeper::{NewestView, StorageHandle};
 use crate::network::Pipe;
 use crate::purge_guard::PurgeGuards;
 use crate::raft::{RaftVote, Types};
@@ -41,7 +41,7 @@ const NO_SPACE_TEXT: &str = "No space left";
 #[derive(Clone)]
 pub struct StateSource {
     /// The storage thread, which reads the files.
-    pub keeper: KeeperHandle,
+    pub keeper: StorageHandle,
     /// The view that snapshots are made from.
     pub newest: NewestView,
     /// Retains the log entries that follow a snapshot.
@@ -52,7 +52,7 @@ pub struct StateSource {
 
 impl StateSource {
     /// A source without purge guards or reports.
-    pub fn new(keeper: KeeperHandle, newest: NewestView) -> Self {
+    pub fn new(keeper: StorageHandle, newest: NewestView) -> Self {
         Self {
             keeper,
             newest,

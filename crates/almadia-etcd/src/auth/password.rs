@@ -111,7 +111,7 @@ impl Passwords {
             self.metrics.passwords_refused.inc();
             ApiError::TooManyRequests
         })?;
-        let _counted = Counted::new(&self.metrics.passwords);
+        let _counted = JobGuard::new(&self.metrics.passwords);
         let slot = tokio::time::timeout(self.wait_max, Arc::clone(&self.at_work).acquire_owned());
         let slot = slot
             .await
@@ -129,16 +129,16 @@ impl Passwords {
 }
 
 /// Guard that counts a job as in progress until it is dropped, even if the request is cancelled.
-struct Counted<'a>(&'a Gauge);
+struct JobGuard<'a>(&'a Gauge);
 
-impl<'a> Counted<'a> {
+impl<'a> JobGuard<'a> {
     fn new(gauge: &'a Gauge) -> Self {
         gauge.inc();
         Self(gauge)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for JobGuard<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }

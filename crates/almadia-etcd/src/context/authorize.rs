@@ -1,13 +1,13 @@
 //! Gives handlers their views and permits, as [`almadia_member::access`] decides.
 
 use super::{Caller, Shared};
-use crate::backend::{Backend, CutOff, FaultSwitch, ReadError};
+use crate::backend::{Backend, FaultSwitch, IsolatedPeers, ReadError};
 use crate::error::ApiError;
 use crate::slow::{SlowLog, request_trace};
 use crate::usage::RecentRequests;
 use almadia_command::Actor;
 use almadia_member::access::{self, AuthorizedView, Credentials, Freshness, Permit, Requirement, ViewSource};
-use almadia_store::{AuthRefusal, Need, View};
+use almadia_store::{AuthRefusal, RequiredPermission, View};
 use bytes::Bytes;
 use std::pin::pin;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl<B: Backend> Shared<B> {
         &self,
         caller: &Caller,
         freshness: Freshness,
-        need: Need<'_>,
+        need: RequiredPermission<'_>,
     ) -> Result<Permit, ApiError> {
         Ok(self.authorize(caller, freshness, need).await?.into_permit())
     }
@@ -75,7 +75,8 @@ impl<B: Backend> Shared<B> {
     ) -> Result<RootPermit, ApiError> {
         Ok(RootPermit::new(
             caller,
-            self.authorize(caller, freshness, Need::Root).await?,
+            self.authorize(caller, freshness, RequiredPermission::Root)
+                .await?,
         ))
     }
 
@@ -102,7 +103,7 @@ impl<B: Backend> Shared<B> {
     pub(crate) fn reauthorize_root(&self, caller: &Caller, permit: &Permit) -> Result<RootPermit, ApiError> {
         Ok(RootPermit::new(
             caller,
-            self.reauthorize(caller, permit, Need::Root)?,
+            self.reauthorize(caller, permit, RequiredPermission::Root)?,
         ))
     }
 
@@ -138,7 +139,7 @@ impl<B: Backend> Shared<B> {
     }
 
     /// Returns the peers that the member is isolated from; `None` unless fault injection is enabled.
-    pub(crate) fn cut_off(&self) -> Option<CutOff> {
+    pub(crate) fn cut_off(&self) -> Option<IsolatedPeers> {
         self.faults.as_deref().map(FaultSwitch::cut_off)
     }
 }

@@ -6,10 +6,10 @@ use crate::messages::position::{self, Position};
 use crate::proto::BACKUP_JOB;
 use crate::slow::request_trace;
 use crate::spans;
-use crate::transport::activity::{Activity, UnderWay, Working};
+use crate::transport::activity::{Activity, InFlightRequests, WorkGuard};
 use crate::transport::chunked_body::{self, PIECE_BYTES};
 use crate::transport::message_reader::{Encoding, MessageReader, Messages, read_one};
-use crate::transport::wire::{self, Answer};
+use crate::transport::wire::{self, EncodeResponse};
 use prost::Message;
 use std::borrow::Borrow;
 use std::net::SocketAddr;
@@ -48,7 +48,7 @@ impl Call {
     }
 
     /// Returns the connection's counter of in-flight requests.
-    pub(crate) fn connection(&self) -> Option<&UnderWay> {
+    pub(crate) fn connection(&self) -> Option<&InFlightRequests> {
         self.activity.as_ref().map(Activity::under_way)
     }
 
@@ -58,8 +58,8 @@ impl Call {
     }
 
     /// Counts a stream as in flight on its connection until the guard is dropped.
-    pub(crate) fn begin_stream(&self) -> Option<Working> {
-        self.connection().map(UnderWay::begin)
+    pub(crate) fn begin_stream(&self) -> Option<WorkGuard> {
+        self.connection().map(InFlightRequests::begin)
     }
 
     /// Returns whether the request must fail if the member has no leader.
@@ -92,8 +92,8 @@ impl Call {
         S: Borrow<Shared<B>>,
         B: Backend + 'a,
         M: Message + Default + 'static,
-        A: Answer,
-        R: Future<Output = Result<Replied<A>, Status>>,
+        A: EncodeResponse,
+        R: Future<Output = Result<MethodResponse<A>, Status>>,
     {
         let context = shared.borrow();
         // In a block, so that the method's future gets the reader's memory.
@@ -156,12 +156,12 @@ impl Call {
 }
 
 /// The response of a method, with the log position of its command if it has one.
-pub(crate) struct Replied<A> {
+pub(crate) struct MethodResponse<A> {
     pub(crate) answer: A,
     pub(crate) position: Option<Position>,
 }
 
-impl<A> Replied<A> {
+impl<A> MethodResponse<A> {
     /// Returns a response without a log position.
     pub(crate) fn unlogged(answer: A) -> Self {
         Self {
@@ -173,7 +173,7 @@ impl<A> Replied<A> {
 
 impl<B: Backend> Shared<B> {
     /// Builds the HTTP response, which is chunked if it is large.
-    fn respond<A: Answer>(&self, answer: A, connection: Option<&Activity>) -> http::Response<Body> {
+    fn respond<A: EncodeResponse>(&self, answer: A, connection: Option<&Activity>) -> http::Response<Body> {
         if answer.encoded_len() <= PIECE_BYTES {
             return wire::respond(answer);
         }

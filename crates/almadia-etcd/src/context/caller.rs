@@ -8,10 +8,10 @@ use crate::backend::Backend;
 use crate::error::ApiError;
 use crate::transport::activity::connection_of;
 use crate::transport::client_connection::{ClientConnection, Principal};
-use crate::transport::connection_info::{CertificateName, From};
+use crate::transport::connection_info::{CertificateName, RemoteAddress};
 use almadia_command::Actor;
 use almadia_member::ClientId;
-use almadia_store::{AuthRefusal, Need, View};
+use almadia_store::{AuthRefusal, RequiredPermission, View};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl Caller {
         let is_proxied = || headers.contains_key("grpcgateway-accept");
         let certificate = extensions.get::<CertificateName>().filter(|_| !is_proxied());
         let connection = connection_of(extensions);
-        let address = extensions.get::<From>().map(|from| from.0);
+        let address = extensions.get::<RemoteAddress>().map(|from| from.0);
         Self {
             token,
             certificate: certificate.map(|name| name.0.clone()),
@@ -126,7 +126,12 @@ impl<B: Backend> Shared<B> {
     /// Identifies a user that shares limits with others; `None` for root, and while authentication is disabled.
     pub(crate) fn tenant(&self, actor: Option<&Actor>) -> Option<u64> {
         let user = &actor?.user;
-        let is_root = self.backend.unchecked.view().permits(actor, Need::Root).is_ok();
+        let is_root = self
+            .backend
+            .unchecked
+            .view()
+            .permits(actor, RequiredPermission::Root)
+            .is_ok();
         (!is_root).then(|| ClientId::new(user, 0).user)
     }
 

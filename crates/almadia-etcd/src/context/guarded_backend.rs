@@ -14,9 +14,9 @@ use almadia_member::access::Permit;
 use almadia_member::backup::UnconfirmedSnapshot;
 use almadia_member::log::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
-use almadia_member::overview::Figures;
+use almadia_member::overview::ProcessStatsSource;
 use almadia_member::{
-    Changed, ClientId, ClusterVersionStatus, DatabaseSize, DefragmentError, MemberChangeError,
+    ChangeResult, ClientId, ClusterVersionStatus, DatabaseSize, DefragmentError, MemberChangeError,
     MoveLeaderError,
 };
 use almadia_metrics::MetricsWriter;
@@ -81,7 +81,7 @@ impl<B: Backend> GuardedBackend<B> {
         self.unchecked.draw_lease_id()
     }
 
-    pub(crate) fn add_to_reports(&self, figures: Figures) {
+    pub(crate) fn add_to_reports(&self, figures: ProcessStatsSource) {
         self.unchecked.add_to_reports(figures);
     }
 
@@ -220,7 +220,7 @@ impl<B: Backend> GuardedBackend<B> {
         root: &RootPermit,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.unchecked
             .add_member_by(root.author(), peer_urls, is_learner)
             .await
@@ -230,7 +230,7 @@ impl<B: Backend> GuardedBackend<B> {
         &self,
         root: &RootPermit,
         id: MemberId,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.unchecked.remove_member_by(root.author(), id).await
     }
 
@@ -239,7 +239,7 @@ impl<B: Backend> GuardedBackend<B> {
         root: &RootPermit,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.unchecked
             .update_member_by(root.author(), id, peer_urls)
             .await
@@ -249,7 +249,7 @@ impl<B: Backend> GuardedBackend<B> {
         &self,
         root: &RootPermit,
         id: MemberId,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.unchecked.promote_member_by(root.author(), id).await
     }
 

@@ -5,8 +5,8 @@ use crate::backend::Backend;
 use crate::error::ApiError;
 use almadia_command::{Revision, Term};
 use almadia_member::access::Permit;
-use almadia_store::Need;
-use almadia_store::watch::{Delivery, KeyRange, Told, Watch, WatchSlot, Watches};
+use almadia_store::RequiredPermission;
+use almadia_store::watch::{Delivery, KeyRange, Watch, WatchNotification, WatchSlot, Watches};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -32,8 +32,8 @@ pub(crate) struct CheckedDelivery {
 }
 
 /// Returns the permission that watching a range needs.
-pub(crate) fn need_to_watch(range: &KeyRange) -> Need<'_> {
-    Need::Read {
+pub(crate) fn need_to_watch(range: &KeyRange) -> RequiredPermission<'_> {
+    RequiredPermission::Read {
         key: range.key(),
         range_end: range.range_end(),
     }
@@ -79,7 +79,7 @@ impl<B: Backend> GuardedWatches<B> {
         };
         let (revoked, term) = self.remove_revoked();
         let is_permitted = match &delivery {
-            Delivery::Whole(Told::Events { slot, .. }) | Delivery::Streamed { slot, .. } => {
+            Delivery::Whole(WatchNotification::Events { slot, .. }) | Delivery::Streamed { slot, .. } => {
                 revoked.iter().all(|(revoked, _)| revoked != slot)
             }
             _ => true,
@@ -93,7 +93,7 @@ impl<B: Backend> GuardedWatches<B> {
     }
 
     /// Returns the next message, or an error as soon as any watcher is revoked.
-    pub(crate) async fn next(&mut self) -> Result<Told, ApiError> {
+    pub(crate) async fn next(&mut self) -> Result<WatchNotification, ApiError> {
         let told = std::future::poll_fn(|context| self.watches.poll_next(context)).await;
         match self.remove_revoked().0.pop() {
             Some((_, error)) => Err(error),

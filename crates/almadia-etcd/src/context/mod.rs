@@ -14,11 +14,11 @@ mod reads;
 mod sampling;
 
 pub(crate) use authorize::{RootPermit, read_freshness};
-pub(crate) use call::{Call, Replied};
+pub(crate) use call::{Call, MethodResponse};
 pub(crate) use caller::Caller;
 pub(crate) use guarded_backend::GuardedBackend;
 pub(crate) use guarded_watches::{CheckedDelivery, GuardedWatches, need_to_watch};
-pub(crate) use propose::{WriteError, Written};
+pub(crate) use propose::{WriteError, WriteResult};
 pub(crate) use reads::{ReadRequest, Reads};
 
 use crate::auth::Access;
@@ -29,7 +29,7 @@ use crate::http::console::broadcaster::Broadcaster;
 use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slot, Slots};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb as pb;
-use crate::slow::{self, Answered, SlowLog};
+use crate::slow::{self, CompletedRequest, SlowLog};
 use crate::spans::{Recording, Tracer};
 use crate::transport::backlog::TotalBacklog;
 use crate::transport::connection_table::ConnectionTable;
@@ -188,7 +188,11 @@ impl<B: Backend> Shared<B> {
     }
 
     /// See [`slow::follow`].
-    pub(crate) fn trace_response(&self, answered: Answered, response: Response<Body>) -> Response<Body> {
+    pub(crate) fn trace_response(
+        &self,
+        answered: CompletedRequest,
+        response: Response<Body>,
+    ) -> Response<Body> {
         slow::follow(&self.slow, &self.backend.unchecked, answered, response)
     }
 

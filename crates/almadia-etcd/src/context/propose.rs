@@ -1,7 +1,7 @@
 //! Proposes a caller's commands, and waits until a read is linearizable.
 
 use super::{Caller, Shared};
-use crate::backend::{Applied, Backend, ProposeError, ReadError};
+use crate::backend::{AppliedCommand, Backend, ProposeError, ReadError};
 use crate::error::ApiError;
 use crate::messages::position::Position;
 use crate::proto::etcdserverpb as pb;
@@ -9,7 +9,7 @@ use crate::slow::request_trace;
 use almadia_command::{ClusterVersion, Command, Control, ControlKind, Entry, Kind};
 use almadia_member::access::Freshness;
 use almadia_member::{ClientId, SubmitError};
-use almadia_store::{Answer, AuthRefusal, Refusal};
+use almadia_store::{AuthRefusal, CommandResponse, Refusal};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,7 +30,7 @@ const NEW_CLUSTER_CHECKS: u32 = 40;
 const NEW_CLUSTER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns whether a command was rejected because of an outdated auth revision.
-fn is_outdated(applied: &Applied) -> bool {
+fn is_outdated(applied: &AppliedCommand) -> bool {
     use AuthRefusal::{OldRevision, UserEmpty};
     matches!(
         applied.outcome.result,
@@ -48,8 +48,8 @@ fn checks_auth_revision(command: &Command) -> bool {
 }
 
 /// A successfully applied command.
-pub(crate) struct Written {
-    pub(crate) answer: Answer,
+pub(crate) struct WriteResult {
+    pub(crate) answer: CommandResponse,
     pub(crate) header: pb::ResponseHeader,
     pub(crate) position: Position,
 }
@@ -107,7 +107,7 @@ impl<B: Backend> Shared<B> {
         caller: &Caller,
         kind: Kind,
         request_bytes: usize,
-    ) -> Result<Written, ApiError> {
+    ) -> Result<WriteResult, ApiError> {
         let written = self.write_keys(caller, kind, request_bytes).await;
         written.map_err(|failure| failure.error)
     }
@@ -118,12 +118,12 @@ impl<B: Backend> Shared<B> {
         caller: &Caller,
         kind: Kind,
         request_bytes: usize,
-    ) -> impl Future<Output = Result<Written, WriteError>> {
+    ) -> impl Future<Output = Result<WriteResult, WriteError>> {
         self.write_entry(caller, Command::from(kind).into(), request_bytes)
     }
 
     /// Proposes a control command for root.
-    pub(crate) async fn control(&self, caller: &Caller, kind: ControlKind) -> Result<Written, Status> {
+    pub(crate) async fn control(&self, caller: &Caller, kind: ControlKind) -> Result<WriteResult, Status> {
         self.root_permit(caller, Freshness::Local).await?;
         // A member of an earlier release would stop at the entry, so it must not enter the log.
         let version = self.confirmed_version().await?;
@@ -157,7 +157,7 @@ impl<B: Backend> Shared<B> {
         caller: &Caller,
         mut entry: Entry,
         request_bytes: usize,
-    ) -> Result<Written, WriteError> {
+    ) -> Result<WriteResult, WriteError> {
         let (actor, has_quotas) = {
             let view = self.backend.unchecked.view();
             (self.actor(caller, &view), !view.quotas().is_empty())
@@ -182,7 +182,7 @@ impl<B: Backend> Shared<B> {
             Box::pin(self.confirm_over_quota(caller, &entry.command, request_bytes)).await?;
         }
         let mut tries = if caller.has_name() { TRIES_MAX } else { 1 };
-        let Applied { outcome, index, term } = loop {
+        let AppliedCommand { outcome, index, term } = loop {
             tries -= 1;
             // The command is kept for another try, or to find the quota that has rejected it.
             let attempt = match tries > 0 || has_quotas {
@@ -214,7 +214,7 @@ impl<B: Backend> Shared<B> {
         {
             return Err(WriteError::of_prefix(ApiError::NoSpace, exceeded));
         }
-        Ok(Written {
+        Ok(WriteResult {
             answer: outcome.result.map_err(ApiError::from)?,
             header: self.header(outcome.revision, term),
             position: Position { index, term },
@@ -243,7 +243,7 @@ impl<B: Backend> Shared<B> {
         Err(WriteError::of_prefix(ApiError::NoSpace, exceeded))
     }
 
-    async fn decided(&self, entry: Entry, client: ClientId) -> Result<Applied, SubmitError> {
+    async fn decided(&self, entry: Entry, client: ClientId) -> Result<AppliedCommand, SubmitError> {
         let waits_for_space = matches!(&entry.command.kind, Some(Kind::Compact(compact)) if compact.physical);
         let proposed = pin!(self.backend.unchecked.submit(entry, client));
         if waits_for_space {

@@ -8,7 +8,7 @@ use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX, TINY_LOA
 use almadia_command::{CompareTarget, DeleteRange, OperationKind, Range, SortTarget, Txn};
 use almadia_member::ClientId;
 use almadia_member::access::{AuthorizedView, Requirement};
-use almadia_store::{Need, View};
+use almadia_store::{RequiredPermission, View};
 use bytes::Bytes;
 use std::pin::pin;
 use tonic::Status;
@@ -50,7 +50,9 @@ pub(crate) enum ReadRequest<'a> {
 impl<'a> From<ReadRequest<'a>> for Requirement<'a> {
     fn from(request: ReadRequest<'a>) -> Self {
         match request {
-            ReadRequest::Range(Range { key, range_end, .. }) => Need::Read { key, range_end }.into(),
+            ReadRequest::Range(Range { key, range_end, .. }) => {
+                RequiredPermission::Read { key, range_end }.into()
+            }
             ReadRequest::Txn(txn) => Self::Txn(txn),
         }
     }

@@ -2,24 +2,24 @@
 
 use super::{Caller, Shared};
 use crate::backend::Backend;
-use crate::usage::{Measures, RequestKind, Sample};
+use crate::usage::{RequestKind, RequestUsage, Sample};
 use bytes::Bytes;
 
 /// The key of a larger write is copied, because a slice would keep the whole request in memory until it is applied.
 const SHARED_BYTES_MAX: usize = 4096;
 
-/// A request in flight. It is counted when this is dropped, as rejected unless [`NotedRequest::answered`] was called.
-pub(crate) struct NotedRequest<'a, B: Backend> {
+/// A request in flight. It is counted when this is dropped, as rejected unless [`UsageGuard::answered`] was called.
+pub(crate) struct UsageGuard<'a, B: Backend> {
     shared: &'a Shared<B>,
     caller: &'a Caller,
     key: Bytes,
-    measures: Measures,
+    measures: RequestUsage,
 }
 
 impl<B: Backend> Shared<B> {
     /// Begins to count a read.
-    pub(crate) fn note_read<'a>(&'a self, caller: &'a Caller, key: Bytes) -> NotedRequest<'a, B> {
-        NotedRequest::new(self, caller, RequestKind::Read, key, 0)
+    pub(crate) fn note_read<'a>(&'a self, caller: &'a Caller, key: Bytes) -> UsageGuard<'a, B> {
+        UsageGuard::new(self, caller, RequestKind::Read, key, 0)
     }
 
     /// Begins to count a write whose request has this size.
@@ -28,12 +28,12 @@ impl<B: Backend> Shared<B> {
         caller: &'a Caller,
         key: Bytes,
         bytes: usize,
-    ) -> NotedRequest<'a, B> {
+    ) -> UsageGuard<'a, B> {
         let key = match bytes {
             ..=SHARED_BYTES_MAX => key,
             _ => Bytes::copy_from_slice(&key),
         };
-        NotedRequest::new(self, caller, RequestKind::Write, key, bytes)
+        UsageGuard::new(self, caller, RequestKind::Write, key, bytes)
     }
 
     /// Counts a message of a stream. `key` is called only if the message is sampled.
@@ -43,7 +43,7 @@ impl<B: Backend> Shared<B> {
         (kind, count, bytes): (RequestKind, u64, usize),
         key: impl FnOnce() -> &'k [u8],
     ) {
-        let measures = Measures {
+        let measures = RequestUsage {
             kind,
             count,
             bytes: bytes as u64,
@@ -53,15 +53,15 @@ impl<B: Backend> Shared<B> {
             .note(measures, || self.sample(caller, measures, key()));
     }
 
-    fn sample(&self, caller: &Caller, measures: Measures, key: &[u8]) -> Sample {
+    fn sample(&self, caller: &Caller, measures: RequestUsage, key: &[u8]) -> Sample {
         let principal = self.principal(caller);
         Sample::new(measures, key, &principal.name, principal.address)
     }
 }
 
-impl<'a, B: Backend> NotedRequest<'a, B> {
+impl<'a, B: Backend> UsageGuard<'a, B> {
     fn new(shared: &'a Shared<B>, caller: &'a Caller, kind: RequestKind, key: Bytes, bytes: usize) -> Self {
-        let measures = Measures {
+        let measures = RequestUsage {
             kind,
             count: 1,
             bytes: bytes as u64,
@@ -82,7 +82,7 @@ impl<'a, B: Backend> NotedRequest<'a, B> {
     }
 }
 
-impl<B: Backend> Drop for NotedRequest<'_, B> {
+impl<B: Backend> Drop for UsageGuard<'_, B> {
     fn drop(&mut self) {
         let sample = || self.shared.sample(self.caller, self.measures, &self.key);
         self.shared.recent.note(self.measures, sample);

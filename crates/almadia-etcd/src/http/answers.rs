@@ -1,9 +1,9 @@
 //! Converts gRPC responses to the gateway's JSON: an object, or lines for a stream.
 
 use super::routes::Route;
-use super::{Whole, refusal};
+use super::{FullBody, refusal};
 use crate::transport::activity::Activity;
-use crate::transport::chunked_body::{self, PIECE_BYTES, Rest};
+use crate::transport::chunked_body::{self, PIECE_BYTES, UnsentData};
 use crate::transport::response_budget::{ResponseBudget, ResponsePermit};
 use crate::transport::single_chunk;
 use crate::transport::wire::PREFIX_BYTES;
@@ -25,7 +25,7 @@ const LONG_BYTES: usize = PIECE_BYTES;
 const TEXT_BYTES: u64 = 4;
 
 /// The gRPC response of a method, to be converted.
-pub(super) struct Answers {
+pub(super) struct GrpcMessages {
     pub(super) body: Body,
     pub(super) route: &'static Route,
     pub(super) budget: Arc<ResponseBudget>,
@@ -36,7 +36,7 @@ pub(super) struct Answers {
     pub(super) gathered: BytesMut,
 }
 
-impl Answers {
+impl GrpcMessages {
     /// Converts a unary response.
     ///
     /// # Errors
@@ -96,7 +96,7 @@ impl Answers {
                 show(message, &self.route.output, &mut json)?;
                 json.extend_from_slice(behind.as_bytes());
                 return Ok(Some(match permit {
-                    None => Body::new(Whole::new(json.into())),
+                    None => Body::new(FullBody::new(json.into())),
                     Some(permit) => self.long_body(json, permit),
                 }));
             }
@@ -116,10 +116,10 @@ impl Answers {
         match self.connection.clone() {
             Some(connection) if self.route.gives_stream && !connection.is_http2() => {
                 let frame = single_chunk::frame(json, permit, self.budget.clone(), connection, self.patience);
-                Body::new(Whole::new(frame))
+                Body::new(FullBody::new(frame))
             }
             connection => chunked_body::body(
-                Rest::of_text(json.into()),
+                UnsentData::of_text(json.into()),
                 Some(permit),
                 connection,
                 self.patience,
@@ -150,7 +150,7 @@ fn refused_by(frame: &Frame<Bytes>) -> Result<(), Status> {
     }
 }
 
-type NextLine = Pin<Box<dyn Future<Output = Option<(Body, Option<Answers>)>> + Send>>;
+type NextLine = Pin<Box<dyn Future<Output = Option<(Body, Option<GrpcMessages>)>> + Send>>;
 
 /// A response body of newline-delimited JSON.
 struct Lines {

@@ -3,10 +3,10 @@
 //! The services of this process answer them. No connection is dialled, so the gateway has no identity of its own: the
 //! caller is the client of the HTTP connection.
 
-use super::answers::Answers;
+use super::answers::GrpcMessages;
 use super::requests::{Calls, Objects, frame};
 use super::routes::{self, PREFIXES, Route};
-use super::{Grpc, Whole, refusal};
+use super::{FullBody, Grpc, refusal};
 use crate::backend::Backend;
 use crate::context::{Caller, Shared};
 use crate::transport::activity::Activity;
@@ -114,7 +114,7 @@ async fn stream_of(mut objects: Objects) -> Result<Body, Status> {
 }
 
 fn whole(message: bytes::Bytes) -> Body {
-    Body::new(Whole::new(message))
+    Body::new(FullBody::new(message))
 }
 
 /// Returns the gRPC request for a gateway's request, from the same connection and caller.
@@ -161,7 +161,7 @@ async fn respond<B: Backend>(
     {
         return refuse(route, &status);
     }
-    let answers = Answers {
+    let answers = GrpcMessages {
         body,
         route,
         budget: Arc::clone(&shared.budget),

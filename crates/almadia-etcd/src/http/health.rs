@@ -43,14 +43,14 @@ pub(super) enum Check {
 
 /// The check that a path selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum ProbeKind {
     /// `/health`.
     Health,
     /// `/livez`, `/readyz`, or one check below them.
     Checks(&'static str, &'static [Check]),
 }
 
-impl Question {
+impl ProbeKind {
     /// Returns the health endpoint for a path, if any.
     pub(super) fn of(path: &str) -> Option<Self> {
         if path == "/health" {

@@ -17,7 +17,7 @@ pub(crate) mod startup;
 use crate::backend::Backend;
 use crate::context::Shared;
 use crate::services::maintenance::cluster_version;
-use crate::transport::connection_info::Served;
+use crate::transport::connection_info::ServedProtocols;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(crate) type Grpc<B> = fn(Arc<Shared<B>>, Request<Body>) -> GrpcResponse;
 /// Serves a non-gRPC request.
 pub(crate) async fn serve<B: Backend>(
     shared: Arc<Shared<B>>,
-    served: Served,
+    served: ServedProtocols,
     request: Request<Body>,
     grpc: Grpc<B>,
 ) -> Response<Body> {
@@ -98,7 +98,7 @@ enum Page {
     Metrics,
     Version,
     Vars,
-    Health(health::Question),
+    Health(health::ProbeKind),
 }
 
 impl Page {
@@ -107,7 +107,7 @@ impl Page {
             "/metrics" => Some(Self::Metrics),
             "/version" => Some(Self::Version),
             "/debug/vars" => Some(Self::Vars),
-            other => health::Question::of(other).map(Self::Health),
+            other => health::ProbeKind::of(other).map(Self::Health),
         }
     }
 
@@ -156,15 +156,15 @@ fn respond(status: StatusCode, kind: HeaderValue, text: String) -> Response<Body
 }
 
 /// An in-memory response body.
-struct Whole(Option<Bytes>);
+struct FullBody(Option<Bytes>);
 
-impl Whole {
+impl FullBody {
     fn new(bytes: Bytes) -> Self {
         Self(Some(bytes))
     }
 }
 
-impl HttpBody for Whole {
+impl HttpBody for FullBody {
     type Data = Bytes;
     type Error = Infallible;
 

@@ -5,9 +5,9 @@
 
 use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
 use crate::transport::response_budget::ResponsePermit;
-use crate::transport::wire::Answer as Reply;
+use crate::transport::wire::EncodeResponse as Reply;
 use crate::transport::wire::{EncodeBuffer, Segment};
-use almadia_store::{Answer, OpAnswer, RangeAnswer, Record, TxnAnswer};
+use almadia_store::{CommandResponse, OpResult, RangeResult, Record, TxnResult};
 use bytes::BufMut;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -22,7 +22,7 @@ pub struct RangeReply {
     /// The response header.
     pub header: ResponseHeader,
     /// The records found.
-    pub answer: RangeAnswer,
+    pub answer: RangeResult,
     /// Whether to omit the values.
     pub keys_only: bool,
     /// Memory reserved for a large response.
@@ -57,51 +57,51 @@ pub struct TxnReply {
     /// The response header.
     pub header: ResponseHeader,
     /// The outcome.
-    pub answer: TxnAnswer,
+    pub answer: TxnResult,
     /// The `keys_only` flags of the transaction's reads.
-    pub values: ValueWishes,
+    pub values: KeysOnlyFlags,
     /// Memory reserved for a large response.
     pub permit: Option<ResponsePermit>,
 }
 
 /// The `keys_only` flags of a transaction's reads, which the outcome does not record.
 #[derive(Debug, Default)]
-pub struct ValueWishes {
+pub struct KeysOnlyFlags {
     /// `None` in the common case that no read is `keys_only`.
-    branches: Option<Box<[Vec<Wish>; 2]>>,
+    branches: Option<Box<[Vec<RequestedValues>; 2]>>,
 }
 
 /// The values that one operation of a transaction requested.
 #[derive(Debug)]
-enum Wish {
+enum RequestedValues {
     Values,
     KeysOnly,
-    Nested(ValueWishes),
+    Nested(KeysOnlyFlags),
 }
 
-impl ValueWishes {
+impl KeysOnlyFlags {
     /// Extracts the flags from a request.
     pub fn of(request: &pb::TxnRequest) -> Self {
         let [success, failure] = [&request.success, &request.failure].map(|list| {
-            let wishes: Vec<Wish> = list.iter().map(Wish::of).collect();
+            let wishes: Vec<RequestedValues> = list.iter().map(RequestedValues::of).collect();
             wishes
         });
-        let all_want_values = success.iter().chain(&failure).all(Wish::wants_values);
+        let all_want_values = success.iter().chain(&failure).all(RequestedValues::wants_values);
         Self {
             branches: (!all_want_values).then(|| Box::new([success, failure])),
         }
     }
 
-    fn wish(&self, succeeded: bool, position: usize) -> Option<&Wish> {
+    fn wish(&self, succeeded: bool, position: usize) -> Option<&RequestedValues> {
         self.branches.as_ref()?[usize::from(!succeeded)].get(position)
     }
 }
 
-impl Wish {
+impl RequestedValues {
     fn of(operation: &pb::RequestOp) -> Self {
         match &operation.request {
             Some(pb::request_op::Request::RequestRange(range)) if range.keys_only => Self::KeysOnly,
-            Some(pb::request_op::Request::RequestTxn(nested)) => Self::Nested(ValueWishes::of(nested)),
+            Some(pb::request_op::Request::RequestTxn(nested)) => Self::Nested(KeysOnlyFlags::of(nested)),
             _ => Self::Values,
         }
     }
@@ -241,7 +241,7 @@ impl Segments {
         })));
     }
 
-    pub(crate) fn range(&mut self, answer: RangeAnswer, keys_only: bool) {
+    pub(crate) fn range(&mut self, answer: RangeResult, keys_only: bool) {
         self.records(2, answer.records, keys_only);
         put_bool(3, answer.more, &mut self.bytes);
         put_number(4, answer.count, &mut self.bytes);
@@ -252,17 +252,19 @@ impl Segments {
         self.records(3, prev, false);
     }
 
-    fn txn(&mut self, answer: TxnAnswer, values: &ValueWishes) {
+    fn txn(&mut self, answer: TxnResult, values: &KeysOnlyFlags) {
         put_bool(2, answer.succeeded, &mut self.bytes);
         for (position, operation) in answer.responses.into_iter().enumerate() {
             let wish = values.wish(answer.succeeded, position);
             put_message(3, operation_len(&operation, wish), &mut self.bytes);
             put_operation_head(&operation, wish, &mut self.bytes);
             match operation.answer {
-                Answer::Range(answer) => self.range(answer, matches!(wish, Some(Wish::KeysOnly))),
-                Answer::Put { prev } => self.records(2, prev, false),
-                Answer::DeleteRange { deleted, prev } => self.delete_range(deleted, prev),
-                Answer::Txn(nested) => with_nested(wish, |values| self.txn(nested, values)),
+                CommandResponse::Range(answer) => {
+                    self.range(answer, matches!(wish, Some(RequestedValues::KeysOnly)))
+                }
+                CommandResponse::Put { prev } => self.records(2, prev, false),
+                CommandResponse::DeleteRange { deleted, prev } => self.delete_range(deleted, prev),
+                CommandResponse::Txn(nested) => with_nested(wish, |values| self.txn(nested, values)),
                 _ => {}
             }
         }
@@ -275,11 +277,11 @@ impl Segments {
 }
 
 /// `RangeResponse` without its header: kvs 2, more 3, count 4.
-pub(crate) fn range_len(answer: &RangeAnswer, keys_only: bool) -> usize {
+pub(crate) fn range_len(answer: &RangeResult, keys_only: bool) -> usize {
     records_len(&answer.records, keys_only) + bool_len(answer.more) + number_len(answer.count)
 }
 
-pub(crate) fn put_range(answer: &RangeAnswer, keys_only: bool, into: &mut impl BufMut) {
+pub(crate) fn put_range(answer: &RangeResult, keys_only: bool, into: &mut impl BufMut) {
     put_records(2, &answer.records, keys_only, into);
     put_bool(3, answer.more, into);
     put_number(4, answer.count, into);
@@ -296,14 +298,14 @@ fn put_delete_range(deleted: i64, prev: &[Record], into: &mut impl BufMut) {
 }
 
 /// `TxnResponse` without its header: succeeded 2, responses 3.
-fn txn_len(answer: &TxnAnswer, values: &ValueWishes) -> usize {
+fn txn_len(answer: &TxnResult, values: &KeysOnlyFlags) -> usize {
     let responses: usize = operations(answer, values)
         .map(|(operation, wish)| message_len(operation_len(operation, wish)))
         .sum();
     bool_len(answer.succeeded) + responses
 }
 
-fn put_txn(answer: &TxnAnswer, values: &ValueWishes, into: &mut impl BufMut) {
+fn put_txn(answer: &TxnResult, values: &KeysOnlyFlags, into: &mut impl BufMut) {
     put_bool(2, answer.succeeded, into);
     for (operation, wish) in operations(answer, values) {
         put_message(3, operation_len(operation, wish), into);
@@ -312,40 +314,40 @@ fn put_txn(answer: &TxnAnswer, values: &ValueWishes, into: &mut impl BufMut) {
 }
 
 fn operations<'a>(
-    answer: &'a TxnAnswer,
-    values: &'a ValueWishes,
-) -> impl Iterator<Item = (&'a OpAnswer, Option<&'a Wish>)> {
+    answer: &'a TxnResult,
+    values: &'a KeysOnlyFlags,
+) -> impl Iterator<Item = (&'a OpResult, Option<&'a RequestedValues>)> {
     let with_position = answer.responses.iter().enumerate();
     with_position.map(|(position, operation)| (operation, values.wish(answer.succeeded, position)))
 }
 
 /// `ResponseOp`: range 1, put 2, delete_range 3, txn 4, each with a header that holds only the revision; the header of
 /// a nested transaction is there but empty.
-fn operation_len(operation: &OpAnswer, wish: Option<&Wish>) -> usize {
+fn operation_len(operation: &OpResult, wish: Option<&RequestedValues>) -> usize {
     message_len(
         operation_header(operation).map_or(message_len(0), |header| header_len(&header))
             + operation_body_len(operation, wish),
     )
 }
 
-fn operation_body_len(operation: &OpAnswer, wish: Option<&Wish>) -> usize {
+fn operation_body_len(operation: &OpResult, wish: Option<&RequestedValues>) -> usize {
     match &operation.answer {
-        Answer::Range(answer) => range_len(answer, matches!(wish, Some(Wish::KeysOnly))),
-        Answer::Put { prev } => records_len(prev.as_slice(), false),
-        Answer::DeleteRange { deleted, prev } => delete_range_len(*deleted, prev),
-        Answer::Txn(nested) => with_nested(wish, |values| txn_len(nested, values)),
+        CommandResponse::Range(answer) => range_len(answer, matches!(wish, Some(RequestedValues::KeysOnly))),
+        CommandResponse::Put { prev } => records_len(prev.as_slice(), false),
+        CommandResponse::DeleteRange { deleted, prev } => delete_range_len(*deleted, prev),
+        CommandResponse::Txn(nested) => with_nested(wish, |values| txn_len(nested, values)),
         _ => 0,
     }
 }
 
 /// Encodes the part of an operation's response that precedes its content.
-fn put_operation_head(operation: &OpAnswer, wish: Option<&Wish>, into: &mut impl BufMut) {
+fn put_operation_head(operation: &OpResult, wish: Option<&RequestedValues>, into: &mut impl BufMut) {
     let header = operation_header(operation);
     let field = match &operation.answer {
-        Answer::Range(_) => 1,
-        Answer::Put { .. } => 2,
-        Answer::DeleteRange { .. } => 3,
-        Answer::Txn(_) => 4,
+        CommandResponse::Range(_) => 1,
+        CommandResponse::Put { .. } => 2,
+        CommandResponse::DeleteRange { .. } => 3,
+        CommandResponse::Txn(_) => 4,
         other => unreachable!("no operation of a transaction answers {other:?}"),
     };
     let header_len = header.as_ref().map_or(message_len(0), header_len);
@@ -356,29 +358,31 @@ fn put_operation_head(operation: &OpAnswer, wish: Option<&Wish>, into: &mut impl
     }
 }
 
-fn put_operation(operation: &OpAnswer, wish: Option<&Wish>, into: &mut impl BufMut) {
+fn put_operation(operation: &OpResult, wish: Option<&RequestedValues>, into: &mut impl BufMut) {
     put_operation_head(operation, wish, into);
     match &operation.answer {
-        Answer::Range(answer) => put_range(answer, matches!(wish, Some(Wish::KeysOnly)), into),
-        Answer::Put { prev } => put_records(2, prev.as_slice(), false, into),
-        Answer::DeleteRange { deleted, prev } => put_delete_range(*deleted, prev, into),
-        Answer::Txn(nested) => with_nested(wish, |values| put_txn(nested, values, into)),
+        CommandResponse::Range(answer) => {
+            put_range(answer, matches!(wish, Some(RequestedValues::KeysOnly)), into)
+        }
+        CommandResponse::Put { prev } => put_records(2, prev.as_slice(), false, into),
+        CommandResponse::DeleteRange { deleted, prev } => put_delete_range(*deleted, prev, into),
+        CommandResponse::Txn(nested) => with_nested(wish, |values| put_txn(nested, values, into)),
         _ => {}
     }
 }
 
-fn operation_header(operation: &OpAnswer) -> Option<ResponseHeader> {
-    let nested = matches!(operation.answer, Answer::Txn(_));
+fn operation_header(operation: &OpResult) -> Option<ResponseHeader> {
+    let nested = matches!(operation.answer, CommandResponse::Txn(_));
     (!nested).then(|| ResponseHeader {
         revision: operation.revision.get(),
         ..ResponseHeader::default()
     })
 }
 
-fn with_nested<T>(wish: Option<&Wish>, run: impl FnOnce(&ValueWishes) -> T) -> T {
+fn with_nested<T>(wish: Option<&RequestedValues>, run: impl FnOnce(&KeysOnlyFlags) -> T) -> T {
     match wish {
-        Some(Wish::Nested(values)) => run(values),
-        _ => run(&ValueWishes::default()),
+        Some(RequestedValues::Nested(values)) => run(values),
+        _ => run(&KeysOnlyFlags::default()),
     }
 }
 
@@ -489,7 +493,7 @@ pub struct List<T> {
 }
 
 /// A message whose repeated field is encoded separately.
-pub struct Listed<M, T> {
+pub struct ListMessage<M, T> {
     pub(crate) message: M,
     pub(crate) list: List<T>,
     /// Memory reserved for a large response.
@@ -504,7 +508,7 @@ impl<T: Item> List<T> {
     }
 }
 
-impl<M: Message + 'static, T: Item> Reply for Listed<M, T> {
+impl<M: Message + 'static, T: Item> Reply for ListMessage<M, T> {
     fn encoded_len(&self) -> usize {
         self.message.encoded_len() + self.list.encoded_len
     }

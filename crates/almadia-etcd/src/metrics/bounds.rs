@@ -1,9 +1,9 @@
 //! Tracks usage and rejections for the API layer's limits.
 
-use crate::transport::activity::Ending;
+use crate::transport::activity::CloseReason;
 use almadia_metrics::{Counter, Family, Gauge, metrics};
 
-/// The reasons of `connections_ended`, in the order of [`Ending`].
+/// The reasons of `connections_ended`, in the order of [`CloseReason`].
 const ENDINGS: [&str; 5] = ["cancelled", "evicted", "slow_headers", "idle", "untaken"];
 
 metrics! {
@@ -51,7 +51,7 @@ metrics! {
 
 impl Bounds {
     /// Counts a connection that the server closes.
-    pub(crate) fn note_ended(&self, why: Ending) {
+    pub(crate) fn note_ended(&self, why: CloseReason) {
         self.connections_ended.with(&[ENDINGS[why as usize]]).inc();
     }
 }

@@ -1,7 +1,7 @@
 //! Counts and times calls by method and code, under the names of Go's gRPC library.
 
-use super::latency::{Latency, Spread};
-use super::requests::{Requests, Timed};
+use super::latency::{BucketCounts, Latency};
+use super::requests::{MethodDurations, Requests};
 use crate::proto::METHODS;
 use crate::slow::request_trace::RequestTrace;
 use crate::transport::wire::STATUS;
@@ -78,7 +78,7 @@ pub(crate) struct Method {
     all_took: Family<Histogram>,
     /// An additional histogram: finer buckets for reads and writes, or etcd's dedicated metric for the method.
     took_apart: Option<Histogram>,
-    timed: Option<Timed>,
+    timed: Option<MethodDurations>,
     labels: [&'static str; 3],
 }
 
@@ -130,7 +130,7 @@ impl Calls {
     }
 
     /// Returns the durations of reads and of writes.
-    pub(super) fn latency(&self) -> [Spread; 2] {
+    pub(super) fn latency(&self) -> [BucketCounts; 2] {
         self.latency.read()
     }
 
@@ -188,8 +188,8 @@ impl Method {
     }
 
     /// Returns a guard for a call that has no response yet.
-    pub(crate) fn unanswered(&self) -> Unanswered<'_> {
-        Unanswered(Some(self))
+    pub(crate) fn unanswered(&self) -> PendingCall<'_> {
+        PendingCall(Some(self))
     }
 
     /// Records a call's status. For a stream, records it and drops `guard` when the stream ends.
@@ -200,7 +200,7 @@ impl Method {
     ) -> http::Response<Body> {
         if self.is_stream && !response.headers().contains_key(STATUS) {
             return response.map(|body| {
-                Body::new(Counted {
+                Body::new(MeteredBody {
                     body,
                     handled: Some(self.handled.clone()),
                     _guard: guard,
@@ -216,16 +216,16 @@ impl Method {
 }
 
 /// Guard for a pending call. If it is dropped early, the call counts as cancelled, as in etcd.
-pub(crate) struct Unanswered<'a>(Option<&'a Method>);
+pub(crate) struct PendingCall<'a>(Option<&'a Method>);
 
-impl Unanswered<'_> {
+impl PendingCall<'_> {
     /// Disarms the guard, because the call has a response with its own status.
     pub(crate) fn end(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         if let Some(method) = self.0 {
             method.handled[CANCELED].inc();
@@ -234,14 +234,14 @@ impl Drop for Unanswered<'_> {
 }
 
 /// A stream body that records its final status.
-struct Counted<G> {
+struct MeteredBody<G> {
     body: Body,
     /// `None` once the status has been recorded.
     handled: Option<[Counter; CODES.len()]>,
     _guard: G,
 }
 
-impl<G> Counted<G> {
+impl<G> MeteredBody<G> {
     fn count(&mut self, code: usize) {
         if let Some(handled) = self.handled.take().as_ref().and_then(|handled| handled.get(code)) {
             handled.inc();
@@ -249,7 +249,7 @@ impl<G> Counted<G> {
     }
 }
 
-impl<G: Unpin> http_body::Body for Counted<G> {
+impl<G: Unpin> http_body::Body for MeteredBody<G> {
     type Data = Bytes;
     type Error = Status;
 
@@ -276,7 +276,7 @@ impl<G: Unpin> http_body::Body for Counted<G> {
     }
 }
 
-impl<G> Drop for Counted<G> {
+impl<G> Drop for MeteredBody<G> {
     fn drop(&mut self) {
         self.count(CANCELED);
     }
@@ -293,7 +293,7 @@ fn code_of(headers: &HeaderMap) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::wire::Plain;
+    use crate::transport::wire::ProstResponse;
     use tonic::codegen::tokio_stream;
 
     #[test]
@@ -349,12 +349,12 @@ mod tests {
         let counts = || [0, CANCELED, 9, 14].map(|code| watch.handled[code].get());
         watch.note(Status::failed_precondition("no").into_http(), ());
         assert_eq!(counts(), [0, 0, 1, 0]);
-        let silence = tokio_stream::pending::<Result<Plain<()>, Status>>();
+        let silence = tokio_stream::pending::<Result<ProstResponse<()>, Status>>();
         let going_on = watch.note(crate::transport::stream::respond(silence), ());
         assert_eq!(counts(), [0, 0, 1, 0]);
         drop(going_on);
         assert_eq!(counts(), [0, 1, 1, 0]);
-        let ending = tokio_stream::once(Err::<Plain<()>, _>(Status::unavailable("")));
+        let ending = tokio_stream::once(Err::<ProstResponse<()>, _>(Status::unavailable("")));
         let mut body = watch
             .note(crate::transport::stream::respond(ending), ())
             .into_body();

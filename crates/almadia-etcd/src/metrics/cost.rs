@@ -17,7 +17,7 @@ fn headers() -> HeaderMap {
     )])
 }
 
-/// Counts a unary call in every way, in the order of `Edge::answer_counted`: started, by client version, timed, by result.
+/// Counts a unary call in every way, in the order of `ApiService::answer_counted`: started, by client version, timed, by result.
 fn count(metrics: &Metrics, headers: &HeaderMap) {
     let method = metrics.begin(black_box(PUT)).expect("it is a method");
     let known = metrics.note_version(black_box(headers), method.is_stream());

@@ -21,7 +21,7 @@ fn buckets() -> Histogram {
 
 /// A snapshot of a histogram's cumulative counts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Spread {
+pub(crate) struct BucketCounts {
     /// Upper bound in seconds and cumulative count of each bucket.
     pub(crate) up_to: Vec<(f64, u64)>,
     pub(crate) count: u64,
@@ -39,12 +39,12 @@ impl Latency {
     }
 
     /// Returns the counts of reads and of writes.
-    pub(crate) fn read(&self) -> [Spread; 2] {
-        ["read", "write"].map(|kind| Spread::of(&self.took.with(&[kind])))
+    pub(crate) fn read(&self) -> [BucketCounts; 2] {
+        ["read", "write"].map(|kind| BucketCounts::of(&self.took.with(&[kind])))
     }
 }
 
-impl Spread {
+impl BucketCounts {
     fn of(histogram: &Histogram) -> Self {
         let counted = histogram.read();
         let mut cumulated = 0;

@@ -14,7 +14,7 @@ mod versions;
 
 pub(crate) use bounds::Bounds;
 pub(crate) use calls::Method;
-pub(crate) use latency::Spread;
+pub(crate) use latency::BucketCounts;
 pub(crate) use slow::SlowCounters;
 
 use almadia_metrics::{Counter, MetricsWriter, Source, metrics};
@@ -70,7 +70,7 @@ impl Metrics {
     }
 
     /// Returns the durations of reads and of writes.
-    pub(crate) fn latency(&self) -> [Spread; 2] {
+    pub(crate) fn latency(&self) -> [BucketCounts; 2] {
         self.calls.latency()
     }
 

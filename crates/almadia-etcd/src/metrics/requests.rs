@@ -29,7 +29,7 @@ metrics! {
 }
 
 /// The duration histograms of one method.
-pub(super) struct Timed {
+pub(super) struct MethodDurations {
     families: Requests,
     kind: &'static str,
     /// Histograms for failures and successes, created on first use.
@@ -49,8 +49,8 @@ impl Requests {
     }
 
     /// Returns a method's histograms; `None` if it uses neither the log nor the store, because etcd does not time it.
-    pub(super) fn of(&self, path: &str) -> Option<Timed> {
-        Some(Timed {
+    pub(super) fn of(&self, path: &str) -> Option<MethodDurations> {
+        Some(MethodDurations {
             families: self.clone(),
             kind: kind(path)?,
             took: Default::default(),
@@ -59,7 +59,7 @@ impl Requests {
     }
 }
 
-impl Timed {
+impl MethodDurations {
     /// Records a completed request.
     pub(super) fn note(&self, trace: &RequestTrace, begun: Instant, answered: Instant, is_success: bool) {
         let took = |since: Instant| answered.saturating_duration_since(since);

@@ -3,16 +3,16 @@
 //! Used by `almadia log`, `slow`, `status`, `migrate` and `fault`.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, MethodResponse, Shared};
 use crate::proto::almadia_v1 as pb;
 use crate::services::faults;
 use crate::slow::{SlowRequest, in_words, request_trace};
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{Import, Kind, LogIndex};
 use almadia_member::access::Freshness;
 use almadia_member::log::LogRow;
 use almadia_member::membership::reconcile::MemberStatus;
-use almadia_store::{Answer, Need};
+use almadia_store::{CommandResponse, RequiredPermission};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::Status;
@@ -46,7 +46,7 @@ pub(crate) async fn log<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::LogRequest,
-) -> Result<Replied<Plain<pb::LogResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::LogResponse>>, Status> {
     // The log contains all users' keys and values.
     let root = shared.root_permit(&caller, Freshness::Local).await?;
     let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
@@ -58,7 +58,7 @@ pub(crate) async fn log<B: Backend>(
     // The log may be ahead of the view that authorized the request.
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     let member = shared.backend.status(root.permit());
-    Ok(Replied::unlogged(Plain(pb::LogResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::LogResponse {
         member_id: member.member.get(),
         name: member.name,
         first: page.first.get(),
@@ -73,8 +73,10 @@ pub(crate) async fn cluster<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::ClusterRequest,
-) -> Result<Replied<Plain<pb::ClusterResponse>>, Status> {
-    let permit = shared.permit(&caller, Freshness::CurrentAuth, Need::User).await?;
+) -> Result<MethodResponse<ProstResponse<pb::ClusterResponse>>, Status> {
+    let permit = shared
+        .permit(&caller, Freshness::CurrentAuth, RequiredPermission::User)
+        .await?;
     let survey = request_trace::on_leader(shared.backend.survey(&permit)).await;
     let survey = survey.map_err(|error| Status::unavailable(error.to_string()))?;
     let member = |one: MemberStatus| pb::ClusterMember {
@@ -85,7 +87,7 @@ pub(crate) async fn cluster<B: Backend>(
         lag: one.lag,
         heard: one.is_heard,
     };
-    Ok(Replied::unlogged(Plain(pb::ClusterResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::ClusterResponse {
         members: survey.members.into_iter().map(member).collect(),
         unattended: survey.is_unattended,
         wished_size: survey.wished,
@@ -99,7 +101,7 @@ pub(crate) async fn slow<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::SlowRequest,
-) -> Result<Replied<Plain<pb::SlowResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::SlowResponse>>, Status> {
     // Slow requests reveal keys.
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     let slow = shared.slow_log(&root);
@@ -108,7 +110,7 @@ pub(crate) async fn slow<B: Backend>(
         words: in_words(part).to_owned(),
         count,
     });
-    Ok(Replied::unlogged(Plain(pb::SlowResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::SlowResponse {
         member_id: shared.backend.identity().member.get(),
         counts: counts.into(),
         recent: slow.recent().into_iter().map(slow_call).collect(),
@@ -120,10 +122,10 @@ async fn import<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::ImportRequest,
-) -> Result<Replied<Plain<pb::ImportResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::ImportResponse>>, Status> {
     let root = shared.root_permit(&caller, Freshness::Linearizable).await?;
     let has_import = shared
-        .reauthorize(&caller, root.permit(), Need::Root)?
+        .reauthorize(&caller, root.permit(), RequiredPermission::Root)?
         .has_import();
     if !has_import && let Some(peer) = request_trace::on_leader(shared.backend.older_peer(&root)).await {
         let reason = "is unreachable or runs an older release; start or upgrade it before migrating";
@@ -150,10 +152,10 @@ async fn import<B: Backend>(
             bytes,
         )
         .await?;
-    Ok(Replied {
-        answer: Plain(pb::ImportResponse {
+    Ok(MethodResponse {
+        answer: ProstResponse(pb::ImportResponse {
             revision: written.header.revision,
-            is_finished: written.answer == Answer::Import { is_finished: true },
+            is_finished: written.answer == CommandResponse::Import { is_finished: true },
         }),
         position: Some(written.position),
     })
@@ -163,10 +165,12 @@ async fn report_backup<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     result: pb::ReportBackupRequest,
-) -> Result<Replied<Plain<pb::ReportBackupResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::ReportBackupResponse>>, Status> {
     shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     shared.metrics.probes.note_backup_job(result);
-    Ok(Replied::unlogged(Plain(pb::ReportBackupResponse {})))
+    Ok(MethodResponse::unlogged(ProstResponse(
+        pb::ReportBackupResponse {},
+    )))
 }
 
 fn slow_call(request: SlowRequest) -> pb::SlowCall {

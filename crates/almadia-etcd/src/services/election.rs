@@ -4,17 +4,17 @@
 //! ([`crate::services::lock::queue`]).
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, GuardedWatches, Replied, Shared, WriteError};
+use crate::context::{Call, Caller, GuardedWatches, MethodResponse, Shared, WriteError};
 use crate::error::ApiError;
 use crate::messages::encode::RangeReply;
 use crate::proto::{etcdserverpb, v3electionpb as pb};
-use crate::services::lock::queue::{Place, Queue, created_at, step, uncoded};
+use crate::services::lock::queue::{Queue, QueuePosition, created_at, step, uncoded};
 use crate::slow::request_trace;
 use crate::transport::stream;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{OperationKind, Put, Revision, Txn};
-use almadia_store::watch::Told;
-use almadia_store::{Answer, RangeAnswer, Record};
+use almadia_store::watch::WatchNotification;
+use almadia_store::{CommandResponse, RangeResult, Record};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -47,7 +47,7 @@ async fn campaign<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
     request: pb::CampaignRequest,
-) -> Result<Replied<Plain<pb::CampaignResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::CampaignResponse>>, Status> {
     request_trace::waits();
     let queue = Queue::new(shared, caller, &request.name);
     let (give, take) = oneshot::channel();
@@ -56,7 +56,7 @@ async fn campaign<B: Backend>(
         .await
         .unwrap_or(Err(ApiError::Stopped.into()))
         .map_err(uncoded)?;
-    Ok(Replied::unlogged(Plain(won)))
+    Ok(MethodResponse::unlogged(ProstResponse(won)))
 }
 
 /// Runs the campaign. It outlives a cancelled call, because it must delete the key that it created.
@@ -90,7 +90,7 @@ async fn stand<B: Backend>(
     }
 }
 
-async fn win<B: Backend>(queue: &Queue<B>, place: &Place, value: &Bytes) -> Result<(), WriteError> {
+async fn win<B: Backend>(queue: &Queue<B>, place: &QueuePosition, value: &Bytes) -> Result<(), WriteError> {
     if place.found.as_ref().is_some_and(|found| found != value) {
         set(queue, &place.key, place.created, place.lease, value).await?;
     }
@@ -124,7 +124,7 @@ async fn set<B: Backend>(
     };
     let written = queue.write(txn, key.len() + value.len()).await?;
     match written.answer {
-        Answer::Txn(answer) if answer.succeeded => Ok(written.header),
+        CommandResponse::Txn(answer) if answer.succeeded => Ok(written.header),
         _ => Err(ApiError::ElectionNotLeader.into()),
     }
 }
@@ -134,7 +134,7 @@ async fn proclaim<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
     request: pb::ProclaimRequest,
-) -> Result<Replied<Plain<pb::ProclaimResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::ProclaimResponse>>, Status> {
     let leader = request.leader.ok_or_else(|| uncoded(ApiError::LeaderMissing))?;
     let queue = Queue::new(shared, caller, &leader.name);
     let set = async {
@@ -142,7 +142,7 @@ async fn proclaim<B: Backend>(
         set(&queue, &leader.key, leader.rev, lease, &request.value).await
     };
     let header = set.await.map_err(uncoded)?;
-    Ok(Replied::unlogged(Plain(pb::ProclaimResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::ProclaimResponse {
         header: Some(header),
     })))
 }
@@ -152,11 +152,11 @@ async fn leader<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
     request: pb::LeaderRequest,
-) -> Result<Replied<RangeReply>, Status> {
+) -> Result<MethodResponse<RangeReply>, Status> {
     let queue = Queue::new(shared, caller, &request.name);
     let (first, header) = queue.first().await.map_err(uncoded)?;
     let first = first.ok_or_else(|| uncoded(ApiError::ElectionNoLeader))?;
-    Ok(Replied::unlogged(told(header, first)))
+    Ok(MethodResponse::unlogged(told(header, first)))
 }
 
 /// Gives up leadership. Has no effect if the caller is no longer the leader.
@@ -164,11 +164,11 @@ async fn resign<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
     request: pb::ResignRequest,
-) -> Result<Replied<Plain<pb::ResignResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::ResignResponse>>, Status> {
     let leader = request.leader.ok_or_else(|| uncoded(ApiError::LeaderMissing))?;
     let queue = Queue::new(shared, caller, &leader.name);
     let header = queue.leave(&leader.key, leader.rev).await.map_err(uncoded)?;
-    Ok(Replied::unlogged(Plain(pb::ResignResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::ResignResponse {
         header: Some(header),
     })))
 }
@@ -198,7 +198,7 @@ async fn observe<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Bo
         };
         let _ = give.send(Err(end)).await;
     });
-    stream::respond(stream::Received(answers))
+    stream::respond(stream::ChannelStream(answers))
 }
 
 struct Observer<B> {
@@ -252,13 +252,13 @@ impl<B: Backend> Observer<B> {
     async fn next(&self, watches: &mut GuardedWatches<B>) -> Result<Option<Vec<Record>>, ApiError> {
         loop {
             match watches.next().await? {
-                Told::Events { events, .. } => {
+                WatchNotification::Events { events, .. } => {
                     self.queue.read_permit().await?;
                     let records = events.iter().map(|event| event.record.clone());
                     return Ok(Some(records.collect()));
                 }
-                Told::Compacted { .. } => return Ok(None),
-                Told::Reached { .. } => {}
+                WatchNotification::Compacted { .. } => return Ok(None),
+                WatchNotification::Reached { .. } => {}
             }
         }
     }
@@ -275,9 +275,9 @@ impl<B: Backend> Observer<B> {
 fn told(header: etcdserverpb::ResponseHeader, record: Record) -> RangeReply {
     RangeReply {
         header,
-        answer: RangeAnswer {
+        answer: RangeResult {
             records: vec![record],
-            ..RangeAnswer::default()
+            ..RangeResult::default()
         },
         keys_only: false,
         permit: None,

@@ -3,10 +3,10 @@
 //! This can break the quorum, so it requires `--enable-fault-injection` and, if auth is enabled, the role root. The
 //! binary's [`FaultSwitch`] injects the faults.
 
-use crate::backend::{Backend, CutOff, FaultSwitch};
-use crate::context::{Caller, Replied, RootPermit, Shared};
+use crate::backend::{Backend, FaultSwitch, IsolatedPeers};
+use crate::context::{Caller, MethodResponse, RootPermit, Shared};
 use crate::proto::almadia_v1 as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::MemberId;
 use almadia_member::access::Freshness;
 use std::collections::BTreeSet;
@@ -24,14 +24,14 @@ pub(crate) const ENABLED: &str = "fault injection is enabled (--enable-fault-inj
 /// Shown while the member is isolated.
 pub(crate) const CUT_OFF: &str = "cut off from peers by fault injection";
 
-type Answer = Result<Replied<Plain<pb::FaultsResponse>>, Status>;
+type FaultsResult = Result<MethodResponse<ProstResponse<pb::FaultsResponse>>, Status>;
 
 /// Isolates this member from its peers.
 pub(crate) async fn isolate<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::IsolateRequest,
-) -> Answer {
+) -> FaultsResult {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     let switch = switch(shared, &root)?;
     let own = shared.backend.identity().member;
@@ -60,9 +60,9 @@ pub(crate) async fn isolate<B: Backend>(
         ));
     }
     let from = if peers.is_empty() {
-        CutOff::All
+        IsolatedPeers::All
     } else {
-        CutOff::Some(peers)
+        IsolatedPeers::Some(peers)
     };
     switch.cut(from, Some(heal_after).filter(|time| !time.is_zero()));
     Ok(answer(shared, &root))
@@ -73,9 +73,9 @@ pub(crate) async fn heal<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::HealRequest,
-) -> Answer {
+) -> FaultsResult {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
-    switch(shared, &root)?.cut(CutOff::Nobody, None);
+    switch(shared, &root)?.cut(IsolatedPeers::Nobody, None);
     Ok(answer(shared, &root))
 }
 
@@ -84,7 +84,7 @@ pub(crate) async fn faults<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::FaultsRequest,
-) -> Answer {
+) -> FaultsResult {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     Ok(answer(shared, &root))
 }
@@ -94,7 +94,7 @@ pub(crate) async fn crash<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::CrashRequest,
-) -> Answer {
+) -> FaultsResult {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     switch(shared, &root)?.crash();
     Ok(answer(shared, &root))
@@ -109,18 +109,21 @@ fn switch<'a, B: Backend>(shared: &'a Shared<B>, root: &RootPermit) -> Result<&'
     })
 }
 
-fn answer<B: Backend>(shared: &Shared<B>, root: &RootPermit) -> Replied<Plain<pb::FaultsResponse>> {
+fn answer<B: Backend>(
+    shared: &Shared<B>,
+    root: &RootPermit,
+) -> MethodResponse<ProstResponse<pb::FaultsResponse>> {
     let member = shared.backend.status(root.permit());
     let cut_off = shared.cut_off();
     let cut_from = match &cut_off {
-        Some(CutOff::Some(peers)) => peers.iter().map(|peer| peer.get()).collect(),
+        Some(IsolatedPeers::Some(peers)) => peers.iter().map(|peer| peer.get()).collect(),
         _ => Vec::new(),
     };
-    Replied::unlogged(Plain(pb::FaultsResponse {
+    MethodResponse::unlogged(ProstResponse(pb::FaultsResponse {
         member_id: member.member.get(),
         name: member.name,
         enabled: cut_off.is_some(),
-        isolated: cut_off == Some(CutOff::All),
+        isolated: cut_off == Some(IsolatedPeers::All),
         cut_from,
     }))
 }

@@ -3,11 +3,11 @@
 //! The empty service name, the only one in etcd, requires a leader and a working disk. `liveness` requires neither.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::grpc_health_v1 as pb;
 use crate::transport::stream;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use pb::health_check_response::ServingStatus;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -42,10 +42,10 @@ async fn check<B: Backend>(
     shared: &Arc<Shared<B>>,
     _caller: Caller,
     request: pb::HealthCheckRequest,
-) -> Result<Replied<Plain<pb::HealthCheckResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::HealthCheckResponse>>, Status> {
     match shared.serving(&request.service) {
         ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
-        status => Ok(Replied::unlogged(told(status))),
+        status => Ok(MethodResponse::unlogged(told(status))),
     }
 }
 
@@ -56,7 +56,7 @@ async fn watch<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body
     };
     let mut looks = tokio::time::interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    stream::respond(Watching {
+    stream::respond(HealthWatch {
         shared: shared.clone(),
         service: request.service,
         last: None,
@@ -78,14 +78,14 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-fn told(status: ServingStatus) -> Plain<pb::HealthCheckResponse> {
-    Plain(pb::HealthCheckResponse {
+fn told(status: ServingStatus) -> ProstResponse<pb::HealthCheckResponse> {
+    ProstResponse(pb::HealthCheckResponse {
         status: status as i32,
     })
 }
 
 /// Sends the current state, and then each change.
-struct Watching<B> {
+struct HealthWatch<B> {
     shared: Arc<Shared<B>>,
     service: String,
     last: Option<ServingStatus>,
@@ -94,8 +94,8 @@ struct Watching<B> {
     is_over: bool,
 }
 
-impl<B: Backend> Stream for Watching<B> {
-    type Item = Result<Plain<pb::HealthCheckResponse>, Status>;
+impl<B: Backend> Stream for HealthWatch<B> {
+    type Item = Result<ProstResponse<pb::HealthCheckResponse>, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.is_over {

@@ -1,19 +1,19 @@
 //! Serves the KV service: reads from a view, writes through the log.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, ReadRequest, Reads, Replied, Shared, read_freshness};
+use crate::context::{Call, Caller, MethodResponse, ReadRequest, Reads, Shared, read_freshness};
 use crate::error::ApiError;
 use crate::messages::check;
-use crate::messages::encode::{DeleteRangeReply, PutReply, RangeReply, TxnReply, ValueWishes};
+use crate::messages::encode::{DeleteRangeReply, KeysOnlyFlags, PutReply, RangeReply, TxnReply};
 use crate::messages::translate;
 use crate::proto::etcdserverpb as pb;
 use crate::services::range_stream;
 use crate::slow::request_trace;
 
-use crate::transport::wire::{Answer as _, Plain};
+use crate::transport::wire::{EncodeResponse as _, ProstResponse};
 use crate::usage::key_of;
 use almadia_command::Kind;
-use almadia_store::Answer;
+use almadia_store::CommandResponse;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use prost::Message;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(crate) async fn range<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::RangeRequest,
-) -> Result<Replied<RangeReply>, Status> {
+) -> Result<MethodResponse<RangeReply>, Status> {
     request_trace::about(&request.key);
     shared.refuse_as_learner(request.serializable)?;
     check::range(&request)?;
@@ -74,7 +74,7 @@ pub(crate) async fn range<B: Backend>(
         permit,
     };
     noted.answered(reply.encoded_len());
-    Ok(Replied::unlogged(reply))
+    Ok(MethodResponse::unlogged(reply))
 }
 
 /// Stores a value.
@@ -82,7 +82,7 @@ pub(crate) async fn put<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::PutRequest,
-) -> Result<Replied<PutReply>, Status> {
+) -> Result<MethodResponse<PutReply>, Status> {
     request_trace::about(&request.key);
     check::put(&request)?;
     let len = request.encoded_len();
@@ -91,10 +91,10 @@ pub(crate) async fn put<B: Backend>(
         .write_keys(&caller, Kind::Put(translate::put(request)), len)
         .await?;
     noted.answered(0);
-    let Answer::Put { prev } = written.answer else {
+    let CommandResponse::Put { prev } = written.answer else {
         unreachable!("a put was answered with {:?}", written.answer);
     };
-    Ok(Replied {
+    Ok(MethodResponse {
         answer: PutReply {
             header: written.header,
             prev,
@@ -108,7 +108,7 @@ pub(crate) async fn delete_range<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::DeleteRangeRequest,
-) -> Result<Replied<DeleteRangeReply>, Status> {
+) -> Result<MethodResponse<DeleteRangeReply>, Status> {
     request_trace::about(&request.key);
     check::delete_range(&request)?;
     let len = request.encoded_len();
@@ -120,7 +120,7 @@ pub(crate) async fn delete_range<B: Backend>(
         .write_keys(&caller, Kind::DeleteRange(removal), len)
         .await?;
     noted.answered(0);
-    let Answer::DeleteRange { deleted, prev } = written.answer else {
+    let CommandResponse::DeleteRange { deleted, prev } = written.answer else {
         unreachable!("a removal was answered with {:?}", written.answer);
     };
     let answer = DeleteRangeReply {
@@ -129,7 +129,7 @@ pub(crate) async fn delete_range<B: Backend>(
         prev,
         permit,
     };
-    Ok(Replied {
+    Ok(MethodResponse {
         answer,
         position: Some(written.position),
     })
@@ -140,12 +140,12 @@ pub(crate) async fn txn<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::TxnRequest,
-) -> Result<Replied<TxnReply>, Status> {
+) -> Result<MethodResponse<TxnReply>, Status> {
     if let Some(compare) = request.compare.first() {
         request_trace::about(&compare.key);
     }
     check::txn(&request, shared.config.txn_operations_max)?;
-    let values = ValueWishes::of(&request);
+    let values = KeysOnlyFlags::of(&request);
     let (len, serializable) = (request.encoded_len(), translate::is_serializable(&request));
     let txn = translate::txn(request);
     if almadia_store::is_read_only(&txn) {
@@ -166,14 +166,14 @@ pub(crate) async fn txn<B: Backend>(
             permit,
         };
         noted.answered(reply.encoded_len());
-        return Ok(Replied::unlogged(reply));
+        return Ok(MethodResponse::unlogged(reply));
     }
     let noted = shared.note_write(&caller, key_of(&txn), len);
     let reads = Reads::of_writing_txn(shared, &txn)?;
     let permit = reads.permit_for_change(shared, &caller).await?;
     let written = shared.write_keys(&caller, Kind::Txn(txn), len).await?;
     noted.answered(0);
-    let Answer::Txn(answer) = written.answer else {
+    let CommandResponse::Txn(answer) = written.answer else {
         unreachable!("a transaction was answered with {:?}", written.answer);
     };
     let answer = TxnReply {
@@ -182,7 +182,7 @@ pub(crate) async fn txn<B: Backend>(
         values,
         permit,
     };
-    Ok(Replied {
+    Ok(MethodResponse {
         answer,
         position: Some(written.position),
     })
@@ -193,15 +193,15 @@ pub(crate) async fn compact<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::CompactionRequest,
-) -> Result<Replied<Plain<pb::CompactionResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::CompactionResponse>>, Status> {
     let len = request.encoded_len();
     let written = shared
         .write(&caller, Kind::Compact(translate::compact(&request)), len)
         .await?;
-    let answer = Plain(pb::CompactionResponse {
+    let answer = ProstResponse(pb::CompactionResponse {
         header: Some(written.header),
     });
-    Ok(Replied {
+    Ok(MethodResponse {
         answer,
         position: Some(written.position),
     })

@@ -4,21 +4,21 @@
 
 use crate::backend::{Backend, LeaderRequestError, TimeLeft};
 use crate::context::Caller;
-use crate::context::Written;
-use crate::context::{Call, Replied, Shared};
+use crate::context::WriteResult;
+use crate::context::{Call, MethodResponse, Shared};
 use crate::error::ApiError;
-use crate::messages::encode::{Item, List, Listed};
+use crate::messages::encode::{Item, List, ListMessage};
 use crate::messages::encode::{message_len, number_len, put_message, put_number};
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
-use crate::transport::activity::Working;
+use crate::transport::activity::WorkGuard;
 use crate::transport::response_budget::ResponsePermit;
 use crate::transport::wake_flag::WakeFlag;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use crate::transport::{message_reader::Messages, stream};
 use almadia_command::{Kind, LeaseGrant, LeaseId, LeaseRevoke};
 use almadia_member::access::{AuthorizedView, Freshness, Requirement};
-use almadia_store::{Answer, Need};
+use almadia_store::{CommandResponse, RequiredPermission};
 use bytes::BufMut;
 use prost::Message;
 use std::collections::VecDeque;
@@ -64,23 +64,25 @@ pub(crate) async fn grant<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::LeaseGrantRequest,
-) -> Result<Replied<Plain<pb::LeaseGrantResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::LeaseGrantResponse>>, Status> {
     if request.ttl > TTL_MAX {
         // The caller is checked first, as in etcd.
-        shared.permit(&caller, Freshness::Local, Need::User).await?;
+        shared
+            .permit(&caller, Freshness::Local, RequiredPermission::User)
+            .await?;
         return Err(ApiError::LeaseTtlTooLarge.into());
     }
     let written = write_grant(shared, &caller, request).await?;
-    let Answer::LeaseGrant { id, ttl } = written.answer else {
+    let CommandResponse::LeaseGrant { id, ttl } = written.answer else {
         unreachable!("a grant was answered with {:?}", written.answer);
     };
-    let answer = Plain(pb::LeaseGrantResponse {
+    let answer = ProstResponse(pb::LeaseGrantResponse {
         header: Some(written.header),
         id: id.get(),
         ttl,
         error: String::new(),
     });
-    Ok(Replied {
+    Ok(MethodResponse {
         answer,
         position: Some(written.position),
     })
@@ -91,7 +93,7 @@ pub(crate) async fn write_grant<B: Backend>(
     shared: &Shared<B>,
     caller: &Caller,
     request: pb::LeaseGrantRequest,
-) -> Result<Written, ApiError> {
+) -> Result<WriteResult, ApiError> {
     let ttl = request.ttl.max(shared.config.lease_ttl_min);
 
     let mut draws = 0;
@@ -121,7 +123,7 @@ pub(crate) async fn revoke<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::LeaseRevokeRequest,
-) -> Result<Replied<Plain<pb::LeaseRevokeResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::LeaseRevokeResponse>>, Status> {
     let revoke = LeaseRevoke {
         id: request.id,
         expired_in_term: 0,
@@ -130,10 +132,10 @@ pub(crate) async fn revoke<B: Backend>(
     let written = shared
         .write(&caller, Kind::LeaseRevoke(revoke), request.encoded_len())
         .await?;
-    let answer = Plain(pb::LeaseRevokeResponse {
+    let answer = ProstResponse(pb::LeaseRevokeResponse {
         header: Some(written.header),
     });
-    Ok(Replied {
+    Ok(MethodResponse {
         answer,
         position: Some(written.position),
     })
@@ -144,11 +146,11 @@ pub(crate) async fn time_to_live<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::LeaseTimeToLiveRequest,
-) -> Result<Replied<Listed<pb::LeaseTimeToLiveResponse, AttachedKey>>, Status> {
+) -> Result<MethodResponse<ListMessage<pb::LeaseTimeToLiveResponse, AttachedKey>>, Status> {
     let lease = LeaseId(request.id);
     let need = match request.keys {
-        true => Need::ReadLease(lease),
-        false => Need::User,
+        true => RequiredPermission::ReadLease(lease),
+        false => RequiredPermission::User,
     };
     // Listing the keys needs an up-to-date view. Otherwise the leader's response is enough.
     let freshness = match request.keys {
@@ -170,7 +172,7 @@ pub(crate) async fn time_to_live<B: Backend>(
         Some(TimeLeft { granted, left }) => (i64::try_from(left.as_secs()).unwrap_or(i64::MAX), granted),
         None => (-1, 0),
     };
-    Ok(Replied::unlogged(Listed {
+    Ok(MethodResponse::unlogged(ListMessage {
         message: pb::LeaseTimeToLiveResponse {
             header: Some(shared.current_header()),
             id: request.id,
@@ -203,7 +205,7 @@ async fn attached_keys<B: Backend>(
         .budget
         .acquire(shared.principal(caller).client, count, copied_bytes);
     let (memory, view) = shared
-        .wait_with_view(caller, view, Need::ReadLease(lease).into(), memory)
+        .wait_with_view(caller, view, RequiredPermission::ReadLease(lease).into(), memory)
         .await?;
     let memory = memory?;
     let keys = move || List::of(view.leases().key_copies(lease).map(AttachedKey));
@@ -229,7 +231,7 @@ pub(crate) async fn leases<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::LeaseLeasesRequest,
-) -> Result<Replied<Listed<pb::LeaseLeasesResponse, LeaseId>>, Status> {
+) -> Result<MethodResponse<ListMessage<pb::LeaseLeasesResponse, LeaseId>>, Status> {
     let access = shared
         .authorize(&caller, Freshness::Linearizable, Requirement::ReadAllLeases)
         .await?
@@ -247,7 +249,7 @@ pub(crate) async fn leases<B: Backend>(
             .map_err(ApiError::from)
     };
     let leases = shared.in_time(leases).await?;
-    Ok(Replied::unlogged(Listed {
+    Ok(MethodResponse::unlogged(ListMessage {
         list: shared.budget.build(count, || List::of(leases)).await?,
         message: pb::LeaseLeasesResponse {
             header: Some(shared.current_header()),
@@ -308,8 +310,12 @@ impl<B: Backend> Shared<B> {
             Some(permit) => permit,
             // Not linearizable: the lease must not expire because this member is slow to apply other commands.
             None => {
-                self.permit(caller, Freshness::CurrentAuth, Need::WriteLease(LeaseId(lease)))
-                    .await?
+                self.permit(
+                    caller,
+                    Freshness::CurrentAuth,
+                    RequiredPermission::WriteLease(LeaseId(lease)),
+                )
+                .await?
             }
         };
         // The member enforces the timeout. A second timer would cost more than the renewal itself.
@@ -341,7 +347,7 @@ fn keep_alive<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body>
     if let Some(error) = shared.refuses_streams() {
         return Status::from(error).into_http();
     }
-    stream::respond(Conversation {
+    stream::respond(KeepAliveStream {
         cut: shared.cut(wants_leader),
         working: call.begin_stream(),
         messages: Some(call.messages(shared)),
@@ -354,17 +360,17 @@ fn keep_alive<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body>
     })
 }
 
-type Renewed = Result<pb::LeaseKeepAliveResponse, ApiError>;
+type KeepAliveResult = Result<pb::LeaseKeepAliveResponse, ApiError>;
 
 /// A requested renewal.
 enum Renewal {
-    UnderWay(Pin<Box<dyn Future<Output = Renewed> + Send>>),
-    Done(Renewed),
+    UnderWay(Pin<Box<dyn Future<Output = KeepAliveResult> + Send>>),
+    Done(KeepAliveResult),
 }
 
 /// A stream of renewals, polled for its next response. It has no task of its own: hops between tasks would cost more
 /// than the renewal.
-struct Conversation<B> {
+struct KeepAliveStream<B> {
     shared: Arc<Shared<B>>,
     caller: Arc<Caller>,
     /// `None` once the client has closed its side.
@@ -377,12 +383,12 @@ struct Conversation<B> {
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
     is_over: bool,
     /// Marks the stream as busy, so that its connection's responses leave together.
-    working: Option<Working>,
+    working: Option<WorkGuard>,
     /// Wake flag shared by all event sources.
     wake: WakeFlag,
 }
 
-impl<B: Backend> Conversation<B> {
+impl<B: Backend> KeepAliveStream<B> {
     /// Reads requests until none is ready or the queue is full.
     fn take_requests(&mut self, context: &mut Context<'_>) {
         while self.under_way.len() < RENEWALS_MAX
@@ -424,7 +430,7 @@ impl<B: Backend> Conversation<B> {
     }
 
     /// The response to the oldest request. The others proceed meanwhile, so that they share one trip to the leader.
-    fn poll_first(&mut self, context: &mut Context<'_>) -> Poll<Renewed> {
+    fn poll_first(&mut self, context: &mut Context<'_>) -> Poll<KeepAliveResult> {
         if !matches!(self.under_way.front(), Some(Renewal::Done(_))) {
             for renewal in &mut self.under_way {
                 if let Renewal::UnderWay(under_way) = renewal
@@ -444,16 +450,16 @@ impl<B: Backend> Conversation<B> {
         }
     }
 
-    fn end(&mut self, with: Option<Status>) -> Poll<Option<Result<Kept, Status>>> {
+    fn end(&mut self, with: Option<Status>) -> Poll<Option<Result<KeepAliveResponse, Status>>> {
         self.is_over = true;
         Poll::Ready(with.map(Err))
     }
 }
 
-type Kept = Plain<pb::LeaseKeepAliveResponse>;
+type KeepAliveResponse = ProstResponse<pb::LeaseKeepAliveResponse>;
 
-impl<B: Backend> Stream for Conversation<B> {
-    type Item = Result<Kept, Status>;
+impl<B: Backend> Stream for KeepAliveStream<B> {
+    type Item = Result<KeepAliveResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.is_over {
@@ -475,7 +481,7 @@ impl<B: Backend> Stream for Conversation<B> {
             self.take_requests(context);
         }
         match self.poll_first(context) {
-            Poll::Ready(Ok(renewed)) => Poll::Ready(Some(Ok(Plain(renewed)))),
+            Poll::Ready(Ok(renewed)) => Poll::Ready(Some(Ok(ProstResponse(renewed)))),
             Poll::Ready(Err(error)) => self.end(Some(error.into())),
             Poll::Pending if self.messages.is_none() && self.under_way.is_empty() => {
                 let failure = self.failure.take();

@@ -1,11 +1,11 @@
 //! Serves Almadia's MemberHealth service, which `almadia status` calls.
 
 use crate::backend::{Backend, Health};
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, MethodResponse, Shared};
 use crate::proto::almadia_v1 as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_member::access::Freshness;
-use almadia_store::Need;
+use almadia_store::RequiredPermission;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
@@ -29,15 +29,17 @@ async fn get<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::MemberHealthRequest,
-) -> Result<Replied<Plain<pb::MemberHealthResponse>>, Status> {
-    shared.permit(&caller, Freshness::Local, Need::User).await?;
+) -> Result<MethodResponse<ProstResponse<pb::MemberHealthResponse>>, Status> {
+    shared
+        .permit(&caller, Freshness::Local, RequiredPermission::User)
+        .await?;
     let mut response = response(shared.backend.health());
     if let Some(status) = shared.backend.cluster_version_status() {
         response.cluster_version = status.version.0;
         response.max_cluster_version = status.version_max.0;
         response.cluster_version_hold = status.hold.unwrap_or_default();
     }
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 fn response(health: Health) -> pb::MemberHealthResponse {

@@ -1,15 +1,15 @@
 //! Serves Almadia's Quotas service: sets, deletes and lists quotas, for root only.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, MethodResponse, Shared};
 use crate::messages::translate;
 use crate::proto::almadia_v1 as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use crate::usage::printable;
 use almadia_command::{ControlKind, Priority, Quota};
 use almadia_member::access::Freshness;
 use almadia_proto::message;
-use almadia_store::{Need, QuotaTable};
+use almadia_store::{QuotaTable, RequiredPermission};
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
@@ -34,9 +34,11 @@ async fn set<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::QuotaSetRequest,
-) -> Result<Replied<Plain<pb::QuotaSetResponse>>, Status> {
-    let permit = shared.permit(&caller, Freshness::CurrentAuth, Need::Root).await?;
-    let view = || shared.reauthorize(&caller, &permit, Need::Root);
+) -> Result<MethodResponse<ProstResponse<pb::QuotaSetResponse>>, Status> {
+    let permit = shared
+        .permit(&caller, Freshness::CurrentAuth, RequiredPermission::Root)
+        .await?;
+    let view = || shared.reauthorize(&caller, &permit, RequiredPermission::Root);
     let quota = request
         .quota
         .ok_or_else(|| Status::invalid_argument("the quota is missing"))?;
@@ -50,8 +52,8 @@ async fn set<B: Backend>(
         used_bytes: usage.live_bytes,
         used_keys: usage.keys,
     });
-    Ok(Replied {
-        answer: Plain(message!(pb::QuotaSetResponse { status: Some(status) })),
+    Ok(MethodResponse {
+        answer: ProstResponse(message!(pb::QuotaSetResponse { status: Some(status) })),
         position: Some(written.position),
     })
 }
@@ -60,9 +62,9 @@ async fn delete<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::QuotaDeleteRequest,
-) -> Result<Replied<Plain<pb::QuotaDeleteResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::QuotaDeleteResponse>>, Status> {
     if shared
-        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .authorize(&caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?
         .quotas()
         .get(&request.prefix)
@@ -76,8 +78,8 @@ async fn delete<B: Backend>(
     let written = shared
         .control(&caller, ControlKind::DeleteQuota(request.prefix))
         .await?;
-    Ok(Replied {
-        answer: Plain(pb::QuotaDeleteResponse::default()),
+    Ok(MethodResponse {
+        answer: ProstResponse(pb::QuotaDeleteResponse::default()),
         position: Some(written.position),
     })
 }
@@ -87,9 +89,9 @@ pub(crate) async fn list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::QuotaListRequest,
-) -> Result<Replied<Plain<pb::QuotaListResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::QuotaListResponse>>, Status> {
     let view = shared
-        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .authorize(&caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;
     let quotas = view.quotas().iter().map(|status| {
         message!(pb::QuotaStatus {
@@ -98,9 +100,11 @@ pub(crate) async fn list<B: Backend>(
             used_keys: status.used_keys,
         })
     });
-    Ok(Replied::unlogged(Plain(message!(pb::QuotaListResponse {
-        quotas: quotas.collect()
-    }))))
+    Ok(MethodResponse::unlogged(ProstResponse(message!(
+        pb::QuotaListResponse {
+            quotas: quotas.collect()
+        }
+    ))))
 }
 
 /// The store enforces the two limits too, but its errors do not name them.

@@ -15,12 +15,12 @@ use crate::messages::translate;
 use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
 use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX};
 use crate::transport::stream;
-use crate::transport::wire::Answer;
+use crate::transport::wire::EncodeResponse;
 use crate::transport::wire::Segment;
 use crate::usage::RequestKind;
 use almadia_command::{Range, SortOrder, SortTarget};
 use almadia_member::access::{AuthorizedView, Permit};
-use almadia_store::RangeAnswer;
+use almadia_store::RangeResult;
 use bytes::{BufMut, Bytes};
 use pb::range_request::{SortOrder as WireOrder, SortTarget as WireTarget};
 use std::collections::VecDeque;
@@ -59,7 +59,7 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
         let (sorted, view) = match range.sort_target == SortTarget::Key as i32 || count_only {
             true => (None, view),
             false => {
-                let (sorted, view) = Sorted::read(shared, &caller, view, &range).await?;
+                let (sorted, view) = SortedResults::read(shared, &caller, view, &range).await?;
                 (Some(sorted), view)
             }
         };
@@ -74,7 +74,7 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
         }
         let limit = range.limit;
         noted.answered(0);
-        Ok::<_, Status>(Pieces {
+        Ok::<_, Status>(RangeChunks {
             caller: caller.clone(),
             first_key,
             header: shared.read_header(&view),
@@ -128,14 +128,14 @@ fn check(request: &pb::RangeRequest) -> Result<(), Status> {
 
 /// Results that are not in key order: read at once, as by Range. (etcd sorts each chunk by itself and continues behind
 /// its last key, so that keys are missing or repeated after the first chunk.)
-struct Sorted {
-    answer: RangeAnswer,
+struct SortedResults {
+    answer: RangeResult,
     /// Records in earlier chunks.
     taken: usize,
     _permit: Option<ResponsePermit>,
 }
 
-impl Sorted {
+impl SortedResults {
     /// Also returns the view that was read, which is a newer one after a long wait.
     async fn read<B: Backend>(
         shared: &Shared<B>,
@@ -159,10 +159,10 @@ impl Sorted {
     }
 
     /// Returns up to `limit` further records.
-    fn next(&self, limit: i64) -> RangeAnswer {
+    fn next(&self, limit: i64) -> RangeResult {
         let left = &self.answer.records[self.taken..];
         let len = usize::try_from(limit).map_or(left.len(), |limit| limit.min(left.len()));
-        RangeAnswer {
+        RangeResult {
             records: left[..len].to_vec(),
             count: 0,
             more: len < left.len() || self.answer.more,
@@ -171,7 +171,7 @@ impl Sorted {
 }
 
 /// A read in flight.
-struct Pieces<B> {
+struct RangeChunks<B> {
     shared: Arc<Shared<B>>,
     permit: Permit,
     /// The client and the key that `almadia top` attributes the pieces to.
@@ -181,7 +181,7 @@ struct Pieces<B> {
     /// The rest of the read, from the next key on.
     range: Range,
     /// The buffered records, if the result is not sorted by key.
-    sorted: Option<Sorted>,
+    sorted: Option<SortedResults>,
     keys_only: bool,
     /// Number of keys in the whole range.
     count: i64,
@@ -194,9 +194,9 @@ struct Pieces<B> {
     is_over: bool,
 }
 
-impl<B: Backend> Pieces<B> {
+impl<B: Backend> RangeChunks<B> {
     /// Truncates a chunk to about the target size, keeping at least one key. Sizes are known only after the read.
-    fn cut(&mut self, answer: &mut RangeAnswer) {
+    fn cut(&mut self, answer: &mut RangeResult) {
         let bytes_max = 2 * self.shared.config.request_bytes_max;
         let mut bytes = 0;
         let fits = answer.records.iter().take_while(|record| {
@@ -215,7 +215,7 @@ impl<B: Backend> Pieces<B> {
         }
     }
 
-    fn read(&mut self, limit: i64) -> Result<RangeAnswer, ApiError> {
+    fn read(&mut self, limit: i64) -> Result<RangeResult, ApiError> {
         if let Some(sorted) = &self.sorted {
             return Ok(sorted.next(limit));
         }
@@ -233,9 +233,9 @@ impl<B: Backend> Pieces<B> {
         Ok(view.range_uncounted(&range)?)
     }
 
-    fn next(&mut self) -> Result<Piece, Status> {
+    fn next(&mut self) -> Result<RangeChunk, Status> {
         let limit = self.keys_max.min(self.left);
-        let mut answer = RangeAnswer::default();
+        let mut answer = RangeResult::default();
         if limit > 0 {
             answer = self.read(limit)?;
             self.cut(&mut answer);
@@ -246,7 +246,7 @@ impl<B: Backend> Pieces<B> {
         let found = i64::try_from(answer.records.len()).expect("keys in memory are fewer than an i64 counts");
         self.left -= found;
         self.is_over = !answer.more || self.left == 0;
-        let mut piece = Piece {
+        let mut piece = RangeChunk {
             header: None,
             answer,
             keys_only: self.keys_only,
@@ -268,8 +268,8 @@ impl<B: Backend> Pieces<B> {
     }
 }
 
-impl<B: Backend> Stream for Pieces<B> {
-    type Item = Result<Piece, Status>;
+impl<B: Backend> Stream for RangeChunks<B> {
+    type Item = Result<RangeChunk, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.is_over {
@@ -292,19 +292,19 @@ impl<B: Backend> Stream for Pieces<B> {
 
 /// A `RangeStreamResponse`: a piece of a `RangeResponse` as its field 1. Only the last has a header, `more` and `count`.
 #[derive(Debug)]
-struct Piece {
+struct RangeChunk {
     header: Option<ResponseHeader>,
-    answer: RangeAnswer,
+    answer: RangeResult,
     keys_only: bool,
 }
 
-impl Piece {
+impl RangeChunk {
     fn content_len(&self) -> usize {
         self.header.as_ref().map_or(0, header_len) + range_len(&self.answer, self.keys_only)
     }
 }
 
-impl Answer for Piece {
+impl EncodeResponse for RangeChunk {
     fn encoded_len(&self) -> usize {
         message_len(self.content_len())
     }

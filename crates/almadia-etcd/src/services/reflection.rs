@@ -6,7 +6,7 @@ use crate::backend::Backend;
 use crate::context::{Call, Shared};
 use crate::error::ApiError;
 use crate::proto::grpc_reflection_v1 as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use crate::transport::{message_reader::Messages, stream};
 use almadia_proto::descriptors::{FILES, ProtoFile};
 use bytes::Bytes;
@@ -48,7 +48,7 @@ struct Session {
 }
 
 impl Stream for Session {
-    type Item = Result<Plain<pb::ServerReflectionResponse>, Status>;
+    type Item = Result<ProstResponse<pb::ServerReflectionResponse>, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.is_over {
@@ -61,7 +61,7 @@ impl Stream for Session {
         let question = ready!(pin!(self.questions.next()).poll(context));
         self.is_over = !matches!(question, Ok(Some(_)));
         Poll::Ready(match question {
-            Ok(Some(question)) => Some(Ok(Plain(answer(question)))),
+            Ok(Some(question)) => Some(Ok(ProstResponse(answer(question)))),
             Ok(None) => None,
             Err(status) => Some(Err(status)),
         })

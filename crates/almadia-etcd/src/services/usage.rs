@@ -3,13 +3,13 @@
 //! Both methods show the key names of all users, so they require root.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared, read_freshness};
+use crate::context::{Call, Caller, MethodResponse, Shared, read_freshness};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_member::access::Freshness;
 use almadia_proto::message;
-use almadia_store::{Need, Usage, UsageQuery};
+use almadia_store::{RequiredPermission, Usage, UsageQuery};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
@@ -42,7 +42,7 @@ pub(crate) async fn disk_usage<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::DiskUsageRequest,
-) -> Result<Replied<Plain<pb::DiskUsageResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::DiskUsageResponse>>, Status> {
     shared.root_permit(&caller, Freshness::Local).await?;
     let separator = match request.separator[..] {
         [] => b'/',
@@ -51,7 +51,9 @@ pub(crate) async fn disk_usage<B: Backend>(
     };
     let turn = shared.usage_reports.clone().acquire_owned().await;
     let freshness = read_freshness(!shared.backend.has_leader());
-    let view = shared.authorize(&caller, freshness, Need::Root).await?;
+    let view = shared
+        .authorize(&caller, freshness, RequiredPermission::Root)
+        .await?;
     let response = spawn_blocking(move || {
         let _turn = turn;
         let mut query = UsageQuery::new(&request.prefix, request.depth as usize, rows(request.limit));
@@ -68,7 +70,7 @@ pub(crate) async fn disk_usage<B: Backend>(
         })
     });
     let response = response.await.map_err(|_| ApiError::Stopped)?;
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 /// Returns the busiest prefixes, keys and clients of this member in the last few seconds.
@@ -76,14 +78,14 @@ pub(crate) async fn top<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::TopRequest,
-) -> Result<Replied<Plain<pb::TopResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::TopResponse>>, Status> {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     let (interval_ms, samples) = shared.recent_requests(&root).window();
     let response = spawn_blocking(move || crate::usage::report(&samples, rows(request.limit)));
     let mut response = response.await.map_err(|_| ApiError::Stopped)?;
     response.member_id = shared.backend.identity().member.get();
     response.interval_ms = interval_ms;
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 fn rows(limit: u32) -> usize {

@@ -115,7 +115,7 @@ impl SlowLog {
 }
 
 /// A request whose response is ready, and which may turn out to be slow.
-pub(crate) struct Answered {
+pub(crate) struct CompletedRequest {
     /// Service and method.
     pub(crate) method: (&'static str, &'static str),
     pub(crate) client: Option<std::net::SocketAddr>,
@@ -128,7 +128,7 @@ pub(crate) struct Answered {
 pub(crate) fn follow<B: Backend>(
     log: &Arc<SlowLog>,
     backend: &Arc<B>,
-    answered: Answered,
+    answered: CompletedRequest,
     response: Response<Body>,
 ) -> Response<Body> {
     if answered.trace.waits {
@@ -152,7 +152,7 @@ pub(crate) fn follow<B: Backend>(
     }
     let failed = Status::from_header_map(response.headers()).is_some();
     response.map(|body| {
-        Body::new(Followed {
+        Body::new(TracedBody {
             body,
             log: Arc::clone(log),
             backend: Arc::clone(backend),
@@ -162,7 +162,7 @@ pub(crate) fn follow<B: Backend>(
     })
 }
 
-impl Answered {
+impl CompletedRequest {
     fn end<B: Backend>(self, log: &SlowLog, backend: &B, failed: bool) {
         let ended = Instant::now();
         let took = ended.duration_since(self.begun);
@@ -207,15 +207,15 @@ fn shown(key: &[u8]) -> String {
 }
 
 /// The body of a traced response; the request ends when it is dropped.
-struct Followed<B: Backend> {
+struct TracedBody<B: Backend> {
     body: Body,
     log: Arc<SlowLog>,
     backend: Arc<B>,
-    answered: Option<Answered>,
+    answered: Option<CompletedRequest>,
     failed: bool,
 }
 
-impl<B: Backend> Drop for Followed<B> {
+impl<B: Backend> Drop for TracedBody<B> {
     fn drop(&mut self) {
         if let Some(answered) = self.answered.take() {
             answered.end(&self.log, &*self.backend, self.failed);
@@ -223,7 +223,7 @@ impl<B: Backend> Drop for Followed<B> {
     }
 }
 
-impl<B: Backend> http_body::Body for Followed<B> {
+impl<B: Backend> http_body::Body for TracedBody<B> {
     type Data = Bytes;
     type Error = Status;
 

@@ -2,7 +2,7 @@
 //!
 //! Reads no clock.
 
-use super::request_trace::Spent;
+use super::request_trace::LocalDurations;
 use super::write_stages::stage_times;
 use almadia_member::Stages;
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl Parts {
 
     /// Moves known work out of the parts in which the timestamps count it: before the command entered the queue, after
     /// the read was confirmed, or while it waited without success.
-    pub(super) fn but_for(mut self, spent: Spent) -> Self {
+    pub(super) fn but_for(mut self, spent: LocalDurations) -> Self {
         // The request arrives before anything else happens.
         self.send += take(
             spent.receiving,
@@ -235,11 +235,11 @@ mod tests {
     fn hashing_and_membership_changes_are_attributed_separately() {
         let begun = Instant::now();
         let at = |after| begun + ms(after);
-        let spent = |password, change, leader| Spent {
+        let spent = |password, change, leader| LocalDurations {
             password: ms(password),
             change: ms(change),
             leader: ms(leader),
-            ..Spent::default()
+            ..LocalDurations::default()
         };
         let times = |parts: Parts| parts.each().map(|(_, time)| time);
         // A login: confirmed, then hashed.
@@ -272,10 +272,10 @@ mod tests {
     fn queue_time_is_not_counted_as_read_time() {
         let begun = Instant::now();
         let at = |after| begun + ms(after);
-        let spent = Spent {
+        let spent = LocalDurations {
             receiving: ms(100),
             queued: ms(400),
-            ..Spent::default()
+            ..LocalDurations::default()
         };
         let times = |parts: Parts| parts.but_for(spent).each().map(|(_, time)| time);
         let serializable = Parts::of_other(begun, at(507), at(507), false);

@@ -26,7 +26,7 @@ pub(crate) struct RequestTrace {
     /// Whether the response is chunked.
     pub(super) is_large: bool,
     /// Time spent in phases that the log's timestamps do not cover.
-    pub(super) spent: Spent,
+    pub(super) spent: LocalDurations,
     /// Time in bcrypt, which is slow on purpose; the wait for a turn is not part of it.
     pub(super) hashing: Duration,
     /// Whether the request waits by design, for a lock or for space, and so never counts as slow.
@@ -47,7 +47,7 @@ impl RequestTrace {
 
 /// Time that a request spent outside of replication and read barriers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Spent {
+pub(crate) struct LocalDurations {
     /// Hashing a password.
     pub(crate) password: Duration,
     /// Changing the membership or the leader.
@@ -65,7 +65,7 @@ pub(crate) struct Spent {
 pub(crate) struct Progress {
     pub(crate) index: Option<LogIndex>,
     pub(crate) confirmed: Option<(Instant, Instant)>,
-    pub(crate) spent: Spent,
+    pub(crate) spent: LocalDurations,
     pub(crate) waits: bool,
 }
 
@@ -153,7 +153,7 @@ pub(crate) fn receiving<F: Future>(wait: Pin<&mut F>) -> impl Future<Output = F:
 /// Times a future only if it is pending, so that most requests read no clock and their future does not grow.
 fn timed_if_pending<F: Future>(
     mut wait: Pin<&mut F>,
-    part: fn(&mut Spent) -> &mut Duration,
+    part: fn(&mut LocalDurations) -> &mut Duration,
 ) -> impl Future<Output = F::Output> {
     let mut started_at = None;
     poll_fn(move |context| {

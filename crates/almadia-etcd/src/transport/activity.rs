@@ -35,15 +35,15 @@ struct Inner {
     /// The client's remaining cancellation budget; `None` if unlimited.
     cancellable: Option<Mutex<Bucket>>,
     last_pause: LastPause,
-    under_way: UnderWay,
+    under_way: InFlightRequests,
     connection: ClientConnection,
-    over: OnceLock<Ending>,
+    over: OnceLock<CloseReason>,
     told: Notify,
 }
 
 /// The reason why the server closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum CloseReason {
     /// The client exceeded the cancellation rate limit.
     Cancelled,
     /// The connection was evicted to admit a new one.
@@ -81,7 +81,7 @@ impl Bucket {
 
 /// A snapshot of the counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ActivitySnapshot {
     pub(super) read: u64,
     pub(super) written: u64,
     pub(super) begun: u64,
@@ -130,7 +130,7 @@ impl Activity {
             cancellable.lock().unwrap_or_else(PoisonError::into_inner),
         );
         if (0..count).any(|_| !bucket.take(now)) {
-            self.end(Ending::Cancelled);
+            self.end(CloseReason::Cancelled);
         }
     }
 
@@ -163,15 +163,15 @@ impl Activity {
     }
 
     /// Returns the counter of in-flight requests.
-    pub(crate) fn under_way(&self) -> &UnderWay {
+    pub(crate) fn under_way(&self) -> &InFlightRequests {
         &self.0.under_way
     }
 
     /// Counts a request. It is in flight until the guard is dropped, and counts as cancelled unless it was answered
     /// before.
-    pub(super) fn begin(&self) -> Begun {
+    pub(super) fn begin(&self) -> RequestGuard {
         self.0.begun.fetch_add(1, Ordering::Relaxed);
-        Begun {
+        RequestGuard {
             activity: self.clone(),
             at: Instant::now(),
             is_answered: false,
@@ -179,13 +179,13 @@ impl Activity {
     }
 
     /// Asks the connection's task to end it. Only the first reason counts.
-    pub(crate) fn end(&self, why: Ending) {
+    pub(crate) fn end(&self, why: CloseReason) {
         let _ = self.0.over.set(why);
         self.0.told.notify_one();
     }
 
     /// Waits until the connection must be closed.
-    pub(super) async fn ended(&self) -> Ending {
+    pub(super) async fn ended(&self) -> CloseReason {
         loop {
             if let Some(why) = self.0.over.get() {
                 return *why;
@@ -194,9 +194,9 @@ impl Activity {
         }
     }
 
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn seen(&self) -> ActivitySnapshot {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Seen {
+        ActivitySnapshot {
             read: load(&self.0.read),
             written: load(&self.0.written),
             begun: load(&self.0.begun),
@@ -208,19 +208,19 @@ impl Activity {
 
 /// A request in flight.
 #[derive(Debug)]
-pub(super) struct Begun {
+pub(super) struct RequestGuard {
     activity: Activity,
     at: Instant,
     is_answered: bool,
 }
 
-impl Begun {
+impl RequestGuard {
     pub(super) fn is_answered(&mut self) {
         self.is_answered = true;
     }
 }
 
-impl Drop for Begun {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         if self.is_answered {
             return;
@@ -238,7 +238,7 @@ impl Drop for Begun {
 }
 
 /// Returns the in-flight counter of a request's connection, if it has one.
-pub(crate) fn under_way(request: &Extensions) -> Option<&UnderWay> {
+pub(crate) fn under_way(request: &Extensions) -> Option<&InFlightRequests> {
     request.get::<Activity>().map(Activity::under_way)
 }
 
@@ -251,7 +251,7 @@ pub(crate) fn connection_of(request: &Extensions) -> Option<&ClientConnection> {
 /// Counts the requests in flight on one connection. Each request carries it in its extensions; a guard is held while
 /// the request is worked on.
 #[derive(Clone, Debug, Default)]
-pub struct UnderWay(Arc<Counts>);
+pub struct InFlightRequests(Arc<Counts>);
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -266,19 +266,19 @@ struct Counts {
 
 /// Guard for an open stream.
 #[derive(Debug)]
-pub(crate) struct Open(UnderWay);
+pub(crate) struct StreamGuard(InFlightRequests);
 
 /// Guard for a request that is being processed.
 #[derive(Debug)]
-pub struct Working(UnderWay);
+pub struct WorkGuard(InFlightRequests);
 
-impl UnderWay {
+impl InFlightRequests {
     /// Counts a request as in flight until the guard is dropped.
-    pub fn begin(&self) -> Working {
+    pub fn begin(&self) -> WorkGuard {
         if self.0.now.fetch_add(1, Ordering::Relaxed) > 0 {
             self.0.met.store(true, Ordering::Relaxed);
         }
-        Working(self.clone())
+        WorkGuard(self.clone())
     }
 
     /// Adds to the bytes buffered for the connection, and returns the new total.
@@ -292,9 +292,9 @@ impl UnderWay {
     }
 
     /// Counts a stream as open until the guard is dropped.
-    pub(crate) fn open(&self) -> Open {
+    pub(crate) fn open(&self) -> StreamGuard {
         self.0.streams.fetch_add(1, Ordering::Relaxed);
-        Open(self.clone())
+        StreamGuard(self.clone())
     }
 
     /// Returns the number of requests and streams in flight.
@@ -313,7 +313,7 @@ impl UnderWay {
     }
 }
 
-impl Working {
+impl WorkGuard {
     /// Signals that a stream has data to send, so that it can be coalesced with that of other streams.
     pub fn speaks(&self) {
         let counts = &self.0.0;
@@ -323,13 +323,13 @@ impl Working {
     }
 }
 
-impl Drop for Open {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
         self.0.0.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Drop for Working {
+impl Drop for WorkGuard {
     fn drop(&mut self) {
         self.0.0.now.fetch_sub(1, Ordering::Relaxed);
     }

@@ -40,7 +40,7 @@ struct Counts {
 }
 
 /// A frame's bytes, counted until the connection drops them.
-struct Counted {
+struct CountedFrame {
     bytes: Vec<u8>,
     counts: Arc<Counts>,
     is_in_total: bool,
@@ -82,7 +82,7 @@ impl Backlog {
         if is_in_total {
             self.counts.total.0.fetch_add(memory, SeqCst);
         }
-        Bytes::from_owner(Counted {
+        Bytes::from_owner(CountedFrame {
             bytes,
             counts: self.counts.clone(),
             is_in_total,
@@ -94,13 +94,13 @@ fn memory_of(bytes: &Vec<u8>) -> u64 {
     bytes.capacity() as u64 + FRAME_OVERHEAD_BYTES
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for CountedFrame {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountedFrame {
     fn drop(&mut self) {
         let (memory, counts) = (memory_of(&self.bytes), &self.counts);
         if self.is_in_total {

@@ -4,10 +4,10 @@
 //! memory. A client that stops reading loses its response after a while, and if it reads nothing else either, its
 //! connection.
 
-use crate::transport::activity::{Activity, Ending};
+use crate::transport::activity::{Activity, CloseReason};
 use crate::transport::response_budget::ResponsePermit;
 use crate::transport::wire::{
-    Answer, EncodeBuffer, FRAMES_BYTES, PREFIX_BYTES, Segment, grpc_response, success,
+    EncodeBuffer, EncodeResponse, FRAMES_BYTES, PREFIX_BYTES, Segment, grpc_response, success,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use http_body::Frame;
@@ -28,30 +28,30 @@ pub(crate) const PIECE_BYTES: usize = 33 * 1024;
 
 /// Encoded messages that wait to be sent, and segments still to encode.
 #[derive(Default)]
-pub(crate) struct Rest {
+pub(crate) struct UnsentData {
     encoded: EncodeBuffer,
     /// Comes after `encoded`.
     segments: VecDeque<Segment>,
 }
 
 /// A large response that the client has not read to its end.
-struct Untaken {
-    rest: Rest,
+struct UnreadResponse {
+    rest: UnsentData,
     /// Reserved until the response ends.
     _permit: Option<ResponsePermit>,
 }
 
 /// The body of a large response.
-struct Pieces {
+struct ChunkedBody {
     /// None once it is complete, or was dropped.
-    untaken: Arc<Mutex<Option<Untaken>>>,
+    untaken: Arc<Mutex<Option<UnreadResponse>>>,
     taken: Arc<AtomicU64>,
     is_over: bool,
     /// The task of [`watch_over`].
     timer: AbortHandle,
 }
 
-impl Drop for Pieces {
+impl Drop for ChunkedBody {
     fn drop(&mut self) {
         self.timer.abort();
     }
@@ -59,7 +59,7 @@ impl Drop for Pieces {
 
 /// Returns the HTTP response for a large message; cut off when the client reads nothing for `patience`.
 pub(crate) fn respond(
-    mut answer: impl Answer,
+    mut answer: impl EncodeResponse,
     connection: Option<Activity>,
     patience: Duration,
 ) -> Response<Body> {
@@ -71,19 +71,19 @@ pub(crate) fn respond(
         .into_http();
     }
     let permit = answer.take_permit();
-    let mut rest = Rest::default();
+    let mut rest = UnsentData::default();
     rest.add(answer);
     grpc_response(body(rest, permit, connection, patience))
 }
 
 /// Returns a body that is encoded as its client reads it, and cut off when the client reads nothing for `patience`.
 pub(crate) fn body(
-    rest: Rest,
+    rest: UnsentData,
     permit: Option<ResponsePermit>,
     connection: Option<Activity>,
     patience: Duration,
 ) -> Body {
-    let untaken = Arc::new(Mutex::new(Some(Untaken {
+    let untaken = Arc::new(Mutex::new(Some(UnreadResponse {
         rest,
         _permit: permit,
     })));
@@ -94,7 +94,7 @@ pub(crate) fn body(
         connection,
         patience,
     ));
-    Body::new(Pieces {
+    Body::new(ChunkedBody {
         untaken,
         taken,
         is_over: false,
@@ -105,7 +105,7 @@ pub(crate) fn body(
 /// Drops a response that its client does not read. Ends the connection when nothing at all was written to it meanwhile: only that frees
 /// what HTTP/2's library holds.
 async fn watch_over(
-    untaken: Weak<Mutex<Option<Untaken>>>,
+    untaken: Weak<Mutex<Option<UnreadResponse>>>,
     taken: Arc<AtomicU64>,
     connection: Option<Activity>,
     patience: Duration,
@@ -120,13 +120,13 @@ async fn watch_over(
             untaken.lock().unwrap_or_else(PoisonError::into_inner).take();
         }
         if let Some(connection) = connection.as_ref().filter(|_| now == last) {
-            connection.end(Ending::Untaken);
+            connection.end(CloseReason::Untaken);
         }
         last = now;
     }
 }
 
-impl http_body::Body for Pieces {
+impl http_body::Body for ChunkedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -157,7 +157,7 @@ impl http_body::Body for Pieces {
     }
 }
 
-impl Rest {
+impl UnsentData {
     /// Releases the buffer of data that has been sent.
     pub(crate) fn give_back(&mut self) {
         if self.encoded.bytes.is_empty() {
@@ -175,7 +175,7 @@ impl Rest {
 
     /// Adds a message: encoded at once, or, for a large one, as segments. Nothing may be added before a large one has
     /// been sent.
-    pub(crate) fn add(&mut self, answer: impl Answer) {
+    pub(crate) fn add(&mut self, answer: impl EncodeResponse) {
         assert!(self.segments.is_empty(), "a large answer is under way");
         let len = answer.encoded_len();
         let bytes = &mut self.encoded.bytes;
@@ -232,7 +232,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn response_does_not_leak_timer_task() {
         let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
-        let text = || Rest::of_text(vec![0; 3 * PIECE_BYTES].into());
+        let text = || UnsentData::of_text(vec![0; 3 * PIECE_BYTES].into());
         let [mut read, unread] = [(); 2].map(|()| body(text(), None, None, Duration::from_secs(60)));
         while std::future::poll_fn(|context| Pin::new(&mut read).poll_frame(context))
             .await

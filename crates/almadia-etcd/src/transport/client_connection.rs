@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The connection of a request. Cheap to clone.
 ///
-/// The server makes one for each socket. A caller that passes requests to an [`Edge`](crate::Edge) in the same process
+/// The server makes one for each socket. A caller that passes requests to an [`ApiService`](crate::ApiService) in the same process
 /// may insert one into their extensions; requests without one count as a single connection.
 #[derive(Clone, Debug, Default)]
 pub struct ClientConnection(Arc<Inner>);

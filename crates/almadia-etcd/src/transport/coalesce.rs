@@ -16,7 +16,7 @@ use crate::transport::request_kind;
 use crate::transport::reset_pause::ResetPause;
 use crate::transport::resets::Resets;
 
-pub use crate::transport::activity::{UnderWay, Working};
+pub use crate::transport::activity::{InFlightRequests, WorkGuard};
 use bytes::BytesMut;
 use std::io;
 use std::pin::Pin;
@@ -24,6 +24,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+
+#[doc(hidden)]
+pub use self::{InFlightRequests as UnderWay, WorkGuard as Working};
 
 /// Maximum number of buffered bytes before a write goes to the socket. It fits the responses of one turn, and keeps
 /// hundreds of stalled clients cheap.
@@ -55,7 +58,7 @@ pub struct Coalesced<IO> {
     written: usize,
     /// A flush was requested and is still to be done.
     due: bool,
-    turn: Arc<Turn>,
+    turn: Arc<FlushWaker>,
     activity: Activity,
     /// Flushes for which the connection still counts as busy.
     busy_flushes: u32,
@@ -65,12 +68,12 @@ pub struct Coalesced<IO> {
 
 /// Wakes the task when the runtime has run what was ready at the flush.
 #[derive(Debug, Default)]
-struct Turn {
+struct FlushWaker {
     has_come: AtomicBool,
     task: Mutex<Option<Waker>>,
 }
 
-impl Wake for Turn {
+impl Wake for FlushWaker {
     fn wake(self: Arc<Self>) {
         self.has_come.store(true, Ordering::Release);
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -80,7 +83,7 @@ impl Wake for Turn {
     }
 }
 
-impl Turn {
+impl FlushWaker {
     /// Has the current task woken, with `has_come` set, once what else is ready has run.
     ///
     /// Polling tokio's own yield once does that without telling another thread that there is work, which would cost a

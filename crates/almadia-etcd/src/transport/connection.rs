@@ -2,19 +2,19 @@
 //!
 //! It decides nothing about a request. Bounds of a connection: docs/internals/limits.md.
 
-use super::activity::{Activity, Begun, Ending};
+use super::activity::{Activity, CloseReason, RequestGuard};
 use super::authority::AuthorityFilter;
 use super::connection_table::ConnectionSlot;
 use super::half_close::{HalfClosable, PendingResponse, PendingResponses};
 use super::idle_timer::IdleTimer;
-use super::linger::Lingering;
+use super::linger::LingeringStream;
 use super::request_kind::{is_open_ended, is_probe};
 use super::stream_limit::StreamLimit;
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::metrics::Bounds;
 use crate::transport::coalesce::Coalesced;
-use crate::transport::connection_info::{CertificateName, From};
+use crate::transport::connection_info::{CertificateName, RemoteAddress};
 use crate::transport::wire::is_grpc;
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -120,7 +120,10 @@ impl Protocol {
     {
         let activity = slot.activity().clone();
         let lingers = Arc::new(AtomicBool::new(false));
-        let io = AuthorityFilter::new(Lingering::new(io, Arc::clone(&lingers)), self.header_bytes_max);
+        let io = AuthorityFilter::new(
+            LingeringStream::new(io, Arc::clone(&lingers)),
+            self.header_bytes_max,
+        );
         let io = HalfClosable::new(
             io,
             requests.pending.clone(),
@@ -159,7 +162,7 @@ impl Protocol {
                     let now = Instant::now().into_std();
                     match timer.look(activity.seen(), now) {
                         // A graceful shutdown was already requested and has not completed.
-                        Some(why) if is_asked_to_end || why == Ending::SlowHeaders => return slot.ended(why),
+                        Some(why) if is_asked_to_end || why == CloseReason::SlowHeaders => return slot.ended(why),
                         Some(why) => {
                             is_asked_to_end = true;
                             slot.ended(why);
@@ -214,10 +217,11 @@ async fn after_first_words(stop: impl Future<Output = ()>, activity: &Activity) 
 }
 
 /// The request handler, which decouples connections from the router.
-pub(crate) type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
+pub(crate) type Handler = Arc<dyn Fn(http::Request<Body>) -> ResponseFuture + Send + Sync>;
 
 /// A response future.
-pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
+pub(crate) type ResponseFuture =
+    Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 
 /// The requests of one connection.
 pub(crate) struct Requests {
@@ -254,13 +258,13 @@ impl Requests {
 impl Service<http::Request<Incoming>> for Requests {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = ActiveRequest;
 
-    fn call(&self, mut request: http::Request<Incoming>) -> Answering {
+    fn call(&self, mut request: http::Request<Incoming>) -> ActiveRequest {
         let begun = self.activity.begin();
         if self.is_overflow && !is_probe(&request) {
-            self.activity.end(Ending::Evicted);
-            return Answering {
+            self.activity.end(CloseReason::Evicted);
+            return ActiveRequest {
                 begun,
                 pending: None,
                 answer: Box::pin(std::future::pending()),
@@ -268,7 +272,7 @@ impl Service<http::Request<Incoming>> for Requests {
         }
         let is_http2 = request.version() == http::Version::HTTP_2;
         if is_http2 && self.stream_limit.refuses(|| is_probe(&request)) {
-            return Answering {
+            return ActiveRequest {
                 begun,
                 pending: None,
                 answer: Box::pin(ready(Ok(refusal(is_grpc(&request))))),
@@ -277,12 +281,12 @@ impl Service<http::Request<Incoming>> for Requests {
         let extensions = request.extensions_mut();
         extensions.insert(self.activity.clone());
         if let Some(from) = self.from {
-            extensions.insert(From(from));
+            extensions.insert(RemoteAddress(from));
         }
         if let Some(name) = &self.certificate {
             extensions.insert(name.clone());
         }
-        Answering {
+        ActiveRequest {
             begun,
             pending: (!is_http2 && !is_open_ended(&request)).then(|| self.pending.begin()),
             answer: (self.handler)(request.map(Body::new)),
@@ -300,13 +304,13 @@ fn refusal(is_grpc: bool) -> http::Response<Body> {
 }
 
 /// A request that is being served.
-pub(crate) struct Answering {
-    begun: Begun,
+pub(crate) struct ActiveRequest {
+    begun: RequestGuard,
     pending: Option<PendingResponse>,
-    answer: Answer,
+    answer: ResponseFuture,
 }
 
-impl Future for Answering {
+impl Future for ActiveRequest {
     type Output = Result<http::Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {

@@ -11,7 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 /// The remote address of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct From(pub(crate) SocketAddr);
+pub(crate) struct RemoteAddress(pub(crate) SocketAddr);
 
 /// The user name from a verified client certificate. The listener adds it to the extensions of each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub trait Origin {
     }
 
     /// Returns the protocols that the connection's listener serves.
-    fn served(&self) -> Served {
-        Served::Everything
+    fn served(&self) -> ServedProtocols {
+        ServedProtocols::Everything
     }
 
     /// Returns the user name from the verified client certificate, if certificate authentication is enabled.
@@ -51,7 +51,7 @@ pub struct ConnectionInfo<IO> {
     io: IO,
     address: Option<SocketAddr>,
     certificate: Option<CertificateName>,
-    served: Served,
+    served: ServedProtocols,
 }
 
 impl<IO> ConnectionInfo<IO> {
@@ -61,13 +61,13 @@ impl<IO> ConnectionInfo<IO> {
             io,
             address,
             certificate,
-            served: Served::Everything,
+            served: ServedProtocols::Everything,
         }
     }
 
     /// Restricts the connection to the given protocols.
     #[must_use]
-    pub fn serving(self, served: Served) -> Self {
+    pub fn serving(self, served: ServedProtocols) -> Self {
         Self { served, ..self }
     }
 }
@@ -81,7 +81,7 @@ impl<IO> Origin for ConnectionInfo<IO> {
         self.certificate.clone()
     }
 
-    fn served(&self) -> Served {
+    fn served(&self) -> ServedProtocols {
         self.served
     }
 }
@@ -128,7 +128,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for ConnectionInfo<IO> {
 
 /// The protocols that a listener serves. A member can have separate listeners for gRPC, HTTP and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Served {
+pub enum ServedProtocols {
     /// gRPC and HTTP.
     #[default]
     Everything,
@@ -140,7 +140,7 @@ pub enum Served {
     Metrics,
 }
 
-impl Served {
+impl ServedProtocols {
     /// Returns whether gRPC is served.
     pub(crate) fn has_grpc(self) -> bool {
         matches!(self, Self::Everything | Self::Grpc)

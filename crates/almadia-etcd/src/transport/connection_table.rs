@@ -1,6 +1,6 @@
 //! Tracks the open connections and evicts the one that is idle for longest.
 
-use super::activity::{Activity, Ending};
+use super::activity::{Activity, CloseReason};
 use super::reset_pause::LastPause;
 use crate::limits::Limits;
 use crate::metrics::Bounds;
@@ -37,12 +37,12 @@ struct Inner {
     cancelled_burst: u32,
     last_pause: LastPause,
     began: Instant,
-    open: Mutex<Open>,
+    open: Mutex<OpenConnections>,
     metrics: Bounds,
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct OpenConnections {
     next: u64,
     /// Bytes of closed connections: received, sent.
     past: (u64, u64),
@@ -143,7 +143,7 @@ impl ConnectionTable {
     }
 }
 
-impl Open {
+impl OpenConnections {
     fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.pools.iter().flat_map(BTreeMap::values)
     }
@@ -160,7 +160,7 @@ impl Open {
         };
         if let Some(entry) = self.pools[pool as usize].remove(&number) {
             self.leave(&entry);
-            entry.activity.end(Ending::Evicted);
+            entry.activity.end(CloseReason::Evicted);
         }
         true
     }
@@ -202,7 +202,7 @@ impl ConnectionSlot {
     }
 
     /// Records why the server closes the connection.
-    pub(super) fn ended(&mut self, why: Ending) {
+    pub(super) fn ended(&mut self, why: CloseReason) {
         // An overflow connection has been counted as refused.
         if !self.is_overflow() {
             self.table.0.metrics.note_ended(why);
@@ -245,7 +245,7 @@ mod tests {
         places[2].note_quiet_since(now + Duration::from_secs(1));
         let _working = places[1].activity().under_way().begin();
         let newcomer = table.enter(Pool::Clients).expect("one of them is idle");
-        assert_eq!(places[2].activity().ended().await, Ending::Evicted);
+        assert_eq!(places[2].activity().ended().await, CloseReason::Evicted);
         let _first = newcomer.activity().under_way().begin();
         let _last = places[0].activity().under_way().begin();
         let _stream = places[0].activity().under_way().open();

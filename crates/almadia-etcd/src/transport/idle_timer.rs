@@ -2,7 +2,7 @@
 //!
 //! Reads no clock.
 
-use super::activity::{Ending, Seen};
+use super::activity::{ActivitySnapshot, CloseReason};
 use std::time::{Duration, Instant};
 
 /// Tracks the header and idle timeouts of a connection.
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 pub(super) struct IdleTimer {
     header_timeout: Duration,
     idle_timeout: Duration,
-    last: Seen,
+    last: ActivitySnapshot,
     /// Start of the header timeout: the start of the connection, or the first check that saw partial headers.
     head_since: Option<Instant>,
     quiet_since: Instant,
@@ -22,7 +22,7 @@ impl IdleTimer {
         Self {
             header_timeout,
             idle_timeout,
-            last: Seen::default(),
+            last: ActivitySnapshot::default(),
             head_since: Some(now),
             quiet_since: now,
         }
@@ -39,7 +39,7 @@ impl IdleTimer {
     }
 
     /// Compares the counters; returns why the connection should end, if it should.
-    pub(super) fn look(&mut self, seen: Seen, now: Instant) -> Option<Ending> {
+    pub(super) fn look(&mut self, seen: ActivitySnapshot, now: Instant) -> Option<CloseReason> {
         let last = std::mem::replace(&mut self.last, seen);
         if seen.is_working || seen.begun != last.begun {
             self.head_since = None;
@@ -60,9 +60,9 @@ impl IdleTimer {
             .head_since
             .is_some_and(|since| waited(since) >= self.header_timeout)
         {
-            return Some(Ending::SlowHeaders);
+            return Some(CloseReason::SlowHeaders);
         }
-        (waited(self.quiet_since) >= self.idle_timeout).then_some(Ending::Idle)
+        (waited(self.quiet_since) >= self.idle_timeout).then_some(CloseReason::Idle)
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
     const IDLE: Duration = Duration::from_secs(60);
 
     /// Checks once a second; returns at which second the connection ended, and why.
-    fn watch(seen: impl IntoIterator<Item = Seen>) -> Option<(usize, Ending)> {
+    fn watch(seen: impl IntoIterator<Item = ActivitySnapshot>) -> Option<(usize, CloseReason)> {
         let start = Instant::now();
         let mut patience = IdleTimer::new(HEADER, IDLE, start);
         seen.into_iter().enumerate().find_map(|(second, seen)| {
@@ -83,32 +83,32 @@ mod tests {
         })
     }
 
-    fn seen(read: u64, begun: u64) -> Seen {
-        Seen {
+    fn seen(read: u64, begun: u64) -> ActivitySnapshot {
+        ActivitySnapshot {
             read,
             begun,
-            ..Seen::default()
+            ..ActivitySnapshot::default()
         }
     }
 
     #[test]
     fn missing_or_slow_headers_time_out() {
-        assert_eq!(watch([seen(0, 0); 100]), Some((10, Ending::SlowHeaders)));
+        assert_eq!(watch([seen(0, 0); 100]), Some((10, CloseReason::SlowHeaders)));
         assert_eq!(
             watch((0..100).map(|second| seen(second, 0))),
-            Some((10, Ending::SlowHeaders))
+            Some((10, CloseReason::SlowHeaders))
         );
         // After a request, the timeout starts at the first byte of the next one.
         let next = (0..100).map(|second: u64| seen(50 + second.saturating_sub(20), 1));
-        assert_eq!(watch(next), Some((32, Ending::SlowHeaders)));
+        assert_eq!(watch(next), Some((32, CloseReason::SlowHeaders)));
         // Occasional bytes do not reset the timeout.
         let seldom = (0..100).map(|second: u64| seen(50 + second / 7, 1));
-        assert_eq!(watch(seldom), Some((18, Ending::SlowHeaders)));
+        assert_eq!(watch(seldom), Some((18, CloseReason::SlowHeaders)));
     }
 
     #[test]
     fn in_flight_requests_keep_connection_open() {
-        let working = Seen {
+        let working = ActivitySnapshot {
             is_working: true,
             ..seen(50, 1)
         };
@@ -118,17 +118,17 @@ mod tests {
 
     #[test]
     fn connection_without_requests_times_out() {
-        assert_eq!(watch([seen(50, 1); 100]), Some((61, Ending::Idle)));
-        let http2 = |read| Seen {
+        assert_eq!(watch([seen(50, 1); 100]), Some((61, CloseReason::Idle)));
+        let http2 = |read| ActivitySnapshot {
             is_http2: true,
             ..seen(read, 0)
         };
         assert_eq!(
             watch((0..100).map(http2)),
-            Some((60, Ending::Idle)),
+            Some((60, CloseReason::Idle)),
             "pings are no requests"
         );
-        let sending = (0..100).map(|written| Seen {
+        let sending = (0..100).map(|written| ActivitySnapshot {
             written,
             ..seen(50, 1)
         });

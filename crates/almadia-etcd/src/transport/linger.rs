@@ -16,14 +16,14 @@ use tokio::time::{Sleep, sleep};
 const LINGER_MAX: Duration = Duration::from_millis(500);
 
 /// A connection whose `poll_shutdown` can wait for the client's end of file, discarding its input.
-pub(super) struct Lingering<IO> {
+pub(super) struct LingeringStream<IO> {
     io: IO,
     is_enabled: Arc<AtomicBool>,
     /// Set once the write side is shut down.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
-impl<IO> Lingering<IO> {
+impl<IO> LingeringStream<IO> {
     /// Lingers only if `is_enabled` is set by the time of the shutdown.
     pub(super) fn new(io: IO, is_enabled: Arc<AtomicBool>) -> Self {
         Self {
@@ -34,7 +34,7 @@ impl<IO> Lingering<IO> {
     }
 }
 
-impl<IO: AsyncRead + Unpin> AsyncRead for Lingering<IO> {
+impl<IO: AsyncRead + Unpin> AsyncRead for LingeringStream<IO> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -44,7 +44,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Lingering<IO> {
     }
 }
 
-impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<IO> {
+impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<IO> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }
@@ -85,7 +85,7 @@ mod tests {
     /// Returns a client that has read the end of file, and the task that closes the server's side.
     async fn closing(is_enabled: bool) -> (DuplexStream, JoinHandle<()>) {
         let (mut client, server) = duplex(16);
-        let mut server = Lingering::new(server, Arc::new(is_enabled.into()));
+        let mut server = LingeringStream::new(server, Arc::new(is_enabled.into()));
         let closed = tokio::spawn(async move { server.shutdown().await.unwrap() });
         assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
         (client, closed)

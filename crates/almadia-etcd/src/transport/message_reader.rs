@@ -5,9 +5,9 @@
 
 use crate::error::ApiError;
 use crate::metrics::Bounds;
-use crate::transport::activity::UnderWay;
+use crate::transport::activity::InFlightRequests;
 use crate::transport::wire::PREFIX_BYTES;
-use almadia_store::{MemoryPlan, MemoryShare, Paging};
+use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use prost::Message;
@@ -34,7 +34,7 @@ pub(crate) struct MessageBounds {
     pub(crate) body_timeout: Duration,
     /// Maximum total size of partial messages, unless their share of the memory budget is lower.
     pub(crate) unfinished_bytes_max: usize,
-    pub(crate) paging: Option<Arc<Paging>>,
+    pub(crate) paging: Option<Arc<PagingBudget>>,
     pub(crate) unfinished_bytes: AtomicUsize,
     pub(crate) metrics: Bounds,
 }
@@ -64,9 +64,9 @@ pub(crate) struct MessageReader {
     body: Body,
     encoding: Encoding,
     bounds: Arc<MessageBounds>,
-    connection: Option<UnderWay>,
+    connection: Option<InFlightRequests>,
     gathered: BytesMut,
-    held: Held,
+    held: PartialMessageGuard,
     /// Deadline for the rest of the current message.
     patience: Option<Pin<Box<Sleep>>>,
     /// Whether the timeout applies even before the first byte of a message.
@@ -74,10 +74,10 @@ pub(crate) struct MessageReader {
 }
 
 /// Guard that counts bytes towards the limit on partial messages.
-struct Held {
+struct PartialMessageGuard {
     bounds: Arc<MessageBounds>,
     /// Set if the per-connection limit applies.
-    connection: Option<UnderWay>,
+    connection: Option<InFlightRequests>,
     bytes: usize,
 }
 
@@ -87,13 +87,13 @@ impl MessageReader {
         encoding: Encoding,
         body: Body,
         bounds: Arc<MessageBounds>,
-        connection: Option<UnderWay>,
+        connection: Option<InFlightRequests>,
         is_awaited: bool,
     ) -> Self {
         Self {
             body,
             encoding,
-            held: Held {
+            held: PartialMessageGuard {
                 bounds: bounds.clone(),
                 connection: None,
                 bytes: 0,
@@ -298,7 +298,7 @@ fn unpack(packed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     Ok(unpacked.into())
 }
 
-impl Held {
+impl PartialMessageGuard {
     fn hold(&mut self, bytes: usize) -> Result<(), ApiError> {
         let held = self.bounds.unfinished_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let connection = self
@@ -328,7 +328,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for PartialMessageGuard {
     fn drop(&mut self) {
         self.release_to(0);
     }

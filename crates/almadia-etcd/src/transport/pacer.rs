@@ -41,13 +41,13 @@ const PAUSING_FOR: Duration = Duration::from_millis(20);
 /// The turns of all clients of a member. Each stream waits for at most one, which bounds the queue. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Pacer {
-    laps: Arc<Mutex<Laps>>,
+    laps: Arc<Mutex<PacingRounds>>,
     /// Whether the current lap is used up, for readers without the lock.
     is_saturated: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
-struct Laps {
+struct PacingRounds {
     threads: usize,
     lap_bytes: u64,
     /// While this is below `lap_bytes`, nothing waits and no task runs the laps.
@@ -61,7 +61,7 @@ struct Laps {
 impl Pacer {
     /// Creates a pacer for a runtime with this many threads.
     pub(crate) fn new(threads: usize) -> Self {
-        let laps = Laps {
+        let laps = PacingRounds {
             threads,
             lap_bytes: LAP_BYTES_PER_THREAD * threads.max(1) as u64,
             spent_bytes: 0,
@@ -140,12 +140,12 @@ impl Pacer {
         }
     }
 
-    fn laps(&self) -> MutexGuard<'_, Laps> {
+    fn laps(&self) -> MutexGuard<'_, PacingRounds> {
         self.laps.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Laps {
+impl PacingRounds {
     /// Fewer streams than threads leave a thread free, so they need no pause.
     fn needs_pause(&self) -> bool {
         self.waiting.len() >= self.threads && self.pausing_until.is_some_and(|until| Instant::now() < until)
@@ -215,7 +215,7 @@ impl http_body::Body for PacedBody {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::chunked_body::{self, Rest};
+    use crate::transport::chunked_body::{self, UnsentData};
     use http_body::Body as _;
     use tokio::task::JoinSet;
 
@@ -242,7 +242,12 @@ mod tests {
         let (pacer, text) = (Pacer::new(1), Bytes::from(vec![0; STREAM_BYTES]));
         let (mut streams, flood_bytes) = (JoinSet::new(), Arc::new(Mutex::new(0)));
         for (connection, user) in (0..).zip(["flood"; 20].into_iter().chain(["quiet"])) {
-            let body = chunked_body::body(Rest::of_text(text.clone()), None, None, Duration::from_secs(3600));
+            let body = chunked_body::body(
+                UnsentData::of_text(text.clone()),
+                None,
+                None,
+                Duration::from_secs(3600),
+            );
             let paced = pacer.pace(ClientId::new(user, connection), Response::new(body));
             let (mut body, flood_bytes) = (paced.into_body(), flood_bytes.clone());
             streams.spawn(async move {

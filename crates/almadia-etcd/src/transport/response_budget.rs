@@ -10,7 +10,7 @@ use crate::metrics::Bounds;
 use crate::slow::request_trace;
 use crate::transport::fair_pool::{FairPool, Share};
 use almadia_member::ClientId;
-use almadia_store::{MemoryPlan, MemoryShare, Paging};
+use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ pub(crate) struct ResponseBudget {
     /// `--max-answer-bytes`.
     bytes_max: u64,
     /// The memory budget, which may be the lower bound, and may change.
-    paging: Option<Arc<Paging>>,
+    paging: Option<Arc<PagingBudget>>,
     messages: Pools,
     /// Pools for responses that are buffered as text. They are separate because such a response already holds a permit
     /// from the other pools.
@@ -92,7 +92,7 @@ impl Pools {
 }
 
 impl ResponseBudget {
-    pub(crate) fn new(bytes_max: usize, paging: Option<Arc<Paging>>, metrics: Bounds) -> Self {
+    pub(crate) fn new(bytes_max: usize, paging: Option<Arc<PagingBudget>>, metrics: Bounds) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
         Self {
             bytes_max: bytes_max as u64,
@@ -191,7 +191,7 @@ impl ResponseBudget {
 
     async fn take(&self, pool: &FairPool, client: ClientId, bytes: u64) -> ResponsePermit {
         self.metrics.answers_waiting.inc();
-        let waited = Waiting(&self.metrics);
+        let waited = WaiterGuard(&self.metrics);
         let share = request_trace::queued(pin!(pool.acquire(client, bytes))).await;
         drop(waited);
         self.metrics.answers_large.inc();
@@ -232,9 +232,9 @@ impl ResponseBudget {
 }
 
 /// Counts as waiting until it is dropped.
-struct Waiting<'a>(&'a Bounds);
+struct WaiterGuard<'a>(&'a Bounds);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.answers_waiting.dec();
     }
@@ -256,7 +256,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn budget(memory_bytes: u64) -> ResponseBudget {
-        let paging = Paging::new(memory_bytes, |work| work());
+        let paging = PagingBudget::new(memory_bytes, |work| work());
         ResponseBudget::new(256 << 20, Some(paging), Metrics::default().bounds)
     }
 

@@ -3,7 +3,7 @@
 //! Clients such as etcd3gw decode each chunk separately. hyper makes one chunk of each frame and queues it without a
 //! copy, so the frame itself holds the permit until its last byte is written.
 
-use super::activity::{Activity, Ending};
+use super::activity::{Activity, CloseReason};
 use super::response_budget::{ResponseBudget, ResponsePermit};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) fn frame(
             let written = connection.written();
             tokio::time::sleep(timeout).await;
             if connection.written() == written && budget.has_waiters() {
-                return connection.end(Ending::Untaken);
+                return connection.end(CloseReason::Untaken);
             }
         }
     });

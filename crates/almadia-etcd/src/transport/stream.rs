@@ -2,8 +2,8 @@
 //!
 //! No message is produced before the client has room for it: HTTP/2's flow control bounds it.
 
-use crate::transport::chunked_body::Rest;
-use crate::transport::wire::{self, Answer};
+use crate::transport::chunked_body::UnsentData;
+use crate::transport::wire::{self, EncodeResponse};
 use bytes::Bytes;
 use http_body::Frame;
 use std::pin::Pin;
@@ -17,15 +17,15 @@ use tonic::codegen::{http, tokio_stream::Stream};
 const ANSWER_BUFFER_BYTES: usize = 8 * 1024;
 
 /// The body of a response stream.
-struct Answers<S> {
+struct StreamingBody<S> {
     answers: S,
-    rest: Rest,
+    rest: UnsentData,
     /// Its final status, once known.
     end: Option<Status>,
     is_over: bool,
 }
 
-impl<A: Answer, S: Stream<Item = Result<A, Status>> + Unpin> http_body::Body for Answers<S> {
+impl<A: EncodeResponse, S: Stream<Item = Result<A, Status>> + Unpin> http_body::Body for StreamingBody<S> {
     type Data = Bytes;
     type Error = Status;
 
@@ -71,21 +71,21 @@ impl<A: Answer, S: Stream<Item = Result<A, Status>> + Unpin> http_body::Body for
 }
 
 /// Returns the HTTP response for a stream; an error ends it with that status.
-pub fn respond<A: Answer>(
+pub fn respond<A: EncodeResponse>(
     answers: impl Stream<Item = Result<A, Status>> + Send + Unpin + 'static,
 ) -> http::Response<Body> {
-    wire::grpc_response(Body::new(Answers {
+    wire::grpc_response(Body::new(StreamingBody {
         answers,
-        rest: Rest::default(),
+        rest: UnsentData::default(),
         end: None,
         is_over: false,
     }))
 }
 
 /// The messages of a channel, as a stream.
-pub struct Received<T>(pub mpsc::Receiver<T>);
+pub struct ChannelStream<T>(pub mpsc::Receiver<T>);
 
-impl<T> Stream for Received<T> {
+impl<T> Stream for ChannelStream<T> {
     type Item = T;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {

@@ -29,7 +29,7 @@ struct Inner {
 }
 
 /// Guard for an open stream.
-struct Open(StreamLimit);
+struct StreamPermit(StreamLimit);
 
 impl StreamLimit {
     /// Creates a limit of `max` streams.
@@ -62,13 +62,13 @@ impl StreamLimit {
         true
     }
 
-    fn enter(&self) -> Open {
+    fn enter(&self) -> StreamPermit {
         self.0.open.fetch_add(1, Ordering::Relaxed);
-        Open(self.clone())
+        StreamPermit(self.clone())
     }
 }
 
-impl Drop for Open {
+impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.0.0.open.fetch_sub(1, Ordering::Relaxed);
     }

@@ -27,8 +27,8 @@ pub(super) const FRAMES_BYTES: usize = 32 * 1024;
 const COPIED_BYTES_MAX: usize = 16 * 1024;
 
 /// A message that encodes itself into a response's buffer.
-pub trait Answer: Send + 'static {
-    /// Bytes that [`Answer::encode`] writes.
+pub trait EncodeResponse: Send + 'static {
+    /// Bytes that [`EncodeResponse::encode`] writes.
     fn encoded_len(&self) -> usize;
 
     /// Writes the message.
@@ -101,9 +101,9 @@ impl AsRef<[u8]> for RecordBytes {
 
 /// A response that is a generated message.
 #[derive(Debug)]
-pub struct Plain<M>(pub M);
+pub struct ProstResponse<M>(pub M);
 
-impl<M: Message + 'static> Answer for Plain<M> {
+impl<M: Message + 'static> EncodeResponse for ProstResponse<M> {
     fn encoded_len(&self) -> usize {
         self.0.encoded_len()
     }
@@ -114,12 +114,12 @@ impl<M: Message + 'static> Answer for Plain<M> {
 }
 
 /// The body of a response with one small message. Of unknown length, as gRPC's responses are.
-struct Single {
+struct UnaryBody {
     message: Option<Bytes>,
     is_over: bool,
 }
 
-impl http_body::Body for Single {
+impl http_body::Body for UnaryBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -144,13 +144,13 @@ pub(super) fn success() -> Frame<Bytes> {
 }
 
 /// Returns the HTTP response for one message, which must be shorter than 4 GiB.
-pub fn respond<A: Answer>(answer: A) -> http::Response<Body> {
+pub fn respond<A: EncodeResponse>(answer: A) -> http::Response<Body> {
     let len = answer.encoded_len();
     let mut message = Vec::with_capacity(PREFIX_BYTES + len);
     message.put_u8(0);
     message.put_u32(u32::try_from(len).expect("large responses are chunked"));
     answer.encode(&mut message);
-    grpc_response(Body::new(Single {
+    grpc_response(Body::new(UnaryBody {
         message: Some(message.into()),
         is_over: false,
     }))

@@ -37,7 +37,7 @@ pub(crate) enum RequestKind {
 
 /// The size and the result of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Measures {
+pub(crate) struct RequestUsage {
     pub(crate) kind: RequestKind,
     /// 1 for a request; 0 for a further part of its response; the number of events for a watch.
     pub(crate) count: u64,
@@ -48,14 +48,14 @@ pub(crate) struct Measures {
 /// A sampled request.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
-    measures: Measures,
+    measures: RequestUsage,
     key: Bytes,
     user: String,
     address: Option<SocketAddr>,
 }
 
 impl Sample {
-    pub(crate) fn new(measures: Measures, key: &[u8], user: &str, address: Option<SocketAddr>) -> Self {
+    pub(crate) fn new(measures: RequestUsage, key: &[u8], user: &str, address: Option<SocketAddr>) -> Self {
         Self {
             measures,
             key: Bytes::copy_from_slice(&key[..key.len().min(KEY_BYTES_MAX)]),
@@ -74,7 +74,7 @@ impl RecentRequests {
     }
 
     /// Counts a request. Under load `describe` is called for only a few of them.
-    pub(crate) fn note(&self, measures: Measures, describe: impl FnOnce() -> Sample) {
+    pub(crate) fn note(&self, measures: RequestUsage, describe: impl FnOnce() -> Sample) {
         let weight = measures.count as f64 + measures.bytes as f64 / BYTES_PER_WEIGHT;
         let second = self.started.elapsed().as_secs();
         self.samplers[measures.kind as usize].offer(second, weight, describe);

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const DEPTH_MAX: usize = 6;
 
 /// Writes, written bytes, reads, read bytes, watch events and rejected requests.
-type Sums = [f64; 6];
+type UsageTotals = [f64; 6];
 
 #[derive(Default)]
-struct Table(BTreeMap<Bytes, Sums>);
+struct Table(BTreeMap<Bytes, UsageTotals>);
 
 /// Returns the `limit` busiest prefixes, keys and clients by each measure.
 pub(crate) fn report(samples: &[(Sample, f64)], limit: usize) -> pb::TopResponse {
@@ -64,7 +64,7 @@ fn client_names(Sample { user, address, .. }: &Sample) -> Vec<String> {
 }
 
 impl Table {
-    fn add(&mut self, name: Bytes, more: Sums) {
+    fn add(&mut self, name: Bytes, more: UsageTotals) {
         let sums = self.0.entry(name).or_default();
         sums.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
     }
@@ -72,7 +72,7 @@ impl Table {
     /// Returns the rows that are among the first `limit` by any measure, in the order of their names.
     fn busiest(&self, limit: usize) -> Vec<pb::Activity> {
         let (mut rows, mut chosen) = (Vec::from_iter(&self.0), BTreeSet::new());
-        for measure in 0..Sums::default().len() {
+        for measure in 0..UsageTotals::default().len() {
             rows.sort_by(|(_, one), (_, other)| other[measure].total_cmp(&one[measure]));
             let active = rows.iter().take(limit).filter(|(_, sums)| sums[measure] > 0.0);
             chosen.extend(active.map(|(name, _)| *name));

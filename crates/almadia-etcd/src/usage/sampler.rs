@@ -23,10 +23,10 @@ pub(super) struct Sampler<T> {
     /// The newest second and its threshold, so that most items are discarded without the lock.
     newest: AtomicU64,
     threshold: AtomicU64,
-    seconds: Mutex<[Second<T>; SECONDS as usize]>,
+    seconds: Mutex<[SampleBucket<T>; SECONDS as usize]>,
 }
 
-struct Second<T> {
+struct SampleBucket<T> {
     number: u64,
     /// Items with their weights, by priority. Positive floats have the order of their bits.
     items: BTreeMap<u64, (T, f64)>,
@@ -39,12 +39,12 @@ impl<T> Default for Sampler<T> {
         Self {
             newest: AtomicU64::new(0),
             threshold: AtomicU64::new(0),
-            seconds: Mutex::new(std::array::from_fn(|_| Second::new(0))),
+            seconds: Mutex::new(std::array::from_fn(|_| SampleBucket::new(0))),
         }
     }
 }
 
-impl<T> Second<T> {
+impl<T> SampleBucket<T> {
     fn new(number: u64) -> Self {
         Self {
             number,

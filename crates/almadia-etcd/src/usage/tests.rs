@@ -5,7 +5,7 @@ use crate::proto::almadia_v1::Activity;
 use std::time::Duration;
 
 fn note(recent: &RecentRequests, kind: RequestKind, key: impl Fn() -> String, bytes: u64, port: u16) {
-    let measures = Measures {
+    let measures = RequestUsage {
         kind,
         count: 1,
         bytes,

@@ -7,8 +7,8 @@
 //! `ignore_value` or `ignore_lease`), and one that it answers only once. That is the first compaction to revision 0 of a store that was
 //! never compacted: etcd accepts it without effect, Almadia rejects it like all later ones.
 
-use crate::random::{Answer, Request};
-use crate::reference_etcd::{Etcd, Otherwise, does, etcd_or_skip, number_from_environment};
+use crate::random::{NormalizedResponse, Request};
+use crate::reference_etcd::{Etcd, KnownDifference, does, etcd_or_skip, number_from_environment};
 use crate::server::TestServer;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_test_support::TestRng;
@@ -30,8 +30,8 @@ async fn random_kv_requests_match_etcd() {
         physical: false,
     };
     theirs.compact(nothing).await.expect("etcd takes this one once");
-    let known_orders = does(&program, Otherwise::UnknownOrders);
-    let puts_first = does(&program, Otherwise::PutsFirst);
+    let known_orders = does(&program, KnownDifference::UnknownOrders);
+    let puts_first = does(&program, KnownDifference::PutsFirst);
     let mut random = TestRng::new(seed);
     let (mut revision, mut ok) = (1, 0);
     for step in 0..number_from_environment("ALMADIA_ETCD_STEPS", STEPS) {
@@ -41,7 +41,9 @@ async fn random_kv_requests_match_etcd() {
         }
         let expected = crate::random::send(&mut theirs, request.clone()).await;
         let found = crate::random::send(&mut ours, request.clone()).await;
-        if let (true, Answer::Refused(..), Answer::Refused(..)) = (puts_first, &expected, &found) {
+        if let (true, NormalizedResponse::Refused(..), NormalizedResponse::Refused(..)) =
+            (puts_first, &expected, &found)
+        {
             continue;
         }
         assert_eq!(

@@ -34,7 +34,7 @@ pub enum Request {
 
 /// A response without server-specific fields.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum NormalizedResponse {
     Range(pb::RangeResponse),
     Put(pb::PutResponse),
     DeleteRange(pb::DeleteRangeResponse),
@@ -44,7 +44,7 @@ pub enum Answer {
 }
 
 /// Generates requests; knows which fields must not be combined.
-struct Drawer<'a> {
+struct RequestGenerator<'a> {
     random: &'a mut TestRng,
     revision: i64,
     /// Puts may keep the value or the lease. Not together with deletes up to the end of the key space: that breaks etcd.
@@ -55,7 +55,7 @@ impl Request {
     /// Generates a request; `revision` is the store's current one.
     pub fn draw(random: &mut TestRng, revision: i64) -> Self {
         let may_keep = random.one_in(2);
-        let mut drawer = Drawer {
+        let mut drawer = RequestGenerator {
             random,
             revision,
             may_keep,
@@ -105,7 +105,7 @@ fn know_order(range: &mut pb::RangeRequest) {
     }
 }
 
-impl Drawer<'_> {
+impl RequestGenerator<'_> {
     fn key(&mut self) -> Bytes {
         if self.random.one_in(60) {
             Bytes::new()
@@ -291,28 +291,28 @@ impl Drawer<'_> {
 }
 
 /// Sends a request and returns the response without ids and terms.
-pub async fn send(client: &mut KvClient<Channel>, request: Request) -> Answer {
+pub async fn send(client: &mut KvClient<Channel>, request: Request) -> NormalizedResponse {
     let answer = match request {
         Request::Range(request) => client
             .range(request)
             .await
-            .map(|answer| Answer::Range(answer.into_inner())),
+            .map(|answer| NormalizedResponse::Range(answer.into_inner())),
         Request::Put(request) => client
             .put(request)
             .await
-            .map(|answer| Answer::Put(answer.into_inner())),
+            .map(|answer| NormalizedResponse::Put(answer.into_inner())),
         Request::DeleteRange(request) => client
             .delete_range(request)
             .await
-            .map(|answer| Answer::DeleteRange(answer.into_inner())),
+            .map(|answer| NormalizedResponse::DeleteRange(answer.into_inner())),
         Request::Txn(request) => client
             .txn(request)
             .await
-            .map(|answer| Answer::Txn(answer.into_inner())),
+            .map(|answer| NormalizedResponse::Txn(answer.into_inner())),
         Request::Compact(request) => client
             .compact(request)
             .await
-            .map(|answer| Answer::Compact(answer.into_inner())),
+            .map(|answer| NormalizedResponse::Compact(answer.into_inner())),
     };
     match answer {
         Ok(mut answer) => {
@@ -321,22 +321,22 @@ pub async fn send(client: &mut KvClient<Channel>, request: Request) -> Answer {
             }
             answer
         }
-        Err(status) => Answer::Refused(status.code(), status.message().to_owned()),
+        Err(status) => NormalizedResponse::Refused(status.code(), status.message().to_owned()),
     }
 }
 
-fn header_of(answer: &mut Answer) -> Option<&mut pb::ResponseHeader> {
+fn header_of(answer: &mut NormalizedResponse) -> Option<&mut pb::ResponseHeader> {
     match answer {
-        Answer::Range(answer) => answer.header.as_mut(),
-        Answer::Put(answer) => answer.header.as_mut(),
-        Answer::DeleteRange(answer) => answer.header.as_mut(),
-        Answer::Txn(answer) => answer.header.as_mut(),
-        Answer::Compact(answer) => answer.header.as_mut(),
-        Answer::Refused(..) => None,
+        NormalizedResponse::Range(answer) => answer.header.as_mut(),
+        NormalizedResponse::Put(answer) => answer.header.as_mut(),
+        NormalizedResponse::DeleteRange(answer) => answer.header.as_mut(),
+        NormalizedResponse::Txn(answer) => answer.header.as_mut(),
+        NormalizedResponse::Compact(answer) => answer.header.as_mut(),
+        NormalizedResponse::Refused(..) => None,
     }
 }
 
 /// Returns the revision in a response's header.
-pub fn revision_of(answer: &Answer) -> Option<i64> {
+pub fn revision_of(answer: &NormalizedResponse) -> Option<i64> {
     header_of(&mut answer.clone()).map(|header| header.revision)
 }

@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 
 /// Differences of etcd 3.5.30 from 3.7.1. When a test compares with the older one, it leaves them out or corrects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Otherwise {
+pub enum KnownDifference {
     /// An unknown sort order sorts nothing, and an unknown sort target ends the process. 3.7.1 rejects both.
     UnknownOrders,
     /// A transaction checks all its puts before all its ranges, and for a put the key before the lease, so that another error comes first.
@@ -25,7 +25,7 @@ pub enum Otherwise {
 }
 
 /// Returns whether the etcd binary is a release with this difference.
-pub fn does(program: &str, _: Otherwise) -> bool {
+pub fn does(program: &str, _: KnownDifference) -> bool {
     let said = Command::new(program).arg("--version").output();
     let said = said.expect("the program named by ALMADIA_ETCD_BIN tells its version");
     String::from_utf8_lossy(&said.stdout).contains("etcd Version: 3.5.")

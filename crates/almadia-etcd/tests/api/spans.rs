@@ -37,9 +37,9 @@ impl SpanSink for TestTracer {
     }
 }
 
-struct Submitted(mpsc::UnboundedReceiver<Vec<Span>>);
+struct SubmittedSpans(mpsc::UnboundedReceiver<Vec<Span>>);
 
-impl Submitted {
+impl SubmittedSpans {
     async fn next(&mut self) -> Vec<Span> {
         tokio::time::timeout(TIMEOUT, self.0.recv())
             .await
@@ -48,7 +48,7 @@ impl Submitted {
     }
 }
 
-async fn traced_scene() -> (TestServer, Submitted) {
+async fn traced_scene() -> (TestServer, SubmittedSpans) {
     let (tx, rx) = mpsc::unbounded_channel();
     let auth = AuthConfig {
         bcrypt_cost: 4,
@@ -59,7 +59,7 @@ async fn traced_scene() -> (TestServer, Submitted) {
         ..Config::default()
     };
     let server = TestServer::traced(config, Some(Arc::new(TestTracer(tx)))).await;
-    (server, Submitted(rx))
+    (server, SubmittedSpans(rx))
 }
 
 fn names(spans: &[Span]) -> String {

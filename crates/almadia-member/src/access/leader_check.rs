@@ -2,7 +2,7 @@
 
 use almadia_command::{Actor, Author, Cause};
 use almadia_consensus::Consensus;
-use almadia_store::{Need, View};
+use almadia_store::{RequiredPermission, View};
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
@@ -62,5 +62,5 @@ pub(crate) fn is_administrator(view: &View, author: &Bytes) -> bool {
         auth_revision: view.auth().revision(),
         internal,
     };
-    view.permits(Some(&actor), Need::Root).is_ok()
+    view.permits(Some(&actor), RequiredPermission::Root).is_ok()
 }

@@ -1,14 +1,14 @@
 //! Defines what a request can require of its caller.
 
 use almadia_command::{Actor, Txn};
-use almadia_store::{Need, Refusal, View};
+use almadia_store::{Refusal, RequiredPermission, View};
 
 /// The permissions that a request needs. An anonymous caller meets none while authentication is enabled.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Requirement<'a> {
     /// A single permission.
-    Need(Need<'a>),
+    Need(RequiredPermission<'a>),
     /// The permissions for all compares and operations of a transaction.
     Txn(&'a Txn),
     /// Reading every key that is attached to any lease.
@@ -19,8 +19,8 @@ pub enum Requirement<'a> {
     RoleOrRoot(&'a str),
 }
 
-impl<'a> From<Need<'a>> for Requirement<'a> {
-    fn from(need: Need<'a>) -> Self {
+impl<'a> From<RequiredPermission<'a>> for Requirement<'a> {
+    fn from(need: RequiredPermission<'a>) -> Self {
         Self::Need(need)
     }
 }
@@ -35,13 +35,13 @@ impl Requirement<'_> {
             Self::Need(need) => view.permits(actor, need),
             Self::Txn(txn) => view.permits_txn(actor, txn),
             Self::ReadAllLeases => {
-                view.permits(actor, Need::User)?;
+                view.permits(actor, RequiredPermission::User)?;
                 let mut leases = view.leases().iter();
-                leases.try_for_each(|(lease, _)| view.permits(actor, Need::ReadLease(lease)))
+                leases.try_for_each(|(lease, _)| view.permits(actor, RequiredPermission::ReadLease(lease)))
             }
             Self::UserOrRoot(name) if actor.is_some_and(|actor| actor.user == name) => Ok(()),
             Self::RoleOrRoot(role) if user().is_some_and(|user| user.has_role(role)) => Ok(()),
-            Self::UserOrRoot(_) | Self::RoleOrRoot(_) => view.permits(actor, Need::Root),
+            Self::UserOrRoot(_) | Self::RoleOrRoot(_) => view.permits(actor, RequiredPermission::Root),
         }
     }
 }

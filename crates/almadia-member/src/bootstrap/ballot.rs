@@ -3,7 +3,7 @@
 //! This module does no I/O. A member persists its [`Acceptor`] before it responds, and deletes it once it belongs to a
 //! cluster and no initial member is missing. `docs/internals/founding.md` proves that at most one cluster is created.
 
-use super::message::{Accepted, Found, Promise};
+use super::message::{Accepted, InitialConfig, Promise};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterId, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,10 +64,10 @@ pub struct Proposer {
     ballot: Ballot,
     listed_count: usize,
     /// The cluster to propose when no member has accepted another one before.
-    fresh: Found,
+    fresh: InitialConfig,
     promises: BTreeMap<String, Promise>,
     /// Set once a majority has promised, and never changed after that.
-    value: Option<Found>,
+    value: Option<InitialConfig>,
     accepted_by: BTreeSet<String>,
 }
 
@@ -79,12 +79,12 @@ pub enum Choice {
     /// The initial members created another cluster earlier, and not all of them have confirmed that they are not in it.
     Known(ClusterId),
     /// The cluster to propose.
-    Value(Found),
+    Value(InitialConfig),
 }
 
 impl Proposer {
     /// Creates a proposer for a cluster with `listed_count` initial members.
-    pub fn new(ballot: Ballot, listed_count: usize, fresh: Found) -> Self {
+    pub fn new(ballot: Ballot, listed_count: usize, fresh: InitialConfig) -> Self {
         Self {
             ballot,
             listed_count,
@@ -142,7 +142,7 @@ impl Proposer {
     /// Returns true if the cluster can never reach a quorum because too many of its members lost their disks. Only
     /// valid if every initial member has responded and none belongs to a cluster, so the remaining members never served
     /// in it.
-    fn is_dead(&self, found: &Found) -> bool {
+    fn is_dead(&self, found: &InitialConfig) -> bool {
         let lives = |id: MemberId| self.promises.values().any(|promise| promise.member == id);
         let living = found.initial.iter().filter(|member| lives(member.id)).count();
         living < majority(self.listed_count)

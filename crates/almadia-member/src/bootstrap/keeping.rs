@@ -18,7 +18,7 @@ const BOOTSTRAP_BYTES_MAX: u64 = 1024 * 1024;
 
 /// An error from loading or saving the acceptor state.
 #[derive(Debug, thiserror::Error)]
-pub enum KeepingError {
+pub enum AcceptorStorageError {
     /// The disk failed.
     #[error("failed to persist the bootstrap state: {0}")]
     Disk(#[from] DiskError),
@@ -34,26 +34,26 @@ impl Acceptor {
     /// Loads the acceptor state, or returns the default state if the file does not exist.
     ///
     /// # Errors
-    /// [`KeepingError`] if the file is unreadable or corrupt.
-    pub fn load(disk: &dyn Disk) -> Result<Self, KeepingError> {
+    /// [`AcceptorStorageError`] if the file is unreadable or corrupt.
+    pub fn load(disk: &dyn Disk) -> Result<Self, AcceptorStorageError> {
         if !has(disk, FOUNDING_FILE)? {
             return Ok(Self::default());
         }
         let file = disk.open(FOUNDING_FILE)?;
         let len = file.len()?;
         if len > BOOTSTRAP_BYTES_MAX {
-            return Err(KeepingError::Damaged);
+            return Err(AcceptorStorageError::Damaged);
         }
         let mut bytes = vec![0; usize::try_from(len).expect("checked against a bound that fits")];
         file.read_at(0, &mut bytes)?;
-        decode(&bytes).ok_or(KeepingError::Damaged)
+        decode(&bytes).ok_or(AcceptorStorageError::Damaged)
     }
 
     /// Replaces the file atomically and durably.
     ///
     /// # Errors
     /// Returns a disk error, in which case the old file is intact.
-    pub fn save(&self, disk: &dyn Disk) -> Result<(), KeepingError> {
+    pub fn save(&self, disk: &dyn Disk) -> Result<(), AcceptorStorageError> {
         if has(disk, BOOTSTRAP_TEMPORARY)? {
             disk.remove(BOOTSTRAP_TEMPORARY)?; // left by a crash before the rename
         }
@@ -69,7 +69,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// Returns any disk error.
-    pub fn forget(disk: &dyn Disk) -> Result<(), KeepingError> {
+    pub fn forget(disk: &dyn Disk) -> Result<(), AcceptorStorageError> {
         for name in [BOOTSTRAP_TEMPORARY, FOUNDING_FILE] {
             if has(disk, name)? {
                 disk.remove(name)?;

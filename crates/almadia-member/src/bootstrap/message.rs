@@ -1,8 +1,8 @@
 //! Defines the bootstrap messages and their wire encoding.
 //!
-//! Each pipe carries one exchange. A query consists of [`Ask`] and [`Answer`], followed by [`Found`] and [`FoundAck`]
+//! Each pipe carries one exchange. A query consists of [`MembershipQuery`] and [`MembershipReply`], followed by [`InitialConfig`] and [`InitialConfigAck`]
 //! if the response announces them. A ballot consists of [`Prepare`], [`Promise`], [`Accepted`] in both directions,
-//! [`Found`] and [`FoundAck`]. The encoding is protobuf, so that newer releases can add fields. Decoding never panics.
+//! [`InitialConfig`] and [`InitialConfigAck`]. The encoding is protobuf, so that newer releases can add fields. Decoding never panics.
 
 use super::ballot::{Acceptor, Ballot};
 use almadia_command::{ClusterId, MemberId};
@@ -16,7 +16,7 @@ const FRAME_BYTES_MAX: usize = 1024 * 1024;
 
 /// A query for a peer's cluster membership, sent by a member that has no cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct MembershipQuery {
     /// The sender's instance ID.
     pub member: MemberId,
     /// The sender's name.
@@ -25,18 +25,18 @@ pub struct Ask {
     pub peer_urls: Vec<String>,
 }
 
-/// The response to an [`Ask`].
+/// The response to an [`MembershipQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct MembershipReply {
     /// The responder's instance ID.
     pub member: MemberId,
     /// The responder's name.
     pub name: String,
     /// The responder's cluster ID, or 0 if it has none. If set, `founding`, `initial_names` and `seen` are empty.
     pub cluster: ClusterId,
-    /// Whether a [`Found`] follows, because the requester is an initial member of the cluster.
+    /// Whether a [`InitialConfig`] follows, because the requester is an initial member of the cluster.
     pub offers: bool,
-    /// Whether an [`Admitted`] follows, because the cluster has an ID for the requester's address.
+    /// Whether an [`JoinAccepted`] follows, because the cluster has an ID for the requester's address.
     pub admits: bool,
     /// Whether the responder may take part in a bootstrap (`--initial-cluster-state new`).
     pub founding: bool,
@@ -57,7 +57,7 @@ pub struct Answer {
 
 /// The initial cluster configuration, sent to each initial member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct InitialConfig {
     /// The cluster ID, which is never 0.
     pub cluster: ClusterId,
     /// The initial members.
@@ -66,7 +66,7 @@ pub struct Found {
 
 /// Notifies the recipient that it has joined the cluster under a member ID that is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Admitted {
+pub struct JoinAccepted {
     /// The cluster ID, which is never 0.
     pub cluster: ClusterId,
     /// The assigned member ID, which is never 0.
@@ -75,7 +75,7 @@ pub struct Admitted {
 
 /// Acknowledges that the sender has persisted its cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundAck {
+pub struct InitialConfigAck {
     /// The cluster ID.
     pub cluster: ClusterId,
     /// The sender's member ID.
@@ -116,18 +116,18 @@ pub struct Accepted {
     /// The ballot number.
     pub ballot: Ballot,
     /// The proposed cluster configuration.
-    pub found: Found,
+    pub found: InitialConfig,
 }
 
 /// A bootstrap protocol message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant carries the message of its name")]
 pub enum Frame {
-    Ask(Ask),
-    Answer(Answer),
-    Found(Found),
-    FoundAck(FoundAck),
-    Admitted(Admitted),
+    Ask(MembershipQuery),
+    Answer(MembershipReply),
+    Found(InitialConfig),
+    FoundAck(InitialConfigAck),
+    Admitted(JoinAccepted),
     Prepare(Prepare),
     Promise(Promise),
     Accepted(Accepted),
@@ -148,18 +148,18 @@ impl Frame {
     /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         let kind = match self {
-            Self::Ask(ask) => Kind::Ask(AskBytes {
+            Self::Ask(ask) => Kind::Ask(WireMembershipQuery {
                 member: ask.member.get(),
                 name: ask.name.clone(),
                 peer_urls: ask.peer_urls.clone(),
             }),
             Self::Answer(answer) => Kind::Answer(answer_bytes(answer)),
             Self::Found(found) => Kind::Found(found.into()),
-            Self::FoundAck(ack) => Kind::FoundAck(FoundAckBytes {
+            Self::FoundAck(ack) => Kind::FoundAck(WireInitialConfigAck {
                 cluster: ack.cluster.get(),
                 member: ack.member.get(),
             }),
-            Self::Admitted(admitted) => Kind::Admitted(FoundAckBytes {
+            Self::Admitted(admitted) => Kind::Admitted(WireInitialConfigAck {
                 cluster: admitted.cluster.get(),
                 member: admitted.member.get(),
             }),
@@ -191,18 +191,18 @@ impl Frame {
         }
         let frame = FrameBytes::decode(bytes).map_err(|_| FrameError::Damaged)?;
         Ok(match frame.kind.ok_or(FrameError::Unknown)? {
-            Kind::Ask(ask) => Self::Ask(Ask {
+            Kind::Ask(ask) => Self::Ask(MembershipQuery {
                 member: MemberId(ask.member),
                 name: ask.name,
                 peer_urls: ask.peer_urls,
             }),
             Kind::Answer(answer) => Self::Answer(read_answer(answer)),
             Kind::Found(found) => Self::Found(found.into()),
-            Kind::FoundAck(ack) => Self::FoundAck(FoundAck {
+            Kind::FoundAck(ack) => Self::FoundAck(InitialConfigAck {
                 cluster: ClusterId(ack.cluster),
                 member: MemberId(ack.member),
             }),
-            Kind::Admitted(admitted) => Self::Admitted(Admitted {
+            Kind::Admitted(admitted) => Self::Admitted(JoinAccepted {
                 cluster: ClusterId(admitted.cluster),
                 member: MemberId(admitted.member),
             }),
@@ -224,8 +224,8 @@ impl Frame {
     }
 }
 
-fn answer_bytes(answer: &Answer) -> AnswerBytes {
-    AnswerBytes {
+fn answer_bytes(answer: &MembershipReply) -> WireMembershipReply {
+    WireMembershipReply {
         member: answer.member.get(),
         name: answer.name.clone(),
         cluster: answer.cluster.get(),
@@ -236,7 +236,7 @@ fn answer_bytes(answer: &Answer) -> AnswerBytes {
         seen: answer
             .seen
             .iter()
-            .map(|(name, id)| SeenBytes {
+            .map(|(name, id)| WireKnownPeer {
                 name: name.clone(),
                 member: id.get(),
             })
@@ -248,8 +248,8 @@ fn answer_bytes(answer: &Answer) -> AnswerBytes {
     }
 }
 
-fn read_answer(bytes: AnswerBytes) -> Answer {
-    Answer {
+fn read_answer(bytes: WireMembershipReply) -> MembershipReply {
+    MembershipReply {
         member: MemberId(bytes.member),
         name: bytes.name,
         cluster: ClusterId(bytes.cluster),
@@ -278,15 +278,15 @@ struct FrameBytes {
 #[derive(Clone, PartialEq, prost::Oneof)]
 enum Kind {
     #[prost(message, tag = "1")]
-    Ask(AskBytes),
+    Ask(WireMembershipQuery),
     #[prost(message, tag = "2")]
-    Answer(AnswerBytes),
+    Answer(WireMembershipReply),
     #[prost(message, tag = "3")]
-    Found(FoundBytes),
+    Found(WireInitialConfig),
     #[prost(message, tag = "4")]
-    FoundAck(FoundAckBytes),
+    FoundAck(WireInitialConfigAck),
     #[prost(message, tag = "5")]
-    Admitted(FoundAckBytes),
+    Admitted(WireInitialConfigAck),
     #[prost(message, tag = "6")]
     Prepare(PrepareBytes),
     #[prost(message, tag = "7")]
@@ -296,7 +296,7 @@ enum Kind {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct AskBytes {
+struct WireMembershipQuery {
     #[prost(fixed64, tag = "1")]
     member: u64,
     #[prost(string, tag = "2")]
@@ -306,7 +306,7 @@ struct AskBytes {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct AnswerBytes {
+struct WireMembershipReply {
     #[prost(fixed64, tag = "1")]
     member: u64,
     #[prost(string, tag = "2")]
@@ -320,7 +320,7 @@ struct AnswerBytes {
     #[prost(string, repeated, tag = "6")]
     initial_names: Vec<String>,
     #[prost(message, repeated, tag = "7")]
-    seen: Vec<SeenBytes>,
+    seen: Vec<WireKnownPeer>,
     #[prost(string, repeated, tag = "8")]
     client_urls: Vec<String>,
     #[prost(bool, tag = "9")]
@@ -334,7 +334,7 @@ struct AnswerBytes {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SeenBytes {
+struct WireKnownPeer {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(fixed64, tag = "2")]
@@ -342,7 +342,7 @@ struct SeenBytes {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct FoundBytes {
+struct WireInitialConfig {
     #[prost(fixed64, tag = "1")]
     cluster: u64,
     #[prost(message, repeated, tag = "2")]
@@ -350,7 +350,7 @@ struct FoundBytes {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct FoundAckBytes {
+struct WireInitialConfigAck {
     #[prost(fixed64, tag = "1")]
     cluster: u64,
     #[prost(fixed64, tag = "2")]
@@ -396,7 +396,7 @@ struct AcceptedBytes {
     #[prost(message, optional, tag = "1")]
     ballot: Option<BallotBytes>,
     #[prost(message, optional, tag = "2")]
-    found: Option<FoundBytes>,
+    found: Option<WireInitialConfig>,
 }
 
 /// The on-disk encoding of [`Acceptor`].
@@ -411,11 +411,11 @@ pub(super) struct AcceptorBytes {
     #[prost(bool, tag = "4")]
     is_bound: bool,
     #[prost(message, repeated, tag = "5")]
-    vouched: Vec<VouchedBytes>,
+    vouched: Vec<WireConfirmedMember>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-struct VouchedBytes {
+struct WireConfirmedMember {
     #[prost(fixed64, tag = "1")]
     member: u64,
     #[prost(fixed64, tag = "2")]
@@ -440,8 +440,8 @@ impl From<BallotBytes> for Ballot {
     }
 }
 
-impl From<&Found> for FoundBytes {
-    fn from(found: &Found) -> Self {
+impl From<&InitialConfig> for WireInitialConfig {
+    fn from(found: &InitialConfig) -> Self {
         Self {
             cluster: found.cluster.get(),
             initial: found.initial.iter().map(InitialMemberBytes::from).collect(),
@@ -449,8 +449,8 @@ impl From<&Found> for FoundBytes {
     }
 }
 
-impl From<FoundBytes> for Found {
-    fn from(bytes: FoundBytes) -> Self {
+impl From<WireInitialConfig> for InitialConfig {
+    fn from(bytes: WireInitialConfig) -> Self {
         Self {
             cluster: ClusterId(bytes.cluster),
             initial: bytes.initial.into_iter().map(InitialMember::from).collect(),
@@ -486,7 +486,7 @@ impl From<&Acceptor> for AcceptorBytes {
             vouched: acceptor
                 .vouched
                 .iter()
-                .map(|(member, instance)| VouchedBytes {
+                .map(|(member, instance)| WireConfirmedMember {
                     member: member.get(),
                     instance: instance.get(),
                 })

@@ -4,11 +4,11 @@
 
 use super::InitialPeer;
 use super::ballot::{Choice, Proposer};
-use super::keeping::KeepingError;
-use super::message::{Accepted, FoundAck, Frame, Prepare};
+use super::keeping::AcceptorStorageError;
+use super::message::{Accepted, Frame, InitialConfigAck, Prepare};
 use super::rules::WaitReason;
-use super::service::{BootstrapError, BootstrapService, Broken, address_of, listen, say};
-use super::voting::Learned;
+use super::service::{BootstrapError, BootstrapService, ExchangeError, address_of, listen, say};
+use super::voting::ChosenCluster;
 use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{Lane, Pipe};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tracing::{debug, info};
 const HALF_MAX: Duration = Duration::from_secs(2);
 
 /// The name of a participating peer and the pipe to it.
-type Partner = (String, Pipe);
+type Participant = (String, Pipe);
 
 impl BootstrapService {
     /// Runs one ballot for a cluster of `members`. Returns the reason to wait if the proposal was not accepted.
@@ -70,7 +70,7 @@ impl BootstrapService {
     }
 
     /// Handles a peer's ballot as an acceptor.
-    pub(super) async fn vote(&self, mut pipe: Pipe, prepare: Prepare) -> Result<(), Broken> {
+    pub(super) async fn vote(&self, mut pipe: Pipe, prepare: Prepare) -> Result<(), ExchangeError> {
         let (asking, promise) = {
             let mut bootstrap_state = self.bootstrap_state();
             let (acceptor, promise) = bootstrap_state.promise(&prepare);
@@ -85,7 +85,7 @@ impl BootstrapService {
             return Ok(());
         }
         let Frame::Accepted(accepted) = listen(&mut pipe).await? else {
-            return Err(Broken::nonsense());
+            return Err(ExchangeError::nonsense());
         };
         if !self.accept(&accepted)? {
             return Ok(());
@@ -93,7 +93,7 @@ impl BootstrapService {
         let ballot = accepted.ballot;
         say(&pipe, Frame::Accepted(accepted)).await?;
         let Frame::Found(found) = listen(&mut pipe).await? else {
-            return Err(Broken::nonsense());
+            return Err(ExchangeError::nonsense());
         };
         if !self.bootstrap_state().stands_by(ballot) {
             // If the cluster is viable, one of its members responds to our next query.
@@ -125,7 +125,7 @@ impl BootstrapService {
         members: &[(String, Option<MemberId>)],
         proposer: &mut Proposer,
         prepare: Prepare,
-    ) -> Vec<Partner> {
+    ) -> Vec<Participant> {
         let present = |peer: &InitialPeer| {
             members
                 .iter()
@@ -165,7 +165,7 @@ impl BootstrapService {
     }
 
     /// Accepts a proposal and persists it. Returns false if the proposal must be rejected.
-    fn accept(&self, accepted: &Accepted) -> Result<bool, KeepingError> {
+    fn accept(&self, accepted: &Accepted) -> Result<bool, AcceptorStorageError> {
         let mut bootstrap_state = self.bootstrap_state();
         let Some(acceptor) = bootstrap_state.accept_ballot(accepted) else {
             return Ok(false);
@@ -182,14 +182,14 @@ impl BootstrapService {
             return Ok(false);
         }
         match bootstrap_state.learn(&accepted.found) {
-            Some(Learned::Belongs(identity)) => {
+            Some(ChosenCluster::Belongs(identity)) => {
                 identity.save(&*self.inner.disk)?;
                 bootstrap_state.take_identity(identity);
                 let silent = accepted.found.initial.iter().filter(|member| member.is_awaited);
                 let (cluster, members) = (accepted.found.cluster, accepted.found.initial.len());
                 info!(%cluster, members, silent = silent.count(), "bootstrapped a new cluster");
             }
-            Some(Learned::Knows(acceptor)) => self.keep(&mut bootstrap_state, acceptor)?,
+            Some(ChosenCluster::Knows(acceptor)) => self.keep(&mut bootstrap_state, acceptor)?,
             None => return Ok(false),
         }
         Ok(true)
@@ -209,7 +209,7 @@ impl BootstrapService {
 }
 
 /// Sends an accept request, and returns the peer if it accepts.
-async fn have_accepted((name, mut pipe): Partner, accepted: Accepted) -> Option<Partner> {
+async fn have_accepted((name, mut pipe): Participant, accepted: Accepted) -> Option<Participant> {
     say(&pipe, Frame::Accepted(accepted.clone())).await.ok()?;
     match listen(&mut pipe).await {
         Ok(Frame::Accepted(answer)) if answer == accepted => Some((name, pipe)),
@@ -220,7 +220,9 @@ async fn have_accepted((name, mut pipe): Partner, accepted: Accepted) -> Option<
 /// Notifies a peer of the chosen cluster. A peer that misses this message queries again later.
 async fn tell(name: String, mut pipe: Pipe, accepted: Accepted) {
     let told = say(&pipe, Frame::Found(accepted.found)).await;
-    if let (Ok(()), Ok(Frame::FoundAck(FoundAck { member, cluster }))) = (told, listen(&mut pipe).await) {
+    if let (Ok(()), Ok(Frame::FoundAck(InitialConfigAck { member, cluster }))) =
+        (told, listen(&mut pipe).await)
+    {
         info!(peer = %name, %member, %cluster, "peer confirmed its membership in the cluster");
     }
 }

@@ -4,7 +4,7 @@
 
 use super::InitialState;
 use super::ballot::majority;
-use super::message::Admitted;
+use super::message::JoinAccepted;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterId, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use std::fmt;
 
 /// The result of the last query to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum QueryResult {
     /// The peer was unreachable or did not respond, for the given reason.
     Silent(String),
     /// The peer belongs to a cluster whose configuration does not include this member.
@@ -43,7 +43,7 @@ pub enum Heard {
 
 /// The input of [`decide`], for a member that does not belong to a cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Situation {
+pub struct BootstrapInput {
     /// This member's name, which must be in `names`.
     pub name: String,
     /// This member's instance ID.
@@ -55,7 +55,7 @@ pub struct Situation {
     /// Additional members that must respond before a cluster is created.
     pub witnesses: Vec<String>,
     /// The latest response from each peer since this process started.
-    pub heard: BTreeMap<String, Heard>,
+    pub heard: BTreeMap<String, QueryResult>,
     /// The number of turns spent waiting for unreachable initial members, or `None` if all must respond.
     pub patience: Option<u32>,
     /// Whether ballots are disabled because the first member may bootstrap without one.
@@ -70,7 +70,7 @@ pub enum Step {
     /// Propose a cluster of these members, sorted by name. Unreachable members have no instance ID.
     Propose(Vec<(String, Option<MemberId>)>),
     /// Join with the ID that was reserved for this member when the cluster was bootstrapped.
-    Join(Admitted),
+    Join(JoinAccepted),
     /// Query the peers again later.
     Wait(WaitReason),
 }
@@ -154,7 +154,7 @@ impl WaitReason {
 }
 
 /// Decides the next step of a member without a cluster.
-pub fn decide(situation: &Situation) -> Step {
+pub fn decide(situation: &BootstrapInput) -> Step {
     assert!(situation.names.is_sorted(), "the list is in name order");
     assert!(
         situation.names.contains(&situation.name),
@@ -176,7 +176,7 @@ pub fn decide(situation: &Situation) -> Step {
 }
 
 /// Chooses the next step when all members have responded and agree.
-fn whole(situation: &Situation) -> Step {
+fn whole(situation: &BootstrapInput) -> Step {
     let ids = ids(situation);
     let voting = 1 + peers(situation)
         .filter(|peer| uses_ballots(situation, peer))
@@ -191,15 +191,15 @@ fn whole(situation: &Situation) -> Step {
 /// Returns the ID reserved for this member, if the cluster was bootstrapped without it and has no leader to admit it.
 /// This member and the peers that grant the ID must form a majority, and no responding peer may know of another data
 /// directory with that ID.
-fn vouched(situation: &Situation) -> Option<Admitted> {
+fn vouched(situation: &BootstrapInput) -> Option<JoinAccepted> {
     let vouching = situation.heard.values().filter_map(|heard| match heard {
-        Heard::Founded { cluster, vouches, .. } => Some(Admitted {
+        QueryResult::Founded { cluster, vouches, .. } => Some(JoinAccepted {
             cluster: *cluster,
             member: *vouches,
         }),
         _ => None,
     });
-    let vouching: Vec<Admitted> = vouching.collect();
+    let vouching: Vec<JoinAccepted> = vouching.collect();
     let first = *vouching.first()?;
     let is_unanimous = first.member.get() != 0 && vouching.iter().all(|one| *one == first);
     let was_waited = silent(situation).is_empty() || situation.patience.is_some_and(|turns| turns > 0);
@@ -209,7 +209,7 @@ fn vouched(situation: &Situation) -> Option<Admitted> {
 
 /// Chooses the next step when some members are unreachable or disagree. After a delay, a majority proceeds without
 /// them.
-fn without_the_silent(situation: &Situation) -> Option<Step> {
+fn without_the_silent(situation: &BootstrapInput) -> Option<Step> {
     let turns = match planted(Bug::FoundsAlone) {
         true => u32::MAX,
         false => situation.patience.filter(|_| situation.witnesses.is_empty())?,
@@ -233,7 +233,7 @@ fn without_the_silent(situation: &Situation) -> Option<Step> {
     let distinct: BTreeSet<&MemberId> = ids.values().collect();
     let first_uses_none = matches!(
         situation.heard.get(&situation.names[0]),
-        Some(Heard::Empty { ballots: false, .. })
+        Some(QueryResult::Empty { ballots: false, .. })
     );
     if distinct.len() != ids.len() || situation.is_bound || first_uses_none {
         return None;
@@ -249,25 +249,25 @@ fn without_the_silent(situation: &Situation) -> Option<Step> {
 }
 
 /// Returns true if the peer can take part in this member's ballots.
-fn is_willing(situation: &Situation, peer: &String) -> bool {
+fn is_willing(situation: &BootstrapInput, peer: &String) -> bool {
     let same_list = matches!(
         situation.heard.get(peer),
-        Some(Heard::Empty { initial_names, .. }) if *initial_names == situation.names
+        Some(QueryResult::Empty { initial_names, .. }) if *initial_names == situation.names
     );
     same_list && uses_ballots(situation, peer)
 }
 
-fn uses_ballots(situation: &Situation, peer: &String) -> bool {
+fn uses_ballots(situation: &BootstrapInput, peer: &String) -> bool {
     matches!(
         situation.heard.get(peer),
-        Some(Heard::Empty { ballots: true, .. })
+        Some(QueryResult::Empty { ballots: true, .. })
     )
 }
 
 /// Returns the most informative reason not to bootstrap, if any.
-fn obstacle(situation: &Situation) -> Option<WaitReason> {
+fn obstacle(situation: &BootstrapInput) -> Option<WaitReason> {
     let founded = situation.heard.iter().find_map(|(peer, heard)| match heard {
-        Heard::Founded { cluster, says, .. } => Some(WaitReason::Admission {
+        QueryResult::Founded { cluster, says, .. } => Some(WaitReason::Admission {
             cluster: *cluster,
             peer: peer.clone(),
             says: says.clone(),
@@ -303,28 +303,28 @@ fn obstacle(situation: &Situation) -> Option<WaitReason> {
 }
 
 /// Returns the names of the other initial members.
-fn peers(situation: &Situation) -> impl Iterator<Item = &String> {
+fn peers(situation: &BootstrapInput) -> impl Iterator<Item = &String> {
     situation.names.iter().filter(|name| **name != situation.name)
 }
 
 /// Returns the name and error of each unreachable peer.
-pub(super) fn silent(situation: &Situation) -> Vec<(String, String)> {
+pub(super) fn silent(situation: &BootstrapInput) -> Vec<(String, String)> {
     peers(situation)
         .chain(&situation.witnesses)
         .filter_map(|peer| match situation.heard.get(peer) {
             None => Some((peer.clone(), "no response yet".to_owned())),
-            Some(Heard::Silent(reason)) => Some((peer.clone(), reason.clone())),
+            Some(QueryResult::Silent(reason)) => Some((peer.clone(), reason.clone())),
             Some(_) => None,
         })
         .collect()
 }
 
-fn disagreement(situation: &Situation, peer: &str) -> Option<WaitReason> {
+fn disagreement(situation: &BootstrapInput, peer: &str) -> Option<WaitReason> {
     match situation.heard.get(peer)? {
-        Heard::NotFounding => Some(WaitReason::PeerNotFounding {
+        QueryResult::NotFounding => Some(WaitReason::PeerNotFounding {
             peer: peer.to_owned(),
         }),
-        Heard::Empty { initial_names, .. } if *initial_names != situation.names => {
+        QueryResult::Empty { initial_names, .. } if *initial_names != situation.names => {
             Some(WaitReason::AnotherList {
                 peer: peer.to_owned(),
                 theirs: initial_names.clone(),
@@ -335,10 +335,10 @@ fn disagreement(situation: &Situation, peer: &str) -> Option<WaitReason> {
 }
 
 /// Returns the instance IDs of the initial members that have responded, including this one.
-fn ids(situation: &Situation) -> BTreeMap<String, MemberId> {
+fn ids(situation: &BootstrapInput) -> BTreeMap<String, MemberId> {
     let own = (situation.name.clone(), situation.member);
     let empty = peers(situation).filter_map(|peer| match situation.heard.get(peer) {
-        Some(Heard::Empty { member, .. }) => Some((peer.clone(), *member)),
+        Some(QueryResult::Empty { member, .. }) => Some((peer.clone(), *member)),
         _ => None,
     });
     empty.chain([own]).collect()
@@ -347,11 +347,11 @@ fn ids(situation: &Situation) -> BTreeMap<String, MemberId> {
 /// Checks that a peer has seen exactly the instances that would form the cluster. Once a member has queried a peer,
 /// that peer rejects offers from the member's earlier instances (see `docs/internals/founding.md`).
 fn incomplete_view(
-    situation: &Situation,
+    situation: &BootstrapInput,
     ids: &BTreeMap<String, MemberId>,
     peer: &String,
 ) -> Option<WaitReason> {
-    let Some(Heard::Empty { seen, .. }) = situation.heard.get(peer) else {
+    let Some(QueryResult::Empty { seen, .. }) = situation.heard.get(peer) else {
         return Some(WaitReason::View { peer: peer.clone() });
     };
     let complete = ids

@@ -4,10 +4,12 @@
 //! directly in the task, because nothing else runs before the member has an identity.
 
 use super::ballot::Acceptor;
-use super::keeping::KeepingError;
-use super::message::{Admitted, Answer, Ask, Found, FoundAck, Frame};
+use super::keeping::AcceptorStorageError;
+use super::message::{
+    Frame, InitialConfig, InitialConfigAck, JoinAccepted, MembershipQuery, MembershipReply,
+};
 use super::rules::{Step, WaitReason};
-use super::state::{Asking, BootstrapState};
+use super::state::{BootstrapState, PendingQuery};
 use super::{InitialPeer, InitialState};
 use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{Lane, PeerAddress, PeerNetwork, Pipe};
@@ -78,15 +80,15 @@ impl fmt::Debug for BootstrapOptions {
 /// Admits new members to an existing cluster.
 pub trait Admission: Send + Sync + 'static {
     /// Returns the ID assigned to the requesting instance, or the reason why it must wait.
-    fn admit(&self, ask: Ask) -> Admitting<'_>;
+    fn admit(&self, ask: MembershipQuery) -> AdmissionFuture<'_>;
 }
 
 /// The future of a pending admission.
-pub type Admitting<'a> = Pin<Box<dyn Future<Output = Admittance> + Send + 'a>>;
+pub type AdmissionFuture<'a> = Pin<Box<dyn Future<Output = AdmissionResult> + Send + 'a>>;
 
 /// The result of a new member's admission request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admittance {
+pub enum AdmissionResult {
     /// The instance was assigned this member ID.
     Given(MemberId),
     /// The instance has not been admitted yet, for the given human-readable reason.
@@ -104,7 +106,7 @@ pub enum BootstrapError {
     Identity(#[from] IdentityError),
     /// The acceptor state could not be saved or loaded.
     #[error(transparent)]
-    Keeping(#[from] KeepingError),
+    Keeping(#[from] AcceptorStorageError),
     /// `--initial-cluster` does not include this member.
     #[error("this member ({name}) is not listed in --initial-cluster; add it, or correct --name")]
     NotListed {
@@ -326,7 +328,7 @@ impl BootstrapService {
                     let identity = bootstrap_state.join(admitted);
                     identity.save(&*self.inner.disk)?;
                     bootstrap_state.take_identity(identity);
-                    let Admitted { cluster, member } = admitted;
+                    let JoinAccepted { cluster, member } = admitted;
                     info!(%cluster, %member, "joining a cluster that was bootstrapped without this member");
                     return Ok(None);
                 }
@@ -351,9 +353,9 @@ impl BootstrapService {
     async fn ask(&self, peer: &InitialPeer) -> Result<(), BootstrapError> {
         match timeout(CONVERSATION_MAX, self.question(peer)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(Broken::Disk(error))) => Err(error.into()),
-            Ok(Err(Broken::Keeping(error))) => Err(error.into()),
-            Ok(Err(Broken::World(reason))) => {
+            Ok(Err(ExchangeError::Disk(error))) => Err(error.into()),
+            Ok(Err(ExchangeError::Keeping(error))) => Err(error.into()),
+            Ok(Err(ExchangeError::World(reason))) => {
                 self.bootstrap_state().hear_nothing(&peer.name, reason);
                 Ok(())
             }
@@ -365,9 +367,9 @@ impl BootstrapService {
         }
     }
 
-    async fn question(&self, peer: &InitialPeer) -> Result<(), Broken> {
+    async fn question(&self, peer: &InitialPeer) -> Result<(), ExchangeError> {
         let dialed = self.inner.network.dial(address_of(peer), Lane::Founding).await;
-        let mut pipe = dialed.map_err(|error| Broken::World(error.to_string()))?;
+        let mut pipe = dialed.map_err(|error| ExchangeError::World(error.to_string()))?;
         // Another peer may have admitted us meanwhile.
         if self.founded().is_some() {
             return Ok(());
@@ -375,7 +377,7 @@ impl BootstrapService {
         let (asking, ask) = self.bootstrap_state().ask(&peer.name);
         say(&pipe, Frame::Ask(ask)).await?;
         let Frame::Answer(answer) = listen(&mut pipe).await? else {
-            return Err(Broken::nonsense());
+            return Err(ExchangeError::nonsense());
         };
         if !answer.offers && !answer.admits {
             let mut bootstrap_state = self.bootstrap_state();
@@ -389,7 +391,7 @@ impl BootstrapService {
         let ack = match listen(&mut pipe).await? {
             Frame::Found(found) if answer.offers => self.take(&asking, &answer.name, &found)?,
             Frame::Admitted(admitted) if answer.admits => self.join(&asking, &answer, admitted)?,
-            _ => return Err(Broken::nonsense()),
+            _ => return Err(ExchangeError::nonsense()),
         };
         say(&pipe, Frame::FoundAck(ack)).await?;
         // Wait for the peer to close the connection. If we closed it first, the message could be lost.
@@ -398,13 +400,18 @@ impl BootstrapService {
     }
 
     /// Adopts an offered configuration, persisting it before it becomes visible.
-    pub(super) fn take(&self, asking: &Asking, from: &str, found: &Found) -> Result<FoundAck, Broken> {
+    pub(super) fn take(
+        &self,
+        asking: &PendingQuery,
+        from: &str,
+        found: &InitialConfig,
+    ) -> Result<InitialConfigAck, ExchangeError> {
         let mut bootstrap_state = self.bootstrap_state();
         let identity = bootstrap_state
             .accept(asking, found)
-            .map_err(|refusal| Broken::World(refusal.to_string()))?;
-        identity.save(&*self.inner.disk).map_err(Broken::Disk)?;
-        let ack = FoundAck {
+            .map_err(|refusal| ExchangeError::World(refusal.to_string()))?;
+        identity.save(&*self.inner.disk).map_err(ExchangeError::Disk)?;
+        let ack = InitialConfigAck {
             cluster: identity.cluster,
             member: identity.member,
         };
@@ -414,23 +421,28 @@ impl BootstrapService {
     }
 
     /// Adopts the assigned member ID, persisting it before it becomes visible.
-    fn join(&self, asking: &Asking, answer: &Answer, admitted: Admitted) -> Result<FoundAck, Broken> {
+    fn join(
+        &self,
+        asking: &PendingQuery,
+        answer: &MembershipReply,
+        admitted: JoinAccepted,
+    ) -> Result<InitialConfigAck, ExchangeError> {
         let mut bootstrap_state = self.bootstrap_state();
         let identity = bootstrap_state
             .accept_admission(asking, admitted)
-            .map_err(|refusal| Broken::World(refusal.to_string()))?;
-        identity.save(&*self.inner.disk).map_err(Broken::Disk)?;
-        let Admitted { cluster, member } = admitted;
+            .map_err(|refusal| ExchangeError::World(refusal.to_string()))?;
+        identity.save(&*self.inner.disk).map_err(ExchangeError::Disk)?;
+        let JoinAccepted { cluster, member } = admitted;
         info!(%cluster, %member, from = %answer.name, "joined an existing cluster");
         bootstrap_state.take_identity(identity);
-        Ok(FoundAck { cluster, member })
+        Ok(InitialConfigAck { cluster, member })
     }
 
-    async fn converse(&self, mut pipe: Pipe) -> Result<(), Broken> {
+    async fn converse(&self, mut pipe: Pipe) -> Result<(), ExchangeError> {
         let ask = match listen(&mut pipe).await? {
             Frame::Ask(ask) => ask,
             Frame::Prepare(prepare) => return self.vote(pipe, prepare).await,
-            _ => return Err(Broken::nonsense()),
+            _ => return Err(ExchangeError::nonsense()),
         };
         let (mut answer, offer) = self.answer(&ask)?;
         let admittance = match &offer {
@@ -439,12 +451,12 @@ impl BootstrapService {
         };
         let mut admitted = None;
         match admittance {
-            Some(Admittance::Given(member)) => {
+            Some(AdmissionResult::Given(member)) => {
                 let cluster = answer.cluster;
-                admitted = Some(Admitted { cluster, member });
+                admitted = Some(JoinAccepted { cluster, member });
             }
-            Some(Admittance::Waits(reason)) => answer.says = reason,
-            Some(Admittance::Leaderless(member)) => self.vouch(&mut answer, member, &ask)?,
+            Some(AdmissionResult::Waits(reason)) => answer.says = reason,
+            Some(AdmissionResult::Leaderless(member)) => self.vouch(&mut answer, member, &ask)?,
             None => {}
         }
         answer.admits = admitted.is_some();
@@ -453,14 +465,19 @@ impl BootstrapService {
         let Some(follows) = follows else { return Ok(()) };
         say(&pipe, follows).await?;
         let Frame::FoundAck(ack) = listen(&mut pipe).await? else {
-            return Err(Broken::nonsense());
+            return Err(ExchangeError::nonsense());
         };
         info!(peer = %ask.name, member = %ack.member, cluster = %ack.cluster, "peer confirmed its membership in the cluster");
         Ok(())
     }
 
     /// Grants an ID to the requester, which adopts it once enough members have granted it.
-    fn vouch(&self, answer: &mut Answer, member: MemberId, ask: &Ask) -> Result<(), KeepingError> {
+    fn vouch(
+        &self,
+        answer: &mut MembershipReply,
+        member: MemberId,
+        ask: &MembershipQuery,
+    ) -> Result<(), AcceptorStorageError> {
         let mut bootstrap_state = self.bootstrap_state();
         let Some(acceptor) = bootstrap_state.vouch(member, ask) else {
             answer.says = format!(
@@ -474,7 +491,7 @@ impl BootstrapService {
         Ok(())
     }
 
-    async fn admittance(&self, ask: &Ask, cluster: ClusterId) -> Option<Admittance> {
+    async fn admittance(&self, ask: &MembershipQuery, cluster: ClusterId) -> Option<AdmissionResult> {
         let admission = self.inner.admission.get().filter(|_| cluster.get() != 0)?;
         Some(admission.admit(ask.clone()).await)
     }
@@ -484,13 +501,16 @@ impl BootstrapService {
         &self,
         bootstrap_state: &mut BootstrapState,
         acceptor: Acceptor,
-    ) -> Result<(), KeepingError> {
+    ) -> Result<(), AcceptorStorageError> {
         acceptor.save(&*self.inner.disk)?;
         bootstrap_state.take_acceptor(acceptor);
         Ok(())
     }
 
-    fn answer(&self, ask: &Ask) -> Result<(Answer, Option<Found>), Broken> {
+    fn answer(
+        &self,
+        ask: &MembershipQuery,
+    ) -> Result<(MembershipReply, Option<InitialConfig>), ExchangeError> {
         let mut bootstrap_state = self.bootstrap_state();
         if let Some(acceptor) = bootstrap_state.bind(ask) {
             self.keep(&mut bootstrap_state, acceptor)?;
@@ -539,28 +559,28 @@ pub(super) fn address_of(peer: &InitialPeer) -> PeerAddress {
 }
 
 /// An error that aborts an exchange with a peer.
-pub(super) enum Broken {
+pub(super) enum ExchangeError {
     /// The peer is unreachable, disconnected or sent an unexpected message. The query is retried later.
     World(String),
     /// The identity could not be persisted. This is fatal.
     Disk(IdentityError),
     /// The acceptor state could not be persisted. This is fatal.
-    Keeping(KeepingError),
+    Keeping(AcceptorStorageError),
 }
 
-impl From<KeepingError> for Broken {
-    fn from(error: KeepingError) -> Self {
+impl From<AcceptorStorageError> for ExchangeError {
+    fn from(error: AcceptorStorageError) -> Self {
         Self::Keeping(error)
     }
 }
 
-impl Broken {
+impl ExchangeError {
     pub(super) fn nonsense() -> Self {
         Self::World("received an unexpected bootstrap message".to_owned())
     }
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for ExchangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::World(reason) => f.write_str(reason),
@@ -570,20 +590,20 @@ impl fmt::Display for Broken {
     }
 }
 
-pub(super) async fn say(pipe: &Pipe, frame: Frame) -> Result<(), Broken> {
+pub(super) async fn say(pipe: &Pipe, frame: Frame) -> Result<(), ExchangeError> {
     pipe.send
         .send(frame.encode())
         .await
-        .map_err(|_| Broken::World("connection closed by peer".to_owned()))
+        .map_err(|_| ExchangeError::World("connection closed by peer".to_owned()))
 }
 
-pub(super) async fn listen(pipe: &mut Pipe) -> Result<Frame, Broken> {
+pub(super) async fn listen(pipe: &mut Pipe) -> Result<Frame, ExchangeError> {
     let bytes = pipe
         .receive
         .recv()
         .await
-        .ok_or_else(|| Broken::World("connection closed by peer".to_owned()))?;
-    Frame::decode(bytes).map_err(|error| Broken::World(error.to_string()))
+        .ok_or_else(|| ExchangeError::World("connection closed by peer".to_owned()))?;
+    Frame::decode(bytes).map_err(|error| ExchangeError::World(error.to_string()))
 }
 
 /// Tracks the in-flight queries and the time at which the last new member appeared.

@@ -4,8 +4,8 @@
 //! the caller must persist it and pass it to [`BootstrapState::take_identity`] before sending any message.
 
 use super::ballot::Acceptor;
-use super::message::{Admitted, Answer, Ask, Found};
-use super::rules::{Heard, Situation, Step, WaitReason, decide, silent};
+use super::message::{InitialConfig, JoinAccepted, MembershipQuery, MembershipReply};
+use super::rules::{BootstrapInput, QueryResult, Step, WaitReason, decide, silent};
 use super::{InitialPeer, InitialState};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterId, MemberId};
@@ -24,7 +24,7 @@ pub struct BootstrapState {
     /// before one is created.
     witnesses: Vec<InitialPeer>,
     client_urls: Vec<String>,
-    pub(super) heard: BTreeMap<String, Heard>,
+    pub(super) heard: BTreeMap<String, QueryResult>,
     /// The highest ballot round in any message so far.
     pub(super) round_heard: u64,
     /// The latest instance ID seen from each peer. `newcomers_count` counts the changes.
@@ -40,7 +40,7 @@ pub struct BootstrapState {
 
 /// An in-flight query to a peer.
 #[derive(Clone, Debug)]
-pub struct Asking {
+pub struct PendingQuery {
     peer: String,
     /// The number of requests received from the peer when this query started.
     asked_by_count: u64,
@@ -127,14 +127,14 @@ impl BootstrapState {
     }
 
     /// Starts a query to a peer.
-    pub fn ask(&self, peer: &str) -> (Asking, Ask) {
-        let asking = Asking {
+    pub fn ask(&self, peer: &str) -> (PendingQuery, MembershipQuery) {
+        let asking = PendingQuery {
             peer: peer.to_owned(),
             asked_by_count: self.asked_by_count(peer),
         };
         (
             asking,
-            Ask {
+            MembershipQuery {
                 member: self.identity.member,
                 name: self.identity.name.clone(),
                 peer_urls: self.own_urls(),
@@ -143,7 +143,7 @@ impl BootstrapState {
     }
 
     /// Responds to a peer's query, and offers the configuration if the peer is an initial member.
-    pub fn answer(&mut self, ask: &Ask) -> (Answer, Option<Found>) {
+    pub fn answer(&mut self, ask: &MembershipQuery) -> (MembershipReply, Option<InitialConfig>) {
         if self
             .initial
             .iter()
@@ -159,11 +159,11 @@ impl BootstrapState {
             .initial
             .iter()
             .any(|member| member.id == ask.member && member.name == ask.name);
-        let offer = (founded && named).then(|| Found {
+        let offer = (founded && named).then(|| InitialConfig {
             cluster: self.identity.cluster,
             initial: self.identity.initial.clone(),
         });
-        let answer = Answer {
+        let answer = MembershipReply {
             member: self.identity.member,
             name: self.identity.name.clone(),
             cluster: self.identity.cluster,
@@ -185,26 +185,26 @@ impl BootstrapState {
     }
 
     /// Records a response that has no offer.
-    pub fn hear(&mut self, asking: &Asking, answer: Answer) {
+    pub fn hear(&mut self, asking: &PendingQuery, answer: MembershipReply) {
         if answer.cluster.get() == 0 {
             self.answered.insert(asking.peer.clone(), answer.member);
         }
         let heard = if answer.name != asking.peer || answer.member.get() == 0 {
-            Heard::Silent(format!(
+            QueryResult::Silent(format!(
                 "the peer at this address identifies itself as {}",
                 answer.name
             ))
         } else if answer.cluster.get() != 0 {
-            Heard::Founded {
+            QueryResult::Founded {
                 cluster: answer.cluster,
                 says: answer.says,
                 vouches: answer.vouches,
             }
         } else if !answer.founding {
-            Heard::NotFounding
+            QueryResult::NotFounding
         } else {
             self.note_instance(&asking.peer, answer.member);
-            Heard::Empty {
+            QueryResult::Empty {
                 member: answer.member,
                 initial_names: answer.initial_names,
                 seen: answer.seen,
@@ -218,7 +218,7 @@ impl BootstrapState {
     /// Records that a peer did not respond.
     pub fn hear_nothing(&mut self, peer: &str, reason: String) {
         self.answered.remove(peer);
-        self.heard.insert(peer.to_owned(), Heard::Silent(reason));
+        self.heard.insert(peer.to_owned(), QueryResult::Silent(reason));
     }
 
     /// Returns true if this instance of a peer has reported that it has no cluster.
@@ -230,7 +230,7 @@ impl BootstrapState {
     ///
     /// # Errors
     /// [`OfferRefusal`], after which the caller should query the peer again.
-    pub fn accept(&self, asking: &Asking, found: &Found) -> Result<Identity, OfferRefusal> {
+    pub fn accept(&self, asking: &PendingQuery, found: &InitialConfig) -> Result<Identity, OfferRefusal> {
         if self.identity.is_founded() {
             return Err(OfferRefusal::Founded(self.identity.cluster));
         }
@@ -260,7 +260,11 @@ impl BootstrapState {
     ///
     /// # Errors
     /// [`OfferRefusal`], after which the caller should query the peer again.
-    pub fn accept_admission(&self, asking: &Asking, admitted: Admitted) -> Result<Identity, OfferRefusal> {
+    pub fn accept_admission(
+        &self,
+        asking: &PendingQuery,
+        admitted: JoinAccepted,
+    ) -> Result<Identity, OfferRefusal> {
         if self.identity.is_founded() {
             return Err(OfferRefusal::Founded(self.identity.cluster));
         }
@@ -274,7 +278,7 @@ impl BootstrapState {
     }
 
     /// Returns the identity to persist for a member ID returned by [`BootstrapState::decide`].
-    pub fn join(&self, admitted: Admitted) -> Identity {
+    pub fn join(&self, admitted: JoinAccepted) -> Identity {
         Identity {
             cluster: admitted.cluster,
             member: admitted.member,
@@ -297,8 +301,8 @@ impl BootstrapState {
         WaitReason::Known { cluster, peers }
     }
 
-    fn situation(&self) -> Situation {
-        Situation {
+    fn situation(&self) -> BootstrapInput {
+        BootstrapInput {
             name: self.identity.name.clone(),
             member: self.identity.member,
             state: self.state,
@@ -356,7 +360,7 @@ impl BootstrapState {
 
     pub(super) fn client_urls_of(&self, name: &str) -> Vec<String> {
         match self.heard.get(name) {
-            Some(Heard::Empty { client_urls, .. }) => client_urls.clone(),
+            Some(QueryResult::Empty { client_urls, .. }) => client_urls.clone(),
             _ if *name == self.identity.name => self.client_urls.clone(),
             _ => Vec::new(),
         }
@@ -377,7 +381,7 @@ impl BootstrapState {
 
     fn seen(&self) -> BTreeMap<String, MemberId> {
         let empty = self.heard.iter().filter_map(|(name, heard)| match heard {
-            Heard::Empty { member, .. } => Some((name.clone(), *member)),
+            QueryResult::Empty { member, .. } => Some((name.clone(), *member)),
             _ => None,
         });
         empty.collect()

@@ -5,7 +5,10 @@ mod messages;
 mod schedules;
 mod world;
 
-use crate::bootstrap::{Answer, Ask, BootstrapState, Found, InitialPeer, InitialState, Step, WaitReason};
+use crate::bootstrap::{
+    BootstrapState, InitialConfig, InitialPeer, InitialState, MembershipQuery, MembershipReply, Step,
+    WaitReason,
+};
 use almadia_command::{ClusterId, GroupId, MemberId};
 use almadia_identity::Identity;
 
@@ -44,7 +47,7 @@ fn bootstrap_state(identity: Identity, count: usize) -> BootstrapState {
 }
 
 /// Sends a query from `asker` to `answerer` and delivers the response immediately.
-fn exchange(asker: &mut BootstrapState, answerer: &mut BootstrapState) -> Option<Found> {
+fn exchange(asker: &mut BootstrapState, answerer: &mut BootstrapState) -> Option<InitialConfig> {
     let (asking, ask) = asker.ask(&answerer.identity().name);
     let (answer, offer) = answerer.answer(&ask);
     match &offer {
@@ -233,12 +236,12 @@ fn invalid_offers_are_rejected() {
     let (asking, _) = member.ask("m0");
     let founder = bootstrap_state(empty_identity(0, 10), 2);
     let members = [("m0".to_owned(), MemberId(10)), ("m1".to_owned(), MemberId(11))];
-    let good = Found {
+    let good = InitialConfig {
         cluster: ClusterId(7),
         initial: founder.found(&members, ClusterId(7)).initial,
     };
     assert!(member.accept(&asking, &good).is_ok());
-    let mut cases = vec![Found {
+    let mut cases = vec![InitialConfig {
         cluster: ClusterId(0),
         ..good.clone()
     }];
@@ -261,7 +264,7 @@ fn response_with_unexpected_name_is_ignored() {
     let mut first = bootstrap_state(empty_identity(0, 10), 2);
     let (asking, _) = first.ask("m1");
     let mut stranger = bootstrap_state(empty_identity(2, 12), 3);
-    let (answer, _): (Answer, _) = stranger.answer(&Ask {
+    let (answer, _): (MembershipReply, _) = stranger.answer(&MembershipQuery {
         member: MemberId(10),
         name: "m0".into(),
         peer_urls: Vec::new(),

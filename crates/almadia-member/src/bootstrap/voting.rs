@@ -5,15 +5,15 @@
 
 use super::InitialState;
 use super::ballot::{Acceptor, Ballot, Proposer};
-use super::message::{Accepted, Ask, Found, Prepare, Promise};
-use super::rules::Heard;
+use super::message::{Accepted, InitialConfig, MembershipQuery, Prepare, Promise};
+use super::rules::QueryResult;
 use super::state::BootstrapState;
 use almadia_command::{ClusterId, MemberId};
 use almadia_identity::{Identity, InitialMember};
 
 /// The state to persist after a majority has accepted a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Learned {
+pub enum ChosenCluster {
     /// This member is an initial member of the cluster.
     Belongs(Identity),
     /// This member is not an initial member, and must request admission.
@@ -45,7 +45,7 @@ impl BootstrapState {
                 is_awaited: id.is_none(),
             }
         });
-        let fresh = Found {
+        let fresh = InitialConfig {
             cluster,
             initial: initial.collect(),
         };
@@ -89,7 +89,7 @@ impl BootstrapState {
     pub fn hear_promise(&mut self, peer: &str, promise: &Promise) {
         self.round_heard = self.round_heard.max(promise.ballot.round);
         if promise.cluster.get() != 0 {
-            let founded = Heard::Founded {
+            let founded = QueryResult::Founded {
                 cluster: promise.cluster,
                 says: String::new(),
                 vouches: MemberId(0),
@@ -104,7 +104,7 @@ impl BootstrapState {
     }
 
     /// Returns the state to persist after a majority accepted our proposal, or `None` if we already have a cluster.
-    pub fn learn(&self, found: &Found) -> Option<Learned> {
+    pub fn learn(&self, found: &InitialConfig) -> Option<ChosenCluster> {
         if self.identity.is_founded() {
             return None;
         }
@@ -113,9 +113,9 @@ impl BootstrapState {
             .iter()
             .any(|member| member.id == self.identity.member);
         if !is_named {
-            return self.know(found.cluster).map(Learned::Knows);
+            return self.know(found.cluster).map(ChosenCluster::Knows);
         }
-        Some(Learned::Belongs(Identity {
+        Some(ChosenCluster::Belongs(Identity {
             cluster: found.cluster,
             initial: found.initial.clone(),
             ..self.identity.clone()
@@ -133,7 +133,7 @@ impl BootstrapState {
 
     /// Returns the state to persist before responding to a query. A first member without ballot support bootstraps as
     /// soon as all others report that they have seen each other, so this member must stop taking part in ballots.
-    pub fn bind(&self, ask: &Ask) -> Option<Acceptor> {
+    pub fn bind(&self, ask: &MembershipQuery) -> Option<Acceptor> {
         let is_due = self.is_first(&ask.name)
             && self.first_uses_ballots() == Some(false)
             && !self.identity.is_founded()
@@ -152,7 +152,7 @@ impl BootstrapState {
     }
 
     /// Returns the state to persist before granting an ID, or `None` if another data directory has the ID.
-    pub fn vouch(&self, member: MemberId, ask: &Ask) -> Option<Acceptor> {
+    pub fn vouch(&self, member: MemberId, ask: &MembershipQuery) -> Option<Acceptor> {
         self.acceptor.vouch(member, ask.member)
     }
 
@@ -171,7 +171,7 @@ impl BootstrapState {
             return Some(true);
         }
         match self.heard.get(first)? {
-            Heard::Empty { ballots, .. } => Some(*ballots),
+            QueryResult::Empty { ballots, .. } => Some(*ballots),
             _ => None,
         }
     }

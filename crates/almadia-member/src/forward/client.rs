@@ -7,7 +7,7 @@
 use super::wire::{self, NumberedMessage, Propose, Reply, Request, ToFollower, ToLeader, WireProposal};
 use crate::waiters::{ProposalWaiters, Rejection};
 use almadia_command::{LogIndex, MemberId, Proposal, Term, Ticket};
-use almadia_consensus::{Consensus, Lane, PeerAddress, PeerNetwork, Pipe, Standing};
+use almadia_consensus::{Consensus, Lane, LeaderState, PeerAddress, PeerNetwork, Pipe};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ struct ForwardClient {
     consensus: Consensus,
     network: Arc<dyn PeerNetwork>,
     waiters: Arc<ProposalWaiters>,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<LeaderState>,
     next_number: u64,
     reads: BTreeMap<u64, oneshot::Sender<LogIndex>>,
     requests: BTreeMap<u64, oneshot::Sender<Bytes>>,

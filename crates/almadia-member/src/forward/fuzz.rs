@@ -8,7 +8,8 @@ use super::wire::{
     encode,
 };
 use crate::leader::{
-    KeptAlive, LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind, LeaseIds, StateHash,
+    KeepAliveResults, LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind, LeaseIds,
+    StateHash,
 };
 use almadia_command::{MemberId, Proposal, Ticket};
 use bytes::Bytes;
@@ -57,7 +58,9 @@ fn replies() -> Vec<Bytes> {
         no_space: true,
         rate_limited: false,
     };
-    let kind = Some(LeaderResponseKind::KeptAlive(KeptAlive { ttls: vec![60, -1] }));
+    let kind = Some(LeaderResponseKind::KeptAlive(KeepAliveResults {
+        ttls: vec![60, -1],
+    }));
     let answer = NumberedMessage {
         number: 3,
         bytes: encode(&LeaderResponse { kind }),

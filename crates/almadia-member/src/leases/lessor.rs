@@ -12,7 +12,7 @@ use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{
     Actor, Command, Kind, LeaseCheckpoint, LeaseId, LeaseRemaining, LeaseRevoke, LogIndex, Term,
 };
-use almadia_consensus::{Consensus, Standing};
+use almadia_consensus::{Consensus, LeaderState};
 use almadia_store::Refusal;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -243,7 +243,7 @@ impl Lessor {
 struct LessorTask {
     lessor: Lessor,
     parts: LessorParts,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<LeaderState>,
 }
 
 /// The work that is due.
@@ -257,7 +257,7 @@ impl LessorTask {
         // A term has one leader and one set of timers: entries of earlier timers in the same term may still be applied.
         let mut last = Term(0);
         loop {
-            let begins = |standing: &Standing| standing.leading && standing.term > last;
+            let begins = |standing: &LeaderState| standing.leading && standing.term > last;
             // Ends with an error when consensus has ended.
             let Ok(term) = self.standing.wait_for(begins).await.map(|standing| standing.term) else {
                 return;

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 const TERM: Term = Term(2);
 
 /// A store with its lease timers, and a clock.
-struct Scene {
+struct TimerFixture {
     store: Store,
     timers: LeaseTimers,
     now: Instant,
 }
 
-impl Scene {
+impl TimerFixture {
     fn new() -> Self {
         let now = Instant::now();
         Self {
@@ -90,7 +90,7 @@ impl Scene {
 /// Leases expire exactly at their deadlines, in deadline order.
 #[test]
 fn lease_expires_at_its_deadline() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 10);
     scene.grant(2, 5);
     scene.pass(4999);
@@ -115,7 +115,7 @@ fn lease_expires_at_its_deadline() {
 /// A lease that is renewed every third of its TTL never needs a log entry.
 #[test]
 fn regular_renewals_need_no_log_entries() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 9);
     for _ in 0..100 {
         scene.pass(3000);
@@ -128,7 +128,7 @@ fn regular_renewals_need_no_log_entries() {
 /// The remaining TTL is checkpointed half a TTL after a renewal, and then every tenth of the TTL.
 #[test]
 fn remaining_ttl_is_checkpointed() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 100);
     scene.pass(49_999);
     assert_eq!(scene.timers.take_checkpoints(9, scene.now), []);
@@ -148,7 +148,7 @@ fn remaining_ttl_is_checkpointed() {
 /// Each leader change extends a lease by at most a tenth of its TTL.
 #[test]
 fn remaining_ttl_survives_leader_changes() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 100);
     scene.pass(50_000);
     let notes = scene.timers.take_checkpoints(9, scene.now);
@@ -171,7 +171,7 @@ fn remaining_ttl_survives_leader_changes() {
 /// A renewal is acknowledged only after the reduced TTL has been cleared from the log.
 #[test]
 fn renewal_waits_for_checkpoint_to_be_cleared() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 10);
     scene.pass(5000);
     let notes = scene.timers.take_checkpoints(9, scene.now);
@@ -200,7 +200,7 @@ fn renewal_waits_for_checkpoint_to_be_cleared() {
 /// A lease does not end while its renewal waits for the log.
 #[test]
 fn pending_renewal_extends_the_deadline() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 10);
     scene.pass(9000);
     let notes = scene.timers.take_checkpoints(9, scene.now);
@@ -214,7 +214,7 @@ fn pending_renewal_extends_the_deadline() {
 /// Extreme TTLs neither overflow nor expire immediately.
 #[test]
 fn extreme_ttls_do_not_overflow() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 9_000_000_000);
     scene.grant(2, i64::MAX);
     scene.grant(3, -5);
@@ -229,7 +229,7 @@ fn extreme_ttls_do_not_overflow() {
 
 #[test]
 fn outage_extension_is_bounded_between_renewals() {
-    let (mut scene, outage) = (Scene::new(), Duration::from_secs(60));
+    let (mut scene, outage) = (TimerFixture::new(), Duration::from_secs(60));
     scene.grant(1, 10);
     scene.grant(2, 100);
     for _ in 0..2 {
@@ -246,7 +246,7 @@ fn outage_extension_is_bounded_between_renewals() {
 
 #[test]
 fn reused_lease_id_gets_full_ttl() {
-    let mut scene = Scene::new();
+    let mut scene = TimerFixture::new();
     scene.grant(1, 10);
     scene.pass(9000);
     // Both in one batch: the timers see only the result.
@@ -293,7 +293,7 @@ proptest! {
     /// No lease expires within its TTL after an acknowledged renewal, and every lease expires eventually.
     #[test]
     fn acknowledged_renewal_guarantees_full_ttl(steps in proptest::collection::vec(step(), 1..120)) {
-        let mut scene = Scene::new();
+        let mut scene = TimerFixture::new();
         // The earliest allowed expiry of each lease.
         let mut promised: BTreeMap<i64, Instant> = BTreeMap::new();
         let mut ttls: BTreeMap<i64, i64> = BTreeMap::new();

@@ -1,9 +1,9 @@
 //! Frees memory and disk space at the pace at which writes and compactions use them.
 
 use super::{Maintenance, TICK};
-use almadia_consensus::{BackgroundJob, Ended, Urgency};
+use almadia_consensus::{BackgroundJob, ConsensusStopped, Urgency};
 use almadia_store::View;
-use almadia_store::disk::{Keeper, KeeperError};
+use almadia_store::disk::{DiskStore, StorageError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +15,7 @@ const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Maintenance {
     /// Drops and evicts slice by slice; the worker applies entries between two slices. Makes the checkpoints that eviction needs.
-    pub(super) async fn free_memory(&self) -> Result<(), Ended> {
+    pub(super) async fn free_memory(&self) -> Result<(), ConsensusStopped> {
         let mut retry_at = Instant::now();
         loop {
             self.consensus.view().fit_cache();
@@ -25,7 +25,7 @@ impl Maintenance {
                 let _slice = self.keeper.scheduler().begin(BackgroundJob::Checkpoint);
                 // A failure that lasts is logged by the regular checkpoints.
                 if !self
-                    .on_keeper(Keeper::checkpoint)
+                    .on_keeper(DiskStore::checkpoint)
                     .await?
                     .is_ok_and(|done| done.bytes_written > 0)
                 {
@@ -48,7 +48,7 @@ impl Maintenance {
     }
 
     /// Rewrites segments for as long as they have garbage.
-    pub(super) async fn free_disk(&self) -> Result<(), Ended> {
+    pub(super) async fn free_disk(&self) -> Result<(), ConsensusStopped> {
         let (mut pause, mut has_failed) = (TICK, false);
         loop {
             match pause {
@@ -57,7 +57,7 @@ impl Maintenance {
                 pause => sleep(pause).await,
             }
             let (free_bytes, scheduler) = (self.sizes.free_bytes.get(), self.keeper.scheduler().clone());
-            let piece = self.on_keeper(move |keeper, view| -> Result<_, KeeperError> {
+            let piece = self.on_keeper(move |keeper, view| -> Result<_, StorageError> {
                 // Most calls find nothing to do, so a run of slices counts from its second one.
                 let slice = (pause < TICK).then(|| scheduler.begin(BackgroundJob::GarbageCollection));
                 if keeper.collect_garbage(view)? {
@@ -82,11 +82,11 @@ impl Maintenance {
     /// checkpoint.
     pub(super) async fn on_keeper<T: Send + 'static>(
         &self,
-        job: impl FnOnce(&mut Keeper, &View) -> T + Send + 'static,
-    ) -> Result<T, Ended> {
+        job: impl FnOnce(&mut DiskStore, &View) -> T + Send + 'static,
+    ) -> Result<T, ConsensusStopped> {
         let newest = self.consensus.newest_view();
         let done = self.keeper.run(move |keeper| job(keeper, &newest.load())).await;
-        done.map_err(|gone| Ended(gone.to_string()))
+        done.map_err(|gone| ConsensusStopped(gone.to_string()))
     }
 }
 

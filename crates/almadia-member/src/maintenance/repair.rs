@@ -9,7 +9,7 @@ use crate::leader::{LeaderRequestKind, LeaderResponse, LeaderResponseKind};
 use crate::member::{Inner, Member};
 use crate::overview::address_of;
 use almadia_command::Revision;
-use almadia_consensus::{Ended, Lane, PeerAddress};
+use almadia_consensus::{ConsensusStopped, Lane, PeerAddress};
 use almadia_pacing::Backoff;
 use almadia_store::{Position, Record};
 use bytes::Bytes;
@@ -87,7 +87,7 @@ impl WireRecord {
 
 impl Maintenance {
     /// Repairs the segments in which a read has failed.
-    pub(super) async fn repair(&self) -> Result<(), Ended> {
+    pub(super) async fn repair(&self) -> Result<(), ConsensusStopped> {
         let mut backoff = Backoff::new(TICK, PAUSE_MAX);
         // The records that no peer has, and since when.
         let mut lost: Option<(Vec<Position>, Instant)> = None;
@@ -112,7 +112,7 @@ impl Maintenance {
     }
 
     /// Fetches records and rewrites segments for as long as that makes progress.
-    async fn repair_once(&self) -> Result<RepairAttempt, Ended> {
+    async fn repair_once(&self) -> Result<RepairAttempt, ConsensusStopped> {
         if !self.consensus.view().has_damage() {
             return Ok(RepairAttempt::Repaired);
         }

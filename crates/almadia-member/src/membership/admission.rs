@@ -5,7 +5,7 @@
 
 use super::request::{Change, ChangeRequest, IdClaim, JoinRequest, Outcome};
 use super::rules::may_claim;
-use crate::bootstrap::{Admission, Admittance, Admitting, Ask};
+use crate::bootstrap::{Admission, AdmissionFuture, AdmissionResult, MembershipQuery};
 use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponseKind};
 use crate::member::Member;
 use almadia_command::MemberId;
@@ -19,7 +19,7 @@ const LEADER_MAX: Duration = Duration::from_secs(2);
 const BY_HAND: &str = "run 'member add' with this member's peer URL; if another member had that URL, run 'member remove' for it first";
 
 impl Admission for Member {
-    fn admit(&self, ask: Ask) -> Admitting<'_> {
+    fn admit(&self, ask: MembershipQuery) -> AdmissionFuture<'_> {
         Box::pin(async move {
             let claim = self.claim_of(&ask);
             // Most requests match no reserved ID and are retried constantly, so don't forward them to the leader.
@@ -29,17 +29,18 @@ impl Admission for Member {
                 .find(|one| may_claim(&one.info, &claim));
             let answered = if let Some(meant) = meant {
                 let claimed = timeout(LEADER_MAX, self.claim(claim)).await;
-                let is_given = matches!(claimed, Ok(Admittance::Given(_)));
+                let is_given = matches!(claimed, Ok(AdmissionResult::Given(_)));
                 if !is_given && !self.has_leader() && self.awaits(meant.id) {
-                    return Admittance::Leaderless(meant.id);
+                    return AdmissionResult::Leaderless(meant.id);
                 }
                 claimed
             } else if self.is_unattended() {
                 timeout(LEADER_MAX, self.seek(ask)).await
             } else {
-                return Admittance::Waits(BY_HAND.to_owned());
+                return AdmissionResult::Waits(BY_HAND.to_owned());
             };
-            answered.unwrap_or_else(|_| Admittance::Waits("the cluster has no reachable leader".to_owned()))
+            answered
+                .unwrap_or_else(|_| AdmissionResult::Waits("the cluster has no reachable leader".to_owned()))
         })
     }
 }
@@ -58,7 +59,7 @@ impl Member {
 
     /// Builds the ID claim for a request. A member that missed the bootstrap is identified by its name in the initial
     /// member list, and any other member by its peer URLs.
-    fn claim_of(&self, ask: &Ask) -> IdClaim {
+    fn claim_of(&self, ask: &MembershipQuery) -> IdClaim {
         let mut members = self.members().into_iter();
         let listed = members.find(|one| {
             let info = &one.info;
@@ -71,14 +72,14 @@ impl Member {
         }
     }
 
-    async fn claim(&self, claim: IdClaim) -> Admittance {
+    async fn claim(&self, claim: IdClaim) -> AdmissionResult {
         match self.change(Change::IdClaim(claim)).await {
-            Ok(changed) => Admittance::Given(changed.member),
-            Err(error) => Admittance::Waits(error.to_string()),
+            Ok(changed) => AdmissionResult::Given(changed.member),
+            Err(error) => AdmissionResult::Waits(error.to_string()),
         }
     }
 
-    async fn seek(&self, ask: Ask) -> Admittance {
+    async fn seek(&self, ask: MembershipQuery) -> AdmissionResult {
         let seek = JoinRequest {
             instance: ask.member.0,
             name: ask.name,
@@ -86,7 +87,7 @@ impl Member {
         };
         let question = ChangeRequest::new(Change::JoinRequest(seek), self.change_rules());
         let question = LeaderRequest::from(LeaderRequestKind::Membership(question));
-        Admittance::Waits(match self.ask_leader(question).await {
+        AdmissionResult::Waits(match self.ask_leader(question).await {
             Ok(answer) => match answer.kind {
                 Some(LeaderResponseKind::Membership(answer)) => match answer.outcome {
                     Some(Outcome::Waits(reason)) => reason,

@@ -3,7 +3,7 @@
 use super::MembershipRefusal;
 use super::reconcile::Reconciler;
 use super::request::{Change, ChangeRequest, ChangeResponse, ChangeRules};
-use super::rules::{Decision, Situation};
+use super::rules::{Decision, ValidationContext};
 use crate::access::leader_check::{confirmed_view, is_administrator};
 use almadia_command::MemberId;
 use almadia_consensus::{ChangeError, Consensus, MemberChange, MembershipView};
@@ -76,7 +76,7 @@ impl ChangeService {
             {
                 return Some(ChangeResponse::refused(MembershipRefusal::NotLearner));
             }
-            let decide = |situation: &Situation<'_>| situation.decide_after(change, began.elapsed());
+            let decide = |situation: &ValidationContext<'_>| situation.decide_after(change, began.elapsed());
             match self.situation(&membership, rules, decide) {
                 Decision::Write(what, member) => match self.write(author, &membership, what).await {
                     Ok(index) => return Some(ChangeResponse::done(index, member)),
@@ -142,9 +142,9 @@ impl ChangeService {
         &self,
         membership: &MembershipView,
         rules: ChangeRules,
-        look: impl FnOnce(&Situation<'_>) -> T,
+        look: impl FnOnce(&ValidationContext<'_>) -> T,
     ) -> T {
-        look(&Situation {
+        look(&ValidationContext {
             own: self.own,
             members: &membership.members,
             last: membership.last,

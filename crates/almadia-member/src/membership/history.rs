@@ -4,7 +4,7 @@
 //! entries that it applies, so that it survives leader changes, and copies older events from the leader. The console's
 //! timeline is separate, and shows one member's observations, including elections (`event_log.rs`).
 
-use super::reconcile::{EligibleMembers, Reconciling};
+use super::reconcile::{EligibleMembers, ReconcileOptions};
 use crate::member::Member;
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{AppliedMembership, ClusterMember};
@@ -49,8 +49,8 @@ struct Pages {
 }
 
 /// The context that helps to describe a change.
-struct Around<'a> {
-    reconciling: Option<&'a Reconciling>,
+struct ChangeContext<'a> {
+    reconciling: Option<&'a ReconcileOptions>,
     removed_by_hand: Option<MemberId>,
 }
 
@@ -92,9 +92,9 @@ impl History {
     }
 
     /// Records the changes in an applied membership, and returns the new lines.
-    fn see(&self, now: AppliedMembership, reconciling: Option<&Reconciling>) -> Vec<String> {
+    fn see(&self, now: AppliedMembership, reconciling: Option<&ReconcileOptions>) -> Vec<String> {
         let mut pages = self.pages();
-        let around = Around {
+        let around = ChangeContext {
             reconciling,
             removed_by_hand: pages.removed_by_hand,
         };
@@ -181,7 +181,7 @@ fn describe_bootstrap(members: &[ClusterMember]) -> String {
     format!("the cluster was bootstrapped by {}", names.join(", "))
 }
 
-impl Around<'_> {
+impl ChangeContext<'_> {
     /// Describes the differences between two memberships; entries in between may have been missed.
     fn changes(&self, before: &[ClusterMember], now: &[ClusterMember]) -> Vec<String> {
         let find = |members: &[ClusterMember], id| members.iter().find(|one| one.id == id).cloned();

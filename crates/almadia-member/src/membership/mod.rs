@@ -28,10 +28,13 @@ use crate::member::{Member, ReadError};
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::ClusterMember;
 use bytes::Bytes;
-use request::{Add, Change, ChangeRequest, Done, Outcome, Update};
+use request::{Add, Change, ChangeRequest, CompletedChange, Outcome, Update};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
+
+#[doc(hidden)]
+pub use self::ChangeResult as Changed;
 
 /// Maximum number of attempts to generate an unused member ID.
 const DRAWS_MAX: usize = 16;
@@ -131,7 +134,7 @@ pub enum MoveLeaderError {
 
 /// The result of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
+pub struct ChangeResult {
     /// The member that was changed.
     pub member: MemberId,
     /// The member list after the change.
@@ -148,7 +151,7 @@ impl Member {
         &self,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.add_member_by(Bytes::new(), peer_urls, is_learner).await
     }
 
@@ -161,7 +164,7 @@ impl Member {
         author: Bytes,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         for _ in 0..DRAWS_MAX {
             let add = Add {
                 member: self.draw_new_id().0,
@@ -180,7 +183,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberChangeError`].
-    pub async fn remove_member(&self, id: MemberId) -> Result<Changed, MemberChangeError> {
+    pub async fn remove_member(&self, id: MemberId) -> Result<ChangeResult, MemberChangeError> {
         self.remove_member_by(Bytes::new(), id).await
     }
 
@@ -188,7 +191,11 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberChangeError`].
-    pub async fn remove_member_by(&self, author: Bytes, id: MemberId) -> Result<Changed, MemberChangeError> {
+    pub async fn remove_member_by(
+        &self,
+        author: Bytes,
+        id: MemberId,
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.seen(id).await?;
         if id != self.id() {
             return self.change_by(author, Change::Remove(id.0)).await;
@@ -197,7 +204,7 @@ impl Member {
         self.ask_for(author, Change::Remove(id.0)).await?;
         let members = self.members().into_iter().filter(|one| one.id != id).collect();
         self.note_removed();
-        Ok(Changed { member: id, members })
+        Ok(ChangeResult { member: id, members })
     }
 
     /// Changes a member's peer URLs, and nothing else.
@@ -208,7 +215,7 @@ impl Member {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.update_member_by(Bytes::new(), id, peer_urls).await
     }
 
@@ -221,7 +228,7 @@ impl Member {
         author: Bytes,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         let member = id.0;
         self.change_by(author, Change::Update(Update { member, peer_urls }))
             .await
@@ -231,7 +238,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberChangeError`].
-    pub async fn promote_member(&self, id: MemberId) -> Result<Changed, MemberChangeError> {
+    pub async fn promote_member(&self, id: MemberId) -> Result<ChangeResult, MemberChangeError> {
         self.promote_member_by(Bytes::new(), id).await
     }
 
@@ -239,7 +246,11 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberChangeError`].
-    pub async fn promote_member_by(&self, author: Bytes, id: MemberId) -> Result<Changed, MemberChangeError> {
+    pub async fn promote_member_by(
+        &self,
+        author: Bytes,
+        id: MemberId,
+    ) -> Result<ChangeResult, MemberChangeError> {
         if !self.seen(id).await?.is_learner {
             return Err(MembershipRefusal::NotLearner.into());
         }
@@ -326,24 +337,24 @@ impl Member {
     }
 
     /// Requests a change from the leader, and waits until it is applied here.
-    async fn change(&self, change: Change) -> Result<Changed, MemberChangeError> {
+    async fn change(&self, change: Change) -> Result<ChangeResult, MemberChangeError> {
         self.change_by(Bytes::new(), change).await
     }
 
-    async fn change_by(&self, author: Bytes, change: Change) -> Result<Changed, MemberChangeError> {
+    async fn change_by(&self, author: Bytes, change: Change) -> Result<ChangeResult, MemberChangeError> {
         let done = self.ask_for(author, change).await?;
         self.see(&done).await
     }
 
     /// Waits until a change is applied here.
-    async fn see(&self, done: &Done) -> Result<Changed, MemberChangeError> {
+    async fn see(&self, done: &CompletedChange) -> Result<ChangeResult, MemberChangeError> {
         let applied = timeout(
             self.request_limit(),
             self.inner.reads.applied(LogIndex(done.index)),
         )
         .await;
         match applied {
-            Ok(true) => Ok(Changed {
+            Ok(true) => Ok(ChangeResult {
                 member: MemberId(done.member),
                 members: self.members(),
             }),
@@ -353,7 +364,7 @@ impl Member {
     }
 
     /// Requests a change from the leader.
-    async fn ask_for(&self, author: Bytes, change: Change) -> Result<Done, MemberChangeError> {
+    async fn ask_for(&self, author: Bytes, change: Change) -> Result<CompletedChange, MemberChangeError> {
         let request = ChangeRequest {
             author,
             ..ChangeRequest::new(change, self.change_rules())

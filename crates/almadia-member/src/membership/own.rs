@@ -4,7 +4,7 @@ use super::change_service::ChangeService;
 use super::drain::Clients;
 use super::maintenance::PublishedInfo;
 use super::read_replica::ReadReplica;
-use super::reconcile::{ReconcileCounters, ReconcilerState, Reconciling};
+use super::reconcile::{ReconcileCounters, ReconcileOptions, ReconcilerState};
 use super::request::ChangeRules;
 use crate::member::Member;
 use almadia_command::{ClusterId, MemberId};
@@ -183,7 +183,7 @@ impl Member {
     ///
     /// # Panics
     /// When called twice.
-    pub fn reconcile(&self, reconciling: Reconciling) {
+    pub fn reconcile(&self, reconciling: ReconcileOptions) {
         self.inner.membership.reconciler_state.open(reconciling);
     }
 

@@ -11,7 +11,7 @@ mod replicas;
 mod state;
 
 pub use cluster_status::{ClusterStatus, MemberStatus};
-pub use eligible::{EligibleMembers, Reconciling};
+pub use eligible::{EligibleMembers, ReconcileOptions};
 pub use state::ReconcileCounters;
 
 #[doc(hidden)]
@@ -23,11 +23,14 @@ use super::rules::share_one;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{ChangeError, Consensus, MemberChange, MemberInfo, MemberProgress, MembershipView};
-use plan::{Observed, PendingMember, Reason, Seen, Step, Why};
+use plan::{ObservedCluster, ObservedMember, PendingMember, Reason, RemovalReason, Step};
 use replicas::ObservedReplicas;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+#[doc(hidden)]
+pub use self::ReconcileOptions as Reconciling;
 
 /// Maximum lag, in entries, at which a member counts as caught up.
 const LAG_MAX: u64 = 1000;
@@ -161,11 +164,11 @@ impl Reconciler {
         membership.index <= self.consensus.progress().committed
     }
 
-    fn observe(&self, reconciling: &Reconciling, membership: &MembershipView) -> Observed {
+    fn observe(&self, reconciling: &ReconcileOptions, membership: &MembershipView) -> ObservedCluster {
         let roll = &reconciling.roll;
         let seen = |one: &MemberProgress| self.see(roll, membership.last, one);
         let pending_members = self.reconciler_state.pending_members(membership.index);
-        Observed {
+        ObservedCluster {
             own: self.own,
             members: membership.members.iter().map(seen).collect(),
             is_committed: self.is_committed(membership),
@@ -180,7 +183,7 @@ impl Reconciler {
         &self,
         roll: &EligibleMembers,
         membership: &MembershipView,
-        observed: &'a Observed,
+        observed: &'a ObservedCluster,
         led_for: Duration,
     ) -> ObservedReplicas<'a> {
         // A replica that has never responded to this leader has had at least this long to do so.
@@ -196,7 +199,7 @@ impl Reconciler {
         }
     }
 
-    fn see(&self, roll: &EligibleMembers, last: LogIndex, one: &MemberProgress) -> Seen {
+    fn see(&self, roll: &EligibleMembers, last: LogIndex, one: &MemberProgress) -> ObservedMember {
         let info = &one.member.info;
         let rank = roll.rank(&info.name, &info.peer_urls);
         let name = match rank {
@@ -205,7 +208,7 @@ impl Reconciler {
         };
         let leaving = self.reconciler_state.leaving(one.member.id);
         let lag = one.matched.map(|matched| last.0.saturating_sub(matched.0));
-        Seen {
+        ObservedMember {
             id: one.member.id,
             name,
             rank,
@@ -292,7 +295,7 @@ fn url_owner(membership: &MembershipView, request: &JoinRequest) -> Option<Membe
 }
 
 /// Returns a human-readable description of a step. The result of the step is recorded in the history.
-fn tell(step: &Step, observed: &Observed) -> String {
+fn tell(step: &Step, observed: &ObservedCluster) -> String {
     let find = |id: &MemberId| observed.members.iter().find(|one| one.id == *id);
     let who = |id: &MemberId| match find(id) {
         Some(one) => format!("{} (member {id})", one.name),
@@ -305,14 +308,16 @@ fn tell(step: &Step, observed: &Observed) -> String {
         Step::Admit(pending_member) => format!("adding {}", pending_member.name),
         Step::Promote(id) => format!("promoting {} to voter", who(id)),
         Step::Swap { new, dead } => format!("promoting {} to replace member {dead}", who(new)),
-        Step::Remove(id, Why::Surplus(target_size)) => {
+        Step::Remove(id, RemovalReason::Surplus(target_size)) => {
             format!("removing {}: the target size is {target_size}", who(id))
         }
-        Step::Remove(id, Why::Superseded) => format!(
+        Step::Remove(id, RemovalReason::Superseded) => format!(
             "removing learner {}: a member with the same name and a new data directory has superseded it",
             who(id)
         ),
-        Step::Remove(id, Why::Unreachable) => format!("removing unreachable read replica {}", who(id)),
+        Step::Remove(id, RemovalReason::Unreachable) => {
+            format!("removing unreachable read replica {}", who(id))
+        }
         Step::HandOver(to) => format!(
             "transferring leadership to {} because this member is about to be removed",
             who(to)
@@ -328,4 +333,4 @@ fn is_worth_telling(step: &Step) -> bool {
 }
 
 /// A value and the time at which it was recorded.
-type Since<T> = Option<(T, Instant)>;
+type Timestamped<T> = Option<(T, Instant)>;

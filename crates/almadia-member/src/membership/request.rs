@@ -188,7 +188,7 @@ pub struct ChangeResponse {
 pub enum Outcome {
     /// The requested change is in effect.
     #[prost(message, tag = "1")]
-    Done(Done),
+    Done(CompletedChange),
     /// The request was rejected without a log entry. Holds a [`MembershipRefusal`] discriminant.
     #[prost(uint32, tag = "2")]
     Refused(u32),
@@ -199,7 +199,7 @@ pub enum Outcome {
 
 /// See [`Outcome::Done`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Done {
+pub struct CompletedChange {
     /// The log index from which the change is visible.
     #[prost(uint64, tag = "1")]
     pub index: u64,
@@ -213,7 +213,7 @@ impl ChangeResponse {
     pub fn done(index: LogIndex, member: MemberId) -> Self {
         let (index, member) = (index.0, member.0);
         Self {
-            outcome: Some(Outcome::Done(Done { index, member })),
+            outcome: Some(Outcome::Done(CompletedChange { index, member })),
         }
     }
 

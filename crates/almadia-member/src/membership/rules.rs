@@ -16,7 +16,7 @@ use std::time::Duration;
 const LAG_MAX: u64 = 1000;
 
 /// The cluster state against which a change is validated.
-pub struct Situation<'a> {
+pub struct ValidationContext<'a> {
     /// The leader's member ID.
     pub own: MemberId,
     /// All members.
@@ -44,7 +44,7 @@ pub enum Decision {
     HandOver,
 }
 
-impl Situation<'_> {
+impl ValidationContext<'_> {
     /// Validates a change request.
     pub fn decide(&self, change: &Change) -> Decision {
         let decided = match change {
@@ -60,7 +60,7 @@ impl Situation<'_> {
         decided.unwrap_or_else(Decision::Refuse)
     }
 
-    /// Like [`Situation::decide`], for a request that arrived `waited` ago. The removal of a working voter also needs a
+    /// Like [`ValidationContext::decide`], for a request that arrived `waited` ago. The removal of a working voter also needs a
     /// remaining majority that has responded since then, because a member that has just failed still counts as active.
     pub fn decide_after(&self, change: &Change, waited: Duration) -> Decision {
         let decision = self.decide(change);

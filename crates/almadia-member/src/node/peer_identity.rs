@@ -20,7 +20,7 @@ pub struct PeerIdentity {
     cluster: Arc<AtomicU64>,
     /// Whether a peer has reported that this member was removed from the cluster.
     removed: watch::Sender<bool>,
-    knows_removed: Arc<OnceLock<KnowsRemoved>>,
+    knows_removed: Arc<OnceLock<RemovalCheck>>,
     cluster_version: Arc<OnceLock<ReadsVersion>>,
 }
 
@@ -28,7 +28,7 @@ pub struct PeerIdentity {
 type ReadsVersion = Box<dyn Fn() -> ClusterVersion + Send + Sync>;
 
 /// Returns true for the ID of a removed member.
-type KnowsRemoved = Box<dyn Fn(MemberId) -> bool + Send + Sync>;
+type RemovalCheck = Box<dyn Fn(MemberId) -> bool + Send + Sync>;
 
 impl fmt::Debug for PeerIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -2,10 +2,10 @@
 
 use super::{NodeError, Random, Recovery, draw_from};
 use almadia_command::planted::{Bug, planted};
-use almadia_consensus::{ApplyPace, KeeperHandle};
+use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_disk::{Disk, DiskError};
-use almadia_store::disk::{Damage, Keeper, KeeperError};
-use almadia_store::{Paging, Store};
+use almadia_store::disk::{Damage, DiskStore, StorageError};
+use almadia_store::{PagingBudget, Store};
 use almadia_wal::{LogId, Wal, WalError, Writer};
 use std::io;
 use std::pin::Pin;
@@ -26,7 +26,7 @@ pub trait StorageDriver: Send + Sync {
     }
 
     /// The store's memory budget; `None` keeps everything in memory. Called once.
-    fn paging(&self) -> Option<Arc<Paging>> {
+    fn paging(&self) -> Option<Arc<PagingBudget>> {
         None
     }
 
@@ -50,7 +50,7 @@ pub trait StorageDriver: Send + Sync {
     ///
     /// # Errors
     /// Fails if a thread cannot be spawned.
-    fn drive_store(&mut self, keeper: Keeper) -> io::Result<KeeperHandle>;
+    fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle>;
 
     /// Waits for all pending WAL writes. Called once, after the log has been closed.
     fn log_end(&mut self) -> LogEnd;
@@ -61,7 +61,7 @@ pub(super) fn open(
     random: &Random,
     driver: &mut dyn StorageDriver,
     recovery: Option<&Recovery>,
-) -> Result<(Wal, Store, KeeperHandle), NodeError> {
+) -> Result<(Wal, Store, StorageHandle), NodeError> {
     refuse_without_log(&**disk)?;
     let (wal, mut writer, recovered) = Wal::open(disk.clone(), driver.log_options(draw_from(random)))?;
     info!(last = ?recovered.last, "opened the WAL");
@@ -74,7 +74,7 @@ pub(super) fn open(
         );
     }
     let paging = driver.paging();
-    let (keeper, store) = Keeper::open_paged(disk.clone(), driver.store_options(), paging.as_ref())?;
+    let (keeper, store) = DiskStore::open_paged(disk.clone(), driver.store_options(), paging.as_ref())?;
     refuse_gap(&keeper, recovered.purged)?;
     let index_bytes = store.views().load().memory().index_bytes;
     if let Some(budget_bytes) = paging
@@ -123,7 +123,7 @@ fn refuse_without_log(disk: &dyn Disk) -> Result<(), NodeError> {
 
 /// The store falls back to an older checkpoint when the newest is corrupt. The log may have been purged beyond that one: after a
 /// restore or a snapshot, or when a crash lost log entries that the newest checkpoint contains.
-fn refuse_gap(keeper: &Keeper, purged: Option<LogId>) -> Result<(), KeeperError> {
+fn refuse_gap(keeper: &DiskStore, purged: Option<LogId>) -> Result<(), StorageError> {
     let (applied, _) = keeper.checkpointed();
     let Some(purged) = purged.filter(|purged| purged.index > applied) else {
         return Ok(());
@@ -135,7 +135,7 @@ fn refuse_gap(keeper: &Keeper, purged: Option<LogId>) -> Result<(), KeeperError>
             purged.index
         ),
     };
-    Err(KeeperError::NothingValid([keeper.damages(), &[gap]].concat()))
+    Err(StorageError::NothingValid([keeper.damages(), &[gap]].concat()))
 }
 
 /// Returns true if the WAL has a segment. Preallocated files do not count, because they hold no live data.
@@ -153,9 +153,9 @@ mod tests {
     use almadia_disk::MemDisk;
 
     /// A driver that does no I/O, so that the disk contains only the writes made during startup.
-    struct Nothing;
+    struct NoopDriver;
 
-    impl StorageDriver for Nothing {
+    impl StorageDriver for NoopDriver {
         fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> almadia_wal::Options {
             almadia_wal::Options::new(life, Box::new(|error| panic!("{error}")))
         }
@@ -164,8 +164,8 @@ mod tests {
             Ok(())
         }
 
-        fn drive_store(&mut self, keeper: Keeper) -> io::Result<KeeperHandle> {
-            KeeperHandle::spawn_thread(keeper)
+        fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
+            StorageHandle::spawn_thread(keeper)
         }
 
         fn log_end(&mut self) -> LogEnd {
@@ -176,7 +176,7 @@ mod tests {
     fn opened(disk: &MemDisk) -> Result<(), NodeError> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let random: Random = Arc::new(|| 7);
-        open(&disk, &random, &mut Nothing, None).map(drop)
+        open(&disk, &random, &mut NoopDriver, None).map(drop)
     }
 
     /// A member that lost its wal/ must not vote under its old ID, even if the store is empty.
@@ -208,14 +208,14 @@ mod tests {
             let disk = MemDisk::new();
             let shared: Arc<dyn Disk> = Arc::new(disk.clone());
             let (wal, mut writer, _) =
-                Wal::open(shared.clone(), Nothing.log_options(Box::new(|| 7))).unwrap();
+                Wal::open(shared.clone(), NoopDriver.log_options(Box::new(|| 7))).unwrap();
             wal.purge_to(almadia_wal::LogId {
                 term: Term(2),
                 index: LogIndex(purged),
             });
             while writer.step().unwrap() {}
             wal.close();
-            let (mut keeper, mut store) = Keeper::open(shared, Nothing.store_options()).unwrap();
+            let (mut keeper, mut store) = DiskStore::open(shared, NoopDriver.store_options()).unwrap();
             for applied in [5, 9] {
                 store.note_applied(LogIndex(applied), Term(2));
                 keeper.checkpoint(&store.publish()).unwrap();
@@ -256,7 +256,7 @@ mod tests {
             while writer.step().unwrap() {}
             wal.close();
             let (mut keeper, mut store) =
-                Keeper::open(shared, almadia_store::disk::Options::deterministic()).unwrap();
+                DiskStore::open(shared, almadia_store::disk::Options::deterministic()).unwrap();
             store.note_applied(almadia_command::LogIndex(9), almadia_command::Term(2));
             keeper.checkpoint(&store.publish()).unwrap();
             drop((keeper, store));

@@ -20,8 +20,11 @@ use crate::member::{Inner, Member};
 use almadia_consensus::PeerNetwork;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+#[doc(hidden)]
+pub use self::ProcessStatsSource as Figures;
+
 /// Returns process-level statistics as text that is opaque to the member.
-pub type Figures = Box<dyn Fn() -> String + Send + Sync>;
+pub type ProcessStatsSource = Box<dyn Fn() -> String + Send + Sync>;
 
 /// The state needed to build status reports and to poll peers.
 pub(crate) struct OverviewState {
@@ -31,7 +34,7 @@ pub(crate) struct OverviewState {
     network: Arc<dyn PeerNetwork>,
     /// The random incarnation number of this process.
     drawn: u32,
-    figures: OnceLock<Figures>,
+    figures: OnceLock<ProcessStatsSource>,
 }
 
 impl OverviewState {

@@ -185,7 +185,7 @@ pub enum EventKind {
 
 impl Member {
     /// Registers a source of extra statistics for status reports. Only the first call has an effect.
-    pub fn add_to_reports(&self, figures: super::Figures) {
+    pub fn add_to_reports(&self, figures: super::ProcessStatsSource) {
         self.inner.overview.figures.get_or_init(|| figures);
     }
 

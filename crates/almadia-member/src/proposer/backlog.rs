@@ -6,7 +6,7 @@
 use super::window::Capacity;
 use crate::fair_queue::{ClientId, FairQueue};
 use almadia_command::Priority;
-use almadia_store::{MemoryPlan, MemoryShare, Paging};
+use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
 use std::sync::Arc;
 
 /// Maximum number of queued commands (etcd's bound). Beyond it, the heaviest client's newest command is rejected.
@@ -61,7 +61,7 @@ pub(super) struct Backlog<T> {
     awaited_count: usize,
     last_user: Option<u64>,
     has_changed_user: bool,
-    paging: Option<Arc<Paging>>,
+    paging: Option<Arc<PagingBudget>>,
 }
 
 impl<T> Default for Backlog<T> {
@@ -80,7 +80,7 @@ impl<T> Default for Backlog<T> {
 
 impl<T> Backlog<T> {
     /// Sets the memory budget that limits the queued bytes.
-    pub(super) fn set_paging(&mut self, paging: Option<Arc<Paging>>) {
+    pub(super) fn set_paging(&mut self, paging: Option<Arc<PagingBudget>>) {
         self.paging = paging;
     }
 
@@ -236,7 +236,7 @@ mod tests {
             (400 << 20, large, 24),
         ] {
             let mut backlog = Backlog::default();
-            backlog.set_paging(Some(Paging::new(budget_bytes, |work| work())));
+            backlog.set_paging(Some(PagingBudget::new(budget_bytes, |work| work())));
             for _ in 0..count_max {
                 assert!(backlog.push(queued(1, bytes)).is_empty());
             }

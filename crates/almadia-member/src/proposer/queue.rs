@@ -3,7 +3,7 @@
 use super::backlog::{Backlog, Queued};
 use crate::admission::{Admission, WriteClass};
 use crate::fair_queue::ClientId;
-use crate::member::{Applied, ProposeError};
+use crate::member::{AppliedCommand, ProposeError};
 use crate::metrics::RequestMetrics;
 use crate::waiters::{ProposalResult, ProposalWaiters};
 use almadia_command::planted::{Bug, planted};
@@ -106,14 +106,14 @@ impl ProposalQueue {
         bytes: &Bytes,
         client: ClientId,
         class: WriteClass,
-    ) -> Result<Applied, ProposalFailure> {
+    ) -> Result<AppliedCommand, ProposalFailure> {
         let attempts = async {
             loop {
                 let error = match await_result(self.enqueue(bytes, client, class)).await {
                     Some(ProposalResult::Applied(OwnOutcome {
                         outcome, index, term, ..
                     })) => {
-                        return Ok(Applied { outcome, index, term });
+                        return Ok(AppliedCommand { outcome, index, term });
                     }
                     Some(ProposalResult::Lost) => {
                         self.waiters.metrics.proposals_lost.inc();
@@ -149,7 +149,7 @@ impl ProposalQueue {
     ///
     /// # Errors
     /// [`ProposeError`].
-    pub async fn propose(&self, command: &Command) -> Result<Applied, ProposeError> {
+    pub async fn propose(&self, command: &Command) -> Result<AppliedCommand, ProposeError> {
         self.propose_entry(&command.clone().into()).await
     }
 
@@ -157,7 +157,7 @@ impl ProposalQueue {
     ///
     /// # Errors
     /// [`ProposeError`].
-    pub async fn propose_entry(&self, entry: &Entry) -> Result<Applied, ProposeError> {
+    pub async fn propose_entry(&self, entry: &Entry) -> Result<AppliedCommand, ProposeError> {
         let bytes = entry.encode_bytes();
         let proposed = self.try_propose(&bytes, ClientId::CLUSTER, WriteClass::default());
         proposed.await.map_err(|failure| match failure {

@@ -54,7 +54,7 @@ const COSTLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The batches in flight, and the limit on their bytes.
 #[derive(Debug, Default)]
 pub(super) struct SendWindow {
-    flights: Vec<Flight>,
+    flights: Vec<InFlightBatch>,
     /// The size that the latency allows.
     bytes: u64,
     /// Latencies of batches that met little load, with their periods. Both ascend, so the first is the idle latency.
@@ -71,7 +71,7 @@ pub(super) struct SendWindow {
 }
 
 #[derive(Debug)]
-struct Flight {
+struct InFlightBatch {
     tickets: RangeInclusive<Ticket>,
     bytes: u64,
     /// Only one batch is timed in each round.
@@ -167,7 +167,7 @@ impl SendWindow {
         let is_timed = is_probe || self.flights.iter().all(|flight| flight.timing.is_none());
         self.load_bytes = capacity.used;
         if is_timed || capacity.used > before || capacity.has_costly {
-            self.flights.push(Flight {
+            self.flights.push(InFlightBatch {
                 tickets,
                 bytes: capacity.used - before,
                 costly_since: capacity.has_costly.then_some(now),

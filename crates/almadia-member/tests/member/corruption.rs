@@ -4,9 +4,9 @@
 
 use almadia_command::{Command, Compact, Kind, LogIndex, MemberId};
 use almadia_disk::MemDisk;
-use almadia_store::disk::{Keeper, Options};
+use almadia_store::disk::{DiskStore, Options};
 use almadia_test_cluster::{TestCluster, get, put};
-use almadia_wal::{Recovered, Wal};
+use almadia_wal::{RecoveredLog, Wal};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn compact(revision: i64) -> Command {
 /// Changes the state on a member's disk, with correct checksums: as if it had once applied another command than the others.
 fn tamper(world: &TestCluster, id: MemberId) {
     let disk = Arc::new(world.disk(id).clone());
-    let (mut keeper, mut store) = Keeper::open(disk, Options::deterministic()).unwrap();
+    let (mut keeper, mut store) = DiskStore::open(disk, Options::deterministic()).unwrap();
     let (applied, term) = store.publish().applied();
     let outcome = store.apply(LogIndex(applied.0 + 1), term, &put("key-3", "rogue"));
     assert!(outcome.result.is_ok());
@@ -133,11 +133,11 @@ async fn quarantined_member_rejects_client_requests() {
 }
 
 /// Loads a disk as a member would: its log, and the last index in its store.
-fn held(disk: MemDisk) -> (Recovered, LogIndex) {
+fn held(disk: MemDisk) -> (RecoveredLog, LogIndex) {
     let disk = Arc::new(disk);
     let options = almadia_wal::Options::new(Box::new(|| 1), Box::new(|_| {}));
     let log = Wal::open(disk.clone(), options).unwrap().2;
-    let (_, store) = Keeper::open(disk, Options::deterministic()).unwrap();
+    let (_, store) = DiskStore::open(disk, Options::deterministic()).unwrap();
     (log, store.views().load().applied().0)
 }
 
@@ -178,7 +178,7 @@ async fn repair_preserves_log_and_vote() {
                 || (vote.term, vote.member) == (vote_before.term, vote_before.member),
             "{vote:?} after {vote_before:?}, sync {sync}"
         );
-        let reach = |log: &Recovered, applied: LogIndex| log.last.unwrap().index.max(applied);
+        let reach = |log: &RecoveredLog, applied: LogIndex| log.last.unwrap().index.max(applied);
         assert!(
             reach(&log, applied) >= reach(&before.0, before.1),
             "{log:?} and a store up to {applied} after {before:?}, sync {sync}"

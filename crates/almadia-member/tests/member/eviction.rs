@@ -3,7 +3,7 @@
 use almadia_command::{Command, Compact, Kind, MemberId, Put, Range, Revision};
 use almadia_disk::Disk;
 use almadia_member::Member;
-use almadia_store::{Paging, Refusal};
+use almadia_store::{PagingBudget, Refusal};
 use almadia_test_cluster::{TestCluster, TestStorage, delete, put};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,9 @@ use tokio::time::sleep;
 async fn damaged(size: u64) -> (TestCluster, MemberId) {
     let world = TestCluster::new(size);
     for id in world.ids() {
-        world.start_with(id, TestStorage::paged(Paging::eager(1))).await;
+        world
+            .start_with(id, TestStorage::paged(PagingBudget::eager(1)))
+            .await;
     }
     let leader = world.leader().await;
     world.member(leader).propose(put("old", "right")).await.unwrap();
@@ -99,7 +101,9 @@ async fn damaged_deletion(size: u64, damaged_count: usize) -> (TestCluster, Memb
     for id in world.ids() {
         let clock = move || 1_800_000_000_000 + origin.elapsed().as_millis() as u64;
         world.set_wall_clock(id, Arc::new(clock));
-        world.start_with(id, TestStorage::paged(Paging::eager(1))).await;
+        world
+            .start_with(id, TestStorage::paged(PagingBudget::eager(1)))
+            .await;
     }
     let leader = world.member(world.leader().await);
     sleep(Duration::from_secs(10)).await;

@@ -4,7 +4,7 @@ use almadia_command::{
     ClusterVersion, Command, Compact, Compare, CompareTarget, Control, ControlKind, Kind, LeaseGrant,
     MemberId, Operation, OperationKind, Priority, Quota, Range, Txn,
 };
-use almadia_member::{Applied, ClientId, Limits, Member, MemoryBudget, ProposeError, SubmitError};
+use almadia_member::{AppliedCommand, ClientId, Limits, Member, MemoryBudget, ProposeError, SubmitError};
 use almadia_test_cluster::{TestCluster, delete, put};
 use almadia_test_support::TestRng;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ const MIB: u64 = 1024 * 1024;
 const NO_SPACE: Result<(), SubmitError> = Err(SubmitError::Propose(ProposeError::NoSpace));
 
 async fn submit(member: &Member, command: Command, client: ClientId) -> Result<(), SubmitError> {
-    let Applied { outcome, .. } = member.submit(command.into(), client).await?;
+    let AppliedCommand { outcome, .. } = member.submit(command.into(), client).await?;
     outcome.result.unwrap();
     Ok(())
 }

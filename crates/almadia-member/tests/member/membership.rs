@@ -1,8 +1,10 @@
 //! Tests adding, promoting, updating and removing members in in-process clusters.
 
 use almadia_command::MemberId;
-use almadia_member::bootstrap::{Admission, Admittance, Ask};
-use almadia_member::{Changed, ClusterMember, Member, MemberChangeError, MembershipRefusal, MoveLeaderError};
+use almadia_member::bootstrap::{Admission, AdmissionResult, MembershipQuery};
+use almadia_member::{
+    ChangeResult, ClusterMember, Member, MemberChangeError, MembershipRefusal, MoveLeaderError,
+};
 use almadia_test_cluster::{TestCluster, get, put};
 use almadia_test_support::TestRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +17,8 @@ fn url(number: u64) -> Vec<String> {
     vec![format!("http://new-{number}:2380")]
 }
 
-fn ask(instance: MemberId, number: u64) -> Ask {
-    Ask {
+fn ask(instance: MemberId, number: u64) -> MembershipQuery {
+    MembershipQuery {
         member: instance,
         name: format!("new-{number}"),
         peer_urls: url(number),
@@ -40,7 +42,7 @@ fn listed(member: &Member, id: MemberId) -> Option<ClusterMember> {
 }
 
 /// Adds a member, retrying while the members are still connecting to each other.
-pub async fn add(member: &Member, number: u64, is_learner: bool) -> Changed {
+pub async fn add(member: &Member, number: u64, is_learner: bool) -> ChangeResult {
     member.add_member(url(number), is_learner).await.unwrap()
 }
 
@@ -50,7 +52,7 @@ pub async fn join(world: &mut TestCluster, through: &Member, added: MemberId, nu
     let admitted = through.admit(ask(instance, number)).await;
     assert_eq!(
         admitted,
-        Admittance::Given(added),
+        AdmissionResult::Given(added),
         "the address was given this id"
     );
     world.admit(added);
@@ -98,7 +100,7 @@ async fn learner_can_be_added_promoted_and_removed() {
     assert_eq!(again, Err(MembershipRefusal::MemberNotFound.into()));
     let admittance = leader.admit(ask(MemberId(7_000_001), 1)).await;
     assert!(
-        matches!(admittance, Admittance::Waits(_)),
+        matches!(admittance, AdmissionResult::Waits(_)),
         "it does not come back: {admittance:?}"
     );
 }
@@ -310,7 +312,7 @@ impl Churn {
         assert_eq!(before, None, "an id was given twice");
         if starts {
             let instance = MemberId(number + 7_000_000);
-            if through.admit(ask(instance, number)).await == Admittance::Given(added.member) {
+            if through.admit(ask(instance, number)).await == AdmissionResult::Given(added.member) {
                 self.world.admit(added.member);
                 self.world.start(added.member).await;
                 self.up.insert(added.member);

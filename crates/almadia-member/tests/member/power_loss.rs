@@ -7,7 +7,7 @@
 use almadia_command::{Command, Compact, Kind, MemberId, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
 use almadia_member::Member;
-use almadia_store::disk::Keeper;
+use almadia_store::disk::DiskStore;
 use almadia_test_cluster::{TestCluster, get, put};
 use almadia_wal::Wal;
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The acknowledged writes when the disks had made this many syncs.
-struct Acknowledged {
+struct AcknowledgedWrites {
     key: String,
     revision: Revision,
     syncs: BTreeMap<MemberId, usize>,
 }
 
 /// Runs writes, compactions and checkpoints, and records when each write was acknowledged.
-async fn run(world: &TestCluster, writes: usize) -> Vec<Acknowledged> {
+async fn run(world: &TestCluster, writes: usize) -> Vec<AcknowledgedWrites> {
     for id in world.ids() {
         world.disk(id).start_recording();
     }
@@ -40,7 +40,7 @@ async fn run(world: &TestCluster, writes: usize) -> Vec<Acknowledged> {
             .into_iter()
             .map(|id| (id, world.disk(id).recorded_syncs()))
             .collect();
-        acknowledged.push(Acknowledged {
+        acknowledged.push(AcknowledgedWrites {
             key,
             revision: applied.outcome.revision,
             syncs,
@@ -67,7 +67,7 @@ async fn run(world: &TestCluster, writes: usize) -> Vec<Acknowledged> {
     acknowledged
 }
 
-async fn check(world: &TestCluster, expected: &[&Acknowledged], moment: &str) {
+async fn check(world: &TestCluster, expected: &[&AcknowledgedWrites], moment: &str) {
     world.start_all().await;
     let member = world.member(world.leader().await);
     for write in expected {
@@ -162,7 +162,7 @@ async fn snapshot_install_survives_power_loss() {
         let disk: Arc<dyn Disk> = Arc::new(image.clone());
         let options = almadia_wal::Options::new(Box::new(|| 1), Box::new(|_| {}));
         let log_is_empty = Wal::open(disk.clone(), options).unwrap().2.last.is_none();
-        let (_, store) = Keeper::open(disk, almadia_store::disk::Options::deterministic()).unwrap();
+        let (_, store) = DiskStore::open(disk, almadia_store::disk::Options::deterministic()).unwrap();
         let has_state = store.views().load().applied().0.get() > 0;
         with_empty_log += usize::from(log_is_empty && has_state);
         let mut disks: BTreeMap<MemberId, MemDisk> = BTreeMap::from([(new, image)]);

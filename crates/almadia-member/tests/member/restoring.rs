@@ -4,7 +4,7 @@
 
 use almadia_command::{GroupId, MemberId};
 use almadia_disk::{Disk, MemDisk};
-use almadia_identity::restore::{Restored, RestoringError, Wishes, restore};
+use almadia_identity::restore::{MemberRestoreError, RestoreOptions, RestoredMember, restore};
 use almadia_store::disk::Archive;
 use almadia_test_cluster::{TestCluster, get, put};
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ fn digest(bytes: &[u8]) -> u64 {
     })
 }
 
-fn wishes(token: u8, name: &str) -> Wishes<'static> {
+fn wishes(token: u8, name: &str) -> RestoreOptions<'static> {
     let mut life = 100;
-    Wishes {
+    RestoreOptions {
         group: GroupId([token; 16]),
         name: name.to_owned(),
         members: ["a", "b", "c"]
@@ -44,7 +44,7 @@ async fn backup_of(world: &TestCluster, id: MemberId) -> Vec<u8> {
     bytes
 }
 
-fn restored(bytes: &[u8], token: u8, name: &str) -> (MemDisk, Restored) {
+fn restored(bytes: &[u8], token: u8, name: &str) -> (MemDisk, RestoredMember) {
     let disk = MemDisk::new();
     let archive = Archive::open(bytes).unwrap();
     let restored = restore(Arc::new(disk.clone()), archive, wishes(token, name), |_| {}).unwrap();
@@ -66,7 +66,7 @@ async fn backup_is_restored_as_a_new_cluster() {
     let bytes = backup_of(&world, ids[1]).await;
     world.member(ids[0]).propose(put("key-1", "after")).await.unwrap();
 
-    let made: Vec<(MemDisk, Restored)> = ["a", "b", "c"]
+    let made: Vec<(MemDisk, RestoredMember)> = ["a", "b", "c"]
         .iter()
         .map(|name| restored(&bytes, 1, name))
         .collect();
@@ -135,28 +135,28 @@ async fn invalid_restore_is_rejected() {
     let archive = Archive::open(&bytes[..]).unwrap();
     let stranger = restore(Arc::new(MemDisk::new()), archive, wishes(1, "z"), |_| {});
     assert!(
-        matches!(stranger, Err(RestoringError::NotAMember { .. })),
+        matches!(stranger, Err(MemberRestoreError::NotAMember { .. })),
         "{stranger:?}"
     );
 
     let (disk, _) = restored(&bytes, 1, "a");
     let archive = Archive::open(&bytes[..]).unwrap();
     let used = restore(Arc::new(disk), archive, wishes(1, "a"), |_| {});
-    assert!(matches!(used, Err(RestoringError::NotEmpty(_))), "{used:?}");
+    assert!(matches!(used, Err(MemberRestoreError::NotEmpty(_))), "{used:?}");
 
     let disk = MemDisk::new();
     disk.create_dir("member/snap").unwrap();
     disk.create("member/snap/db").unwrap();
     let archive = Archive::open(&bytes[..]).unwrap();
     let etcds = restore(Arc::new(disk), archive, wishes(1, "a"), |_| {});
-    assert!(matches!(etcds, Err(RestoringError::NotEmpty(_))), "{etcds:?}");
+    assert!(matches!(etcds, Err(MemberRestoreError::NotEmpty(_))), "{etcds:?}");
 
     let disk = MemDisk::new();
     // The last byte that is not padding is cut off.
     let content = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     let archive = Archive::open(&bytes[..content]).unwrap();
     let cut = restore(Arc::new(disk.clone()), archive, wishes(1, "a"), |_| {});
-    assert!(matches!(cut, Err(RestoringError::Backup(_))), "{cut:?}");
+    assert!(matches!(cut, Err(MemberRestoreError::Backup(_))), "{cut:?}");
     assert!(
         disk.contents("IDENT").is_none(),
         "nobody starts from half a backup"

@@ -31,7 +31,7 @@ async fn compact(member: &Member) {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Sickness {
+enum DiskFailure {
     FullDisk,
     HungDisk,
     SlowDisk,
@@ -40,7 +40,7 @@ enum Sickness {
 }
 
 /// No put fails while five times the volume is written, and the follower catches up afterwards.
-async fn outlasts(sickness: Sickness) {
+async fn outlasts(sickness: DiskFailure) {
     let (world, sync_time) = (TestCluster::new(3), SyncTime::default());
     let [sick, one, other] = world.ids()[..] else {
         unreachable!()
@@ -55,11 +55,11 @@ async fn outlasts(sickness: Sickness) {
         .await;
     get(&follower, "0").await;
     match sickness {
-        Sickness::FullDisk => world.disk(sick).set_capacity(0),
-        Sickness::HungDisk => sync_time.set(Duration::from_secs(3600)),
-        Sickness::SlowDisk => sync_time.set(Duration::from_secs(4)),
-        Sickness::Paused => world.silence(sick, true),
-        Sickness::SlowSnapshot => {
+        DiskFailure::FullDisk => world.disk(sick).set_capacity(0),
+        DiskFailure::HungDisk => sync_time.set(Duration::from_secs(3600)),
+        DiskFailure::SlowDisk => sync_time.set(Duration::from_secs(4)),
+        DiskFailure::Paused => world.silence(sick, true),
+        DiskFailure::SlowSnapshot => {
             world.isolate(sick, true);
             drop_log(&leader).await;
             world.slow_down(Lane::Snapshot, Duration::from_secs(20));
@@ -85,27 +85,27 @@ async fn outlasts(sickness: Sickness) {
 
 #[tokio::test(start_paused = true)]
 async fn puts_continue_with_full_follower_disk() {
-    outlasts(Sickness::FullDisk).await;
+    outlasts(DiskFailure::FullDisk).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn puts_continue_with_hung_follower_disk() {
-    outlasts(Sickness::HungDisk).await;
+    outlasts(DiskFailure::HungDisk).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn puts_continue_with_slow_follower_disk() {
-    outlasts(Sickness::SlowDisk).await;
+    outlasts(DiskFailure::SlowDisk).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn puts_continue_during_slow_snapshot_transfer() {
-    outlasts(Sickness::SlowSnapshot).await;
+    outlasts(DiskFailure::SlowSnapshot).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn puts_continue_with_paused_follower() {
-    outlasts(Sickness::Paused).await;
+    outlasts(DiskFailure::Paused).await;
 }
 
 #[tokio::test(start_paused = true)]

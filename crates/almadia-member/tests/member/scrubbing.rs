@@ -5,7 +5,7 @@
 
 use almadia_command::MemberId;
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::disk::{Keeper, KeeperError, Options};
+use almadia_store::disk::{DiskStore, Options, StorageError};
 use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn rot(disk: &MemDisk, name: &str) {
 /// Returns the number of corruptions that a start on this disk would find.
 fn damages(disk: &MemDisk) -> usize {
     let disk: Arc<dyn Disk> = Arc::new(disk.copy());
-    let (keeper, _) = Keeper::open(disk, Options::deterministic()).unwrap();
+    let (keeper, _) = DiskStore::open(disk, Options::deterministic()).unwrap();
     keeper.damages().len()
 }
 
@@ -68,7 +68,7 @@ async fn bit_rot_is_repaired_online() {
     assert!(before.len() >= 2, "{before:?}");
     let rotten = before.first().unwrap().clone();
     rot(disk, &rotten);
-    let start = Keeper::open(Arc::new(disk.copy()), Options::deterministic());
+    let start = DiskStore::open(Arc::new(disk.copy()), Options::deterministic());
     assert!(start.is_err(), "a start would have met it");
 
     let rounds = u64::try_from(before.len()).unwrap() + 3;
@@ -113,10 +113,10 @@ async fn startup_fails_without_an_intact_manifest() {
     let oldest = segments(disk).first().unwrap().clone();
     world.crash(victim).await;
     rot(disk, &oldest);
-    let opened = Keeper::open(Arc::new(disk.copy()), Options::deterministic());
+    let opened = DiskStore::open(Arc::new(disk.copy()), Options::deterministic());
     match opened.map(|_| ()) {
-        Err(KeeperError::NothingValid(damages)) => {
-            let told = KeeperError::NothingValid(damages).to_string();
+        Err(StorageError::NothingValid(damages)) => {
+            let told = StorageError::NothingValid(damages).to_string();
             assert!(told.contains(&oldest), "{told}");
         }
         other => panic!("{other:?}"),

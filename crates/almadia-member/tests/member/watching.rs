@@ -2,7 +2,7 @@
 
 use almadia_command::{Compact, Kind, LogIndex, MemberId, Revision};
 use almadia_member::Member;
-use almadia_store::watch::{KeyRange, Told, Watch, Watches};
+use almadia_store::watch::{KeyRange, Watch, WatchNotification, Watches};
 use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Follower {
         let reading = async {
             while self.compacted.is_none() && self.told.last().is_none_or(|(last, _)| *last < revision) {
                 match self.watches.next().await.expect("the member is up") {
-                    Told::Events { events, .. } => {
+                    WatchNotification::Events { events, .. } => {
                         for event in events.iter() {
                             let position = (event.record.mod_revision().0, event.record.sub());
                             assert!(
@@ -45,8 +45,8 @@ impl Follower {
                             assert_eq!(event.prev.is_none(), is_creation, "{event:?}");
                         }
                     }
-                    Told::Compacted { compacted, .. } => self.compacted = Some(compacted.0),
-                    Told::Reached { .. } => unreachable!("nobody asked"),
+                    WatchNotification::Compacted { compacted, .. } => self.compacted = Some(compacted.0),
+                    WatchNotification::Reached { .. } => unreachable!("nobody asked"),
                 }
             }
         };
@@ -189,7 +189,7 @@ async fn watch_from_future_revision_skips_earlier_events() {
     for (watches, slot) in &mut watching {
         watches.ask_progress(Some(*slot));
         let told = tokio::time::timeout(Duration::from_secs(60), watches.next()).await;
-        let Some(Told::Events { events, .. }) = told.expect("it comes") else {
+        let Some(WatchNotification::Events { events, .. }) = told.expect("it comes") else {
             panic!("events come first");
         };
         assert_eq!(events[0].record.mod_revision(), Revision(40));

@@ -1,8 +1,8 @@
 //! Performs TLS handshakes on the listening side, and explains failures in one line.
 
-use super::certificate::Facts;
-use super::pem::Named;
-use super::reload::{Changing, Contents, Reloadable};
+use super::certificate::CertificateInfo;
+use super::pem::ConfiguredFile;
+use super::reload::{Contents, Refresh, Reloadable};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::trust::{self, Rules};
 use super::validity::Validity;
@@ -34,11 +34,11 @@ pub struct Acceptor {
 
 /// A connection after its handshake.
 #[derive(Debug)]
-pub struct Handshaken<IO> {
+pub struct AcceptedStream<IO> {
     /// The decrypted stream.
     pub stream: Box<TlsStream<IO>>,
     /// The verified client certificate, if one was requested.
-    pub certificate: Option<Facts>,
+    pub certificate: Option<CertificateInfo>,
 }
 
 /// Why a handshake failed.
@@ -99,7 +99,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// [`HandshakeFailure`]; the connection is closed then. It has no time limit of its own.
-    pub async fn accept<IO>(&self, io: IO) -> Result<Handshaken<IO>, HandshakeFailure>
+    pub async fn accept<IO>(&self, io: IO) -> Result<AcceptedStream<IO>, HandshakeFailure>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
@@ -121,17 +121,17 @@ impl Acceptor {
             .1
             .peer_certificates()
             .and_then(|chain| chain.first());
-        let certificate = shown.map(Facts::read).transpose();
+        let certificate = shown.map(CertificateInfo::read).transpose();
         let certificate = certificate
             .map_err(|reason| HandshakeFailure::Refused(format!("invalid client certificate: {reason}")))?;
-        Ok(Handshaken {
+        Ok(AcceptedStream {
             stream: Box::new(stream),
             certificate,
         })
     }
 
     /// The user of a certificate, if certificates identify users.
-    pub fn user(&self, certificate: &Facts) -> Option<String> {
+    pub fn user(&self, certificate: &CertificateInfo) -> Option<String> {
         let counts = self.files.requires_client_certificate;
         certificate.common_name.clone().filter(|_| counts)
     }
@@ -145,7 +145,11 @@ impl Acceptor {
     ///
     /// # Errors
     /// The reason, if it may not.
-    pub async fn check_origin(&self, certificate: &Facts, address: IpAddr) -> Result<(), HandshakeFailure> {
+    pub async fn check_origin(
+        &self,
+        certificate: &CertificateInfo,
+        address: IpAddr,
+    ) -> Result<(), HandshakeFailure> {
         if self.files.skips_origin {
             return Ok(());
         }
@@ -155,14 +159,14 @@ impl Acceptor {
     }
 }
 
-impl Changing for Acceptor {
+impl Refresh for Acceptor {
     fn look(&self) {
         self.live.look();
     }
 }
 
 /// The files of a listener.
-fn sources(files: &TlsFiles) -> Vec<Named> {
+fn sources(files: &TlsFiles) -> Vec<ConfiguredFile> {
     let asks = files.asks_for_certificate();
     // As in etcd: a listener that asks for certificates without naming CAs trusts those of this machine.
     let trusted = files.trusted_ca.clone().or_else(connector::system_bundle);
@@ -173,7 +177,7 @@ fn sources(files: &TlsFiles) -> Vec<Named> {
         ("crl-file", files.revoked.clone().filter(|_| asks)),
     ];
     all.into_iter()
-        .filter_map(|(name, path)| Some(Named::new(files.flag(name), &path?)))
+        .filter_map(|(name, path)| Some(ConfiguredFile::new(files.flag(name), &path?)))
         .collect()
 }
 

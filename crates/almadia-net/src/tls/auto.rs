@@ -2,9 +2,9 @@
 //!
 //! The certificate provides encryption, but authenticates the member only to parties that already have a copy.
 
-use super::certificate::{Facts, now};
-use super::issue::{self, Issued, Purpose, Wish};
-use super::pem::Named;
+use super::certificate::{CertificateInfo, now};
+use super::issue::{self, CertificateParams, IssuedCertificate, Purpose};
+use super::pem::ConfiguredFile;
 use super::settings::{Scope, TlsError, TlsFiles, TlsSettings};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -38,14 +38,14 @@ pub(super) fn complete(
     let directory = directory(files, data_dir);
     let (certificate, key) = (directory.join(CERTIFICATE), directory.join("key.pem"));
     if !is_good(&certificate, &key, hosts) {
-        let wish = Wish {
+        let wish = CertificateParams {
             name: "almadia auto-tls".to_owned(),
             hosts: hosts.to_vec(),
             purpose: Purpose::Peer,
             validity: YEAR * settings.self_signed_years,
         };
         make_directory(&directory)?;
-        let Issued {
+        let IssuedCertificate {
             certificate: certificate_text,
             key: key_text,
         } = issue::unsigned(&wish)?;
@@ -88,12 +88,12 @@ fn directory(files: &TlsFiles, data_dir: &Path) -> PathBuf {
 
 /// Returns true if the existing certificate covers all `hosts` and is not about to expire.
 fn is_good(certificate: &Path, key: &Path, hosts: &[String]) -> bool {
-    let named = Named::new("", certificate);
+    let named = ConfiguredFile::new("", certificate);
     let facts = named
         .read()
         .and_then(|bytes| named.certificates(&bytes))
         .ok()
-        .and_then(|chain| Facts::read(&chain[0]).ok());
+        .and_then(|chain| CertificateInfo::read(&chain[0]).ok());
     let Some(facts) = facts.filter(|_| key.exists()) else {
         return false;
     };

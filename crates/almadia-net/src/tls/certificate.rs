@@ -2,7 +2,7 @@
 //!
 //! Signatures are verified elsewhere.
 
-use super::pem::Named;
+use super::pem::ConfiguredFile;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::Path;
@@ -13,9 +13,12 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
 
+#[doc(hidden)]
+pub use self::CertificateInfo as Facts;
+
 /// The fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertificateInfo {
     /// The subject, as text.
     pub subject: String,
     /// The common name; etcd takes it as the user's name.
@@ -38,7 +41,7 @@ pub struct Facts {
     pub usages: Vec<&'static str>,
 }
 
-impl Facts {
+impl CertificateInfo {
     /// Parses a certificate without panicking.
     ///
     /// # Errors
@@ -100,11 +103,11 @@ impl Facts {
 ///
 /// # Errors
 /// Returns an error message if the file has no readable certificate.
-pub fn read_chain(path: &Path) -> Result<Vec<Facts>, String> {
-    let named = Named::new("", path);
+pub fn read_chain(path: &Path) -> Result<Vec<CertificateInfo>, String> {
+    let named = ConfiguredFile::new("", path);
     let chain = named.read().and_then(|bytes| named.certificates(&bytes));
     let chain = chain.map_err(|error| error.reason)?;
-    chain.iter().map(Facts::read).collect()
+    chain.iter().map(CertificateInfo::read).collect()
 }
 
 /// The current time in seconds since 1970.

@@ -5,10 +5,10 @@
 //! reject all three. rustls verifies signatures and x509-parser parses certificates; this module only builds and
 //! validates the path.
 
-use super::certificate::Facts;
+use super::certificate::CertificateInfo;
 use super::names::{self, Constraints};
 use super::revocation::Revocations;
-use super::signature::{self, Bad};
+use super::signature::{self, SignatureError};
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{CertificateError, DistinguishedName, Error, OtherError};
@@ -60,14 +60,14 @@ impl From<Reason> for Error {
 /// The trust anchors and their revocation lists.
 #[derive(Debug)]
 pub(super) struct Authorities {
-    trusted: Vec<Trusted>,
+    trusted: Vec<TrustedCertificate>,
     revoked: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 /// A trusted certificate; it is parsed again when its name is needed.
 #[derive(Debug)]
-struct Trusted {
+struct TrustedCertificate {
     subject: Vec<u8>,
     certificate: CertificateDer<'static>,
 }
@@ -81,7 +81,7 @@ impl Authorities {
     ) -> Self {
         let trusted = certificates.into_iter().filter_map(|certificate| {
             let subject = Link::read(&certificate).ok()?.subject().to_vec();
-            Some(Trusted { subject, certificate })
+            Some(TrustedCertificate { subject, certificate })
         });
         Self {
             trusted: trusted.collect(),
@@ -113,7 +113,7 @@ impl Authorities {
         shown.check_key()?;
         let others: Vec<Link<'_>> = others.iter().filter_map(|other| Link::read(other).ok()).collect();
         let issuers: Vec<&[u8]> = others.iter().chain([&shown]).map(Link::issuer).collect();
-        let near = |trusted: &&Trusted| issuers.contains(&trusted.subject.as_slice());
+        let near = |trusted: &&TrustedCertificate| issuers.contains(&trusted.subject.as_slice());
         let roots = self.trusted.iter().filter(near);
         let roots: Vec<Link<'_>> = roots
             .filter_map(|trusted| Link::read(&trusted.certificate).ok())
@@ -150,7 +150,7 @@ pub(super) fn verify_host(certificate: &CertificateDer<'_>, host: &ServerName<'_
     if names::is_for(&link.read, host) {
         return Ok(());
     }
-    let facts = Facts::read(certificate);
+    let facts = CertificateInfo::read(certificate);
     Err(Error::InvalidCertificate(
         CertificateError::NotValidForNameContext {
             expected: host.to_owned(),
@@ -386,13 +386,13 @@ impl<'a> Link<'a> {
     }
 
     /// Returns the error for an invalid signature by `parent`.
-    fn unsigned(&self, parent: &Link<'_>, bad: Bad) -> Error {
+    fn unsigned(&self, parent: &Link<'_>, bad: SignatureError) -> Error {
         match bad {
-            Bad::Algorithm => self.refused(
+            SignatureError::Algorithm => self.refused(
                 "uses an insecure or unsupported signature algorithm, such as SHA-1; reissue it with SHA-256",
             ),
             // Else it was another CA with the same name, perhaps a predecessor.
-            Bad::Forged => parent
+            SignatureError::Forged => parent
                 .check_key()
                 .err()
                 .unwrap_or(Error::InvalidCertificate(CertificateError::UnknownIssuer)),

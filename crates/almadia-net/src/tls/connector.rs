@@ -2,11 +2,11 @@
 //!
 //! A server is trusted if it presents a certificate from a trusted CA for the dialed host. Errors include advice.
 
-use super::pem::Named;
-use super::reload::{Changing, Contents, Reloadable};
+use super::pem::ConfiguredFile;
+use super::reload::{Contents, Refresh, Reloadable};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::suites;
-use super::trust::{self, Anybody, Rules};
+use super::trust::{self, NoVerifier, Rules};
 use super::validity::Validity;
 use std::io;
 use std::net::IpAddr;
@@ -83,22 +83,22 @@ impl Connector {
         let flags = Flags {
             shown: shown.map(|(certificate, _, key, _)| (files.flag(certificate), files.flag(key))),
             trusted: match &trusted {
-                _ if files.is_automatic => Believed::Anybody,
-                Some(_) => Believed::File(files.flag("trusted-ca-file")),
-                None => Believed::Nobody,
+                _ if files.is_automatic => TrustSource::Anybody,
+                Some(_) => TrustSource::File(files.flag("trusted-ca-file")),
+                None => TrustSource::Nobody,
             },
             revoked: files.revoked.as_ref().map(|_| files.flag("crl-file")),
         };
-        let mut sources: Vec<Named> = Vec::new();
+        let mut sources: Vec<ConfiguredFile> = Vec::new();
         if let Some((certificate, path, key, key_path)) = shown {
-            sources.push(Named::new(files.flag(certificate), path));
-            sources.push(Named::new(files.flag(key), key_path));
+            sources.push(ConfiguredFile::new(files.flag(certificate), path));
+            sources.push(ConfiguredFile::new(files.flag(key), key_path));
         }
-        if let (Believed::File(flag), Some(path)) = (&flags.trusted, &trusted) {
-            sources.push(Named::new(flag.clone(), path));
+        if let (TrustSource::File(flag), Some(path)) = (&flags.trusted, &trusted) {
+            sources.push(ConfiguredFile::new(flag.clone(), path));
         }
         let revoked = flags.revoked.iter().zip(&files.revoked);
-        sources.extend(revoked.map(|(flag, path)| Named::new(flag.clone(), path)));
+        sources.extend(revoked.map(|(flag, path)| ConfiguredFile::new(flag.clone(), path)));
         let live = Reloadable::open(sources, move |contents| {
             client_config(&flags, &settings, &rules, contents)
         })?;
@@ -126,7 +126,10 @@ impl Connector {
             (None, None) => (None, Vec::new()),
             (Some(certificate), Some(key)) => (
                 Some(("--cert".to_owned(), "--key".to_owned())),
-                vec![Named::new("--cert", certificate), Named::new("--key", key)],
+                vec![
+                    ConfiguredFile::new("--cert", certificate),
+                    ConfiguredFile::new("--key", key),
+                ],
             ),
             _ => {
                 return Err(TlsError::Settings(
@@ -143,10 +146,10 @@ impl Connector {
             })?),
             Trust::Anybody => None,
         };
-        sources.extend(bundle.as_ref().map(|path| Named::new("--cacert", path)));
+        sources.extend(bundle.as_ref().map(|path| ConfiguredFile::new("--cacert", path)));
         let flags = Flags {
             shown,
-            trusted: bundle.map_or(Believed::Anybody, |_| Believed::File("--cacert".to_owned())),
+            trusted: bundle.map_or(TrustSource::Anybody, |_| TrustSource::File("--cacert".to_owned())),
             revoked: None,
         };
         let live = Reloadable::open(sources, move |contents| {
@@ -192,7 +195,7 @@ impl Connector {
     }
 }
 
-impl Changing for Connector {
+impl Refresh for Connector {
     fn look(&self) {
         self.live.look();
     }
@@ -211,12 +214,12 @@ pub fn server_name(host: &str) -> Result<ServerName<'static>, NotConnected> {
 /// The flags that name the files.
 struct Flags {
     shown: Option<(String, String)>,
-    trusted: Believed,
+    trusted: TrustSource,
     revoked: Option<String>,
 }
 
 /// The source of the trusted CAs.
-enum Believed {
+enum TrustSource {
     /// The CAs in the file that the given flag names.
     File(String),
     /// No CA, because the system has no bundle.
@@ -236,13 +239,15 @@ fn client_config(
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&suites::versions(settings))?;
     let verifier: Arc<dyn ServerCertVerifier> = match &flags.trusted {
-        Believed::File(flag) => {
+        TrustSource::File(flag) => {
             let file = contents.get(flag);
             let authorities = trust::authorities(file, get(&flags.revoked), &provider)?;
             trust::server_verifier(authorities, rules.clone())
         }
-        Believed::Nobody => trust::server_verifier(trust::authorities(None, None, &provider)?, rules.clone()),
-        Believed::Anybody => Arc::new(Anybody(provider.signature_verification_algorithms)),
+        TrustSource::Nobody => {
+            trust::server_verifier(trust::authorities(None, None, &provider)?, rules.clone())
+        }
+        TrustSource::Anybody => Arc::new(NoVerifier(provider.signature_verification_algorithms)),
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let shown = flags
@@ -259,8 +264,8 @@ fn client_config(
     // A connection lives long; each new one shows and checks the certificates that are valid now.
     config.resumption = Resumption::disabled();
     let trusted = match &flags.trusted {
-        Believed::File(flag) => contents.get(flag),
-        Believed::Nobody | Believed::Anybody => None,
+        TrustSource::File(flag) => contents.get(flag),
+        TrustSource::Nobody | TrustSource::Anybody => None,
     };
     Ok((
         config,

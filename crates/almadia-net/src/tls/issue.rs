@@ -5,15 +5,17 @@
 use super::certificate::now;
 use almadia_pem::Label;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
-    SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateRevocationListParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
 };
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+
+#[doc(hidden)]
+pub use self::{CertificateParams as Wish, IssuedCertificate as Issued};
 
 /// The tolerated clock skew of other machines.
 const CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
@@ -34,7 +36,7 @@ pub enum Purpose {
 
 /// The parameters of a certificate to issue.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct CertificateParams {
     /// The common name.
     pub name: String,
     /// The DNS names and IP addresses that the certificate is valid for.
@@ -47,7 +49,7 @@ pub struct Wish {
 
 /// A certificate and its key, in PEM.
 #[derive(Clone)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The PEM-encoded certificate.
     pub certificate: String,
     /// The PEM-encoded private key.
@@ -55,9 +57,9 @@ pub struct Issued {
 }
 
 /// Implemented manually to keep the key out of logs.
-impl std::fmt::Debug for Issued {
+impl std::fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Issued")
+        f.debug_struct("IssuedCertificate")
             .field("certificate", &self.certificate)
             .finish_non_exhaustive()
     }
@@ -97,7 +99,7 @@ pub enum IssueError {
 ///
 /// # Errors
 /// [`IssueError`].
-pub fn authority(name: &str, validity: Duration) -> Result<Issued, IssueError> {
+pub fn authority(name: &str, validity: Duration) -> Result<IssuedCertificate, IssueError> {
     let mut params = parameters(name, &[], validity)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -108,7 +110,10 @@ pub fn authority(name: &str, validity: Duration) -> Result<Issued, IssueError> {
 ///
 /// # Errors
 /// [`IssueError`].
-pub fn signed(wish: &Wish, authority: &Issued) -> Result<Issued, IssueError> {
+pub fn signed(
+    wish: &CertificateParams,
+    authority: &IssuedCertificate,
+) -> Result<IssuedCertificate, IssueError> {
     let error = |cause| make_error(&wish.name, cause);
     let issuer = issuer(authority)?;
     let mut params = parameters(&wish.name, &wish.hosts, wish.validity)?;
@@ -116,7 +121,7 @@ pub fn signed(wish: &Wish, authority: &Issued) -> Result<Issued, IssueError> {
     set_purpose(&mut params, wish.purpose);
     let key = KeyPair::generate().map_err(error)?;
     let certificate = params.signed_by(&key, &issuer).map_err(error)?;
-    Ok(Issued {
+    Ok(IssuedCertificate {
         certificate: certificate.pem(),
         key: key.serialize_pem(),
     })
@@ -126,7 +131,7 @@ pub fn signed(wish: &Wish, authority: &Issued) -> Result<Issued, IssueError> {
 ///
 /// # Errors
 /// [`IssueError`].
-pub fn unsigned(wish: &Wish) -> Result<Issued, IssueError> {
+pub fn unsigned(wish: &CertificateParams) -> Result<IssuedCertificate, IssueError> {
     let mut params = parameters(&wish.name, &wish.hosts, wish.validity)?;
     set_purpose(&mut params, wish.purpose);
     self_signed(&wish.name, &params)
@@ -137,7 +142,7 @@ pub fn unsigned(wish: &Wish) -> Result<Issued, IssueError> {
 /// # Errors
 /// [`IssueError`].
 pub fn revocations(
-    authority: &Issued,
+    authority: &IssuedCertificate,
     serials: &[Vec<u8>],
     validity: Duration,
 ) -> Result<String, IssueError> {
@@ -194,17 +199,17 @@ pub fn save(path: &Path, text: &str, is_secret: bool, replace: bool) -> Result<(
     almadia_disk::sync_parent(path).map_err(error)
 }
 
-fn self_signed(name: &str, params: &CertificateParams) -> Result<Issued, IssueError> {
+fn self_signed(name: &str, params: &rcgen::CertificateParams) -> Result<IssuedCertificate, IssueError> {
     let error = |cause| make_error(name, cause);
     let key = KeyPair::generate().map_err(error)?;
     let certificate = params.self_signed(&key).map_err(error)?;
-    Ok(Issued {
+    Ok(IssuedCertificate {
         certificate: certificate.pem(),
         key: key.serialize_pem(),
     })
 }
 
-fn issuer(authority: &Issued) -> Result<Issuer<'static, KeyPair>, IssueError> {
+fn issuer(authority: &IssuedCertificate) -> Result<Issuer<'static, KeyPair>, IssueError> {
     let error = |cause| make_error("a certificate with this CA", cause);
     // Not with rcgen's parser: its errors may repeat a line of the key.
     let first = |text: &str, is_wanted: fn(Label) -> bool| {
@@ -220,8 +225,12 @@ fn issuer(authority: &Issued) -> Result<Issuer<'static, KeyPair>, IssueError> {
     Issuer::from_ca_cert_der(&certificate.into(), key).map_err(error)
 }
 
-fn parameters(name: &str, hosts: &[String], validity: Duration) -> Result<CertificateParams, IssueError> {
-    let mut params = CertificateParams::new(hosts).map_err(|cause| make_error(name, cause))?;
+fn parameters(
+    name: &str,
+    hosts: &[String],
+    validity: Duration,
+) -> Result<rcgen::CertificateParams, IssueError> {
+    let mut params = rcgen::CertificateParams::new(hosts).map_err(|cause| make_error(name, cause))?;
     let mut subject = DistinguishedName::new();
     subject.push(DnType::CommonName, name);
     params.distinguished_name = subject;
@@ -230,7 +239,7 @@ fn parameters(name: &str, hosts: &[String], validity: Duration) -> Result<Certif
     Ok(params)
 }
 
-fn set_purpose(params: &mut CertificateParams, purpose: Purpose) {
+fn set_purpose(params: &mut rcgen::CertificateParams, purpose: Purpose) {
     use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = match purpose {
@@ -241,13 +250,13 @@ fn set_purpose(params: &mut CertificateParams, purpose: Purpose) {
 }
 
 /// Returns parameters with only the validity period set, starting slightly in the past.
-fn dated(validity: Duration) -> Result<CertificateParams, IssueError> {
+fn dated(validity: Duration) -> Result<rcgen::CertificateParams, IssueError> {
     if validity < Duration::from_secs(3600) || validity > VALIDITY_MAX {
         return Err(IssueError::Validity);
     }
     let now = Duration::from_secs(now().unsigned_abs());
     let first_second = date_time_ymd(1970, 1, 1);
-    let mut params = CertificateParams::default();
+    let mut params = rcgen::CertificateParams::default();
     params.not_before = first_second + now.saturating_sub(CLOCK_SKEW);
     params.not_after = first_second + now + validity;
     Ok(params)

@@ -25,7 +25,7 @@ pub mod testing;
 mod trust;
 mod validity;
 
-pub use acceptor::{Acceptor, HandshakeFailure, Handshaken};
+pub use acceptor::{AcceptedStream, Acceptor, HandshakeFailure};
 pub use connector::{ClientFiles, Connector, NotConnected, Trust, server_name, wording};
 pub use pem::FileError;
 pub use settings::{Scope, TlsError, TlsFiles, TlsSettings};
@@ -49,7 +49,7 @@ pub struct Certificates {
     pub peers: Option<Arc<Acceptor>>,
     /// The connector for `https://` peer URLs.
     pub dialer: Option<Arc<Connector>>,
-    _watching: reload::Watching,
+    _watching: reload::ReloadWatcher,
 }
 
 impl Certificates {
@@ -86,7 +86,7 @@ impl Certificates {
                 Acceptor::open(files, tls, &[])?.expecting(cluster_hosts),
             ));
         }
-        let mut watching = reload::Watching::default();
+        let mut watching = reload::ReloadWatcher::default();
         for changing in clients.iter().chain(&peers) {
             watching.watch(changing.clone());
         }

@@ -3,7 +3,7 @@
 //! Only the format is checked. Any input yields either the requested data or a one-line error that names the file and
 //! its problem.
 
-use super::certificate::Facts;
+use super::certificate::CertificateInfo;
 use almadia_pem::{Label, Part};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A configured file path and the flag that set it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named {
+pub struct ConfiguredFile {
     /// The flag as typed, with its dashes.
     pub flag: String,
     /// The path of the file.
@@ -36,7 +36,7 @@ pub struct FileError {
     pub reason: String,
 }
 
-impl Named {
+impl ConfiguredFile {
     /// A file with its flag.
     pub fn new(flag: impl Into<String>, path: &Path) -> Self {
         Self {
@@ -90,7 +90,7 @@ impl Named {
             .enumerate()
             .map(|(at, part)| {
                 let certificate = certificate(part);
-                Facts::read(&certificate).map_err(|reason| {
+                CertificateInfo::read(&certificate).map_err(|reason| {
                     self.error(format!(
                         "cannot parse certificate {} in the file: {reason}",
                         at + 1

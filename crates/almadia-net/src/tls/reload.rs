@@ -5,7 +5,7 @@
 
 use super::TlsError;
 use super::certificate::now;
-use super::pem::{FileError, Named};
+use super::pem::{ConfiguredFile, FileError};
 use super::validity::Validity;
 use arc_swap::ArcSwap;
 use std::fmt;
@@ -23,16 +23,16 @@ const TIMES_TELL_AFTER: Duration = Duration::from_secs(2);
 
 /// A value that is built from files.
 pub(super) struct Reloadable<T> {
-    files: Vec<Named>,
-    make: Make<T>,
+    files: Vec<ConfiguredFile>,
+    make: BuildFn<T>,
     current: ArcSwap<T>,
-    seen: Mutex<Seen<T>>,
+    seen: Mutex<LoadedState<T>>,
 }
 
-type Make<T> = Box<dyn Fn(&Contents) -> Result<(T, Validity), TlsError> + Send + Sync>;
+type BuildFn<T> = Box<dyn Fn(&Contents) -> Result<(T, Validity), TlsError> + Send + Sync>;
 
 /// The state of the files at the last check.
-struct Seen<T> {
+struct LoadedState<T> {
     /// The file metadata, or `None` while the timestamps are too recent to be reliable.
     stamps: Option<Vec<Stamp>>,
     contents: Result<Contents, FileError>,
@@ -50,16 +50,16 @@ struct Stamp(Option<(i128, i128, u64, u64)>);
 
 /// The bytes of all files, in their order.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Contents(Vec<(Named, Vec<u8>)>);
+pub(super) struct Contents(Vec<(ConfiguredFile, Vec<u8>)>);
 
 impl Contents {
-    fn read(files: &[Named]) -> Result<Self, FileError> {
+    fn read(files: &[ConfiguredFile]) -> Result<Self, FileError> {
         let each = files.iter().map(|named| Ok((named.clone(), named.read()?)));
         each.collect::<Result<_, _>>().map(Self)
     }
 
     /// The file of a flag.
-    pub(super) fn get(&self, flag: &str) -> Option<(&Named, &[u8])> {
+    pub(super) fn get(&self, flag: &str) -> Option<(&ConfiguredFile, &[u8])> {
         let found = self.0.iter().find(|(named, _)| named.flag == flag);
         found.map(|(named, bytes)| (named, bytes.as_slice()))
     }
@@ -74,7 +74,7 @@ impl<T> fmt::Debug for Reloadable<T> {
 }
 
 /// A value that may need to be rebuilt.
-pub(super) trait Changing: Send + Sync + 'static {
+pub(super) trait Refresh: Send + Sync + 'static {
     /// Checks for changes, and reloads the value if the new files are valid.
     fn look(&self);
 }
@@ -82,7 +82,7 @@ pub(super) trait Changing: Send + Sync + 'static {
 impl<T> Reloadable<T> {
     /// Reads the files and builds the first value, whatever the dates of its certificates.
     pub(super) fn open(
-        files: Vec<Named>,
+        files: Vec<ConfiguredFile>,
         make: impl Fn(&Contents) -> Result<(T, Validity), TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         let stamps = stamps(&files);
@@ -92,7 +92,7 @@ impl<T> Reloadable<T> {
             files,
             make: Box::new(make),
             current: ArcSwap::from_pointee(first),
-            seen: Mutex::new(Seen {
+            seen: Mutex::new(LoadedState {
                 stamps,
                 contents: Ok(contents),
                 validity,
@@ -149,7 +149,7 @@ impl<T> Reloadable<T> {
     }
 
     /// Builds a value if the files have changed since the last check.
-    fn rebuild(&self, seen: &mut Seen<T>) -> Option<Result<(T, Validity), TlsError>> {
+    fn rebuild(&self, seen: &mut LoadedState<T>) -> Option<Result<(T, Validity), TlsError>> {
         let stamps = stamps(&self.files);
         if stamps.is_some() && stamps == seen.stamps {
             return None;
@@ -166,7 +166,7 @@ impl<T> Reloadable<T> {
         })
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen<T>> {
+    fn seen(&self) -> MutexGuard<'_, LoadedState<T>> {
         self.seen
             .lock()
             .expect("no task panics while reading certificates")
@@ -183,7 +183,7 @@ impl<T> Reloadable<T> {
 }
 
 /// The stamps of all files; `None` while they are not reliable yet.
-fn stamps(files: &[Named]) -> Option<Vec<Stamp>> {
+fn stamps(files: &[ConfiguredFile]) -> Option<Vec<Stamp>> {
     let now = SystemTime::now();
     let mut stamps = Vec::with_capacity(files.len());
     for named in files {
@@ -211,13 +211,13 @@ fn stamps(files: &[Named]) -> Option<Vec<Stamp>> {
 
 /// Checks the watched values each second, until it is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Watching {
+pub(super) struct ReloadWatcher {
     tasks: JoinSet<()>,
 }
 
-impl Watching {
+impl ReloadWatcher {
     /// Adds a value to the watch list.
-    pub(super) fn watch(&mut self, changing: Arc<impl Changing>) {
+    pub(super) fn watch(&mut self, changing: Arc<impl Refresh>) {
         self.tasks.spawn(async move {
             let mut interval = tokio::time::interval(LOOK_EVERY);
             interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -242,7 +242,7 @@ mod tests {
             let text = String::from_utf8(bytes.to_vec()).map_err(|_| named.error("no text"))?;
             Ok((text, Validity::default()))
         };
-        Reloadable::open(vec![Named::new("--file", path)], make).expect("readable")
+        Reloadable::open(vec![ConfiguredFile::new("--file", path)], make).expect("readable")
     }
 
     /// Valid contents are loaded at the next check, even if a file is written twice within its timestamp resolution.
@@ -282,7 +282,7 @@ mod tests {
                 .unwrap();
         };
         age(100);
-        let named = [Named::new("--file", &path)];
+        let named = [ConfiguredFile::new("--file", &path)];
         let first = stamps(&named);
         assert!(first.is_some());
         assert_eq!(first, stamps(&named));
@@ -310,7 +310,7 @@ mod tests {
             text.into_bytes()
         };
         write(1990, 1991);
-        let live = Reloadable::open(vec![Named::new("--file", &path)], |contents| {
+        let live = Reloadable::open(vec![ConfiguredFile::new("--file", &path)], |contents| {
             let file = contents.get("--file");
             Ok((file.unwrap().1.to_vec(), Validity::read(file, None)?))
         })
@@ -340,9 +340,10 @@ mod tests {
 
     #[test]
     fn error_names_missing_file() {
-        let missing = Reloadable::open(vec![Named::new("--cert-file", Path::new("/no/such"))], |_| {
-            Ok(((), Validity::default()))
-        });
+        let missing = Reloadable::open(
+            vec![ConfiguredFile::new("--cert-file", Path::new("/no/such"))],
+            |_| Ok(((), Validity::default())),
+        );
         assert_eq!(
             missing.unwrap_err().to_string(),
             "--cert-file /no/such: no such file"

@@ -4,7 +4,7 @@
 //! insecure connections. As in etcd, an expired list still applies.
 
 use super::chain::{Link, Reason};
-use super::pem::{FileError, Named};
+use super::pem::{ConfiguredFile, FileError};
 use super::signature;
 use std::collections::HashSet;
 use std::fmt;
@@ -45,7 +45,7 @@ impl fmt::Debug for List {
 impl Revocations {
     /// Parses the revocation lists in a file.
     pub(super) fn read(
-        named: &Named,
+        named: &ConfiguredFile,
         bytes: &[u8],
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, FileError> {

@@ -3,7 +3,7 @@
 //! This is etcd's rule: a certificate without hosts may come from any address; else the peer's address must be one of its addresses, or
 //! belong to one of its names.
 
-use super::certificate::Facts;
+use super::certificate::CertificateInfo;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::net::lookup_host;
@@ -16,7 +16,11 @@ const LOOK_UP_MAX: Duration = Duration::from_secs(2);
 const NAMES_MAX: usize = 32;
 
 /// Checks the peer's address against its certificate. The error describes the mismatch.
-pub(super) async fn check(certificate: &Facts, address: IpAddr, peer_hosts: &[String]) -> Result<(), String> {
+pub(super) async fn check(
+    certificate: &CertificateInfo,
+    address: IpAddr,
+    peer_hosts: &[String],
+) -> Result<(), String> {
     let address = address.to_canonical();
     let (names, addresses) = (&certificate.dns_names, &certificate.addresses);
     if names.is_empty() && addresses.is_empty() || addresses.contains(&address) {
@@ -78,8 +82,8 @@ fn is_name_of(name: &str, host: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn facts(names: &[&str], addresses: &[&str]) -> Facts {
-        Facts {
+    fn facts(names: &[&str], addresses: &[&str]) -> CertificateInfo {
+        CertificateInfo {
             subject: String::new(),
             common_name: None,
             issuer: String::new(),
@@ -93,7 +97,7 @@ mod tests {
         }
     }
 
-    async fn check(certificate: &Facts, address: IpAddr) -> Result<(), String> {
+    async fn check(certificate: &CertificateInfo, address: IpAddr) -> Result<(), String> {
         super::check(certificate, address, &[]).await
     }
 

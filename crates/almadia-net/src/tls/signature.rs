@@ -12,7 +12,7 @@ use x509_parser::prelude::FromDer;
 
 /// The reason why a signature is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Bad {
+pub(super) enum SignatureError {
     /// The signature is from another key, or the data was modified.
     Forged,
     /// An algorithm that is broken (SHA-1, MD5) or unknown here.
@@ -60,18 +60,26 @@ impl<'a> Key<'a> {
 }
 
 /// Checks that a certificate or revocation list was signed with a key (`SubjectPublicKeyInfo`).
-pub(super) fn check(der: &[u8], key: &[u8], algorithms: WebPkiSupportedAlgorithms) -> Result<(), Bad> {
-    let (signed, key) = Signed::read(der).zip(Key::read(key)).ok_or(Bad::Forged)?;
+pub(super) fn check(
+    der: &[u8],
+    key: &[u8],
+    algorithms: WebPkiSupportedAlgorithms,
+) -> Result<(), SignatureError> {
+    let (signed, key) = Signed::read(der)
+        .zip(Key::read(key))
+        .ok_or(SignatureError::Forged)?;
     let is_known = |algorithm: &&&dyn SignatureVerificationAlgorithm| {
         algorithm.signature_alg_id().as_ref() == signed.algorithm
     };
     let mut known = algorithms.all.iter().filter(is_known).peekable();
     if known.peek().is_none() {
-        return Err(Bad::Algorithm);
+        return Err(SignatureError::Algorithm);
     }
-    let fitting = known.find(|algorithm| key.fits(**algorithm)).ok_or(Bad::Forged)?;
+    let fitting = known
+        .find(|algorithm| key.fits(**algorithm))
+        .ok_or(SignatureError::Forged)?;
     let checked = fitting.verify_signature(key.bits, signed.data, signed.signature);
-    checked.map_err(|_| Bad::Forged)
+    checked.map_err(|_| SignatureError::Forged)
 }
 
 /// Returns true if the signature of a revocation list or certificate has a supported algorithm.

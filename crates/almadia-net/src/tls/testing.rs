@@ -1,7 +1,7 @@
 //! Issues certificates in a temporary directory for tests.
 #![allow(clippy::unwrap_used, clippy::new_without_default)]
 
-use super::issue::{self, Issued, Purpose, Wish};
+use super::issue::{self, CertificateParams, IssuedCertificate, Purpose};
 use super::{Scope, TlsFiles, certificate};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use std::time::Duration;
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A test CA with a directory for its files.
-pub struct Office {
+pub struct TestCa {
     pub(super) directory: tempfile::TempDir,
-    pub(super) authority: Issued,
+    pub(super) authority: IssuedCertificate,
 }
 
-impl Office {
+impl TestCa {
     /// Creates the directory and its CA.
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
@@ -39,13 +39,13 @@ impl Office {
     }
 
     /// Makes NAME.crt and NAME.key.
-    pub fn issue(&self, name: &str, hosts: &[&str], purpose: Purpose) -> Issued {
+    pub fn issue(&self, name: &str, hosts: &[&str], purpose: Purpose) -> IssuedCertificate {
         let made = issue::signed(&wish(name, hosts, purpose), &self.authority).unwrap();
         self.keep(name, &made);
         made
     }
 
-    pub(super) fn keep(&self, name: &str, made: &Issued) {
+    pub(super) fn keep(&self, name: &str, made: &IssuedCertificate) {
         self.write(&format!("{name}.crt"), &made.certificate);
         self.write(&format!("{name}.key"), &made.key);
     }
@@ -74,7 +74,7 @@ impl Office {
         self.write("ca.crl", &list);
     }
 
-    /// The same as [`Office::mutual`], with the revocation list.
+    /// The same as [`TestCa::mutual`], with the revocation list.
     pub fn mutual_with_revocations(&self, scope: Scope, name: &str) -> TlsFiles {
         TlsFiles {
             revoked: Some(self.path("ca.crl")),
@@ -83,8 +83,8 @@ impl Office {
     }
 }
 
-pub(super) fn wish(name: &str, hosts: &[&str], purpose: Purpose) -> Wish {
-    Wish {
+pub(super) fn wish(name: &str, hosts: &[&str], purpose: Purpose) -> CertificateParams {
+    CertificateParams {
         name: name.to_owned(),
         hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
         purpose,

@@ -1,16 +1,16 @@
 //! Tests handshakes over in-memory pipes, with all kinds of certificates and files.
 
 use super::acceptor::ALPN_CLIENTS;
-use super::issue::{self, Issued, Purpose};
-use super::reload::Changing;
-use super::testing::{DAY, Office, wish};
+use super::issue::{self, IssuedCertificate, Purpose};
+use super::reload::Refresh;
+use super::testing::{DAY, TestCa, wish};
 use super::*;
 use proptest::prelude::*;
 use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_rustls::rustls::ProtocolVersion;
 
-impl Office {
+impl TestCa {
     fn client(&self, name: Option<&str>) -> Connector {
         let path = |end: &str| name.map(|name| self.path(&format!("{name}.{end}")));
         let files = ClientFiles {
@@ -28,13 +28,13 @@ fn open(files: TlsFiles) -> Result<Acceptor, String> {
     Acceptor::open(files, &settings, &ALPN_CLIENTS).map_err(|error| error.to_string())
 }
 
-type Met = (
-    Result<Handshaken<DuplexStream>, HandshakeFailure>,
+type HandshakeResults = (
+    Result<AcceptedStream<DuplexStream>, HandshakeFailure>,
     Result<(), String>,
 );
 
 /// A handshake, and a byte in each direction: with TLS 1.3 the dialing side learns only by reading that it was refused.
-async fn meet(acceptor: &Acceptor, connector: &Connector, host: &str) -> Met {
+async fn meet(acceptor: &Acceptor, connector: &Connector, host: &str) -> HandshakeResults {
     let (here, there) = tokio::io::duplex(64 * 1024);
     let listening = async {
         let mut shaken = acceptor.accept(here).await?;
@@ -58,7 +58,7 @@ async fn meet(acceptor: &Acceptor, connector: &Connector, host: &str) -> Met {
     tokio::join!(listening, dialing)
 }
 
-fn refusal(met: Met) -> String {
+fn refusal(met: HandshakeResults) -> String {
     match met.0 {
         Ok(_) => panic!("let in"),
         Err(failure) => failure.to_string(),
@@ -68,7 +68,7 @@ fn refusal(met: Met) -> String {
 /// The certificate's common name becomes the user.
 #[tokio::test]
 async fn client_with_valid_certificate_is_accepted() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("server", &["localhost", "127.0.0.1"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
     let acceptor = open(office.mutual(Scope::Client, "server")).unwrap();
@@ -93,7 +93,7 @@ async fn client_with_valid_certificate_is_accepted() {
 
 #[tokio::test]
 async fn invalid_client_certificates_are_rejected_with_reason() {
-    let (office, stranger) = (Office::new(), Office::new());
+    let (office, stranger) = (TestCa::new(), TestCa::new());
     office.issue("server", &["localhost"], Purpose::Server);
     for name in ["ann", "bob"] {
         office.issue(name, &[], Purpose::Client);
@@ -127,7 +127,7 @@ async fn invalid_client_certificates_are_rejected_with_reason() {
 
 #[tokio::test]
 async fn allowed_names_and_hosts_are_enforced() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("m0", &["m0.example"], Purpose::Peer);
     office.issue("m1", &["m1.example"], Purpose::Peer);
@@ -152,7 +152,7 @@ async fn allowed_names_and_hosts_are_enforced() {
 
 #[tokio::test]
 async fn server_certificate_must_match_dialed_host() {
-    let (office, stranger) = (Office::new(), Office::new());
+    let (office, stranger) = (TestCa::new(), TestCa::new());
     office.issue("server", &["localhost"], Purpose::Server);
     let files = TlsFiles {
         trusted_ca: None,
@@ -160,7 +160,7 @@ async fn server_certificate_must_match_dialed_host() {
         ..office.mutual(Scope::Client, "server")
     };
     let acceptor = open(files).unwrap();
-    let reason = |met: Met| met.1.unwrap_err();
+    let reason = |met: HandshakeResults| met.1.unwrap_err();
     let wrong_name = reason(meet(&acceptor, &office.client(None), "almadia-0.example").await);
     assert!(
         wrong_name.contains("not valid for almadia-0.example"),
@@ -173,7 +173,7 @@ async fn server_certificate_must_match_dialed_host() {
 /// Plaintext is rejected with a message that Go's clients recognize.
 #[tokio::test]
 async fn tls_1_1_and_plaintext_are_rejected() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("server", &["localhost"], Purpose::Server);
     let acceptor = open(office.mutual(Scope::Client, "server")).unwrap();
     let (here, mut there) = tokio::io::duplex(4096);
@@ -210,7 +210,7 @@ async fn tls_1_1_and_plaintext_are_rejected() {
 /// TLS 1.2 and 1.3 work, unless a setting excludes them.
 #[tokio::test]
 async fn configured_tls_versions_are_enforced() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("server", &["localhost"], Purpose::Peer);
     let files = office.mutual(Scope::Peer, "server");
     let only = |version| TlsSettings {
@@ -238,7 +238,7 @@ async fn configured_tls_versions_are_enforced() {
 /// The certificate, CA and revocation list are reloaded. An invalid file leaves the previous ones in use.
 #[tokio::test]
 async fn changed_files_are_reloaded() {
-    let (office, next) = (Office::new(), Office::new());
+    let (office, next) = (TestCa::new(), TestCa::new());
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
     next.issue("ann", &[], Purpose::Client);
@@ -313,7 +313,7 @@ fn said(complaint: String, parts: &[&str]) {
 /// A start fails with one line that names the file and the remedy.
 #[test]
 fn file_errors_name_the_file_and_the_fix() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("other", &["localhost"], Purpose::Server);
     let good = office.mutual(Scope::Client, "server");
@@ -369,14 +369,14 @@ fn file_errors_name_the_file_and_the_fix() {
 
 #[tokio::test]
 async fn concatenated_revocation_lists_are_all_applied() {
-    let (office, other) = (Office::new(), Office::new());
+    let (office, other) = (TestCa::new(), TestCa::new());
     office.issue("server", &["localhost"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
     office.revoke("ann");
     other.write_revocations(&[]);
-    let text = |office: &Office| std::fs::read_to_string(office.path("ca.crl")).unwrap();
-    let der = |office: &Office| -> Vec<u8> {
-        let named = pem::Named::new("", Path::new("f"));
+    let text = |office: &TestCa| std::fs::read_to_string(office.path("ca.crl")).unwrap();
+    let der = |office: &TestCa| -> Vec<u8> {
+        let named = pem::ConfiguredFile::new("", Path::new("f"));
         named
             .revocations(text(office).as_bytes())
             .unwrap()
@@ -402,11 +402,11 @@ async fn concatenated_revocation_lists_are_all_applied() {
 /// Both sides may present and trust a single CA certificate, as created by `openssl req -x509`.
 #[tokio::test]
 async fn ca_certificate_can_be_used_as_leaf() {
-    let office = Office::new();
+    let office = TestCa::new();
     let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let key = rcgen::KeyPair::generate().unwrap();
-    let made = Issued {
+    let made = IssuedCertificate {
         certificate: params.self_signed(&key).unwrap().pem(),
         key: key.serialize_pem(),
     };
@@ -429,13 +429,13 @@ async fn ca_certificate_can_be_used_as_leaf() {
 }
 
 /// Returns an expired self-signed certificate for localhost.
-fn expired() -> Issued {
+fn expired() -> IssuedCertificate {
     let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.not_before = rcgen::date_time_ymd(1999, 1, 1);
     params.not_after = rcgen::date_time_ymd(2000, 1, 1);
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let key = rcgen::KeyPair::generate().unwrap();
-    Issued {
+    IssuedCertificate {
         certificate: params.self_signed(&key).unwrap().pem(),
         key: key.serialize_pem(),
     }
@@ -444,7 +444,7 @@ fn expired() -> Issued {
 /// A member starts with an expired certificate; the other side rejects it, in both directions.
 #[tokio::test]
 async fn expired_certificate_loads_but_fails_handshakes() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("good", &["localhost"], Purpose::Peer);
     let old = expired();
     office.keep("old", &old);
@@ -475,7 +475,7 @@ async fn expired_certificate_loads_but_fails_handshakes() {
 /// A member starts with an expired CA, which vouches for no certificate.
 #[tokio::test]
 async fn expired_ca_loads_but_is_not_trusted() {
-    let (office, old) = (Office::new(), expired());
+    let (office, old) = (TestCa::new(), expired());
     office.issue("server", &["localhost"], Purpose::Server);
     office.keep(
         "ann",
@@ -493,7 +493,7 @@ async fn expired_ca_loads_but_is_not_trusted() {
 /// A client names its own expired file instead of failing in the handshake.
 #[test]
 fn client_rejects_its_own_expired_files() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.keep("old", &expired());
     for (trusted, shown, flag) in [("old.crt", None, "--cacert "), ("ca.crt", Some("old"), "--cert ")] {
         let files = ClientFiles {
@@ -600,7 +600,7 @@ proptest! {
     /// For any file contents the reader returns certificates, a key, a list, or one line of error.
     #[test]
     fn file_parsers_handle_arbitrary_bytes(bytes in anything()) {
-        let named = pem::Named::new("--cert-file", Path::new("f"));
+        let named = pem::ConfiguredFile::new("--cert-file", Path::new("f"));
         let log_throttle = [
             named.certificates(&bytes).err(),
             named.key(&bytes).err(),
@@ -624,7 +624,7 @@ proptest! {
         };
         let at = at % text.len();
         text.replace_range(at..=at, &to);
-        let named = pem::Named::new("--key-file", Path::new("f"));
+        let named = pem::ConfiguredFile::new("--key-file", Path::new("f"));
         if let Err(error) = named.key(text.as_bytes()) {
             let said = format!("{error} {error:?}");
             let secret = made.lines().nth(1).unwrap();
@@ -637,11 +637,11 @@ proptest! {
     #[test]
     fn modified_certificate_does_not_panic_parser(at in 0usize..1000, to in any::<u8>()) {
         let made = issue::authority("a", DAY).unwrap();
-        let named = pem::Named::new("", Path::new("f"));
+        let named = pem::ConfiguredFile::new("", Path::new("f"));
         let mut der = named.certificates(made.certificate.as_bytes()).unwrap().remove(0).to_vec();
         let at = at % der.len();
         der[at] = to;
-        let _ = certificate::Facts::read(&der.into());
+        let _ = certificate::CertificateInfo::read(&der.into());
     }
 }
 

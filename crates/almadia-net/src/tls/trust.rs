@@ -1,9 +1,9 @@
 //! Builds the local TLS identity and the verifiers for remote certificates.
 
 use super::TlsError;
-use super::certificate::Facts;
+use super::certificate::CertificateInfo;
 use super::chain::{self, Authorities, Role};
-use super::pem::{FileError, Named};
+use super::pem::{ConfiguredFile, FileError};
 use super::revocation::Revocations;
 use super::settings::TlsFiles;
 use super::signature;
@@ -21,8 +21,8 @@ use tokio_rustls::rustls::{
 
 /// Reads a certificate and its key, which must belong together.
 pub(super) fn identity(
-    certificate: (&Named, &[u8]),
-    key: (&Named, &[u8]),
+    certificate: (&ConfiguredFile, &[u8]),
+    key: (&ConfiguredFile, &[u8]),
     provider: &CryptoProvider,
 ) -> Result<Arc<CertifiedKey>, FileError> {
     let chain = certificate.0.certificates(certificate.1)?;
@@ -43,8 +43,8 @@ pub(super) fn identity(
 
 /// The trusted CAs of a bundle (none without one), with their revocations. The verifiers reject expired ones.
 pub(super) fn authorities(
-    bundle: Option<(&Named, &[u8])>,
-    revoked: Option<(&Named, &[u8])>,
+    bundle: Option<(&ConfiguredFile, &[u8])>,
+    revoked: Option<(&ConfiguredFile, &[u8])>,
     provider: &CryptoProvider,
 ) -> Result<Arc<Authorities>, FileError> {
     let algorithms = provider.signature_verification_algorithms;
@@ -101,7 +101,7 @@ impl Rules {
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let refused = || Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
         if !self.names.is_empty() {
-            let facts = Facts::read(certificate)
+            let facts = CertificateInfo::read(certificate)
                 .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
             let is_allowed = |name: &String| self.names.contains(name);
             if !facts.common_name.as_ref().is_some_and(is_allowed) {
@@ -233,9 +233,9 @@ impl ServerCertVerifier for CheckedServer {
 
 /// Trusts every certificate if the other side owns it: for `--insecure-skip-tls-verify` and peers with auto-TLS.
 #[derive(Debug)]
-pub(super) struct Anybody(pub(super) WebPkiSupportedAlgorithms);
+pub(super) struct NoVerifier(pub(super) WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for NoVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -2,21 +2,21 @@
 //!
 //! This only explains: the verifiers check the dates again in every handshake.
 
-use super::certificate::Facts;
-use super::pem::{FileError, Named};
+use super::certificate::CertificateInfo;
+use super::pem::{ConfiguredFile, FileError};
 
 /// The validity periods of the files that one side of a handshake depends on.
 #[derive(Debug, Default)]
 pub(super) struct Validity {
     /// Each file with its certificates. A file is usable while any of them is valid.
-    files: Vec<(Named, Vec<Facts>)>,
+    files: Vec<(ConfiguredFile, Vec<CertificateInfo>)>,
 }
 
 impl Validity {
     /// Reads the validity periods of the leaf certificate and of all certificates in the CA file.
     pub(super) fn read(
-        shown: Option<(&Named, &[u8])>,
-        trusted: Option<(&Named, &[u8])>,
+        shown: Option<(&ConfiguredFile, &[u8])>,
+        trusted: Option<(&ConfiguredFile, &[u8])>,
     ) -> Result<Self, FileError> {
         let mut files = Vec::new();
         for (file, count) in [(shown, 1), (trusted, usize::MAX)] {
@@ -25,7 +25,7 @@ impl Validity {
             let facts = certificates
                 .iter()
                 .take(count)
-                .filter_map(|certificate| Facts::read(certificate).ok());
+                .filter_map(|certificate| CertificateInfo::read(certificate).ok());
             files.push((named.clone(), facts.collect()));
         }
         Ok(Self { files })
@@ -33,7 +33,7 @@ impl Validity {
 
     /// The files that are unusable at `now`, in seconds since 1970.
     pub(super) fn problems(&self, now: i64) -> Vec<FileError> {
-        let problem = |(named, certificates): &(Named, Vec<Facts>)| {
+        let problem = |(named, certificates): &(ConfiguredFile, Vec<CertificateInfo>)| {
             if certificates
                 .iter()
                 .any(|facts| (facts.not_before..=facts.not_after).contains(&now))

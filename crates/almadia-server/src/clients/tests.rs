@@ -4,7 +4,7 @@
 
 use super::*;
 use almadia_net::tls::issue::Purpose;
-use almadia_net::tls::testing::Office;
+use almadia_net::tls::testing::TestCa;
 use almadia_net::tls::{ClientFiles, Connector, Scope, Trust};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -22,7 +22,10 @@ async fn connections_are_bounded() {
         .await
         .unwrap();
     let address = listener.addresses()[0];
-    assert_eq!(listener.urls(Entrance::Clients), [format!("http://{address}")]);
+    assert_eq!(
+        listener.urls(ListenerKind::Clients),
+        [format!("http://{address}")]
+    );
     let mut first = TcpStream::connect(address).await.unwrap();
     let mut served = listener.accept().await;
     assert_eq!(served.peer(), first.local_addr().ok());
@@ -48,7 +51,7 @@ async fn accepts_clients_on_unix_socket() {
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(path.exists(), "the left-over");
     let mut listener = ClientListener::bind(&urls, 9, None).await.unwrap();
-    assert_eq!(listener.urls(Entrance::Clients), urls);
+    assert_eq!(listener.urls(ListenerKind::Clients), urls);
     assert!(listener.addresses().is_empty());
     let mut client = UnixStream::connect(&path).await.unwrap();
     client.write_all(b"hello").await.unwrap();
@@ -81,7 +84,7 @@ async fn tls_url_requires_a_certificate() {
 }
 
 /// Returns a listener that requires certificates from the test CA, and a client that has one.
-async fn secured(office: &Office) -> (ClientListener, Connector) {
+async fn secured(office: &TestCa) -> (ClientListener, Connector) {
     office.issue("server", &["127.0.0.1"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
     let acceptor = Acceptor::for_tests(office.mutual(Scope::Client, "server"));
@@ -101,7 +104,7 @@ async fn secured(office: &Office) -> (ClientListener, Connector) {
 /// TLS works over TCP and Unix sockets, and the certificate's name is the user. An idle client does not delay others.
 #[tokio::test]
 async fn accepts_tls_clients() {
-    let office = Office::new();
+    let office = TestCa::new();
     let (mut listener, connector) = secured(&office).await;
     let address = listener.addresses()[0];
     let _silent = TcpStream::connect(address).await.unwrap();
@@ -130,7 +133,7 @@ async fn accepts_tls_clients() {
 /// A stalled handshake times out and frees its slot. The test runs in virtual time.
 #[tokio::test(start_paused = true)]
 async fn stalled_handshake_times_out() {
-    let office = Office::new();
+    let office = TestCa::new();
     let (listener, _) = secured(&office).await;
     let mut silent = TcpStream::connect(listener.addresses()[0]).await.unwrap();
     let began = tokio::time::Instant::now();
@@ -144,26 +147,26 @@ async fn stalled_handshake_times_out() {
 async fn listener_kinds_have_separate_limits() {
     let url = ["http://127.0.0.1:0".to_owned()];
     let mut listener = ClientListener::bind(&url, 1, None).await.unwrap();
-    listener.open(Entrance::Metrics, &url, 1, None).await.unwrap();
+    listener.open(ListenerKind::Metrics, &url, 1, None).await.unwrap();
     let addresses = listener.addresses().to_vec();
     let _client = TcpStream::connect(addresses[0]).await.unwrap();
     let served = listener.accept().await;
-    assert_eq!(served.entrance(), Entrance::Clients);
+    assert_eq!(served.entrance(), ListenerKind::Clients);
     let _waits = TcpStream::connect(addresses[0]).await.unwrap();
     let _supervisor = TcpStream::connect(addresses[1]).await.unwrap();
-    assert_eq!(listener.accept().await.entrance(), Entrance::Metrics);
+    assert_eq!(listener.accept().await.entrance(), ListenerKind::Metrics);
     assert_eq!(
-        listener.urls(Entrance::Metrics),
+        listener.urls(ListenerKind::Metrics),
         [format!("http://{}", addresses[1])]
     );
-    assert!(listener.urls(Entrance::Http).is_empty());
+    assert!(listener.urls(ListenerKind::Http).is_empty());
 }
 
 /// One address with both schemes: a client that begins a TLS handshake gets one, any other is served without TLS, and a silent
 /// client delays no other.
 #[tokio::test]
 async fn one_port_serves_both_tls_and_plaintext() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("server", &["127.0.0.1"], Purpose::Server);
     office.issue("ann", &[], Purpose::Client);
     let acceptor = Arc::new(Acceptor::for_tests(office.mutual(Scope::Client, "server")));
@@ -176,7 +179,7 @@ async fn one_port_serves_both_tls_and_plaintext() {
         format!("unixs://{}", path.display()),
     ];
     let mut listener = ClientListener::bind(&urls, 9, Some(acceptor)).await.unwrap();
-    assert_eq!(listener.urls(Entrance::Clients), urls);
+    assert_eq!(listener.urls(ListenerKind::Clients), urls);
     let files = ClientFiles {
         trust: Trust::File(office.path("ca.crt")),
         certificate: Some(office.path("ann.crt")),

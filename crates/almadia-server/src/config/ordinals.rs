@@ -1,14 +1,14 @@
 //! Configures member naming and the target size source of a self-managed cluster.
 
 use almadia_member::bootstrap::InitialPeer;
-use almadia_member::naming::{MEMBERS_MAX, Naming};
+use almadia_member::naming::{MEMBERS_MAX, MemberNamePattern};
 use std::path::PathBuf;
 
 /// The settings with which members find each other by ordinal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ordinals {
     /// The pattern of member names and peer URLs.
-    pub naming: Naming,
+    pub naming: MemberNamePattern,
     /// This member's ordinal.
     pub own: u32,
     /// `--cluster-size`: the number of bootstrap members.
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     fn ordinals(own: u32, size: u32, wished: TargetSizeSource) -> Ordinals {
-        let naming = Naming::new("a-0", "http://a-%d.a:2380").unwrap();
+        let naming = MemberNamePattern::new("a-0", "http://a-%d.a:2380").unwrap();
         Ordinals {
             naming,
             own,

@@ -5,7 +5,7 @@
 
 use super::{ConfigError, ServerConfig};
 use almadia_net::tls::{CLIENT_CERTIFICATE_FLAGS, PEER_CERTIFICATE_FLAGS, TlsFiles, TlsSettings};
-use almadia_net::url::{GivenUrl, Url};
+use almadia_net::url::{ConfiguredUrl, Url};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use std::net::IpAddr;
 #[derive(Clone, Debug)]
 pub(crate) struct FlagUrls {
     flag: &'static str,
-    pub(crate) urls: Vec<GivenUrl>,
+    pub(crate) urls: Vec<ConfiguredUrl>,
 }
 
 /// A member's listen and advertise URLs.
@@ -64,7 +64,7 @@ impl OwnUrls {
     /// Whether any client listener uses TLS.
     pub(crate) fn has_tls_for_clients(&self) -> bool {
         let mut urls = self.client_listeners().into_iter().flat_map(|list| &list.urls);
-        urls.any(GivenUrl::is_tls)
+        urls.any(ConfiguredUrl::is_tls)
     }
 
     /// Returns the host names for an auto-TLS client-facing certificate.
@@ -90,7 +90,7 @@ impl OwnUrls {
             (&self.advertise_peer, &tls.peer),
         ] {
             let plain = urls.iter().find(|url| !url.is_tls());
-            if let Some(GivenUrl { text, .. }) = plain.filter(|_| files.is_configured()) {
+            if let Some(ConfiguredUrl { text, .. }) = plain.filter(|_| files.is_configured()) {
                 warnings.push(format!(
                     "--{flag}: {text} is not https, so the TLS settings are ignored for this URL; use https:// to \
                      encrypt and authenticate its connections"
@@ -128,7 +128,7 @@ impl OwnUrls {
 
 impl FlagUrls {
     pub(super) fn parse(flag: &'static str, texts: &[String]) -> Result<Self, ConfigError> {
-        let urls = GivenUrl::parse_all(texts, |url, reason| ConfigError::Url { flag, url, reason })?;
+        let urls = ConfiguredUrl::parse_all(texts, |url, reason| ConfigError::Url { flag, url, reason })?;
         Ok(Self { flag, urls })
     }
 
@@ -165,14 +165,14 @@ impl FlagUrls {
     /// the DNS, which may not know them yet.
     pub(super) fn may_be_same(&self, other: &Self) -> bool {
         let is_name = |url: &Url| url.host != "localhost" && url.host.parse::<IpAddr>().is_err();
-        let fits = |one: &GivenUrl, other: &GivenUrl| match (one.net(), other.net()) {
+        let fits = |one: &ConfiguredUrl, other: &ConfiguredUrl| match (one.net(), other.net()) {
             (Some(one), Some(other)) => {
                 (one.is_tls, one.port) == (other.is_tls, other.port)
                     && (one.host == other.host || is_name(one) || is_name(other))
             }
             _ => one.text == other.text,
         };
-        let covers = |all: &[GivenUrl], some: &[GivenUrl]| {
+        let covers = |all: &[ConfiguredUrl], some: &[ConfiguredUrl]| {
             some.iter().all(|url| all.iter().any(|other| fits(url, other)))
         };
         covers(&self.urls, &other.urls) && covers(&other.urls, &self.urls)
@@ -180,7 +180,7 @@ impl FlagUrls {
 }
 
 /// Returns the distinct hosts of the URLs, plus this machine's names if any host is a wildcard.
-pub(super) fn hosts<'a>(urls: impl IntoIterator<Item = &'a GivenUrl>) -> Vec<String> {
+pub(super) fn hosts<'a>(urls: impl IntoIterator<Item = &'a ConfiguredUrl>) -> Vec<String> {
     let mut hosts = BTreeSet::new();
     for url in urls {
         match url.net() {
@@ -205,7 +205,7 @@ fn loopback_warning(listen: &FlagUrls, advertised: &FlagUrls, others: &str) -> O
     if !listen.urls.iter().all(|url| url.net().is_some_and(is_local)) {
         return None;
     }
-    let mut told = advertised.urls.iter().filter_map(GivenUrl::net);
+    let mut told = advertised.urls.iter().filter_map(ConfiguredUrl::net);
     let outer = told.find(|url| !is_local(url) && !url.is_wildcard())?;
     let everywhere = Url {
         host: "0.0.0.0".to_owned(),

@@ -2,7 +2,7 @@
 //!
 //! Queries use UDP, and fall back to TCP if the response is truncated. Nothing is cached.
 
-use almadia_data_dir::rng::Chance;
+use almadia_data_dir::rng::OsRng;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use std::error::Error;
@@ -128,7 +128,7 @@ impl Resolver {
     }
 
     fn ask(&self, server: SocketAddr, name: &Name<'_>) -> Result<Targets, Box<dyn Error>> {
-        let mut query = Packet::new_query(Chance::open()?.draw() as u16);
+        let mut query = Packet::new_query(OsRng::open()?.draw() as u16);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         query.questions.push(Question::new(
             name.clone(),

@@ -2,7 +2,7 @@
 
 use crate::config::ApiObject;
 use almadia_net::tls::issue::Purpose;
-use almadia_net::tls::testing::Office;
+use almadia_net::tls::testing::TestCa;
 use almadia_net::tls::{Acceptor, Scope, TlsFiles};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -15,7 +15,7 @@ pub(crate) struct Api {
     state: Arc<Mutex<State>>,
     changes: broadcast::Sender<String>,
     address: std::net::SocketAddr,
-    office: Office,
+    office: TestCa,
     _serving: JoinSet<()>,
 }
 
@@ -46,7 +46,7 @@ impl State {
 
 impl Api {
     pub(crate) async fn new() -> Self {
-        let office = Office::new();
+        let office = TestCa::new();
         office.issue("api", &["127.0.0.1"], Purpose::Server);
         let acceptor = Arc::new(Acceptor::for_tests(TlsFiles {
             scope: Scope::Client,

@@ -8,13 +8,13 @@ use tokio::net::TcpStream;
 const V4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 
-async fn bind_hosts(hosts: &[&str], port: u16) -> Result<Vec<Listening>, ListenError> {
+async fn bind_hosts(hosts: &[&str], port: u16) -> Result<Vec<BoundListener>, ListenError> {
     let urls: Vec<String> = hosts.iter().map(|host| format!("http://{host}:{port}")).collect();
     bind(&parse(&urls).unwrap()).await
 }
 
 /// The source address that the listener reports for a connection to `host`.
-async fn source_seen(listener: &Listening, host: IpAddr) -> IpAddr {
+async fn source_seen(listener: &BoundListener, host: IpAddr) -> IpAddr {
     let _client = TcpStream::connect((host, listener.address().unwrap().port()))
         .await
         .unwrap();
@@ -31,7 +31,7 @@ fn has_ipv6() -> bool {
 }
 
 /// Binds the hosts to one port. Another process may take a free port first, so several are tried.
-async fn bind_to_one_port(hosts: &[&str]) -> Vec<Listening> {
+async fn bind_to_one_port(hosts: &[&str]) -> Vec<BoundListener> {
     for _ in 0..20 {
         let port = addresses(&bind_hosts(&["[::]"], 0).await.unwrap())[0].port();
         if let Ok(listeners) = bind_hosts(hosts, port).await {

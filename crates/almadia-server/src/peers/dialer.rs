@@ -7,7 +7,7 @@ mod verify;
 
 use super::duplicates::{DUPLICATE_PREFIX, VerdictReceiver};
 use super::handshake::{HandshakeError, Purpose, RemotePeer};
-use super::pump::Ballast;
+use super::pump::ConnectionResource;
 use super::resolver::{Resolve, SystemResolver};
 use super::reverse::Route;
 use super::socket::{Address, PeerStream};
@@ -15,7 +15,7 @@ use super::{CONNECT_MAX, HANDSHAKE_MAX, LocalPeer, RESOLVE_MAX, handshake, pump}
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::Socket;
 use almadia_command::MemberId;
-use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::hello::Hello;
 use almadia_net::tls::Connector;
@@ -212,9 +212,9 @@ impl PeerDialer {
         peer: MemberId,
         verdict: Option<VerdictReceiver>,
         lane: Lane,
-        ballast: Ballast,
+        ballast: ConnectionResource,
     ) -> Pipe {
-        let cut = pump::CutFrom {
+        let cut = pump::IsolationWatch {
             cuts: self.who.cuts(),
             peer,
             verdict,
@@ -247,7 +247,7 @@ impl PeerDialer {
 }
 
 impl PeerNetwork for PeerDialer {
-    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing {
+    fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture {
         Box::pin(self.clone().connect(to, lane))
     }
 }

@@ -1,6 +1,6 @@
 //! Tests that cloned members are rejected, and moved or restarted ones are not.
 
-use super::tests::{Listening, identity, listen};
+use super::tests::{TestListener, identity, listen};
 use super::*;
 use almadia_consensus::{DialError, Lane, PeerNetwork, Pipe};
 use almadia_member::hello::{FirstFrame, decode};
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 /// Member 1, which verifies the processes that claim to be member 2.
 struct Verifier {
-    one: Listening,
+    one: TestListener,
     registered: watch::Sender<Vec<String>>,
     _task: JoinSet<()>,
 }
@@ -29,7 +29,7 @@ impl Verifier {
     }
 
     /// Starts a process of member 2 at its registered URL.
-    async fn start_registered(&self) -> Listening {
+    async fn start_registered(&self) -> TestListener {
         let two = listen(identity(2, 7)).await;
         self.registered
             .send_replace(vec![format!("http://{}", two.address())]);

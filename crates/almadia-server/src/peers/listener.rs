@@ -4,17 +4,17 @@
 //! aborted.
 
 use super::handshake::{HandshakeError, Purpose, RemotePeer};
-use super::reverse::Offered;
+use super::reverse::OfferedConnection;
 use super::socket::{Address, PeerStream};
 use super::{CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake, pump, socket};
 use crate::handshakes::Handshakes;
-use crate::listen::{self, ListenError, Listening, Speaks};
+use crate::listen::{self, BoundListener, DetectedProtocol, ListenError};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::Socket;
 use almadia_command::MemberId;
 use almadia_consensus::{Lane, Pipe};
 use almadia_net::tls::{Acceptor, HandshakeFailure, PEER_CERTIFICATE_FLAGS};
-use almadia_net::url::GivenUrl;
+use almadia_net::url::ConfiguredUrl;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ use tracing::{debug, info, warn};
 
 /// A pipe that a peer has opened.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedPipe {
     /// The lane that the pipe carries.
     pub lane: Lane,
     /// The peer's member ID.
@@ -38,12 +38,12 @@ pub struct Accepted {
 }
 
 /// Receives accepted pipes; called on the peer runtime, must not block.
-pub type Accept = Arc<dyn Fn(Accepted) + Send + Sync>;
+pub type Accept = Arc<dyn Fn(AcceptedPipe) + Send + Sync>;
 
 /// The sockets for peers, bound but not served yet.
 #[derive(Debug)]
 pub struct PeerListener {
-    listeners: Vec<Listening>,
+    listeners: Vec<BoundListener>,
     tls: Option<Arc<Acceptor>>,
     addresses: Vec<SocketAddr>,
     who: LocalPeer,
@@ -64,13 +64,16 @@ impl PeerListener {
     }
 
     pub(crate) async fn bind_parsed(
-        urls: &[GivenUrl],
+        urls: &[ConfiguredUrl],
         who: LocalPeer,
         tls: Option<Arc<Acceptor>>,
     ) -> Result<Self, ListenError> {
         let listeners = listen::bind(urls).await?;
         // Both cannot share an address: a member's hello can begin like a TLS handshake.
-        if let Some(both) = listeners.iter().find(|one| one.speaks == Speaks::Either) {
+        if let Some(both) = listeners
+            .iter()
+            .find(|one| one.speaks == DetectedProtocol::Either)
+        {
             return Err(ListenError::Bind {
                 url: both.urls().join(","),
                 cause: io::ErrorKind::AddrInUse.into(),
@@ -134,7 +137,7 @@ struct Host {
 }
 
 impl Host {
-    async fn serve(self, listener: Listening) {
+    async fn serve(self, listener: BoundListener) {
         let host = Arc::new(self);
         let mut handshakes = Handshakes::new(HANDSHAKES_MAX);
         loop {
@@ -176,7 +179,7 @@ impl Host {
         };
         stranger.end_as_peer();
         if purpose == Purpose::Offer {
-            let offered = Offered {
+            let offered = OfferedConnection {
                 stream,
                 address: peer,
                 is_secure,
@@ -185,14 +188,14 @@ impl Host {
             return self.who.reverse.keep(theirs.from, offered);
         }
         let lane = theirs.known_lane().expect("the handshake refuses unknown lanes");
-        let cut = pump::CutFrom {
+        let cut = pump::IsolationWatch {
             cuts,
             peer: theirs.from,
             verdict,
         };
         let counted = self.who.traffic().connect(theirs.from);
         let pipe = pump::start(stream, peer, lane, cut, counted, Box::new(connection));
-        (self.accept)(Accepted {
+        (self.accept)(AcceptedPipe {
             lane,
             from: theirs.from,
             name: theirs.from_name,
@@ -201,7 +204,7 @@ impl Host {
     }
 
     /// Performs the TLS handshake, if there is one: the peer needs a trusted certificate, and must come from an address that the
-    /// certificate names. Also returns [`Offered::is_secure`].
+    /// certificate names. Also returns [`OfferedConnection::is_secure`].
     async fn secure(&self, stream: Socket, peer: &Address) -> Result<(PeerStream, bool), HandshakeFailure> {
         let Some(tls) = &self.tls else {
             return Ok((PeerStream::Plain(stream), false));

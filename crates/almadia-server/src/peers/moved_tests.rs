@@ -1,27 +1,27 @@
 //! Tests that moved peers stay reachable without weakening connection security.
 
-use super::tests::{Listening, identity, listen, listen_with};
+use super::tests::{TestListener, identity, listen, listen_with};
 use super::*;
 use almadia_consensus::{Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::bootstrap::InitialPeer;
 use almadia_net::tls::issue::Purpose;
-use almadia_net::tls::testing::Office;
+use almadia_net::tls::testing::TestCa;
 use almadia_net::tls::{Acceptor, Connector, Scope, TlsFiles};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 /// Member 2, which listens nowhere and has dialed member 1.
-struct Moved {
+struct MovedPeer {
     who: LocalPeer,
-    accepted: mpsc::UnboundedReceiver<Accepted>,
+    accepted: mpsc::UnboundedReceiver<AcceptedPipe>,
     _dialed: Pipe,
     offering: JoinSet<()>,
 }
 
-impl Moved {
+impl MovedPeer {
     /// Waits until `one` holds its offer.
-    async fn offering_to(one: &Listening, scheme: &str, files: Option<&TlsFiles>) -> Self {
+    async fn offering_to(one: &TestListener, scheme: &str, files: Option<&TlsFiles>) -> Self {
         let who = LocalPeer::new(&identity(2, 7));
         let tls = files.map(|files| Arc::new(Connector::for_tests(files)));
         let dialer = PeerDialer::new(who.clone()).with_tls(tls);
@@ -58,7 +58,7 @@ fn gone(member: u64, scheme: &str) -> PeerAddress {
 #[tokio::test]
 async fn moved_peer_is_reachable_on_every_lane() {
     let one = listen(identity(1, 7)).await;
-    let mut two = Moved::offering_to(&one, "http", None).await;
+    let mut two = MovedPeer::offering_to(&one, "http", None).await;
     let dialer = PeerDialer::new(one.who.clone());
     for lane in [Lane::Control, Lane::Append, Lane::Forward, Lane::Snapshot] {
         let mut ours = loop {
@@ -88,7 +88,7 @@ async fn moved_peer_is_reachable_on_every_lane() {
 #[tokio::test]
 async fn isolation_applies_to_reverse_connections() {
     let one = listen(identity(1, 7)).await;
-    let two = Moved::offering_to(&one, "http", None).await;
+    let two = MovedPeer::offering_to(&one, "http", None).await;
     let dialer = PeerDialer::new(one.who.clone());
     for who in [&one.who, &two.who] {
         who.cut_off(PeerIsolation::All);
@@ -99,7 +99,7 @@ async fn isolation_applies_to_reverse_connections() {
 
 #[tokio::test]
 async fn https_reverse_connection_requires_verified_peer() {
-    let office = Office::new();
+    let office = TestCa::new();
     for name in ["m1", "m2"] {
         office.issue(name, &["127.0.0.1"], Purpose::Peer);
     }
@@ -114,7 +114,7 @@ async fn https_reverse_connection_requires_verified_peer() {
         let shown = files.is_some().then_some(&moved);
         let tls = files.map(|files| Arc::new(Acceptor::for_tests(files)));
         let one = listen_with(identity(1, 7), scheme, tls).await;
-        let _two = Moved::offering_to(&one, scheme, shown).await;
+        let _two = MovedPeer::offering_to(&one, scheme, shown).await;
         let dialed = PeerDialer::new(one.who.clone()).dial(gone(2, "https"), Lane::Append);
         assert_eq!(dialed.await.is_ok(), is_reached, "{scheme}");
     }
@@ -122,7 +122,7 @@ async fn https_reverse_connection_requires_verified_peer() {
 
 #[tokio::test]
 async fn member_with_tls_offers_no_plain_connection() {
-    let office = Office::new();
+    let office = TestCa::new();
     office.issue("m2", &["127.0.0.1"], Purpose::Peer);
     let tls = Arc::new(Connector::for_tests(&office.mutual(Scope::Peer, "m2")));
     let (one, who) = (listen(identity(1, 7)).await, LocalPeer::new(&identity(2, 7)));

@@ -7,7 +7,7 @@ use super::duplicates::{self, VerdictReceiver};
 use super::frame::{FrameError, FrameReader, put_header};
 use super::socket::{Address, PeerStream};
 use super::{PeerIsolation, STALL_MAX};
-use crate::metrics::Connected;
+use crate::metrics::ConnectionGuard;
 use crate::transport::Socket;
 use almadia_command::MemberId;
 use almadia_consensus::{Lane, PIPE_FRAMES_MAX, Pipe};
@@ -29,16 +29,16 @@ const COPY_BYTES_MAX: usize = 32 * 1024;
 const SNAPSHOT_FRAMES_MAX: usize = 4;
 
 /// A value that lives as long as the connection (the permit of an accepted one).
-pub(super) type Ballast = Box<dyn std::any::Any + Send>;
+pub(super) type ConnectionResource = Box<dyn std::any::Any + Send>;
 
 /// Signals the isolation from the connection's peer, or that the peer is a duplicate.
-pub(super) struct CutFrom {
+pub(super) struct IsolationWatch {
     pub(super) cuts: watch::Receiver<PeerIsolation>,
     pub(super) peer: MemberId,
     pub(super) verdict: Option<VerdictReceiver>,
 }
 
-impl CutFrom {
+impl IsolationWatch {
     /// Returns when the member is isolated from this peer.
     async fn begun(mut self) {
         if self.cuts.wait_for(|cut| cut.is_from(self.peer)).await.is_err() {
@@ -54,9 +54,9 @@ pub(super) fn start(
     stream: PeerStream,
     peer: Address,
     lane: Lane,
-    mut cut: CutFrom,
-    counted: Connected,
-    ballast: Ballast,
+    mut cut: IsolationWatch,
+    counted: ConnectionGuard,
+    ballast: ConnectionResource,
 ) -> Pipe {
     let frames_max = match lane {
         Lane::Snapshot => SNAPSHOT_FRAMES_MAX,
@@ -91,7 +91,7 @@ async fn run(
     stream: PeerStream,
     outgoing: mpsc::Receiver<Bytes>,
     incoming: mpsc::Sender<Bytes>,
-    counted: &Connected,
+    counted: &ConnectionGuard,
 ) -> Result<(), FrameError> {
     match stream {
         PeerStream::Plain(Socket::Tcp(mut stream)) => {
@@ -118,7 +118,7 @@ async fn move_frames(
     write_half: impl AsyncWrite + Unpin,
     outgoing: mpsc::Receiver<Bytes>,
     incoming: mpsc::Sender<Bytes>,
-    counted: &Connected,
+    counted: &ConnectionGuard,
 ) -> Result<(), FrameError> {
     let (wanted, gone) = (incoming.clone(), Notify::new());
     let reading = read_frames(read_half, incoming, counted);
@@ -147,7 +147,7 @@ async fn move_frames(
 async fn read_frames(
     reader: impl AsyncRead + Unpin,
     incoming: mpsc::Sender<Bytes>,
-    counted: &Connected,
+    counted: &ConnectionGuard,
 ) -> Result<(), FrameError> {
     let mut reader = FrameReader::new(reader);
     while let Some(frame) = reader.next().await? {
@@ -162,7 +162,7 @@ async fn write_frames(
     mut writer: impl AsyncWrite + Unpin,
     mut outgoing: mpsc::Receiver<Bytes>,
     gone: &Notify,
-    counted: &Connected,
+    counted: &ConnectionGuard,
 ) -> io::Result<()> {
     let mut frames = Vec::new();
     let mut buffer = Vec::new();

@@ -10,12 +10,12 @@ use std::pin::Pin;
 use tokio::net::lookup_host;
 
 /// The future of a pending name resolution.
-pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+pub type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// Resolves host names.
 pub trait Resolve: Debug + Send + Sync {
     /// Returns all addresses, of IPv4 and IPv6, in the order in which to try them.
-    fn resolve(&self, host: &str, port: u16) -> Resolving;
+    fn resolve(&self, host: &str, port: u16) -> ResolveFuture;
 }
 
 /// The system's resolver.
@@ -23,7 +23,7 @@ pub trait Resolve: Debug + Send + Sync {
 pub struct SystemResolver;
 
 impl Resolve for SystemResolver {
-    fn resolve(&self, host: &str, port: u16) -> Resolving {
+    fn resolve(&self, host: &str, port: u16) -> ResolveFuture {
         let host = host.to_owned();
         Box::pin(async move {
             let hosts_file = || std::fs::read("/etc/hosts").unwrap_or_default();

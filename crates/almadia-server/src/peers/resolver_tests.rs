@@ -23,7 +23,7 @@ impl Records {
 }
 
 impl Resolve for Records {
-    fn resolve(&self, host: &str, port: u16) -> Resolving {
+    fn resolve(&self, host: &str, port: u16) -> ResolveFuture {
         self.asked.lock().unwrap().push(format!("{host}:{port}"));
         let found = self.addresses.lock().unwrap().clone();
         Box::pin(async move { Ok(found) })

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// A connection that a peer has offered, after all checks of an accepted connection.
 #[derive(Debug)]
-pub(super) struct Offered {
+pub(super) struct OfferedConnection {
     pub stream: PeerStream,
     pub address: Address,
     /// Whether the connection can replace an `https://` URL: it uses TLS with a verified certificate, or auto-TLS.
@@ -26,7 +26,7 @@ pub(super) struct Offered {
     pub permit: OwnedSemaphorePermit,
 }
 
-impl Offered {
+impl OfferedConnection {
     /// A peer sends nothing before it gets a hello, so anything that can be read is the connection's end.
     fn is_open(&mut self) -> bool {
         let (mut byte, mut context) = ([0], Context::from_waker(Waker::noop()));
@@ -48,7 +48,7 @@ pub(super) type RouteUse = Arc<()>;
 
 #[derive(Debug)]
 enum Slot {
-    Ready(Offered),
+    Ready(OfferedConnection),
     /// The connection was taken; the peer's next one is expected until then.
     Expected(Instant),
 }
@@ -63,7 +63,7 @@ pub(super) struct ReverseConnections {
 
 impl ReverseConnections {
     /// Keeps a peer's offer in place of its previous one, and forgets the offers of peers that are gone.
-    pub(super) fn keep(&self, peer: MemberId, offered: Offered) {
+    pub(super) fn keep(&self, peer: MemberId, offered: OfferedConnection) {
         let mut slots = self.slots();
         slots.retain(|_, slot| match slot {
             Slot::Ready(offered) => offered.is_open(),
@@ -74,7 +74,7 @@ impl ReverseConnections {
     }
 
     /// Takes the peer's offer. Waits for one only if another dial has just taken the previous one: lanes are dialed at the same time.
-    pub(super) async fn take(&self, peer: MemberId, needs_tls: bool) -> Option<Offered> {
+    pub(super) async fn take(&self, peer: MemberId, needs_tls: bool) -> Option<OfferedConnection> {
         loop {
             let arrived = self.arrived.notified();
             let until = {

@@ -26,14 +26,14 @@ pub(super) fn identity(member: u64, cluster: u64) -> Identity {
 }
 
 /// A listening member. Dropping it stops the listening.
-pub(super) struct Listening {
+pub(super) struct TestListener {
     pub(super) who: LocalPeer,
     address: SocketAddr,
-    pub(super) accepted: mpsc::UnboundedReceiver<Accepted>,
+    pub(super) accepted: mpsc::UnboundedReceiver<AcceptedPipe>,
     _serving: tokio::task::JoinSet<()>,
 }
 
-pub(super) async fn listen(identity: Identity) -> Listening {
+pub(super) async fn listen(identity: Identity) -> TestListener {
     listen_with(identity, "http", None).await
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn listen_with(
     identity: Identity,
     scheme: &str,
     tls: Option<Arc<almadia_net::tls::Acceptor>>,
-) -> Listening {
+) -> TestListener {
     listen_at(&format!("{scheme}://127.0.0.1:0"), identity, tls).await
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn listen_at(
     url: &str,
     identity: Identity,
     tls: Option<Arc<almadia_net::tls::Acceptor>>,
-) -> Listening {
+) -> TestListener {
     let who = LocalPeer::new(&identity);
     let listener = PeerListener::bind(&[url.to_owned()], who.clone(), tls)
         .await
@@ -60,7 +60,7 @@ pub(super) async fn listen_at(
     let (give, accepted) = mpsc::unbounded_channel();
     let mut serving = tokio::task::JoinSet::new();
     serving.spawn(listener.serve(Arc::new(move |pipe| drop(give.send(pipe)))));
-    Listening {
+    TestListener {
         who,
         address,
         accepted,
@@ -68,7 +68,7 @@ pub(super) async fn listen_at(
     }
 }
 
-impl Listening {
+impl TestListener {
     pub(super) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -90,7 +90,7 @@ impl Listening {
 }
 
 /// A connected pair: the pipe that member 1 has dialed, and the one that member 2 has accepted.
-async fn pair() -> (Pipe, Accepted, Listening) {
+async fn pair() -> (Pipe, AcceptedPipe, TestListener) {
     let mut two = listen(identity(2, 7)).await;
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7)));
     let ours = dialer.dial(two.as_peer(2), Lane::Append).await.unwrap();
@@ -460,7 +460,7 @@ async fn connections_of_members_are_bounded() {
     serving.spawn(listener.serve(Arc::new(move |pipe| drop(give.send(pipe)))));
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7)));
     let first = dialer.dial(to.clone(), Lane::Control).await.unwrap();
-    let theirs: Accepted = accepted.recv().await.unwrap();
+    let theirs: AcceptedPipe = accepted.recv().await.unwrap();
     let mut second = dialer.dial(to.clone(), Lane::Append).await.unwrap();
     assert_eq!(second.receive.recv().await, None, "closed");
     assert!(accepted.try_recv().is_err());

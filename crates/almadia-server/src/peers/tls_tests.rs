@@ -1,30 +1,30 @@
 //! Tests the transport with TLS: trust in both directions, frames, invalid connections.
 
-use super::tests::{Listening, identity, listen_with};
+use super::tests::{TestListener, identity, listen_with};
 use super::*;
 use almadia_consensus::{DialError, FRAME_BYTES_MAX, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_net::tls::issue::Purpose;
-use almadia_net::tls::testing::Office;
+use almadia_net::tls::testing::TestCa;
 use almadia_net::tls::{Acceptor, Connector, Scope, TlsFiles};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Returns a test CA with certificates for local members.
-fn office() -> Office {
-    let office = Office::new();
+fn office() -> TestCa {
+    let office = TestCa::new();
     for name in ["m1", "m2"] {
         office.issue(name, &["127.0.0.1", "localhost"], Purpose::Peer);
     }
     office
 }
 
-async fn listening(files: TlsFiles) -> Listening {
+async fn listening(files: TlsFiles) -> TestListener {
     let tls = Acceptor::for_tests(files);
     listen_with(identity(2, 7), "https", Some(Arc::new(tls))).await
 }
 
-async fn dial(two: &Listening, files: &TlsFiles, url: &str) -> Result<Pipe, DialError> {
+async fn dial(two: &TestListener, files: &TlsFiles, url: &str) -> Result<Pipe, DialError> {
     let tls = Connector::for_tests(files);
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7))).with_tls(Some(Arc::new(tls)));
     dialer.dial(two.as_peer_at(2, url), Lane::Append).await

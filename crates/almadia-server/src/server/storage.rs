@@ -2,14 +2,14 @@
 
 use super::ServerError;
 use crate::metrics::{LogTimer, LogTimes};
-use almadia_consensus::KeeperHandle;
+use almadia_consensus::StorageHandle;
 use almadia_data_dir::recorded_wal_dir;
 use almadia_disk::DiskError;
 use almadia_identity::IdentityError;
 use almadia_member::bootstrap::BootstrapError;
 use almadia_member::node::{LogEnd, StorageDriver};
-use almadia_store::Paging;
-use almadia_store::disk::{Keeper, KeeperError};
+use almadia_store::PagingBudget;
+use almadia_store::disk::{DiskStore, StorageError};
 use almadia_wal::{Options, Wal, WalError, WalThread, Writer, spawn_thread};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -18,14 +18,14 @@ use tracing::error;
 
 /// One thread for the log, one for the store.
 pub(super) struct StorageThreads {
-    paging: Arc<Paging>,
+    paging: Arc<PagingBudget>,
     /// How long the log's writes and syncs took.
     pub(super) log_times: LogTimes,
     log: Option<WalThread>,
 }
 
 impl StorageThreads {
-    pub(super) fn new(paging: Arc<Paging>) -> Self {
+    pub(super) fn new(paging: Arc<PagingBudget>) -> Self {
         Self {
             paging,
             log_times: LogTimes::default(),
@@ -46,7 +46,7 @@ impl StorageDriver for StorageThreads {
         almadia_store::disk::Options::default()
     }
 
-    fn paging(&self) -> Option<Arc<Paging>> {
+    fn paging(&self) -> Option<Arc<PagingBudget>> {
         Some(self.paging.clone())
     }
 
@@ -55,8 +55,8 @@ impl StorageDriver for StorageThreads {
         Ok(())
     }
 
-    fn drive_store(&mut self, keeper: Keeper) -> io::Result<KeeperHandle> {
-        KeeperHandle::spawn_thread(keeper)
+    fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
+        StorageHandle::spawn_thread(keeper)
     }
 
     fn log_end(&mut self) -> LogEnd {
@@ -117,7 +117,7 @@ fn disk_error(error: &ServerError) -> Option<&DiskError> {
         ServerError::Disk(error)
         | ServerError::Identity(IdentityError::Disk(error))
         | ServerError::Founding(BootstrapError::Identity(IdentityError::Disk(error)))
-        | ServerError::Store(KeeperError::Disk(error)) => Some(error),
+        | ServerError::Store(StorageError::Disk(error)) => Some(error),
         ServerError::Wal(WalError::Disk(error)) => Some(error),
         _ => None,
     }

@@ -35,16 +35,16 @@ fn configs(directory: &Path, count: usize) -> Vec<ServerConfig> {
 }
 
 /// A server with its own runtimes, like a process. Dropping them stops all its tasks.
-struct House {
+struct ServerFixture {
     server: Server,
     clients: Runtime,
     peers: Runtime,
 }
 
-fn start(config: &ServerConfig) -> Result<House, ServerError> {
+fn start(config: &ServerConfig) -> Result<ServerFixture, ServerError> {
     let (clients, peers) = (runtime("client", 1, None)?, runtime("raft", 1, None)?);
     let server = clients.block_on(Server::start(config, peers.handle()))?;
-    Ok(House {
+    Ok(ServerFixture {
         server,
         clients,
         peers,
@@ -52,7 +52,7 @@ fn start(config: &ServerConfig) -> Result<House, ServerError> {
 }
 
 /// Restarts a stopped server, waiting for its previous threads to release the data directory.
-fn start_again(config: &ServerConfig) -> House {
+fn start_again(config: &ServerConfig) -> ServerFixture {
     for _ in 0..1000 {
         match start(config) {
             Err(ServerError::Disk(_)) => std::thread::sleep(Duration::from_millis(5)),
@@ -62,7 +62,7 @@ fn start_again(config: &ServerConfig) -> House {
     panic!("the directory stays in use");
 }
 
-fn start_all(configs: &[ServerConfig]) -> Vec<House> {
+fn start_all(configs: &[ServerConfig]) -> Vec<ServerFixture> {
     std::thread::scope(|scope| {
         let starting: Vec<_> = configs
             .iter()
@@ -72,13 +72,13 @@ fn start_all(configs: &[ServerConfig]) -> Vec<House> {
     })
 }
 
-fn stop(house: House) {
+fn stop(house: ServerFixture) {
     house.clients.block_on(house.server.shutdown()).unwrap();
     house.peers.shutdown_background();
     house.clients.shutdown_background();
 }
 
-fn put(house: &House, key: &'static str, value: &'static str) {
+fn put(house: &ServerFixture, key: &'static str, value: &'static str) {
     let put = Put {
         key: key.into(),
         value: value.into(),
@@ -88,7 +88,7 @@ fn put(house: &House, key: &'static str, value: &'static str) {
     house.clients.block_on(proposed).unwrap().outcome.result.unwrap();
 }
 
-fn get(house: &House, key: &'static str) -> Option<Vec<u8>> {
+fn get(house: &ServerFixture, key: &'static str) -> Option<Vec<u8>> {
     let member = house.server.member();
     house.clients.block_on(member.read_barrier()).unwrap();
     let range = Range {
@@ -110,7 +110,7 @@ fn three_servers_form_a_cluster() {
         assert_eq!(get(house, "color").as_deref(), Some(&b"red"[..]));
         assert_eq!(house.server.member().status().members.len(), 3);
     }
-    let ids = |houses: &[House]| {
+    let ids = |houses: &[ServerFixture]| {
         houses
             .iter()
             .map(|house| house.server.member().id())

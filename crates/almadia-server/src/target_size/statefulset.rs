@@ -5,7 +5,7 @@
 
 use super::tell_if_new;
 use crate::config::ApiObject as Source;
-use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
+use crate::kubernetes::{ANSWER_MAX, ApiConnection, RbacPermission};
 use almadia_identity::MEMBERS_MAX;
 use almadia_pacing::Backoff;
 use serde_json::Value;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The permission that the pod's account needs.
-const RIGHT: Right = Right {
+const RIGHT: RbacPermission = RbacPermission {
     verbs: "get and watch",
     kind: "StatefulSet",
 };
@@ -61,7 +61,7 @@ pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
 pub(super) async fn get(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), String> {
     let Source { namespace, name, .. } = source;
     let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}");
-    let mut object = Conversation::get(source, RIGHT, &path).await?;
+    let mut object = ApiConnection::get(source, RIGHT, &path).await?;
     let text = timeout(ANSWER_MAX, object.whole()).await;
     let size = size_of(&text.map_err(|_| "the Kubernetes API request timed out".to_owned())??)?;
     tell_if_new(tell, size, &from(source));
@@ -83,7 +83,7 @@ async fn look(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), 
         "/apis/apps/v1/namespaces/{namespace}/statefulsets?watch=true&fieldSelector=metadata.name%3D{name}\
          &timeoutSeconds={WATCH_SECONDS}"
     );
-    let mut events = Conversation::get(source, RIGHT, &path).await?;
+    let mut events = ApiConnection::get(source, RIGHT, &path).await?;
     let heard = timeout(WATCH_MAX, async {
         while let Some(line) = events.line().await? {
             match size_after(&line)? {

@@ -3,16 +3,16 @@
 //! The Secrets must exist, so that a Role can name them: `create` cannot be limited to a name.
 
 use crate::config::ApiObject;
-use crate::kubernetes::{ANSWER_MAX, Conversation, Right};
-use almadia_net::tls::certificate::{Facts, now};
-use almadia_net::tls::issue::{self, IssueError, Issued, Wish};
+use crate::kubernetes::{ANSWER_MAX, ApiConnection, RbacPermission};
+use almadia_net::tls::certificate::{CertificateInfo, now};
+use almadia_net::tls::issue::{self, CertificateParams, IssueError, IssuedCertificate};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const RIGHT: Right = Right {
+const RIGHT: RbacPermission = RbacPermission {
     verbs: "get and patch",
     kind: "Secret",
 };
@@ -24,10 +24,10 @@ const AUTHORITY_VALIDITY: Duration = Duration::from_secs(50 * 365 * 24 * 60 * 60
 ///
 /// # Errors
 /// The reason, in one line.
-pub async fn authority(secret: &ApiObject) -> Result<Issued, String> {
+pub async fn authority(secret: &ApiObject) -> Result<IssuedCertificate, String> {
     let found = get(secret).await?;
     if let (Some(certificate), Some(key)) = (field(&found, "tls.crt"), field(&found, "tls.key")) {
-        return Ok(Issued { certificate, key });
+        return Ok(IssuedCertificate { certificate, key });
     }
     let issued = issue::authority(&secret.name, AUTHORITY_VALIDITY).map_err(|error| error.to_string())?;
     patch(secret, content(&found, &issued, &issued)).await?;
@@ -38,7 +38,11 @@ pub async fn authority(secret: &ApiObject) -> Result<Issued, String> {
 ///
 /// # Errors
 /// The reason, in one line.
-pub async fn renew(secret: &ApiObject, wish: &Wish, authority: &Issued) -> Result<bool, String> {
+pub async fn renew(
+    secret: &ApiObject,
+    wish: &CertificateParams,
+    authority: &IssuedCertificate,
+) -> Result<bool, String> {
     match renewal(&get(secret).await?, wish, authority, now()).map_err(|error| error.to_string())? {
         Some(content) => patch(secret, content).await.map(|()| true),
         None => Ok(false),
@@ -47,7 +51,12 @@ pub async fn renew(secret: &ApiObject, wish: &Wish, authority: &Issued) -> Resul
 
 /// Issues a new certificate, or returns `None` if the current one matches and has a third of the requested validity
 /// left.
-fn renewal(found: &Value, wish: &Wish, authority: &Issued, now: i64) -> Result<Option<Value>, IssueError> {
+fn renewal(
+    found: &Value,
+    wish: &CertificateParams,
+    authority: &IssuedCertificate,
+    now: i64,
+) -> Result<Option<Value>, IssueError> {
     let issued = issue::signed(wish, authority)?;
     let both = field(found, "tls.crt")
         .as_deref()
@@ -61,9 +70,9 @@ fn renewal(found: &Value, wish: &Wish, authority: &Issued, now: i64) -> Result<O
     Ok((!stays).then(|| content(found, &issued, authority)))
 }
 
-fn facts(pem: &str) -> Option<Facts> {
+fn facts(pem: &str) -> Option<CertificateInfo> {
     let first = almadia_pem::read(pem.as_bytes()).ok()?.into_iter().next()?;
-    Facts::read(&first.bytes.into()).ok()
+    CertificateInfo::read(&first.bytes.into()).ok()
 }
 
 fn field(secret: &Value, name: &str) -> Option<String> {
@@ -72,7 +81,7 @@ fn field(secret: &Value, name: &str) -> Option<String> {
 
 /// Builds the Secret's patch with the resource version that was read, so that only one of two concurrent jobs creates
 /// the CA.
-fn content(found: &Value, issued: &Issued, authority: &Issued) -> Value {
+fn content(found: &Value, issued: &IssuedCertificate, authority: &IssuedCertificate) -> Value {
     let encode = |text| BASE64_STANDARD.encode(text);
     json!({
         "metadata": { "resourceVersion": found["metadata"]["resourceVersion"] },
@@ -85,7 +94,7 @@ fn path(secret: &ApiObject) -> String {
 }
 
 async fn get(secret: &ApiObject) -> Result<Value, String> {
-    let mut answer = Conversation::get(secret, RIGHT, &path(secret)).await?;
+    let mut answer = ApiConnection::get(secret, RIGHT, &path(secret)).await?;
     let bytes = timeout(ANSWER_MAX, answer.whole())
         .await
         .map_err(|_| "the Kubernetes API request timed out")??;
@@ -94,7 +103,7 @@ async fn get(secret: &ApiObject) -> Result<Value, String> {
 }
 
 async fn patch(secret: &ApiObject, content: Value) -> Result<(), String> {
-    Conversation::patch(secret, RIGHT, &path(secret), content.to_string())
+    ApiConnection::patch(secret, RIGHT, &path(secret), content.to_string())
         .await
         .map(drop)
 }
@@ -107,7 +116,7 @@ mod tests {
     fn certificate_is_renewed_on_age_or_name_or_ca_change() {
         const DAY: i64 = 86_400;
         let [authority, other] = ["a", "b"].map(|name| issue::authority(name, AUTHORITY_VALIDITY).unwrap());
-        let wish = |hosts: &str| Wish {
+        let wish = |hosts: &str| CertificateParams {
             name: "store".to_owned(),
             hosts: hosts.split(' ').map(str::to_owned).collect(),
             purpose: issue::Purpose::Server,

@@ -8,10 +8,10 @@ use almadia_command::{
 };
 use almadia_disk::{Disk, MemDisk};
 use almadia_identity::{IDENT_FILE, Identity};
-use almadia_member::bootstrap::{Ask, Frame};
+use almadia_member::bootstrap::{Frame, MembershipQuery};
 use almadia_member::hello::{self, Hello};
 use almadia_store::View;
-use almadia_store::disk::{ArchiveSource, Keeper, Options};
+use almadia_store::disk::{ArchiveSource, DiskStore, Options};
 use almadia_wal::{Entry, EntryKind, Wal};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -170,7 +170,7 @@ pub fn hellos() -> Vec<Vec<u8>> {
 }
 
 pub fn founding_frames() -> Vec<Vec<u8>> {
-    let ask = Frame::Ask(Ask {
+    let ask = Frame::Ask(MembershipQuery {
         member: MemberId(1),
         name: "a".into(),
         peer_urls: vec!["http://a:1".into(), "http://b:1".into()],
@@ -219,10 +219,10 @@ pub fn store_options() -> Options {
 }
 
 /// A store with some revisions, on disk as it is after a checkpoint.
-fn checkpointed() -> (MemDisk, Keeper, Arc<View>) {
+fn checkpointed() -> (MemDisk, DiskStore, Arc<View>) {
     let disk = MemDisk::new();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let (mut keeper, mut store) = Keeper::open(shared, store_options()).unwrap();
+    let (mut keeper, mut store) = DiskStore::open(shared, store_options()).unwrap();
     for index in 1..40_u64 {
         let command = put(&format!("key-{}", index % 7), &[index as u8; 60]);
         let _ = store.apply(LogIndex(index), Term(1), &command);

@@ -14,11 +14,11 @@ use almadia_disk::{Disk, DiskFile, MemDisk};
 use almadia_identity::{IDENT_FILE, Identity};
 use almadia_member::bootstrap::Frame;
 use almadia_member::hello;
-use almadia_member::naming::{MEMBERS_MAX, Naming};
+use almadia_member::naming::{MEMBERS_MAX, MemberNamePattern};
 use almadia_server::target_size::{size_after, size_of};
 use almadia_server::url::ClientUrl;
 use almadia_store::View;
-use almadia_store::disk::{Archive, Keeper, Options, SnapshotSink};
+use almadia_store::disk::{Archive, DiskStore, Options, SnapshotSink};
 use almadia_test_support::fuzz;
 use almadia_wal::Wal;
 use bytes::Bytes;
@@ -78,7 +78,7 @@ fn snapshot_stream_is_installed_atomically() {
     let hash = |view: &View| (view.applied(), view.hash_at(view.revision()).unwrap());
     fuzz("snapshot stream", vec![stream], |bytes| {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
-        let (mut keeper, store) = Keeper::open(disk.clone(), corpus::store_options()).unwrap();
+        let (mut keeper, store) = DiskStore::open(disk.clone(), corpus::store_options()).unwrap();
         let mut sink = SnapshotSink::begin(disk.clone(), &header).unwrap();
         for (file, offset, piece) in corpus::pieces(bytes) {
             let _ = sink.write(file, offset, piece);
@@ -90,7 +90,7 @@ fn snapshot_stream_is_installed_atomically() {
             hash(&store.views().load())
         };
         drop(keeper);
-        let (_keeper, store) = Keeper::open(disk, corpus::store_options()).unwrap();
+        let (_keeper, store) = DiskStore::open(disk, corpus::store_options()).unwrap();
         assert_eq!(hash(&store.views().load()), expected);
         taken.is_ok()
     });
@@ -174,7 +174,7 @@ fn accepted_name_pattern_covers_every_ordinal() {
         else {
             return false;
         };
-        let Ok(naming) = Naming::new(name, pattern) else {
+        let Ok(naming) = MemberNamePattern::new(name, pattern) else {
             return false;
         };
         for (ordinal, peer) in (0..).zip(naming.first(MEMBERS_MAX)) {
@@ -205,7 +205,7 @@ fn statefulset_event_parser_does_not_panic() {
 
 /// Returns true if a store opens without falling back to its previous state.
 fn is_taken_whole(disk: MemDisk) -> bool {
-    let opened = Keeper::open(Arc::new(disk), corpus::store_options());
+    let opened = DiskStore::open(Arc::new(disk), corpus::store_options());
     opened.is_ok_and(|(keeper, _)| keeper.damages().is_empty())
 }
 

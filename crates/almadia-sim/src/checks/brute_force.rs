@@ -8,8 +8,8 @@ use super::witness::Witness;
 use crate::history::compare::{CompareResult, TargetUnion};
 use crate::history::request_op::Request::{RequestPut, RequestRange};
 use crate::history::{
-    Answer, Call, DeleteRangeRequest, Event, Outcome, PutRequest, RangeRequest, Refusal, Request, Response,
-    Revision, TxnRequest, comparing, operation, range_of,
+    Call, DeleteRangeRequest, Event, NormalizedResponse, Outcome, PutRequest, RangeRequest, Refusal, Request,
+    Response, Revision, TxnRequest, comparing, operation, range_of,
 };
 use almadia_model::Model;
 use bytes::Bytes;
@@ -17,13 +17,13 @@ use proptest::prelude::*;
 
 /// A small history: its calls and the events of each revision.
 #[derive(Clone, Debug)]
-pub(super) struct Small {
+pub(super) struct SmallHistory {
     pub(super) calls: Vec<Call>,
     pub(super) changes: Vec<Vec<Event>>,
 }
 
 /// Returns whether some order of the calls respects real time and produces exactly the recorded responses and changes.
-pub(super) fn is_linearizable(small: &Small) -> bool {
+pub(super) fn is_linearizable(small: &SmallHistory) -> bool {
     let left = small.calls.iter().filter(|call| match call.outcome {
         Outcome::Done(_) => true,
         Outcome::Unknown => call.request.may_write(),
@@ -34,7 +34,7 @@ pub(super) fn is_linearizable(small: &Small) -> bool {
 }
 
 /// Returns whether the remaining calls have a valid order, starting at revision `newest`.
-fn search(small: &Small, model: &Model, left: &[&Call], newest: Revision) -> bool {
+fn search(small: &SmallHistory, model: &Model, left: &[&Call], newest: Revision) -> bool {
     let needed = left
         .iter()
         .filter(|call| matches!(call.outcome, Outcome::Done(_)));
@@ -119,24 +119,24 @@ fn requests() -> impl Strategy<Value = Request> {
 
 /// The outcome to assign to a generated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum GeneratedOutcome {
     Answered,
     UnknownDone,
     UnknownNotDone,
     Refused,
 }
 
-fn fates() -> impl Strategy<Value = Fate> {
+fn fates() -> impl Strategy<Value = GeneratedOutcome> {
     prop_oneof![
-        6 => Just(Fate::Answered),
-        2 => Just(Fate::UnknownDone),
-        1 => Just(Fate::UnknownNotDone),
-        1 => Just(Fate::Refused),
+        6 => Just(GeneratedOutcome::Answered),
+        2 => Just(GeneratedOutcome::UnknownDone),
+        1 => Just(GeneratedOutcome::UnknownNotDone),
+        1 => Just(GeneratedOutcome::Refused),
     ]
 }
 
 /// Generates histories of up to seven calls, with up to two injected errors.
-pub(super) fn small_histories() -> impl Strategy<Value = Small> {
+pub(super) fn small_histories() -> impl Strategy<Value = SmallHistory> {
     let calls = prop::collection::vec((requests(), fates(), 0..35u64, 0..35u64), 1..8);
     let damages = prop::collection::vec((any::<prop::sample::Index>(), 0..7u8), 0..3);
     (calls, damages).prop_map(|(calls, damages)| {
@@ -150,29 +150,29 @@ pub(super) fn small_histories() -> impl Strategy<Value = Small> {
 }
 
 /// Executes the calls sequentially, 10 us apart. Each call's interval surrounds its execution time.
-fn made(planned: Vec<(Request, Fate, u64, u64)>) -> Small {
-    let mut small = Small {
+fn made(planned: Vec<(Request, GeneratedOutcome, u64, u64)>) -> SmallHistory {
+    let mut small = SmallHistory {
         calls: vec![],
         changes: vec![],
     };
     for (number, (request, fate, before, after)) in planned.into_iter().enumerate() {
         let moment = 100 + 10 * number as u64;
         let mut outcome = match fate {
-            Fate::Refused => Outcome::Refused(Refusal::Other("full".into())),
+            GeneratedOutcome::Refused => Outcome::Refused(Refusal::Other("full".into())),
             _ => Outcome::Unknown,
         };
         let newest = 1 + small.changes.len() as Revision;
         let is_future = matches!(&request, Request::Range(range) if range.revision > newest);
         if is_future {
             outcome = Outcome::Refused(Refusal::FutureRevision);
-        } else if matches!(fate, Fate::Answered | Fate::UnknownDone) {
+        } else if matches!(fate, GeneratedOutcome::Answered | GeneratedOutcome::UnknownDone) {
             let model = model_of(&Witness::of(small.changes.clone()));
             let effect = execute(&request, &model, newest);
             if !effect.events.is_empty() {
                 small.changes.push(effect.events);
             }
-            if fate == Fate::Answered {
-                outcome = Outcome::Done(Answer {
+            if fate == GeneratedOutcome::Answered {
+                outcome = Outcome::Done(NormalizedResponse {
                     revision: 1 + small.changes.len() as Revision,
                     response: effect.response.unwrap(),
                 });
@@ -190,7 +190,7 @@ fn made(planned: Vec<(Request, Fate, u64, u64)>) -> Small {
     small
 }
 
-fn damage(small: &mut Small, place: usize, kind: u8) {
+fn damage(small: &mut SmallHistory, place: usize, kind: u8) {
     let call = &mut small.calls[place];
     match (kind, &mut call.outcome) {
         (0, Outcome::Done(answer)) => answer.revision += 1,

@@ -4,7 +4,7 @@
 //! linearizability check covers the contents of responses.
 
 use super::linear::Order;
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{Call, History, Outcome, Refusal, Request, Revision};
 
 /// Checks compactions, reads at a revision, and watchers that were cancelled.
@@ -20,14 +20,14 @@ pub(super) fn check(history: &History, order: &Order, findings: &mut Findings) {
             _ => None,
         };
         if let Some(trouble) = trouble {
-            findings.add(Promise::Compaction, || format!("{call:?}: {trouble}"));
+            findings.add(Invariant::Compaction, || format!("{call:?}: {trouble}"));
         }
     }
     for watch in &history.watches {
         for received in &watch.responses {
             let compacted = received.response.compact_revision;
             if compacted > 0 && !compactions.was_asked(compacted, received.at_us) {
-                findings.add(Promise::Compaction, || {
+                findings.add(Invariant::Compaction, || {
                     format!(
                         "watcher {} was cancelled for compaction {compacted}, which no client asked for",
                         watch.id
@@ -38,7 +38,7 @@ pub(super) fn check(history: &History, order: &Order, findings: &mut Findings) {
     }
 }
 
-struct Asked {
+struct CompactionRequest {
     revision: Revision,
     invoked_us: u64,
     /// Time of the acknowledgement, if any.
@@ -48,7 +48,7 @@ struct Asked {
 /// Compactions that may have taken effect, sorted by time, with running maxima.
 struct Compactions {
     /// Sorted by invocation time. `highest_asked` holds the running maximum revision.
-    asked: Vec<Asked>,
+    asked: Vec<CompactionRequest>,
     highest_asked: Vec<Revision>,
     /// Response time and running maximum revision, sorted by response time.
     done: Vec<(u64, Revision)>,
@@ -56,7 +56,7 @@ struct Compactions {
 
 impl Compactions {
     fn of(history: &History) -> Compactions {
-        let mut asked: Vec<Asked> = Vec::new();
+        let mut asked: Vec<CompactionRequest> = Vec::new();
         for call in &history.calls {
             let Request::Compact(compact) = &call.request else {
                 continue;
@@ -66,7 +66,7 @@ impl Compactions {
                 Outcome::Done(_) => Some(call.returned_us),
                 Outcome::Unknown => None,
             };
-            asked.push(Asked {
+            asked.push(CompactionRequest {
                 revision: compact.revision,
                 invoked_us: call.invoked_us,
                 done_us,

@@ -4,7 +4,7 @@
 //! the rest of the response.
 
 use super::witness::Witness;
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{EventExt, History, Outcome, Request, Response, Revision};
 use almadia_model::covers;
 
@@ -15,7 +15,7 @@ pub(super) fn check(history: &History, witness: &Witness, findings: &mut Finding
             continue;
         };
         if !is_there(&call.request, &answer.response, answer.revision, witness) {
-            findings.add(Promise::Durable, || {
+            findings.add(Invariant::Durable, || {
                 let told = witness.at(answer.revision);
                 format!(
                     "{call:?} was acknowledged, but revision {} is {told:?}",

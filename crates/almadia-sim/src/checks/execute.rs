@@ -7,7 +7,7 @@ use crate::history::{
 };
 use almadia_command::OperationKind;
 use almadia_etcd::translate;
-use almadia_model::{Answer, KeyValue as Known, Model};
+use almadia_model::{KeyValue as Known, Model, ModelResponse};
 use bytes::Bytes;
 
 /// The result of executing a request.
@@ -96,27 +96,27 @@ fn events(changes: Vec<Known>) -> Vec<Event> {
     changes.into_iter().map(event).collect()
 }
 
-fn response(answer: Answer) -> response_op::Response {
+fn response(answer: ModelResponse) -> response_op::Response {
     use response_op::Response::{ResponseDeleteRange, ResponsePut, ResponseRange, ResponseTxn};
     let key_values = |known: Vec<Known>| known.into_iter().map(key_value).collect();
     let header = None;
     match answer {
-        Answer::Put { prev_kv } => ResponsePut(PutResponse {
+        ModelResponse::Put { prev_kv } => ResponsePut(PutResponse {
             header,
             prev_kv: prev_kv.map(key_value),
         }),
-        Answer::Range { kvs, count, more } => ResponseRange(RangeResponse {
+        ModelResponse::Range { kvs, count, more } => ResponseRange(RangeResponse {
             header,
             kvs: key_values(kvs),
             more,
             count,
         }),
-        Answer::DeleteRange { deleted, prev_kvs } => ResponseDeleteRange(DeleteRangeResponse {
+        ModelResponse::DeleteRange { deleted, prev_kvs } => ResponseDeleteRange(DeleteRangeResponse {
             header,
             deleted,
             prev_kvs: key_values(prev_kvs),
         }),
-        Answer::Txn { succeeded, responses } => {
+        ModelResponse::Txn { succeeded, responses } => {
             let responses = responses.into_iter().map(|(_, answer)| ResponseOp {
                 response: Some(response(answer)),
             });

@@ -6,7 +6,7 @@
 use super::execute::{execute, lock_key};
 use super::linear::Timeline;
 use super::witness::Witness;
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{
     DeleteRangeRequest, Event, EventExt, History, Lease, LeaseRevokeRequest, Outcome, PutRequest, Request,
     Revision,
@@ -27,14 +27,14 @@ pub(super) enum Writer {
 }
 
 /// A candidate write, which a call may have performed at most once.
-struct Chance {
+struct CandidateWrite {
     call: usize,
-    deed: Deed,
+    deed: WriteEffect,
     invoked_us: u64,
     until_us: u64,
 }
 
-enum Deed {
+enum WriteEffect {
     /// Executes the request itself.
     Whole,
     /// Creates the key that queues for a lock.
@@ -52,8 +52,8 @@ pub(super) fn rest(
     writers: &mut BTreeMap<Revision, Writer>,
     findings: &mut Findings,
 ) {
-    let chances = Chances::of(history);
-    let mut wanting: Vec<Wanting> = Vec::new();
+    let chances = CandidateIndex::of(history);
+    let mut wanting: Vec<UnexplainedRevision> = Vec::new();
     for (revision, events) in witness.iter() {
         if writers.contains_key(&revision) {
             continue;
@@ -65,12 +65,12 @@ pub(super) fn rest(
             }
             // Either a call or the expiry may be the cause, so nothing is inferred.
             Some(_) => {}
-            None => wanting.push(Wanting { revision, fitting }),
+            None => wanting.push(UnexplainedRevision { revision, fitting }),
         }
     }
     for (wanting, chance) in wanting.iter().zip(matching(&wanting, chances.all.len())) {
         let Some(chance) = chance else {
-            findings.add(Promise::Linear, || {
+            findings.add(Invariant::Linear, || {
                 let events = witness.at(wanting.revision);
                 format!("no call explains revision {}: {events:?}", wanting.revision)
             });
@@ -79,7 +79,7 @@ pub(super) fn rest(
         let chance = &chances.all[chance];
         let is_answered = matches!(history.calls[chance.call].outcome, Outcome::Done(_));
         let writer = match chance.deed {
-            Deed::Whole if !is_answered => Writer::Call(chance.call),
+            WriteEffect::Whole if !is_answered => Writer::Call(chance.call),
             _ => Writer::Within(chance.call),
         };
         writers.insert(wanting.revision, writer);
@@ -87,14 +87,14 @@ pub(super) fn rest(
 }
 
 /// A revision without a known cause.
-struct Wanting {
+struct UnexplainedRevision {
     revision: Revision,
     /// Candidates that could explain the revision, earliest first.
     fitting: Vec<usize>,
 }
 
 /// Returns the candidate matched to each revision.
-fn matching(wanting: &[Wanting], chances: usize) -> Vec<Option<usize>> {
+fn matching(wanting: &[UnexplainedRevision], chances: usize) -> Vec<Option<usize>> {
     // For each candidate, the index of the revision that it explains.
     let mut taken = vec![None; chances];
     for place in 0..wanting.len() {
@@ -132,17 +132,17 @@ fn matching(wanting: &[Wanting], chances: usize) -> Vec<Option<usize>> {
 }
 
 /// All candidate writes, indexed by the keys and leases that they may affect.
-struct Chances {
-    all: Vec<Chance>,
+struct CandidateIndex {
+    all: Vec<CandidateWrite>,
     by_key: BTreeMap<Bytes, Vec<usize>>,
     by_lease: BTreeMap<Lease, Vec<usize>>,
     /// Deletes of ranges, alone or in transactions.
     wide: Vec<usize>,
 }
 
-impl Chances {
-    fn of(history: &History) -> Chances {
-        let mut chances = Chances {
+impl CandidateIndex {
+    fn of(history: &History) -> CandidateIndex {
+        let mut chances = CandidateIndex {
             all: Vec::new(),
             by_key: BTreeMap::new(),
             by_lease: BTreeMap::new(),
@@ -176,7 +176,7 @@ impl Chances {
             Outcome::Refused(_) | Outcome::Unknown => u64::MAX,
         };
         let mut push = |deed, until_us| {
-            self.all.push(Chance {
+            self.all.push(CandidateWrite {
                 call: number,
                 deed,
                 invoked_us: call.invoked_us,
@@ -187,20 +187,20 @@ impl Chances {
         match &call.request {
             Request::Lock(lock) => {
                 let key = lock_key(&lock.name, lock.lease);
-                let entered = push(Deed::Enter(key.clone(), lock.lease), answered_us);
-                let left = push(Deed::Leave(key.clone()), u64::MAX);
+                let entered = push(WriteEffect::Enter(key.clone(), lock.lease), answered_us);
+                let left = push(WriteEffect::Leave(key.clone()), u64::MAX);
                 self.by_key.entry(key).or_default().extend([entered, left]);
             }
             Request::Unlock(unlock) => {
-                let left = push(Deed::Leave(unlock.key.clone()), answered_us);
+                let left = push(WriteEffect::Leave(unlock.key.clone()), answered_us);
                 self.by_key.entry(unlock.key.clone()).or_default().push(left);
             }
             Request::LeaseRevoke(revoke) => {
-                let whole = push(Deed::Whole, answered_us);
+                let whole = push(WriteEffect::Whole, answered_us);
                 self.by_lease.entry(revoke.id).or_default().push(whole);
             }
             request => {
-                let whole = push(Deed::Whole, answered_us);
+                let whole = push(WriteEffect::Whole, answered_us);
                 self.touch(request, whole);
             }
         }
@@ -256,20 +256,20 @@ impl Chances {
 
 fn would_make(
     history: &History,
-    chance: &Chance,
+    chance: &CandidateWrite,
     events: &[Event],
     revision: Revision,
     model: &Model,
 ) -> bool {
     let request: Request = match &chance.deed {
-        Deed::Whole => history.calls[chance.call].request.clone(),
-        Deed::Enter(key, lease) => PutRequest {
+        WriteEffect::Whole => history.calls[chance.call].request.clone(),
+        WriteEffect::Enter(key, lease) => PutRequest {
             key: key.clone(),
             lease: *lease,
             ..PutRequest::default()
         }
         .into(),
-        Deed::Leave(key) => DeleteRangeRequest {
+        WriteEffect::Leave(key) => DeleteRangeRequest {
             key: key.clone(),
             ..DeleteRangeRequest::default()
         }

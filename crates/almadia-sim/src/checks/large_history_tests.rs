@@ -3,7 +3,7 @@
 //! The check takes seconds. It accepts the valid history and detects the wrong response in the middle.
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
-use crate::checks::{LeaseBounds, Promise, check_all};
+use crate::checks::{Invariant, LeaseBounds, check_all};
 use crate::history::*;
 use almadia_test_support::TestRng;
 use bytes::Bytes;
@@ -123,7 +123,7 @@ impl World {
         let revision = self.revision;
         let outcome = match self.rng.below(50) {
             0 => Outcome::Unknown,
-            _ => Outcome::Done(Answer { revision, response }),
+            _ => Outcome::Done(NormalizedResponse { revision, response }),
         };
         self.history.calls.push(Call {
             client: number % 16,
@@ -157,16 +157,16 @@ fn detects_one_wrong_response_in_a_million_calls() {
     let planted = history.calls[CALLS as usize / 2..]
         .iter_mut()
         .find_map(|call| match &mut call.outcome {
-            Outcome::Done(Answer {
+            Outcome::Done(NormalizedResponse {
                 response: Response::Range(range),
                 ..
             }) => range.kvs.first_mut(),
             _ => None,
         });
     planted.unwrap().version -= 1;
-    let promises: Vec<Promise> = check_all(&history, LeaseBounds::default())
+    let promises: Vec<Invariant> = check_all(&history, LeaseBounds::default())
         .iter()
         .map(|finding| finding.promise)
         .collect();
-    assert_eq!(promises, [Promise::Linear]);
+    assert_eq!(promises, [Invariant::Linear]);
 }

@@ -6,7 +6,7 @@
 //! must expire within one TTL of the response, plus the documented allowance (`docs/internals/leases.md`, "The bound").
 
 use super::linear::Order;
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{Call, Disturbance, History, Lease, Outcome, Refusal, Request, Response};
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ impl LeaseBounds {
 }
 
 /// Returns whether a clock jumped during this TTL, which may expire the lease early.
-fn was_leapt_over(promised: &Promised, disturbances: &[Disturbance]) -> bool {
+fn was_leapt_over(promised: &TtlGuarantee, disturbances: &[Disturbance]) -> bool {
     let mut leaps = disturbances.iter().filter(|one| one.what == CLOCK_LEAP);
     leaps.any(|leap| {
         leap.from_us <= promised.invoked_us + promised.ttl_us
@@ -57,7 +57,7 @@ fn was_leapt_over(promised: &Promised, disturbances: &[Disturbance]) -> bool {
 }
 
 /// An acknowledged grant or renewal, which guarantees a full TTL.
-pub(super) struct Promised {
+pub(super) struct TtlGuarantee {
     invoked_us: Time,
     returned_us: Time,
     ttl_us: Time,
@@ -65,8 +65,8 @@ pub(super) struct Promised {
 
 /// All observations of one lease.
 #[derive(Default)]
-pub(super) struct Life {
-    promised: Vec<Promised>,
+pub(super) struct LeaseHistory {
+    promised: Vec<TtlGuarantee>,
     grants: usize,
     /// Times at which clients gave up on renewals with an unknown outcome.
     perhaps_renewed: Vec<Time>,
@@ -85,10 +85,10 @@ pub(super) struct Life {
     keys_there: Vec<Time>,
 }
 
-impl Life {
+impl LeaseHistory {
     /// Collects the observations of each lease from the calls alone.
-    pub(super) fn all(history: &History) -> BTreeMap<Lease, Life> {
-        let mut lives: BTreeMap<Lease, Life> = BTreeMap::new();
+    pub(super) fn all(history: &History) -> BTreeMap<Lease, LeaseHistory> {
+        let mut lives: BTreeMap<Lease, LeaseHistory> = BTreeMap::new();
         for call in &history.calls {
             note(call, &mut lives);
         }
@@ -110,7 +110,7 @@ impl Life {
 
 /// Checks every lease that was granted once.
 pub(super) fn check(history: &History, order: &Order, bounds: LeaseBounds, findings: &mut Findings) {
-    let mut lives = Life::all(history);
+    let mut lives = LeaseHistory::all(history);
     for (revision, lease) in order.lease_ends() {
         let life = lives.entry(lease).or_default();
         let latest_us = order.latest_us(revision);
@@ -124,14 +124,14 @@ pub(super) fn check(history: &History, order: &Order, bounds: LeaseBounds, findi
         if life.grants > 1 {
             continue;
         }
-        let mut add = |what: String| findings.add(Promise::Leases, || format!("lease {lease:x}: {what}"));
+        let mut add = |what: String| findings.add(Invariant::Leases, || format!("lease {lease:x}: {what}"));
         never_early(life, &history.disturbances, bounds, &mut add);
         stays_ended(life, &mut add);
         never_late(life, &history.disturbances, bounds, &mut add);
     }
 }
 
-fn note(call: &Call, lives: &mut BTreeMap<Lease, Life>) {
+fn note(call: &Call, lives: &mut BTreeMap<Lease, LeaseHistory>) {
     let (invoked_us, returned_us) = (call.invoked_us, call.returned_us);
     match (&call.request, &call.outcome) {
         (Request::LeaseGrant(grant), outcome) => {
@@ -200,12 +200,12 @@ fn granted_s(response: &Response) -> Option<i64> {
     }
 }
 
-impl Life {
+impl LeaseHistory {
     fn promise(&mut self, call: &Call) {
         if let Outcome::Done(answer) = &call.outcome
             && let Some(ttl_s) = granted_s(&answer.response)
         {
-            self.promised.push(Promised {
+            self.promised.push(TtlGuarantee {
                 invoked_us: call.invoked_us,
                 returned_us: call.returned_us,
                 ttl_us: ttl_s.max(0) as Time * 1_000_000,
@@ -214,7 +214,12 @@ impl Life {
     }
 }
 
-fn never_early(life: &Life, disturbances: &[Disturbance], bounds: LeaseBounds, add: &mut impl FnMut(String)) {
+fn never_early(
+    life: &LeaseHistory,
+    disturbances: &[Disturbance],
+    bounds: LeaseBounds,
+    add: &mut impl FnMut(String),
+) {
     let Some(first_answer) = life.promised.iter().map(|promised| promised.returned_us).min() else {
         return;
     };
@@ -238,7 +243,7 @@ fn never_early(life: &Life, disturbances: &[Disturbance], bounds: LeaseBounds, a
     }
 }
 
-fn stays_ended(life: &Life, add: &mut impl FnMut(String)) {
+fn stays_ended(life: &LeaseHistory, add: &mut impl FnMut(String)) {
     let first_answer = life.promised.iter().map(|promised| promised.returned_us).min();
     let since = |said: &[(Time, Time)]| {
         let after = said
@@ -259,7 +264,12 @@ fn stays_ended(life: &Life, add: &mut impl FnMut(String)) {
     }
 }
 
-fn never_late(life: &Life, disturbances: &[Disturbance], bounds: LeaseBounds, add: &mut impl FnMut(String)) {
+fn never_late(
+    life: &LeaseHistory,
+    disturbances: &[Disturbance],
+    bounds: LeaseBounds,
+    add: &mut impl FnMut(String),
+) {
     let Some(ttl_us) = life.promised.iter().map(|promised| promised.ttl_us).max() else {
         return;
     };

@@ -7,9 +7,9 @@
 //! serializable read may be stale, but never from the future.
 
 use super::explain::{self, Writer};
-use super::place::{self, Place};
+use super::place::{self, LinearizationPoint};
 use super::witness::Witness;
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{Call, History, Lease, Revision};
 use almadia_model::Model;
 use std::collections::BTreeMap;
@@ -50,11 +50,11 @@ impl Order {
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     /// Indexed by revision, starting at 0.
-    moments: Vec<Moment>,
+    moments: Vec<TimeBounds>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moment {
+pub(super) struct TimeBounds {
     pub(super) earliest_us: u64,
     /// The call invoked at `earliest_us`, which took effect at or before this revision.
     pub(super) because: Option<usize>,
@@ -62,15 +62,15 @@ pub(super) struct Moment {
 }
 
 impl Timeline {
-    pub(super) fn at(&self, revision: Revision) -> Option<Moment> {
+    pub(super) fn at(&self, revision: Revision) -> Option<TimeBounds> {
         let place = usize::try_from(revision).ok()?;
         self.moments.get(place).copied()
     }
 
     /// Builds the timeline from the positions of all calls.
-    fn of(calls: &[Call], places: &[Place], last: Revision) -> Timeline {
+    fn of(calls: &[Call], places: &[LinearizationPoint], last: Revision) -> Timeline {
         let count = usize::try_from(last).unwrap_or(0) + 1;
-        let nothing = Moment {
+        let nothing = TimeBounds {
             earliest_us: 0,
             because: None,
             latest_us: u64::MAX,
@@ -78,11 +78,11 @@ impl Timeline {
         let mut moments = vec![nothing; count];
         for (number, (call, place)) in calls.iter().zip(places).enumerate() {
             let (revision, pushes) = match place {
-                Place::Nowhere => continue,
+                LinearizationPoint::Nowhere => continue,
                 // A read at a revision gives a lower bound for the time of the next revision.
-                Place::Read(revision) => (*revision, Some(*revision + 1)),
-                Place::Write(revision) => (*revision, Some(*revision)),
-                Place::Stale(revision) => (*revision, None),
+                LinearizationPoint::Read(revision) => (*revision, Some(*revision + 1)),
+                LinearizationPoint::Write(revision) => (*revision, Some(*revision)),
+                LinearizationPoint::Stale(revision) => (*revision, None),
             };
             let moment = &mut moments[revision as usize];
             moment.latest_us = moment.latest_us.min(place.until_us(call));
@@ -115,9 +115,9 @@ pub(super) fn check(history: &History, witness: &Witness, model: &Model, finding
     for (revision, writer) in &writers {
         // A matched call with an unknown outcome now has a position too.
         if let Writer::Call(number) = writer
-            && places[*number] == Place::Nowhere
+            && places[*number] == LinearizationPoint::Nowhere
         {
-            places[*number] = Place::Write(*revision);
+            places[*number] = LinearizationPoint::Write(*revision);
         }
     }
     let timeline = Timeline::of(&history.calls, &places, witness.last());
@@ -129,7 +129,12 @@ pub(super) fn check(history: &History, witness: &Witness, model: &Model, finding
     }
 }
 
-fn compare_with_time(calls: &[Call], places: &[Place], timeline: &Timeline, findings: &mut Findings) {
+fn compare_with_time(
+    calls: &[Call],
+    places: &[LinearizationPoint],
+    timeline: &Timeline,
+    findings: &mut Findings,
+) {
     for (call, place) in calls.iter().zip(places) {
         let Some(moment) = place.revision().and_then(|revision| timeline.at(revision)) else {
             continue;
@@ -137,7 +142,7 @@ fn compare_with_time(calls: &[Call], places: &[Place], timeline: &Timeline, find
         if place.until_us(call) >= moment.earliest_us {
             continue;
         }
-        findings.add(Promise::Linear, || {
+        findings.add(Invariant::Linear, || {
             let before = moment.because.map(|number| &calls[number]);
             format!("{call:?} returned before {before:?} was invoked, but stands behind it ({place:?})")
         });

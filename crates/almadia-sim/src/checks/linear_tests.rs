@@ -10,8 +10,8 @@ use crate::checks::sample::{
     range_response, revoke, sees,
 };
 use crate::history::{
-    Answer, DeleteRangeRequest, Event, KeyValue, LockRequest, LockResponse, Outcome, PutRequest, PutResponse,
-    RangeRequest, Refusal, Request, UnlockRequest, UnlockResponse, range_of,
+    DeleteRangeRequest, Event, KeyValue, LockRequest, LockResponse, NormalizedResponse, Outcome, PutRequest,
+    PutResponse, RangeRequest, Refusal, Request, UnlockRequest, UnlockResponse, range_of,
 };
 
 /// a: put at 2 and 3, deleted at 4; b: put at 5.
@@ -215,7 +215,7 @@ fn lock_calls_explain_their_intermediate_writes() {
         key: "l/7".into(),
         header: None,
     };
-    let held = Outcome::Done(Answer {
+    let held = Outcome::Done(NormalizedResponse {
         revision: 2,
         response: locked.into(),
     });

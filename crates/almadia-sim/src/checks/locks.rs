@@ -3,13 +3,13 @@
 //! A client holds the lock from the response until it unlocks, its lease is revoked, or its last acknowledged TTL ends.
 //! Nothing is guaranteed after that, which is why a lock comes with a fencing token.
 
-use super::leases::{LeaseBounds, Life};
-use super::{Findings, Promise};
+use super::leases::{LeaseBounds, LeaseHistory};
+use super::{Findings, Invariant};
 use crate::history::{History, Lease, Outcome, Request, Response, shown};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-struct Holding<'a> {
+struct LockInterval<'a> {
     key: &'a Bytes,
     from_us: u64,
     until_us: u64,
@@ -17,7 +17,7 @@ struct Holding<'a> {
 
 /// Checks every lock.
 pub(super) fn check(history: &History, bounds: LeaseBounds, findings: &mut Findings) {
-    let lives = Life::all(history);
+    let lives = LeaseHistory::all(history);
     let certain_until = |lease: Lease| {
         let life = lives.get(&lease);
         life.map_or(0, |life| life.certain_until(&history.disturbances, bounds))
@@ -28,7 +28,7 @@ pub(super) fn check(history: &History, bounds: LeaseBounds, findings: &mut Findi
             given_back.entry(&unlock.key).or_default().push(call.invoked_us);
         }
     }
-    let mut locks: BTreeMap<&Bytes, Vec<Holding>> = BTreeMap::new();
+    let mut locks: BTreeMap<&Bytes, Vec<LockInterval>> = BTreeMap::new();
     for call in &history.calls {
         let (Request::Lock(lock), Outcome::Done(answer)) = (&call.request, &call.outcome) else {
             continue;
@@ -40,14 +40,14 @@ pub(super) fn check(history: &History, bounds: LeaseBounds, findings: &mut Findi
         let back = given_back.get(key).into_iter().flatten().copied();
         let back = back.filter(|at| *at >= call.returned_us).min();
         let lease_us = certain_until(lock.lease);
-        locks.entry(&lock.name).or_default().push(Holding {
+        locks.entry(&lock.name).or_default().push(LockInterval {
             key,
             from_us: call.returned_us,
             until_us: lease_us.min(back.unwrap_or(u64::MAX)),
         });
     }
     for hold in &history.holds {
-        locks.entry(&hold.name).or_default().push(Holding {
+        locks.entry(&hold.name).or_default().push(LockInterval {
             key: &hold.key,
             from_us: hold.from_us,
             until_us: certain_until(hold.lease).min(hold.until_us),
@@ -56,13 +56,13 @@ pub(super) fn check(history: &History, bounds: LeaseBounds, findings: &mut Findi
     for (name, mut holdings) in locks {
         holdings.retain(|holding| holding.from_us < holding.until_us);
         holdings.sort_by_key(|holding| holding.from_us);
-        let mut longest: Option<&Holding> = None;
+        let mut longest: Option<&LockInterval> = None;
         for holding in &holdings {
             if let Some(other) = longest
                 && other.key != holding.key
                 && holding.from_us < other.until_us
             {
-                findings.add(Promise::Locks, || {
+                findings.add(Invariant::Locks, || {
                     format!(
                         "{} was held by {} from {} to {} us and by {} from {} us on",
                         shown(name),
@@ -85,7 +85,7 @@ pub(super) fn check(history: &History, bounds: LeaseBounds, findings: &mut Findi
 mod tests {
     use super::*;
     use crate::checks::sample::{done, found, grant as granted, revoke};
-    use crate::history::{Call, Hold, LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+    use crate::history::{Call, LockHold, LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
     const SECOND: u64 = 1_000_000;
 
@@ -145,14 +145,14 @@ mod tests {
 
     #[test]
     fn checks_client_side_locks() {
-        let hold = |lease: Lease, from: u64, until_us| Hold {
+        let hold = |lease: Lease, from: u64, until_us| LockHold {
             name: "l".into(),
             key: key(lease),
             lease,
             from_us: from * SECOND,
             until_us,
         };
-        let found_in = |holds: Vec<Hold>| {
+        let found_in = |holds: Vec<LockHold>| {
             let history = History {
                 calls: vec![grant(1, 0), grant(2, 0)],
                 holds,

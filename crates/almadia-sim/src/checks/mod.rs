@@ -29,6 +29,9 @@ pub use witness::Witness;
 use crate::history::History;
 use std::fmt;
 
+#[doc(hidden)]
+pub use self::Invariant as Promise;
+
 /// Maximum number of findings kept per guarantee.
 pub const FINDINGS_MAX: usize = 20;
 
@@ -36,7 +39,7 @@ pub const FINDINGS_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The affected guarantee.
-    pub promise: Promise,
+    pub promise: Invariant,
     /// Description of the violation, with revisions, keys and times.
     pub what: String,
 }
@@ -49,7 +52,7 @@ impl fmt::Display for Finding {
 
 /// A checked guarantee. Each has its own module, except that the nine watch guarantees share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Promise {
+pub enum Invariant {
     /// All members report the same changes, without gaps (`witness.rs`).
     OneStory,
     /// Revisions and versions increase without gaps (`revisions.rs`).
@@ -84,26 +87,26 @@ pub enum Promise {
     Locks,
 }
 
-impl Promise {
+impl Invariant {
     /// A short name for reports.
     pub fn name(self) -> &'static str {
         match self {
-            Promise::OneStory => "one story",
-            Promise::Revisions => "revisions",
-            Promise::Durable => "durable",
-            Promise::Linear => "linearizable",
-            Promise::WatchFilter => "watch: filter",
-            Promise::WatchOrdered => "watch: ordered",
-            Promise::WatchUnique => "watch: unique",
-            Promise::WatchAtomic => "watch: atomic",
-            Promise::WatchBookmarkable => "watch: bookmarkable",
-            Promise::WatchResumable => "watch: resumable",
-            Promise::WatchReliable => "watch: reliable",
-            Promise::WatchIsCreate => "watch: is_create",
-            Promise::WatchPrevKv => "watch: prev_kv",
-            Promise::Leases => "leases",
-            Promise::Compaction => "compaction",
-            Promise::Locks => "locks",
+            Invariant::OneStory => "one story",
+            Invariant::Revisions => "revisions",
+            Invariant::Durable => "durable",
+            Invariant::Linear => "linearizable",
+            Invariant::WatchFilter => "watch: filter",
+            Invariant::WatchOrdered => "watch: ordered",
+            Invariant::WatchUnique => "watch: unique",
+            Invariant::WatchAtomic => "watch: atomic",
+            Invariant::WatchBookmarkable => "watch: bookmarkable",
+            Invariant::WatchResumable => "watch: resumable",
+            Invariant::WatchReliable => "watch: reliable",
+            Invariant::WatchIsCreate => "watch: is_create",
+            Invariant::WatchPrevKv => "watch: prev_kv",
+            Invariant::Leases => "leases",
+            Invariant::Compaction => "compaction",
+            Invariant::Locks => "locks",
         }
     }
 }
@@ -115,7 +118,7 @@ struct Findings {
 }
 
 impl Findings {
-    fn add(&mut self, promise: Promise, what: impl FnOnce() -> String) {
+    fn add(&mut self, promise: Invariant, what: impl FnOnce() -> String) {
         let same = self.kept.iter().filter(|finding| finding.promise == promise);
         if same.count() < FINDINGS_MAX {
             let what = what();

@@ -5,14 +5,14 @@
 use super::execute::execute;
 use super::explain::Writer;
 use super::witness::{EMPTY_REVISION, Witness};
-use super::{Findings, Promise};
-use crate::history::{Answer, Call, History, Outcome, Request, Response, Revision, shown};
+use super::{Findings, Invariant};
+use crate::history::{Call, History, NormalizedResponse, Outcome, Request, Response, Revision, shown};
 use almadia_model::Model;
 use std::collections::BTreeMap;
 
 /// A call's position in the linearization order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum LinearizationPoint {
     /// The call created this revision.
     Write(Revision),
     /// The call read this revision as the latest.
@@ -23,12 +23,14 @@ pub(super) enum Place {
     Nowhere,
 }
 
-impl Place {
+impl LinearizationPoint {
     /// The revision, if it has one.
     pub(super) fn revision(self) -> Option<Revision> {
         match self {
-            Place::Write(revision) | Place::Read(revision) | Place::Stale(revision) => Some(revision),
-            Place::Nowhere => None,
+            LinearizationPoint::Write(revision)
+            | LinearizationPoint::Read(revision)
+            | LinearizationPoint::Stale(revision) => Some(revision),
+            LinearizationPoint::Nowhere => None,
         }
     }
 
@@ -48,24 +50,24 @@ pub(super) fn all(
     model: &Model,
     writers: &mut BTreeMap<Revision, Writer>,
     findings: &mut Findings,
-) -> Vec<Place> {
+) -> Vec<LinearizationPoint> {
     let mut places = Vec::with_capacity(history.calls.len());
     for (number, call) in history.calls.iter().enumerate() {
         let Outcome::Done(answer) = &call.outcome else {
-            places.push(Place::Nowhere);
+            places.push(LinearizationPoint::Nowhere);
             continue;
         };
         let place = match one(call, answer, witness, model) {
             Ok(place) => place,
             Err(trouble) => {
-                findings.add(Promise::Linear, || format!("{call:?}: {trouble}"));
-                Place::Nowhere
+                findings.add(Invariant::Linear, || format!("{call:?}: {trouble}"));
+                LinearizationPoint::Nowhere
             }
         };
-        if let Place::Write(revision) = place
+        if let LinearizationPoint::Write(revision) = place
             && let Some(other) = writers.insert(revision, Writer::Call(number))
         {
-            findings.add(Promise::Linear, || {
+            findings.add(Invariant::Linear, || {
                 format!("{call:?} was told revision {revision}, and so was {other:?}")
             });
         }
@@ -75,7 +77,12 @@ pub(super) fn all(
 }
 
 /// Returns the position of a completed call, or the reason why its response is invalid.
-fn one(call: &Call, answer: &Answer, witness: &Witness, model: &Model) -> Result<Place, String> {
+fn one(
+    call: &Call,
+    answer: &NormalizedResponse,
+    witness: &Witness,
+    model: &Model,
+) -> Result<LinearizationPoint, String> {
     let revision = answer.revision;
     if revision < EMPTY_REVISION || revision > witness.last() {
         return Err(format!(
@@ -92,11 +99,11 @@ fn one(call: &Call, answer: &Answer, witness: &Witness, model: &Model) -> Result
                 let key = shown(&kv.key);
                 Err(format!("{key} is still attached to it at revision {revision}"))
             }
-            None => Ok(Place::Read(revision)),
+            None => Ok(LinearizationPoint::Read(revision)),
         },
         Request::Unlock(unlock) => match model.get(&unlock.key, revision) {
             Some(kv) => Err(format!("still there at revision {revision}: {kv:?}")),
-            None => Ok(Place::Read(revision)),
+            None => Ok(LinearizationPoint::Read(revision)),
         },
         Request::Lock(lock) => {
             let held = match &answer.response {
@@ -104,22 +111,22 @@ fn one(call: &Call, answer: &Answer, witness: &Witness, model: &Model) -> Result
                 _ => None,
             };
             match held {
-                Some(kv) if kv.lease == lock.lease => Ok(Place::Read(revision)),
+                Some(kv) if kv.lease == lock.lease => Ok(LinearizationPoint::Read(revision)),
                 _ => Err(format!("no such key of this lease at revision {revision}")),
             }
         }
-        Request::Compact(_) | Request::LeaseGrant(_) => Ok(Place::Read(revision)),
+        Request::Compact(_) | Request::LeaseGrant(_) => Ok(LinearizationPoint::Read(revision)),
         // Served from the member's local state, or by the leader, which alone tracks lease TTLs.
-        Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_) => Ok(Place::Stale(revision)),
+        Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_) => Ok(LinearizationPoint::Stale(revision)),
     }
 }
 
 fn carried_out(
     request: &Request,
-    answer: &Answer,
+    answer: &NormalizedResponse,
     witness: &Witness,
     model: &Model,
-) -> Result<Place, String> {
+) -> Result<LinearizationPoint, String> {
     let revision = answer.revision;
     let wrote = answer.response.wrote();
     let effect = execute(request, model, if wrote { revision - 1 } else { revision });
@@ -131,12 +138,12 @@ fn carried_out(
         return match request {
             _ if !effect.events.is_empty() => Err("it would have written".to_owned()),
             Request::Range(range) if range.revision > revision => Err("read in the future".to_owned()),
-            _ if is_serializable(request) => Ok(Place::Stale(revision)),
-            _ => Ok(Place::Read(revision)),
+            _ if is_serializable(request) => Ok(LinearizationPoint::Stale(revision)),
+            _ => Ok(LinearizationPoint::Read(revision)),
         };
     }
     match witness.at(revision) {
-        Some(events) if events == effect.events => Ok(Place::Write(revision)),
+        Some(events) if events == effect.events => Ok(LinearizationPoint::Write(revision)),
         told => Err(format!("the witness says {told:?}, not {:?}", effect.events)),
     }
 }

@@ -3,7 +3,7 @@
 //! Values are not checked here.
 
 use super::witness::{EMPTY_REVISION, Witness};
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{EventExt, History, Outcome, Request, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ fn check_versions(witness: &Witness, findings: &mut Findings) {
                 Some((created, version)) => kv.create_revision == created && kv.version == version + 1,
             };
             if !is_right {
-                findings.add(Promise::Revisions, || {
+                findings.add(Invariant::Revisions, || {
                     format!("{event:?} does not follow from (create revision, version) {before:?}")
                 });
             }
@@ -67,7 +67,7 @@ fn check_members(history: &History, findings: &mut Findings) {
             }
             let owed = owed.remove(&number).unwrap_or(shown);
             if revision < owed {
-                findings.add(Promise::Revisions, || {
+                findings.add(Invariant::Revisions, || {
                     let call = &history.calls[number];
                     format!("member {member} had shown revision {owed} before {call:?} was invoked")
                 });

@@ -2,10 +2,10 @@
 
 use super::{Finding, Findings};
 use crate::history::{
-    Answer, Call, CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, Event,
-    EventType, KeyValue, Lease, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
-    LeaseRevokeResponse, Outcome, PutRequest, PutResponse, RangeRequest, RangeResponse, Received, Request,
-    Response, Revision, Watch, WatchCreateRequest, WatchResponse, range_of,
+    Call, CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, Event, EventType,
+    KeyValue, Lease, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse,
+    NormalizedResponse, Outcome, PutRequest, PutResponse, RangeRequest, RangeResponse, Request, Response,
+    Revision, Watch, WatchCreateRequest, WatchMessage, WatchResponse, range_of,
 };
 
 pub(super) fn found(check: impl FnOnce(&mut Findings)) -> usize {
@@ -63,7 +63,7 @@ pub(super) fn done(
     response: impl Into<Response>,
 ) -> Call {
     let response = response.into();
-    let answer = Answer { revision, response };
+    let answer = NormalizedResponse { revision, response };
     call(request, invoked_us, returned_us, Outcome::Done(answer))
 }
 
@@ -186,7 +186,7 @@ pub(super) fn at_member(member: u64, call: Call) -> Call {
     }
 }
 
-pub(super) fn watcher(request: WatchCreateRequest, responses: Vec<Received>) -> Watch {
+pub(super) fn watcher(request: WatchCreateRequest, responses: Vec<WatchMessage>) -> Watch {
     Watch {
         id: 1,
         member: None,
@@ -206,7 +206,7 @@ pub(super) fn cancelled(compact_revision: Revision, at_us: u64) -> Watch {
         key: "a".into(),
         ..WatchCreateRequest::default()
     };
-    let received = Received {
+    let received = WatchMessage {
         at_us,
         revision: 9,
         response,

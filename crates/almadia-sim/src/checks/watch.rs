@@ -5,9 +5,9 @@
 
 use super::execute::key_value;
 use super::witness::Witness;
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{
-    Event, EventExt, FilterType, History, Received, Request, Revision, Watch, WatchCreateRequest,
+    Event, EventExt, FilterType, History, Request, Revision, Watch, WatchCreateRequest, WatchMessage,
 };
 use almadia_model::{Model, covers};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub(super) fn check(history: &History, witness: &Witness, model: &Model, finding
         let Some(first) = first_revision(watch) else {
             continue;
         };
-        let mut sent = Sent {
+        let mut sent = WatcherResponses {
             watch,
             first,
             findings,
@@ -60,14 +60,14 @@ fn wants(request: &WatchCreateRequest, event: &Event) -> bool {
 }
 
 /// The responses that one watcher received.
-struct Sent<'a> {
+struct WatcherResponses<'a> {
     watch: &'a Watch,
     first: Revision,
     findings: &'a mut Findings,
 }
 
-impl<'a> Sent<'a> {
-    fn add(&mut self, promise: Promise, what: impl FnOnce() -> String) {
+impl<'a> WatcherResponses<'a> {
+    fn add(&mut self, promise: Invariant, what: impl FnOnce() -> String) {
         let Watch {
             id, member, request, ..
         } = self.watch;
@@ -77,7 +77,7 @@ impl<'a> Sent<'a> {
     }
 
     /// Returns the responses that contain events, in order.
-    fn batches(&self) -> impl Iterator<Item = &'a Received> + use<'a> {
+    fn batches(&self) -> impl Iterator<Item = &'a WatchMessage> + use<'a> {
         let received = self.watch.responses.iter();
         received.filter(|received| !received.response.events.is_empty())
     }
@@ -103,7 +103,7 @@ impl<'a> Sent<'a> {
     fn filter(&mut self) {
         for event in self.events() {
             if !wants(&self.watch.request, event) || revision(event) < self.first {
-                self.add(Promise::WatchFilter, || {
+                self.add(Invariant::WatchFilter, || {
                     format!("was sent {event:?}, which it did not ask for")
                 });
             }
@@ -115,7 +115,7 @@ impl<'a> Sent<'a> {
         let mut newest = 0;
         for event in self.events() {
             if revision(event) < newest {
-                self.add(Promise::WatchOrdered, || {
+                self.add(Invariant::WatchOrdered, || {
                     format!("was sent {event:?} after revision {newest}")
                 });
             }
@@ -128,7 +128,7 @@ impl<'a> Sent<'a> {
         let mut seen: BTreeSet<(Revision, &Bytes)> = BTreeSet::new();
         for event in self.events() {
             if !seen.insert((revision(event), &event.changed().key)) {
-                self.add(Promise::WatchUnique, || format!("was sent {event:?} twice"));
+                self.add(Invariant::WatchUnique, || format!("was sent {event:?} twice"));
             }
         }
     }
@@ -139,7 +139,7 @@ impl<'a> Sent<'a> {
         for received in self.batches() {
             let events = &received.response.events;
             if events.first().map(revision) == Some(finished) {
-                self.add(Promise::WatchAtomic, || {
+                self.add(Invariant::WatchAtomic, || {
                     format!("was sent revision {finished} in two answers")
                 });
             }
@@ -158,7 +158,7 @@ impl<'a> Sent<'a> {
             if received.is_progress() {
                 let progress = received.revision;
                 if let Some(missing) = self.wanted(witness, sent + 1, progress).next() {
-                    self.add(Promise::WatchBookmarkable, || {
+                    self.add(Invariant::WatchBookmarkable, || {
                         format!("was told of progress to {progress} without {missing:?}")
                     });
                 }
@@ -166,7 +166,7 @@ impl<'a> Sent<'a> {
             }
             for event in &received.response.events {
                 if revision(event) <= bookmark {
-                    self.add(Promise::WatchBookmarkable, || {
+                    self.add(Invariant::WatchBookmarkable, || {
                         format!("was sent {event:?} after progress to {bookmark}")
                     });
                 }
@@ -183,7 +183,7 @@ impl<'a> Sent<'a> {
         let wanted = self.wanted(witness, self.first, witness.last()).next();
         if wanted.is_none_or(|wanted| got.bare() != *wanted) {
             let first = self.first;
-            self.add(Promise::WatchResumable, || {
+            self.add(Invariant::WatchResumable, || {
                 format!("the first event from {first} on is {wanted:?}, but {got:?} was sent first")
             });
         }
@@ -196,7 +196,7 @@ impl<'a> Sent<'a> {
         };
         if revision(last) > witness.last() {
             let end = witness.last();
-            self.add(Promise::WatchReliable, || {
+            self.add(Invariant::WatchReliable, || {
                 format!("undecided: {last:?}, but the witness ends at {end}")
             });
             return;
@@ -206,7 +206,7 @@ impl<'a> Sent<'a> {
         for event in self.events() {
             let expected = wanted.next();
             if expected.is_none_or(|expected| event.bare() != *expected) {
-                self.add(Promise::WatchReliable, || {
+                self.add(Invariant::WatchReliable, || {
                     format!("was sent {event:?} instead of {expected:?}")
                 });
                 return;
@@ -217,7 +217,7 @@ impl<'a> Sent<'a> {
         if let Some(missing) = wanted.next()
             && !is_cut
         {
-            self.add(Promise::WatchReliable, || format!("was never sent {missing:?}"));
+            self.add(Invariant::WatchReliable, || format!("was never sent {missing:?}"));
         }
     }
 
@@ -227,7 +227,7 @@ impl<'a> Sent<'a> {
             let kv = event.changed();
             let told = kv.create_revision == kv.mod_revision;
             if told == model.get(&kv.key, kv.mod_revision - 1).is_some() {
-                self.add(Promise::WatchIsCreate, || {
+                self.add(Invariant::WatchIsCreate, || {
                     format!("was sent {event:?}, created: {told}")
                 });
             }
@@ -247,7 +247,7 @@ impl<'a> Sent<'a> {
                     (told, expected) => told == expected,
                 };
                 if !is_right {
-                    self.add(Promise::WatchPrevKv, || {
+                    self.add(Invariant::WatchPrevKv, || {
                         format!("was sent {event:?}, but before it was {expected:?}")
                     });
                 }

@@ -55,8 +55,8 @@ fn of_one(key: &'static str, start_revision: Revision) -> WatchCreateRequest {
     }
 }
 
-fn received(at_us: u64, revision: Revision, response: WatchResponse) -> Received {
-    Received {
+fn received(at_us: u64, revision: Revision, response: WatchResponse) -> WatchMessage {
+    WatchMessage {
         at_us,
         revision,
         response,
@@ -65,7 +65,7 @@ fn received(at_us: u64, revision: Revision, response: WatchResponse) -> Received
 
 /// Asserts which guarantees are violated, ignoring repeats.
 #[track_caller]
-fn check_watch(request: WatchCreateRequest, responses: Vec<WatchResponse>, expected: &[Promise]) {
+fn check_watch(request: WatchCreateRequest, responses: Vec<WatchResponse>, expected: &[Invariant]) {
     check_with(History::default(), request, responses, expected);
 }
 
@@ -74,7 +74,7 @@ fn check_with(
     mut history: History,
     request: WatchCreateRequest,
     responses: Vec<WatchResponse>,
-    expected: &[Promise],
+    expected: &[Invariant],
 ) {
     let responses = responses.into_iter().map(|response| {
         let revision = if response == progress() { 5 } else { 6 };
@@ -83,7 +83,7 @@ fn check_with(
     history.watches.push(watcher(request, responses.collect()));
     let witness = story();
     let model = model_of(&witness);
-    let mut found: Vec<Promise> = list(|findings| check(&history, &witness, &model, findings))
+    let mut found: Vec<Invariant> = list(|findings| check(&history, &witness, &model, findings))
         .iter()
         .map(|finding| finding.promise)
         .collect();
@@ -143,9 +143,9 @@ fn detects_event_outside_watched_range() {
         only_b,
         vec![report],
         &[
-            Promise::WatchFilter,
-            Promise::WatchResumable,
-            Promise::WatchReliable,
+            Invariant::WatchFilter,
+            Invariant::WatchResumable,
+            Invariant::WatchReliable,
         ],
     );
 }
@@ -154,9 +154,9 @@ fn detects_event_outside_watched_range() {
 fn detects_out_of_order_events() {
     let reports = vec![events(at(5)), events(at(4))];
     let expected = [
-        Promise::WatchOrdered,
-        Promise::WatchResumable,
-        Promise::WatchReliable,
+        Invariant::WatchOrdered,
+        Invariant::WatchResumable,
+        Invariant::WatchReliable,
     ];
     check_watch(of_all(4), reports, &expected);
 }
@@ -167,7 +167,11 @@ fn detects_duplicate_event() {
     check_watch(
         of_all(4),
         reports,
-        &[Promise::WatchUnique, Promise::WatchAtomic, Promise::WatchReliable],
+        &[
+            Invariant::WatchUnique,
+            Invariant::WatchAtomic,
+            Invariant::WatchReliable,
+        ],
     );
 }
 
@@ -178,19 +182,19 @@ fn detects_split_revision() {
     check_watch(
         of_all(3),
         vec![events(first), events(second)],
-        &[Promise::WatchAtomic],
+        &[Invariant::WatchAtomic],
     );
 }
 
 #[test]
 fn detects_progress_ahead_of_events() {
     let reports = vec![events(at(4)), progress(), events(at(5))];
-    check_watch(of_all(4), reports, &[Promise::WatchBookmarkable]);
+    check_watch(of_all(4), reports, &[Invariant::WatchBookmarkable]);
 }
 
 #[test]
 fn detects_missing_first_event() {
-    check_watch(of_all(3), vec![events(at(4))], &[Promise::WatchResumable]);
+    check_watch(of_all(3), vec![events(at(4))], &[Invariant::WatchResumable]);
 }
 
 #[test]
@@ -198,19 +202,19 @@ fn detects_gap_in_events() {
     check_watch(
         of_all(3),
         vec![events(at(3)), events(at(5))],
-        &[Promise::WatchReliable],
+        &[Invariant::WatchReliable],
     );
     let half = vec![at(3).remove(0)];
-    check_watch(of_all(3), vec![events(half)], &[Promise::WatchReliable]);
+    check_watch(of_all(3), vec![events(half)], &[Invariant::WatchReliable]);
 }
 
 #[test]
 fn detects_update_reported_as_create() {
     let wrong = vec![put("a", "2", 3, 3, 1), put("b", "1", 3, 3, 1)];
     let expected = [
-        Promise::WatchResumable,
-        Promise::WatchReliable,
-        Promise::WatchIsCreate,
+        Invariant::WatchResumable,
+        Invariant::WatchReliable,
+        Invariant::WatchIsCreate,
     ];
     check_watch(of_all(3), vec![events(wrong)], &expected);
 }
@@ -229,17 +233,17 @@ fn prev_kv_must_match_previous_value() {
     };
     let right = Some(kv("a", "2", 2, 3, 2));
     check_watch(wanted.clone(), with_prev(right.clone()), &[]);
-    check_watch(of_all(4), with_prev(right), &[Promise::WatchPrevKv]);
+    check_watch(of_all(4), with_prev(right), &[Invariant::WatchPrevKv]);
     check_watch(
         wanted.clone(),
         with_prev(Some(kv("a", "1", 2, 2, 1))),
-        &[Promise::WatchPrevKv],
+        &[Invariant::WatchPrevKv],
     );
-    check_watch(wanted.clone(), with_prev(None), &[Promise::WatchPrevKv]);
+    check_watch(wanted.clone(), with_prev(None), &[Invariant::WatchPrevKv]);
     let compacted = |revision| History {
         calls: vec![compact_at(revision, 1, 2, 6)],
         ..History::default()
     };
     check_with(compacted(4), wanted.clone(), with_prev(None), &[]);
-    check_with(compacted(3), wanted, with_prev(None), &[Promise::WatchPrevKv]);
+    check_with(compacted(3), wanted, with_prev(None), &[Invariant::WatchPrevKv]);
 }

@@ -2,7 +2,7 @@
 //!
 //! It does not check whether the reports are correct.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::history::{Change, Event, EventExt, Revision};
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ pub(super) fn merge(changes: &[Change], findings: &mut Findings) -> Witness {
                 .iter()
                 .any(|event| event.changed().mod_revision != *revision)
         {
-            findings.add(Promise::OneStory, || {
+            findings.add(Invariant::OneStory, || {
                 format!(
                     "member {member} says of revision {revision}: {events:?}, which is not a change of it"
                 )
@@ -59,7 +59,7 @@ pub(super) fn merge(changes: &[Change], findings: &mut Findings) -> Witness {
             None => {
                 told.insert(*revision, (*member, events));
             }
-            Some((first, other)) if *other != events => findings.add(Promise::OneStory, || {
+            Some((first, other)) if *other != events => findings.add(Invariant::OneStory, || {
                 format!(
                     "revision {revision} is {other:?} to member {first}, but {events:?} to member {member}"
                 )
@@ -71,7 +71,7 @@ pub(super) fn merge(changes: &[Change], findings: &mut Findings) -> Witness {
     for (revision, (_, events)) in told {
         let wanted = witness.last() + 1;
         if revision != wanted {
-            findings.add(Promise::OneStory, || {
+            findings.add(Invariant::OneStory, || {
                 format!("no member tells what happened at revision {wanted}, but one does of {revision}")
             });
             break;

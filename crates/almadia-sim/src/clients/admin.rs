@@ -2,8 +2,8 @@
 //!
 //! This client runs only when authentication is disabled.
 
-use super::Common;
-use crate::chance::Chance;
+use super::SharedClientState;
+use crate::chance::SeededRng;
 use almadia_command::{
     AuthChange, AuthChangeKind, Command, Kind, Permission, RoleGrantPermission, RoleName,
     RoleRevokePermission, UserAdd, UserChangePassword, UserName, UserRole,
@@ -20,7 +20,7 @@ const ROLES: u64 = 3;
 const PAUSE_MS_MAX: u64 = 700;
 
 /// Changes users and roles until the run stops it.
-pub(super) async fn administer(common: Common, mut chance: Chance) {
+pub(super) async fn administer(common: SharedClientState, mut chance: SeededRng) {
     let mut passwords = 0;
     while !common.stops() {
         sleep(Duration::from_millis(chance.between(20, PAUSE_MS_MAX))).await;
@@ -34,7 +34,7 @@ pub(super) async fn administer(common: Common, mut chance: Chance) {
     }
 }
 
-fn draw(chance: &mut Chance, password: u64) -> AuthChangeKind {
+fn draw(chance: &mut SeededRng, password: u64) -> AuthChangeKind {
     let name = format!("u{}", chance.below(USERS));
     let role = format!("r{}", chance.below(ROLES));
     let key = Bytes::from(format!("k{}", chance.below(4)));

@@ -2,12 +2,12 @@
 //!
 //! Clients log in by certificate, because tokens depend on the wall clock.
 
-use super::Common;
-use crate::chance::Chance;
+use super::SharedClientState;
+use crate::chance::SeededRng;
 use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthEnable, Author, Command, Entry, Kind, LogIndex, UserAdd, UserRole,
 };
-use almadia_etcd::{CertificateName, Edge};
+use almadia_etcd::{ApiService, CertificateName};
 use almadia_member::Member;
 use bytes::Bytes;
 use prost::Message;
@@ -28,7 +28,7 @@ pub(super) fn is_in_run(seed: u64) -> bool {
 }
 
 /// Adds the users and enables authentication. Returns an index at which it is enabled; `None` if the run stops first.
-pub(super) async fn enable(common: &Common, chance: &mut Chance) -> Option<LogIndex> {
+pub(super) async fn enable(common: &SharedClientState, chance: &mut SeededRng) -> Option<LogIndex> {
     // With the longer delays, some members are down or partitioned and miss the change.
     sleep(Duration::from_secs(*chance.pick(&[0, 0, 5, 12]))).await;
     for name in [ROOT, GUEST] {
@@ -63,9 +63,9 @@ pub(super) fn root_actor() -> Actor {
 
 /// A connection with the certificate of `user`, if there is one.
 pub(super) fn connect(
-    edge: Edge<Member>,
+    edge: ApiService<Member>,
     user: Option<&'static str>,
-) -> InterceptedService<Edge<Member>, impl Interceptor> {
+) -> InterceptedService<ApiService<Member>, impl Interceptor> {
     InterceptedService::new(edge, move |mut request: tonic::Request<()>| {
         if let Some(user) = user {
             request.extensions_mut().insert(CertificateName(user.to_owned()));
@@ -85,7 +85,7 @@ pub(crate) fn as_if_disabled(mut entry: Entry) -> Entry {
 }
 
 /// Repeats a change until it is acknowledged.
-async fn apply(common: &Common, chance: &mut Chance, kind: AuthChangeKind) -> Option<LogIndex> {
+async fn apply(common: &SharedClientState, chance: &mut SeededRng, kind: AuthChangeKind) -> Option<LogIndex> {
     let command = Command {
         kind: Some(Kind::Auth(AuthChange { kind: Some(kind) })),
         actor: Some(root_actor()),

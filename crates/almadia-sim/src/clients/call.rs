@@ -1,6 +1,6 @@
 //! Sends gRPC requests to a member, in process or over a socket.
 
-use crate::history::{Answer, Request, Response};
+use crate::history::{NormalizedResponse, Request, Response};
 use almadia_command::{LogIndex, Term};
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
@@ -14,6 +14,9 @@ use tonic::codegen::tokio_stream::{once, wrappers::ReceiverStream};
 use tonic::codegen::{Body, Bytes, StdError};
 use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
+
+#[doc(hidden)]
+pub use self::CallResponse as Answered;
 
 /// Maximum number of queued progress requests. More would be redundant.
 const ASKED_MAX: usize = 4;
@@ -39,9 +42,9 @@ impl<T> Channel for T where
 
 /// A response, with the position of its log entry if it has one.
 #[derive(Clone, Debug)]
-pub struct Answered {
+pub struct CallResponse {
     /// The member's response.
-    pub answer: Answer,
+    pub answer: NormalizedResponse,
     /// Index and term of the log entry.
     pub entry: Option<(LogIndex, Term)>,
 }
@@ -50,7 +53,7 @@ pub struct Answered {
 ///
 /// # Errors
 /// Returns the member's or the connection's error for the caller to interpret.
-pub async fn call(channel: impl Channel, request: &Request) -> Result<Answered, Status> {
+pub async fn call(channel: impl Channel, request: &Request) -> Result<CallResponse, Status> {
     match request {
         Request::Put(put) => answered(KvClient::new(channel).put(asked(put)).await),
         Request::Range(range) => answered(KvClient::new(channel).range(asked(range)).await),
@@ -83,13 +86,13 @@ fn asked<M: Clone>(message: &M) -> tonic::Request<M> {
     request
 }
 
-fn answered<M: Into<Response>>(response: Result<tonic::Response<M>, Status>) -> Result<Answered, Status> {
+fn answered<M: Into<Response>>(response: Result<tonic::Response<M>, Status>) -> Result<CallResponse, Status> {
     let response = response?;
     let number = |name: &str| response.metadata().get(name)?.to_str().ok()?.parse().ok();
     let index = number("almadia-log-index").map(LogIndex);
     let entry = index.zip(number("almadia-term").map(Term));
-    Ok(Answered {
-        answer: Answer::of(response.into_inner()),
+    Ok(CallResponse {
+        answer: NormalizedResponse::of(response.into_inner()),
         entry,
     })
 }

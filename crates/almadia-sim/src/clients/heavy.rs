@@ -1,7 +1,7 @@
 //! Sends large batches and expensive requests while keeping a lease alive.
 
 use super::authentication::root_actor;
-use super::{Clients, Common};
+use super::{Clients, SharedClientState};
 use crate::history::PutRequest;
 use crate::world::World;
 use almadia_command::{Command, Kind, LeaseGrant, LeaseId, Operation, OperationKind, Range, SortTarget, Txn};
@@ -64,7 +64,7 @@ impl Clients {
 }
 
 /// Renews [`PERSISTENT_LEASE`] on all machines, without waiting for responses, until the run stops it.
-pub(super) async fn hold_persistently(common: Common) {
+pub(super) async fn hold_persistently(common: SharedClientState) {
     let mut is_granted = false;
     while !common.stops() {
         for entry in (0..common.machines).filter_map(|machine| common.directory.get(machine)) {

@@ -2,8 +2,8 @@
 //!
 //! Half of these clients stay on one machine; the others fail over when a request fails.
 
-use super::Common;
-use crate::chance::Chance;
+use super::SharedClientState;
+use crate::chance::SeededRng;
 use crate::history::{
     LeaseGrantRequest, LeaseKeepAliveRequest, Outcome, PutRequest, Refusal, Request, Response,
 };
@@ -18,7 +18,7 @@ const FIRST: u64 = 100;
 const RENEWAL_MS: (u64, u64) = (150, 500);
 
 /// Holds leases until the run stops it.
-pub(super) async fn hold_on(common: Common, number: u64, mut chance: Chance) {
+pub(super) async fn hold_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
     let stays = number.is_multiple_of(2);
     let mut machine = (number / 2) as usize % common.machines;
     while !common.stops() {

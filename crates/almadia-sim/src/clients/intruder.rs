@@ -3,10 +3,10 @@
 //! A member that has not applied the enabling of authentication may serve its old data in two cases: it has been
 //! running since before, or it has data and follows no leader. No member may accept a change.
 
-use super::Common;
+use super::SharedClientState;
 use super::authentication::{self, GUEST, connect};
 use super::call::{WatchStream, call};
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use crate::history::range_of;
 use crate::world::directory::Entry;
 use almadia_command::{Author, LogIndex};
@@ -43,7 +43,7 @@ struct Machine {
 }
 
 /// Enables authentication, and then tries to get past it until the run stops.
-pub(super) async fn run(common: Common, mut chance: Chance) {
+pub(super) async fn run(common: SharedClientState, mut chance: SeededRng) {
     let Some(enabled_at) = authentication::enable(&common, &mut chance).await else {
         return;
     };

@@ -4,13 +4,13 @@
 //! deleted. It then verifies that its own key still exists, because the lease may have expired while it waited.
 
 use super::holder::is_gone;
-use super::{Common, watcher};
-use crate::chance::Chance;
+use super::{SharedClientState, watcher};
+use crate::chance::SeededRng;
 use crate::history::compare::{CompareResult, TargetUnion};
 use crate::history::request_op::Request::{RequestPut, RequestRange};
 use crate::history::{
-    DeleteRangeRequest, Hold, KeyValue, Lease, LeaseGrantRequest, LeaseKeepAliveRequest, Outcome, PutRequest,
-    Request, Response, TxnRequest, comparing, operation, range_of,
+    DeleteRangeRequest, KeyValue, Lease, LeaseGrantRequest, LeaseKeepAliveRequest, LockHold, Outcome,
+    PutRequest, Request, Response, TxnRequest, comparing, operation, range_of,
 };
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
@@ -30,14 +30,14 @@ const NAME_END: &str = "lock0";
 const LOOKS_MAX: usize = 40;
 
 struct Locker {
-    common: Common,
+    common: SharedClientState,
     client: u64,
     machine: usize,
-    chance: Chance,
+    chance: SeededRng,
 }
 
 /// The client's position in the lock queue.
-enum Place {
+enum QueuePosition {
     /// The client holds the lock.
     Held,
     /// The client is waiting behind this key.
@@ -49,7 +49,7 @@ enum Place {
 }
 
 /// Acquires and releases the lock until the run ends.
-pub(super) async fn lock_on(common: Common, number: u64, mut chance: Chance) {
+pub(super) async fn lock_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
     let machine = chance.below(common.machines as u64) as usize;
     let client = FIRST + number;
     let mut locker = Locker {
@@ -90,8 +90,8 @@ impl Locker {
                 return;
             }
             match self.look(&key).await {
-                Place::Held => return self.hold(key, lease).await,
-                Place::Behind(before) => {
+                QueuePosition::Held => return self.hold(key, lease).await,
+                QueuePosition::Behind(before) => {
                     let alive = self.call(LeaseKeepAliveRequest { id: lease }).await;
                     if matches!(&alive, Outcome::Done(answer) if is_gone(&answer.response)) {
                         return;
@@ -100,27 +100,27 @@ impl Locker {
                     let limit = Duration::from_millis(self.chance.between(200, 900));
                     watcher::wait_for_end(&self.common, self.machine, before.key, from, limit).await;
                 }
-                Place::Lost => return,
-                Place::Unknown => sleep(Duration::from_millis(100)).await,
+                QueuePosition::Lost => return,
+                QueuePosition::Unknown => sleep(Duration::from_millis(100)).await,
             }
         }
     }
 
-    async fn look(&mut self, own: &Bytes) -> Place {
+    async fn look(&mut self, own: &Bytes) -> QueuePosition {
         let Outcome::Done(answer) = self.call(range_of(NAME, NAME_END)).await else {
-            return Place::Unknown;
+            return QueuePosition::Unknown;
         };
         let Response::Range(queue) = answer.response else {
-            return Place::Unknown;
+            return QueuePosition::Unknown;
         };
         let kvs = queue.kvs;
         let Some(place) = kvs.iter().find(|kv| kv.key == *own).map(|kv| kv.create_revision) else {
-            return Place::Lost;
+            return QueuePosition::Lost;
         };
         let before = kvs.into_iter().filter(|kv| kv.create_revision < place);
         match before.max_by_key(|kv| kv.create_revision) {
-            Some(before) => Place::Behind(before),
-            None => Place::Held,
+            Some(before) => QueuePosition::Behind(before),
+            None => QueuePosition::Held,
         }
     }
 
@@ -130,7 +130,7 @@ impl Locker {
         sleep(Duration::from_millis(self.chance.between(10, 1_500))).await;
         let until_us = self.common.now_us();
         let gives_back = self.chance.per_mille(700);
-        self.common.recorder.hold(Hold {
+        self.common.recorder.hold(LockHold {
             name: NAME.into(),
             key: key.clone(),
             lease,

@@ -17,9 +17,9 @@ pub mod serve;
 mod traffic;
 mod watcher;
 
-use crate::chance::{Chance, mix};
+use crate::chance::{SeededRng, mix};
 use crate::history::{Call, Outcome, PutRequest, Refusal, Request};
-use crate::theme::Theme;
+use crate::theme::RunProfile;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::directory::{Directory, Entry};
@@ -31,12 +31,15 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+#[doc(hidden)]
+pub use self::WorkloadConfig as Manner;
+
 /// First client ID used for probes.
 const PROBE_CLIENTS: u64 = 1 << 48;
 
 /// The client workload of a run, generated from the seed.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
+pub struct WorkloadConfig {
     /// Number of clients that send mixed requests.
     pub callers: u64,
     /// Number of watch clients.
@@ -67,9 +70,9 @@ pub struct Manner {
     pub reads_back: bool,
 }
 
-impl Manner {
+impl WorkloadConfig {
     /// Generates a random workload.
-    pub fn draw(chance: &mut Chance) -> Self {
+    pub fn draw(chance: &mut SeededRng) -> Self {
         Self {
             callers: chance.between(4, 8),
             watchers: chance.between(2, 5),
@@ -89,28 +92,28 @@ impl Manner {
     }
 
     /// Adjusts the workload for a theme.
-    pub fn for_theme(mut self, theme: Theme) -> Self {
+    pub fn for_theme(mut self, theme: RunProfile) -> Self {
         match theme {
-            Theme::Votes | Theme::SegmentRot => {}
-            Theme::LogRot => self.think_ms_max = 100,
-            Theme::Leases => {
+            RunProfile::Votes | RunProfile::SegmentRot => {}
+            RunProfile::LogRot => self.think_ms_max = 100,
+            RunProfile::Leases => {
                 self.think_ms_max = 200;
                 self.holders = 6;
                 self.readers = 3;
                 self.readers_confirm = true;
             }
-            Theme::Watches => {
+            RunProfile::Watches => {
                 self.think_ms_max = 200;
                 self.watchers = 6;
                 self.watchers_ask = true;
             }
-            Theme::Eviction => {
+            RunProfile::Eviction => {
                 self.think_ms_max = 300;
                 self.watchers = 8;
                 self.watchers_ask = true;
                 self.reads_back = true;
             }
-            Theme::Restarts => {
+            RunProfile::Restarts => {
                 self.think_ms_max = 200;
                 self.readers = 3;
             }
@@ -121,14 +124,14 @@ impl Manner {
 
 /// State shared by all clients of a run.
 #[derive(Clone)]
-struct Common {
+struct SharedClientState {
     directory: Directory,
     net: Net,
     recorder: Recorder,
     trace: Trace,
     base: Instant,
     machines: usize,
-    manner: Manner,
+    manner: WorkloadConfig,
     has_quotas: bool,
     has_authentication: bool,
     /// The first request that was served without permission.
@@ -143,15 +146,15 @@ struct Common {
 
 /// The clients of a run.
 pub struct Clients {
-    common: Common,
+    common: SharedClientState,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Clients {
     /// Starts the clients.
-    pub fn start(world: &World, seed: u64, manner: Manner) -> Self {
+    pub fn start(world: &World, seed: u64, manner: WorkloadConfig) -> Self {
         let (runtime, base) = world.clients();
-        let common = Common {
+        let common = SharedClientState {
             directory: world.directory.clone(),
             net: world.net.clone(),
             recorder: Recorder::default(),
@@ -168,42 +171,42 @@ impl Clients {
             ids: Arc::new(AtomicU64::new(1)),
         };
         let callers = (0..manner.callers).map(|number| {
-            let chance = Chance::new(seed, &format!("caller {number}"));
+            let chance = SeededRng::new(seed, &format!("caller {number}"));
             runtime.spawn(traffic::call_on(common.clone(), number, chance))
         });
         let watchers = (0..manner.watchers).map(|number| {
-            let chance = Chance::new(seed, &format!("watcher {number}"));
+            let chance = SeededRng::new(seed, &format!("watcher {number}"));
             runtime.spawn(watcher::watch_on(common.clone(), chance))
         });
         let holders = (0..manner.holders).map(|number| {
-            let chance = Chance::new(seed, &format!("holder {number}"));
+            let chance = SeededRng::new(seed, &format!("holder {number}"));
             runtime.spawn(holder::hold_on(common.clone(), number, chance))
         });
         let readers = (0..manner.readers).map(|number| {
-            let chance = Chance::new(seed, &format!("reader {number}"));
+            let chance = SeededRng::new(seed, &format!("reader {number}"));
             runtime.spawn(reader::read_on(common.clone(), number, chance))
         });
         let lockers = (0..manner.lockers).map(|number| {
-            let chance = Chance::new(seed, &format!("locker {number}"));
+            let chance = SeededRng::new(seed, &format!("locker {number}"));
             runtime.spawn(locker::lock_on(common.clone(), number, chance))
         });
         let mut tasks: Vec<_> = callers.chain(watchers).chain(holders).chain(readers).collect();
         tasks.extend(lockers);
         // With authentication, constant changes of users would make writes on slow disks fail as outdated.
         if common.has_authentication {
-            tasks.push(runtime.spawn(intruder::run(common.clone(), Chance::new(seed, "intruder"))));
+            tasks.push(runtime.spawn(intruder::run(common.clone(), SeededRng::new(seed, "intruder"))));
         } else if manner.has_admin {
-            tasks.push(runtime.spawn(admin::administer(common.clone(), Chance::new(seed, "admin"))));
+            tasks.push(runtime.spawn(admin::administer(common.clone(), SeededRng::new(seed, "admin"))));
         }
         if common.has_quotas {
-            let chance = Chance::new(seed, "quotas");
+            let chance = SeededRng::new(seed, "quotas");
             tasks.push(runtime.spawn(quota_admin::administer(common.clone(), chance)));
         }
         if world.features.has_stress {
             tasks.push(runtime.spawn(heavy::hold_persistently(common.clone())));
         }
         if manner.has_saver {
-            tasks.push(runtime.spawn(saver::save_on(common.clone(), Chance::new(seed, "saver"))));
+            tasks.push(runtime.spawn(saver::save_on(common.clone(), SeededRng::new(seed, "saver"))));
         }
         Self { common, tasks }
     }
@@ -253,7 +256,7 @@ impl Clients {
     }
 }
 
-impl Common {
+impl SharedClientState {
     fn now_us(&self) -> u64 {
         self.base.elapsed().as_micros() as u64
     }

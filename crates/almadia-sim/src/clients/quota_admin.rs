@@ -2,8 +2,8 @@
 //!
 //! The limits are close to what the ten keys use, so that many writes are rejected, and some quotas begin below their usage.
 
-use super::Common;
-use crate::chance::Chance;
+use super::SharedClientState;
+use crate::chance::SeededRng;
 use almadia_command::{Control, ControlKind, Priority, Quota};
 use bytes::Bytes;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(super) fn is_in_run(seed: u64) -> bool {
 }
 
 /// Changes quotas until the run stops it.
-pub(super) async fn administer(common: Common, mut chance: Chance) {
+pub(super) async fn administer(common: SharedClientState, mut chance: SeededRng) {
     while !common.stops() {
         sleep(Duration::from_millis(chance.between(200, 4_000))).await;
         let machine = chance.below(common.machines as u64) as usize;
@@ -28,7 +28,7 @@ pub(super) async fn administer(common: Common, mut chance: Chance) {
     }
 }
 
-fn draw(chance: &mut Chance) -> ControlKind {
+fn draw(chance: &mut SeededRng) -> ControlKind {
     let prefix = Bytes::from(*chance.pick(&PREFIXES));
     if chance.per_mille(150) {
         return ControlKind::DeleteQuota(prefix);

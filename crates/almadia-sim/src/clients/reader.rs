@@ -3,8 +3,8 @@
 //! Serializable readers verify that a member's revision never decreases. Linearizable readers verify that a deposed
 //! leader does not serve stale data.
 
-use super::Common;
-use crate::chance::Chance;
+use super::SharedClientState;
+use crate::chance::SeededRng;
 use crate::history::{RangeRequest, range_of};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -16,7 +16,7 @@ const FIRST: u64 = 200;
 const PAUSE_MS_MAX: u64 = 40;
 
 /// Reads until the run stops it.
-pub(super) async fn read_on(common: Common, number: u64, mut chance: Chance) {
+pub(super) async fn read_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
     let machine = number as usize % common.machines;
     while !common.stops() {
         let read = RangeRequest {

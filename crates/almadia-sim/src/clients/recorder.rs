@@ -1,29 +1,32 @@
 //! Records the requests and responses of clients.
 
-use super::serve::Applied;
-use crate::history::{Call, History, Hold, Received, Watch};
+use super::serve::AcknowledgedCommand;
+use crate::history::{Call, History, LockHold, Watch, WatchMessage};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+#[doc(hidden)]
+pub use self::{AcknowledgedCall as Acknowledged, RunRecording as Recorded};
+
 /// A call that was acknowledged after going through the log.
 #[derive(Clone, Debug)]
-pub struct Acknowledged {
+pub struct AcknowledgedCall {
     /// Time at which the request was sent.
     pub invoked_us: u64,
     /// Time at which the response arrived.
     pub returned_us: u64,
     /// The log entry of the call.
-    pub applied: Applied,
+    pub applied: AcknowledgedCommand,
 }
 
 /// The data recorded during a run.
 #[derive(Default)]
-pub struct Recorded {
+pub struct RunRecording {
     /// The client-visible history.
     pub history: History,
     /// The acknowledged writes.
-    pub acknowledged: Vec<Acknowledged>,
+    pub acknowledged: Vec<AcknowledgedCall>,
     /// Commands that were retried and may therefore have been executed more than once.
     pub retried: BTreeSet<Bytes>,
     /// Contents of the completed backups.
@@ -35,17 +38,17 @@ pub struct Recorded {
 /// Records the calls of all clients. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Recorder {
-    inner: Arc<Mutex<Recorded>>,
+    inner: Arc<Mutex<RunRecording>>,
 }
 
 impl Recorder {
     /// Locks and returns the recorded data.
-    pub fn lock(&self) -> MutexGuard<'_, Recorded> {
+    pub fn lock(&self) -> MutexGuard<'_, RunRecording> {
         self.inner.lock().expect("no client panics while it records")
     }
 
     /// Records a finished call.
-    pub fn call(&self, call: Call, applied: Option<Applied>) {
+    pub fn call(&self, call: Call, applied: Option<AcknowledgedCommand>) {
         if let Some(applied) = applied {
             self.applied(call.invoked_us, call.returned_us, applied);
         }
@@ -53,8 +56,8 @@ impl Recorder {
     }
 
     /// Records an acknowledged write.
-    pub fn applied(&self, invoked_us: u64, returned_us: u64, applied: Applied) {
-        self.lock().acknowledged.push(Acknowledged {
+    pub fn applied(&self, invoked_us: u64, returned_us: u64, applied: AcknowledgedCommand) {
+        self.lock().acknowledged.push(AcknowledgedCall {
             invoked_us,
             returned_us,
             applied,
@@ -67,7 +70,7 @@ impl Recorder {
     }
 
     /// Records an interval in which a client held a lock.
-    pub fn hold(&self, hold: Hold) {
+    pub fn hold(&self, hold: LockHold) {
         self.lock().history.holds.push(hold);
     }
 
@@ -84,7 +87,7 @@ impl Recorder {
     }
 
     /// Records a watch response.
-    pub fn response(&self, place: usize, response: Received) {
+    pub fn response(&self, place: usize, response: WatchMessage) {
         self.lock().history.watches[place].responses.push(response);
     }
 

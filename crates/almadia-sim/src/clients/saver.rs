@@ -2,8 +2,8 @@
 //!
 //! The backups are restored and verified at the end of the run.
 
-use super::Common;
-use crate::chance::Chance;
+use super::SharedClientState;
+use crate::chance::SeededRng;
 use almadia_member::Member;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -18,7 +18,7 @@ const PIECE_BYTES: usize = 4096;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Takes backups until the run stops it.
-pub(super) async fn save_on(common: Common, mut chance: Chance) {
+pub(super) async fn save_on(common: SharedClientState, mut chance: SeededRng) {
     for _ in 0..BACKUPS_MAX {
         sleep(Duration::from_millis(chance.between(2_000, 9_000))).await;
         if common.stops() {

@@ -4,7 +4,7 @@ use super::call::call;
 use crate::history::{Outcome, Refusal, Request, Response};
 use crate::world::directory::Entry;
 use almadia_command::{Author, Command, Kind, LeaseGrant, LeaseRevoke, LogIndex, Term};
-use almadia_etcd::{ApiError, CertificateName, ClientConnection, Config, Edge, translate};
+use almadia_etcd::{ApiError, ApiService, CertificateName, ClientConnection, Config, translate};
 use almadia_member::{ClientId, Member};
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -12,12 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;
 
+#[doc(hidden)]
+pub use self::AcknowledgedCommand as Applied;
+
 /// Simulated read time per key. A run has few keys, so each represents hundreds.
 const READ_TIME_PER_KEY: Duration = Duration::from_micros(500);
 
 /// An acknowledged command, for comparison with the committed log.
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct AcknowledgedCommand {
     /// Index of the log entry.
     pub index: LogIndex,
     /// Term of the log entry.
@@ -29,17 +32,17 @@ pub struct Applied {
 }
 
 /// Creates the API layer for a member.
-pub fn edge(member: &Member) -> Edge<Member> {
+pub fn edge(member: &Member) -> ApiService<Member> {
     let config = Config {
         // Slow requests are expected here; clients apply their own timeouts.
         slow_request_threshold: None,
         ..Config::default()
     };
-    Edge::new(Arc::new(member.clone()), config)
+    ApiService::new(Arc::new(member.clone()), config)
 }
 
 /// Executes a request on a member.
-pub async fn serve(entry: Entry, request: Request) -> (Outcome, Option<Applied>) {
+pub async fn serve(entry: Entry, request: Request) -> (Outcome, Option<AcknowledgedCommand>) {
     serve_as(0, None, entry, request).await
 }
 
@@ -50,7 +53,7 @@ pub(super) async fn serve_as(
     user: Option<&str>,
     entry: Entry,
     request: Request,
-) -> (Outcome, Option<Applied>) {
+) -> (Outcome, Option<AcknowledgedCommand>) {
     let name = user.map_or_else(|| format!("client {client}"), str::to_owned);
     let address = SocketAddr::from(([10, 0, 0, 1], client as u16));
     let author = Author::client("", &name, &address.to_string()).encode_bytes();
@@ -76,7 +79,7 @@ pub(super) async fn serve_as(
     if let Response::Range(range) = &answered.answer.response {
         tokio::time::sleep(READ_TIME_PER_KEY * range.kvs.len() as u32).await;
     }
-    let applied = answered.entry.map(|(index, term)| Applied {
+    let applied = answered.entry.map(|(index, term)| AcknowledgedCommand {
         index,
         term,
         command: (almadia_command::Entry::from(command_of(&request)).with_author(author)).encode_bytes(),
@@ -93,11 +96,11 @@ fn is_undecided(request: &Request, text: &str) -> bool {
 }
 
 /// Proposes an administrative entry that corresponds to no client request.
-pub(super) async fn propose(member: &Member, entry: almadia_command::Entry) -> Option<Applied> {
+pub(super) async fn propose(member: &Member, entry: almadia_command::Entry) -> Option<AcknowledgedCommand> {
     let entry = entry.with_author(Author::client("admin", "", "").encode_bytes());
     let bytes = entry.encode_bytes();
     let applied = member.submit(entry, ClientId::new("admin", 0)).await.ok()?;
-    Some(Applied {
+    Some(AcknowledgedCommand {
         index: applied.index,
         term: applied.term,
         command: bytes,

@@ -1,8 +1,8 @@
 //! Generates ordinary client traffic: puts, reads, deletes, transactions, compactions and leases.
 
 use super::holder::is_gone;
-use super::{Common, serve};
-use crate::chance::Chance;
+use super::{SharedClientState, serve};
+use crate::chance::SeededRng;
 use crate::history::compare::{CompareResult, TargetUnion};
 use crate::history::request_op::Request::{RequestPut, RequestRange};
 use crate::history::{
@@ -23,7 +23,7 @@ const LARGE_BYTES: (u64, u64) = (600, 4_000);
 
 /// A lease that a client holds.
 #[derive(Clone, Copy)]
-struct Held {
+struct HeldLease {
     lease: i64,
     ttl_s: i64,
     /// Number of renewals left before the lease may expire.
@@ -31,19 +31,19 @@ struct Held {
 }
 
 struct Caller {
-    common: Common,
+    common: SharedClientState,
     number: u64,
-    chance: Chance,
+    chance: SeededRng,
     /// The machine in use, which rarely changes.
     machine: usize,
     values: u64,
-    held: Option<Held>,
+    held: Option<HeldLease>,
     /// A key and the revision at which this client saw it.
     seen: Option<(Bytes, i64)>,
 }
 
 /// Sends calls until the run stops it.
-pub async fn call_on(common: Common, number: u64, mut chance: Chance) {
+pub async fn call_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
     let machine = chance.below(common.machines as u64) as usize;
     let mut caller = Caller {
         common,
@@ -244,7 +244,7 @@ impl Caller {
     fn lease(&mut self) -> Request {
         match &mut self.held {
             None => {
-                let held = Held {
+                let held = HeldLease {
                     lease: self.common.ids.fetch_add(1, Ordering::Relaxed) as i64,
                     ttl_s: self.chance.between(2, 8) as i64,
                     renewals: self.chance.below(12),

@@ -1,12 +1,12 @@
 //! Watches keys and reconnects when the stream ends.
 
-use super::Common;
+use super::SharedClientState;
 use super::authentication::{ROOT, connect};
 use super::call::WatchStream;
-use crate::chance::Chance;
-use crate::history::{EventExt, FilterType, Received, Watch, WatchCreateRequest, WatchResponse};
+use crate::chance::SeededRng;
+use crate::history::{EventExt, FilterType, Watch, WatchCreateRequest, WatchMessage, WatchResponse};
 use crate::world::directory::Entry;
-use almadia_etcd::Edge;
+use almadia_etcd::ApiService;
 use almadia_member::Member;
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const STREAM_MAX: usize = 4;
 
 /// Watches until the run stops it.
-pub async fn watch_on(common: Common, mut chance: Chance) {
+pub async fn watch_on(common: SharedClientState, mut chance: SeededRng) {
     // The revision at which to resume after the last stream.
     let mut resume = None;
     while !common.stops() {
@@ -45,14 +45,14 @@ pub async fn watch_on(common: Common, mut chance: Chance) {
             ..WatchCreateRequest::default()
         };
         let ask_ms = chance.between(50, 2_000);
-        let asks = Asks {
+        let asks = ProgressSchedule {
             idle: Duration::from_millis(ask_ms),
             any_time: common
                 .manner
                 .watchers_ask
                 .then(|| Duration::from_millis(ask_ms / 4)),
         };
-        let mut opened = Opened::begin(&common, machine, entry, request, asks);
+        let mut opened = OpenWatch::begin(&common, machine, entry, request, asks);
         resume = opened.listen(&common, &mut chance).await;
         if common.stops() && !opened.is_over {
             opened.hear_the_last(&common, start_revision).await;
@@ -62,7 +62,7 @@ pub async fn watch_on(common: Common, mut chance: Chance) {
 
 /// Watches `key` on a new stream until it is deleted or the timeout expires.
 pub(super) async fn wait_for_end(
-    common: &Common,
+    common: &SharedClientState,
     machine: usize,
     key: Bytes,
     start_revision: i64,
@@ -77,16 +77,16 @@ pub(super) async fn wait_for_end(
         filters: vec![FilterType::Noput.into()],
         ..WatchCreateRequest::default()
     };
-    let asks = Asks {
+    let asks = ProgressSchedule {
         idle: limit,
         any_time: None,
     };
-    let Opened { place, mut take, .. } = Opened::begin(common, machine, entry, request, asks);
+    let OpenWatch { place, mut take, .. } = OpenWatch::begin(common, machine, entry, request, asks);
     let listening = async {
         while let Some(response) = take.recv().await {
             sleep(common.net.client_delay()).await;
             let is_over = response.canceled || !response.events.is_empty();
-            note(common, place, Received::of(common.now_us(), response));
+            note(common, place, WatchMessage::of(common.now_us(), response));
             if is_over {
                 return;
             }
@@ -95,7 +95,7 @@ pub(super) async fn wait_for_end(
     let _ = timeout(limit, listening).await;
 }
 
-fn note(common: &Common, place: usize, received: Received) {
+fn note(common: &SharedClientState, place: usize, received: WatchMessage) {
     common.saw(received.revision);
     common
         .trace
@@ -104,7 +104,7 @@ fn note(common: &Common, place: usize, received: Received) {
 }
 
 /// Picks the key and range end to watch.
-fn range(chance: &mut Chance) -> (Bytes, Bytes) {
+fn range(chance: &mut SeededRng) -> (Bytes, Bytes) {
     match chance.below(4) {
         0 => (format!("k{}", chance.below(10)).into(), Bytes::new()),
         1 => ("k3".into(), "k8".into()),
@@ -113,7 +113,7 @@ fn range(chance: &mut Chance) -> (Bytes, Bytes) {
 }
 
 /// The client side of a watch stream.
-struct Opened {
+struct OpenWatch {
     /// Index of the watcher in the recorder.
     place: usize,
     take: mpsc::Receiver<WatchResponse>,
@@ -125,9 +125,15 @@ struct Opened {
     is_over: bool,
 }
 
-impl Opened {
+impl OpenWatch {
     /// Records a watcher and opens its stream.
-    fn begin(common: &Common, machine: usize, entry: Entry, request: WatchCreateRequest, asks: Asks) -> Self {
+    fn begin(
+        common: &SharedClientState,
+        machine: usize,
+        entry: Entry,
+        request: WatchCreateRequest,
+        asks: ProgressSchedule,
+    ) -> Self {
         let place = common.recorder.watch(Watch {
             id: common.ids.fetch_add(1, Ordering::Relaxed),
             member: Some(machine as u64),
@@ -147,7 +153,7 @@ impl Opened {
     }
 
     /// Records responses for a random time. Returns the revision at which to resume.
-    async fn listen(&mut self, common: &Common, chance: &mut Chance) -> Option<i64> {
+    async fn listen(&mut self, common: &SharedClientState, chance: &mut SeededRng) -> Option<i64> {
         let limit = Duration::from_millis(chance.between(1_000, 30_000));
         let slow_ms = *chance.pick(&[0, 0, 20, 400]);
         let mut next = None;
@@ -163,7 +169,7 @@ impl Opened {
 
     /// Receives and records the next response. If it has events, returns the revision at which to resume. Cancel safe:
     /// an unprocessed response is kept for the next call.
-    async fn hear(&mut self, common: &Common, slow: Duration) -> Option<i64> {
+    async fn hear(&mut self, common: &SharedClientState, slow: Duration) -> Option<i64> {
         if self.held.is_none() {
             self.held = self.take.recv().await;
         }
@@ -174,7 +180,7 @@ impl Opened {
             self.is_over = true;
             return None;
         };
-        let received = Received::of(common.now_us(), response);
+        let received = WatchMessage::of(common.now_us(), response);
         self.is_over = received.response.canceled;
         let last = received.response.events.last();
         let last = last.map(|event| event.changed().mod_revision);
@@ -190,7 +196,7 @@ impl Opened {
 
     /// Receives all events up to the final revision after the other clients have stopped. The run enforces the timeout.
     /// A watcher that starts after the final revision returns immediately.
-    async fn hear_the_last(&mut self, common: &Common, start_revision: i64) {
+    async fn hear_the_last(&mut self, common: &SharedClientState, start_revision: i64) {
         let last = common.newest();
         if start_revision > last {
             return;
@@ -205,7 +211,7 @@ impl Opened {
 
 /// The schedule of progress requests on a stream.
 #[derive(Clone, Copy)]
-struct Asks {
+struct ProgressSchedule {
     /// Idle time after which progress is requested, like the API layer's ticker.
     idle: Duration,
     /// Interval of periodic progress requests, regardless of traffic.
@@ -214,10 +220,10 @@ struct Asks {
 
 /// Runs a stream with one watcher and forwards its responses with backpressure.
 async fn stream(
-    edge: Edge<Member>,
+    edge: ApiService<Member>,
     request: WatchCreateRequest,
     give: mpsc::Sender<WatchResponse>,
-    asks: Asks,
+    asks: ProgressSchedule,
 ) {
     let Ok(mut stream) = WatchStream::open(connect(edge, Some(ROOT)), request).await else {
         return;

@@ -1,12 +1,12 @@
 //! Injects faults into a simulated cluster and reverts the temporary ones.
 
-use super::operator::{Job, Operator, Wish};
+use super::operator::{Job, Operator, OperatorAction};
 use super::quorum::KnownMembers;
-use super::{Fault, Planned};
-use crate::chance::Chance;
+use super::{Fault, ScheduledFault};
+use crate::chance::SeededRng;
 use crate::history::Disturbance;
 use crate::world::World;
-use crate::world::host::{DiskPace, Event, Host, PLENTY_BYTES, Power};
+use crate::world::host::{DiskPace, Event, Host, PLENTY_BYTES, PowerState};
 use crate::world::net::{Net, NetworkConditions};
 use almadia_command::MemberId;
 use almadia_consensus::ClusterMember;
@@ -60,7 +60,7 @@ const REPLICA_JOINS_MS: u64 = 2_000;
 
 /// Applies a list of faults at their times.
 pub struct Applier {
-    planned: Vec<Planned>,
+    planned: Vec<ScheduledFault>,
     next: usize,
     /// Machines that lose power at their next vote, as (machine, deadline, downtime).
     armed: Vec<(usize, u64, u64)>,
@@ -69,7 +69,7 @@ pub struct Applier {
     pub(super) cancels: Option<(u32, u64, u64)>,
     undo: Vec<(u64, Undo)>,
     operator: Operator,
-    pub(super) chance: Chance,
+    pub(super) chance: SeededRng,
     /// How often each kind of fault was applied.
     pub done: BTreeMap<&'static str, u64>,
     /// How many partitions block each direction.
@@ -98,7 +98,7 @@ pub struct Applier {
 
 impl Applier {
     /// Creates an injector for the planned faults. `seed` drives the choices that depend on the state of the run.
-    pub fn new(world: &World, planned: Vec<Planned>, seed: u64) -> Self {
+    pub fn new(world: &World, planned: Vec<ScheduledFault>, seed: u64) -> Self {
         let replica = world.hosts.iter().position(|host| host.is_replica);
         let operator = Operator::new(world.directory.clone(), world.trace.clone(), replica);
         let (runtime, _) = world.clients();
@@ -110,7 +110,7 @@ impl Applier {
             cancels: None,
             undo: Vec::new(),
             operator,
-            chance: Chance::new(seed, "apply"),
+            chance: SeededRng::new(seed, "apply"),
             done: BTreeMap::new(),
             cuts: BTreeMap::new(),
             fastest_ppm: 0,
@@ -121,7 +121,11 @@ impl Applier {
             has_committed: false,
             members: KnownMembers::default(),
             members_min: 3,
-            size: world.hosts.iter().filter(|host| host.power != Power::Off).count(),
+            size: world
+                .hosts
+                .iter()
+                .filter(|host| host.power != PowerState::Off)
+                .count(),
             began_ms: Vec::new(),
             is_set: world.set.is_some(),
         }
@@ -180,9 +184,9 @@ impl Applier {
         for (_, undo) in due {
             self.take_back(undo, world);
         }
-        for Wish::Start(machine) in self.operator.wishes() {
+        for OperatorAction::Start(machine) in self.operator.wishes() {
             let host = &mut world.hosts[machine];
-            host.power = Power::On { start_ms: now_ms };
+            host.power = PowerState::On { start_ms: now_ms };
             self.damaged.remove(&machine);
         }
         self.look_at_set(world);
@@ -200,7 +204,8 @@ impl Applier {
     /// Counts active faults: machines that should run and do not, and faults that still have to end. A pod's new address that some
     /// machine has not learned yet counts as part of the pod's move.
     fn count_wrong(&self, world: &World) -> usize {
-        let is_down = |host: &&Host| matches!(host.power, Power::On { .. }) && !host.is_awake(world.now_ms());
+        let is_down =
+            |host: &&Host| matches!(host.power, PowerState::On { .. }) && !host.is_awake(world.now_ms());
         let lasting = self
             .undo
             .iter()
@@ -252,7 +257,7 @@ impl Applier {
             host.paused_until_ms = host.paused_until_ms.min(now_ms);
             host.disk.clear_faults();
             host.dies_inside = None;
-            if let Power::On { start_ms } = &mut host.power {
+            if let PowerState::On { start_ms } = &mut host.power {
                 *start_ms = (*start_ms).min(now_ms);
             }
         }
@@ -292,7 +297,7 @@ impl Applier {
         let (start_ms, net) = (world.now_ms() + 500, world.net.clone());
         let host = &mut world.hosts[machine];
         host.kill(&net);
-        host.power = Power::On { start_ms };
+        host.power = PowerState::On { start_ms };
         self.inspected.insert(machine);
     }
 
@@ -523,14 +528,14 @@ impl Applier {
         let everybody = (0..world.hosts.len()).map(crate::world::peer).collect();
         let host = &mut world.hosts[machine];
         host.wipe(&net);
-        host.power = Power::Off;
+        host.power = PowerState::Off;
         host.flags.state = InitialState::Existing;
         host.flags.initial = everybody;
         self.operator.wants(Job::Replace(machine, old));
     }
 
     fn grow(&mut self, world: &mut World) -> bool {
-        let Some(machine) = (0..world.hosts.len()).find(|index| world.hosts[*index].power == Power::Off)
+        let Some(machine) = (0..world.hosts.len()).find(|index| world.hosts[*index].power == PowerState::Off)
         else {
             return false;
         };
@@ -543,7 +548,11 @@ impl Applier {
     }
 
     fn shrink(&mut self, world: &mut World, machine: usize) -> bool {
-        let on = world.hosts.iter().filter(|host| host.power != Power::Off).count();
+        let on = world
+            .hosts
+            .iter()
+            .filter(|host| host.power != PowerState::Off)
+            .count();
         let Some(id) = world.hosts[machine].member_id() else {
             return false;
         };
@@ -581,7 +590,7 @@ pub(super) fn leader_of(world: &World) -> usize {
 fn lose_power(world: &mut World, net: &Net, machine: usize, loss: Loss, down_ms: u64) -> bool {
     let start_ms = world.now_ms() + down_ms;
     let host = &mut world.hosts[machine];
-    if host.power == Power::Off {
+    if host.power == PowerState::Off {
         return false;
     }
     host.lose_power(net, loss);

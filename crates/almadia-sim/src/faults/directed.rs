@@ -3,18 +3,18 @@
 //! Five in twenty seeds use these plans. For example, all machines lose power during their syncs, or the leader is
 //! paused while clients send it requests.
 
-use super::{Fault, LEADER, Planned};
-use crate::chance::Chance;
+use super::{Fault, LEADER, ScheduledFault};
+use crate::chance::SeededRng;
 use almadia_disk::Loss;
 
 /// Length of the seed cycle. The last five seeds of each cycle are directed.
 const ROUND: u64 = 20;
 
 /// Returns the faults of a directed seed; none for all other seeds.
-pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<Planned>> {
+pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<ScheduledFault>> {
     let kind = (seed % ROUND).checked_sub(ROUND - 5)?;
     let mut plan = Plan {
-        chance: Chance::new(seed, "directed"),
+        chance: SeededRng::new(seed, "directed"),
         size,
         planned: Vec::new(),
     };
@@ -42,14 +42,14 @@ pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<V
 }
 
 struct Plan {
-    chance: Chance,
+    chance: SeededRng,
     size: usize,
-    planned: Vec<Planned>,
+    planned: Vec<ScheduledFault>,
 }
 
 impl Plan {
     fn at(&mut self, at_ms: u64, fault: Fault) {
-        self.planned.push(Planned { at_ms, fault });
+        self.planned.push(ScheduledFault { at_ms, fault });
     }
 
     fn all_disks_slow(&mut self, at_ms: u64, sync_ms: u64, for_ms: u64) {

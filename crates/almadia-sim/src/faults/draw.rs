@@ -1,8 +1,8 @@
 //! Generates the kinds, times and overlaps of faults from a seed, without injecting them.
 
 use super::directed::directed;
-use super::{Fault, Planned, sick};
-use crate::chance::Chance;
+use super::{Fault, ScheduledFault, sick};
+use crate::chance::SeededRng;
 use almadia_disk::Loss;
 
 /// The number of kinds of single faults. The kinds of [`sick`] follow them.
@@ -16,14 +16,14 @@ const SICK_PAUSE_MS: u64 = 30_000;
 const REPLACE_PAUSE_MS: u64 = 25_000;
 
 /// Generates all faults of a run.
-pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64) -> Vec<Planned> {
+pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64) -> Vec<ScheduledFault> {
     if let Some(directed) = directed(seed, size, from_ms, until_ms) {
         return directed;
     }
     if let Some(sick) = sick::draw(seed, size, from_ms, until_ms) {
         return sick;
     }
-    let mut chance = Chance::new(seed, "faults");
+    let mut chance = SeededRng::new(seed, "faults");
     let kinds: Vec<u64> = (0..KINDS + sick::KINDS)
         .filter(|_| chance.per_mille(350))
         .collect();
@@ -31,13 +31,13 @@ pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64
         return Vec::new();
     }
     let gap_ms = *chance.pick(&[400, 1_000, 2_500, 6_000]);
-    let mut drawing = Drawing {
+    let mut drawing = FaultGenerator {
         chance,
         size,
         machines,
         lasting_after_ms: from_ms,
     };
-    let mut planned: Vec<Planned> = Vec::new();
+    let mut planned: Vec<ScheduledFault> = Vec::new();
     let (mut at_ms, mut sick_after_ms) = (from_ms, from_ms);
     loop {
         at_ms += drawing.chance.between(1, 2 * gap_ms);
@@ -52,19 +52,19 @@ pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64
             sick_after_ms = at_ms + for_ms + SICK_PAUSE_MS;
         }
         if let Some(fault) = drawing.fault(kind, at_ms) {
-            planned.push(Planned { at_ms, fault });
+            planned.push(ScheduledFault { at_ms, fault });
         }
     }
 }
 
-struct Drawing {
-    chance: Chance,
+struct FaultGenerator {
+    chance: SeededRng,
     size: usize,
     machines: usize,
     lasting_after_ms: u64,
 }
 
-impl Drawing {
+impl FaultGenerator {
     fn host(&mut self) -> usize {
         self.chance.below(self.size as u64) as usize
     }

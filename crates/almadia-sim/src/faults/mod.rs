@@ -24,9 +24,12 @@ pub use themes::draw as draw_for_theme;
 use almadia_disk::Loss;
 use std::fmt;
 
+#[doc(hidden)]
+pub use self::ScheduledFault as Planned;
+
 /// A scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Planned {
+pub struct ScheduledFault {
     /// Start time of the fault.
     pub at_ms: u64,
     /// The fault to inject.
@@ -298,7 +301,7 @@ impl Fault {
     }
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for ScheduledFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "at {} ms: {}", self.at_ms, self.fault)
     }

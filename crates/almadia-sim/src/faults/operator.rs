@@ -30,23 +30,23 @@ pub enum Job {
 
 /// An action that the operator requests from the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum OperatorAction {
     /// Starts this machine's process so that it joins the cluster.
     Start(usize),
 }
 
 /// The operator's pending jobs and actions.
 #[derive(Default)]
-struct Desk {
+struct OperatorQueue {
     jobs: VecDeque<Job>,
-    wishes: Vec<Wish>,
+    wishes: Vec<OperatorAction>,
     is_busy: bool,
 }
 
 /// Changes the membership. Clones share their state.
 #[derive(Clone)]
 pub struct Operator {
-    desk: Arc<Mutex<Desk>>,
+    desk: Arc<Mutex<OperatorQueue>>,
     directory: Directory,
     trace: Trace,
     /// The machine whose member is added as a learner.
@@ -64,7 +64,7 @@ impl Operator {
         }
     }
 
-    fn desk(&self) -> MutexGuard<'_, Desk> {
+    fn desk(&self) -> MutexGuard<'_, OperatorQueue> {
         self.desk
             .lock()
             .expect("no task panics while holding the operator's jobs")
@@ -76,7 +76,7 @@ impl Operator {
     }
 
     /// Takes the pending actions.
-    pub fn wishes(&self) -> Vec<Wish> {
+    pub fn wishes(&self) -> Vec<OperatorAction> {
         std::mem::take(&mut self.desk().wishes)
     }
 
@@ -110,7 +110,7 @@ impl Operator {
                     self.remove(old).await;
                 }
                 self.add(machine).await;
-                self.desk().wishes.push(Wish::Start(machine));
+                self.desk().wishes.push(OperatorAction::Start(machine));
             }
         }
     }

@@ -6,7 +6,7 @@
 use super::Fault;
 use super::apply::{Applier, Undo, leader_of};
 use crate::world::World;
-use crate::world::host::Power;
+use crate::world::host::PowerState;
 use crate::world::set::leader;
 
 /// Interval for checking whether all pods are healthy again.
@@ -153,12 +153,12 @@ impl Applier {
             return false;
         };
         let Some(set) = &mut world.set else { return false };
-        let is_on = matches!(world.hosts[from].power, Power::On { .. });
+        let is_on = matches!(world.hosts[from].power, PowerState::On { .. });
         let Some(to) = set.free(&world.hosts).filter(|_| is_on) else {
             return false;
         };
         world.hosts[from].kill(&net);
-        world.hosts[from].power = Power::Off;
+        world.hosts[from].power = PowerState::Off;
         let fresh = world.hosts[from].fresh_volume();
         let volume = world.hosts[from].exchange(fresh);
         world.hosts[to].exchange(volume);

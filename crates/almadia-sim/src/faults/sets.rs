@@ -2,8 +2,8 @@
 //!
 //! The plan mixes machine faults and platform faults. They start at time zero, so that they also affect bootstrap.
 
-use super::{Fault, Planned};
-use crate::chance::Chance;
+use super::{Fault, ScheduledFault};
+use crate::chance::SeededRng;
 use crate::world::set::{PODS_MAX, SPARE};
 use almadia_disk::Loss;
 
@@ -12,7 +12,7 @@ const SIZES: [u32; 4] = [3, 5, 3, 1];
 
 /// The kind of fault that a seed emphasizes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Aim {
+enum FaultFocus {
     /// Scaling up and down.
     Scaling,
     /// Lost volumes and duplicate pods.
@@ -22,11 +22,11 @@ enum Aim {
 }
 
 /// Generates all faults for a run of a self-managed cluster.
-pub fn draw(seed: u64, founders: usize, until_ms: u64) -> Vec<Planned> {
-    let mut chance = Chance::new(seed, "set faults");
-    let aim = [Aim::Scaling, Aim::Losses, Aim::All][(seed % 3) as usize];
+pub fn draw(seed: u64, founders: usize, until_ms: u64) -> Vec<ScheduledFault> {
+    let mut chance = SeededRng::new(seed, "set faults");
+    let aim = [FaultFocus::Scaling, FaultFocus::Losses, FaultFocus::All][(seed % 3) as usize];
     let gap_ms = *chance.pick(&[1_000, 2_500, 5_000]);
-    let mut drawing = Drawing {
+    let mut drawing = SetFaultGenerator {
         chance,
         step: SIZES
             .iter()
@@ -41,21 +41,21 @@ pub fn draw(seed: u64, founders: usize, until_ms: u64) -> Vec<Planned> {
             return planned;
         }
         let fault = drawing.fault(aim);
-        planned.push(Planned { at_ms, fault });
+        planned.push(ScheduledFault { at_ms, fault });
     }
 }
 
-struct Drawing {
-    chance: Chance,
+struct SetFaultGenerator {
+    chance: SeededRng,
     step: usize,
 }
 
-impl Drawing {
-    fn fault(&mut self, aim: Aim) -> Fault {
+impl SetFaultGenerator {
+    fn fault(&mut self, aim: FaultFocus) -> Fault {
         let (scales, losses) = match aim {
-            Aim::Scaling => (450, 50),
-            Aim::Losses => (50, 500),
-            Aim::All => (150, 250),
+            FaultFocus::Scaling => (450, 50),
+            FaultFocus::Losses => (50, 500),
+            FaultFocus::All => (150, 250),
         };
         let chosen = self.chance.below(1000);
         if chosen < scales {

@@ -2,8 +2,8 @@
 //!
 //! Each period lasts longer than the bound of the progress check, so that a cluster which merely waits for its end fails.
 
-use super::{Fault, LEADER, Planned};
-use crate::chance::Chance;
+use super::{Fault, LEADER, ScheduledFault};
+use crate::chance::SeededRng;
 
 /// The number of kinds of periods.
 pub(super) const KINDS: u64 = 4;
@@ -12,11 +12,11 @@ pub(super) const KINDS: u64 = 4;
 const SEED_IN_ROUND: u64 = 7;
 
 /// Returns the plan if this seed has only long faults.
-pub(super) fn draw(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<Planned>> {
+pub(super) fn draw(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<ScheduledFault>> {
     if seed % 20 != SEED_IN_ROUND {
         return None;
     }
-    let mut chance = Chance::new(seed, "sick");
+    let mut chance = SeededRng::new(seed, "sick");
     let (mut planned, mut at_ms, mut kind) = (Vec::new(), from_ms, chance.below(KINDS));
     while at_ms < until_ms {
         at_ms += period(kind, &mut chance, size, at_ms, &mut planned) + chance.between(1, 5_000);
@@ -29,14 +29,14 @@ pub(super) fn draw(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Optio
 /// Appends the faults of one period in chronological order, and returns its duration.
 pub(super) fn period(
     kind: u64,
-    chance: &mut Chance,
+    chance: &mut SeededRng,
     size: usize,
     at_ms: u64,
-    planned: &mut Vec<Planned>,
+    planned: &mut Vec<ScheduledFault>,
 ) -> u64 {
     let mut after = |after_ms, fault| {
         let at_ms = at_ms + after_ms;
-        planned.push(Planned { at_ms, fault });
+        planned.push(ScheduledFault { at_ms, fault });
     };
     let host = LEADER + *chance.pick(&[0, 0, 1]);
     let mut for_ms = chance.between(15_000, 30_000);

@@ -1,7 +1,7 @@
 //! Adds episodes of heavy work and scarce resources to a run, beside its planned faults.
 
 use super::apply::leader_of;
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use crate::clients::Clients;
 use crate::history::Disturbance;
 use crate::world::World;
@@ -32,7 +32,7 @@ const AFTERMATH_MS: u64 = 6_000;
 
 /// Runs one episode at a time.
 pub(crate) struct Stress {
-    chance: Chance,
+    chance: SeededRng,
     until_ms: u64,
     ends_at_ms: u64,
     next_at_ms: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Stress {
 impl Stress {
     pub(crate) fn new(seed: u64, until_ms: u64) -> Self {
         Self {
-            chance: Chance::new(seed, "stress"),
+            chance: SeededRng::new(seed, "stress"),
             until_ms,
             ends_at_ms: u64::MAX,
             next_at_ms: MARGIN_MS,

@@ -2,36 +2,36 @@
 //!
 //! Each theme repeats a few faults at varying times (see `theme.rs`).
 
-use super::{Fault, LEADER, Planned};
-use crate::chance::Chance;
-use crate::theme::Theme;
+use super::{Fault, LEADER, ScheduledFault};
+use crate::chance::SeededRng;
+use crate::theme::RunProfile;
 use almadia_disk::Loss;
 
 /// Interval between disk corruptions. The first disk must be replaced before the second is corrupted.
 const ROT_PAUSE_MS: (u64, u64) = (10_000, 14_000);
 
 /// Generates all faults of a run with this theme.
-pub fn draw(theme: Theme, seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Vec<Planned> {
+pub fn draw(theme: RunProfile, seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Vec<ScheduledFault> {
     let mut plan = Plan {
-        chance: Chance::new(seed, "theme"),
+        chance: SeededRng::new(seed, "theme"),
         size,
         planned: Vec::new(),
     };
     let (shortest_ms, longest_ms) = match theme {
-        Theme::Votes | Theme::Restarts => (5_000, 8_000),
-        Theme::Leases | Theme::Watches => (9_000, 12_000),
-        Theme::LogRot | Theme::SegmentRot | Theme::Eviction => ROT_PAUSE_MS,
+        RunProfile::Votes | RunProfile::Restarts => (5_000, 8_000),
+        RunProfile::Leases | RunProfile::Watches => (9_000, 12_000),
+        RunProfile::LogRot | RunProfile::SegmentRot | RunProfile::Eviction => ROT_PAUSE_MS,
     };
     let mut at_ms = from_ms + plan.chance.between(1_000, 4_000);
     while at_ms < until_ms {
         match theme {
-            Theme::Votes => plan.power_goes_at_a_vote(at_ms),
-            Theme::LogRot => plan.rot(at_ms + 2_000, true),
-            Theme::SegmentRot => plan.rot(at_ms, false),
-            Theme::Eviction => plan.disks_fail_under_reads(at_ms),
-            Theme::Leases => plan.leader_is_cut_off(at_ms),
-            Theme::Watches => plan.follower_misses_much(at_ms),
-            Theme::Restarts => plan.follower_comes_back_slowly(at_ms),
+            RunProfile::Votes => plan.power_goes_at_a_vote(at_ms),
+            RunProfile::LogRot => plan.rot(at_ms + 2_000, true),
+            RunProfile::SegmentRot => plan.rot(at_ms, false),
+            RunProfile::Eviction => plan.disks_fail_under_reads(at_ms),
+            RunProfile::Leases => plan.leader_is_cut_off(at_ms),
+            RunProfile::Watches => plan.follower_misses_much(at_ms),
+            RunProfile::Restarts => plan.follower_comes_back_slowly(at_ms),
         }
         at_ms += plan.chance.between(shortest_ms, longest_ms);
     }
@@ -41,14 +41,14 @@ pub fn draw(theme: Theme, seed: u64, size: usize, from_ms: u64, until_ms: u64) -
 }
 
 struct Plan {
-    chance: Chance,
+    chance: SeededRng,
     size: usize,
-    planned: Vec<Planned>,
+    planned: Vec<ScheduledFault>,
 }
 
 impl Plan {
     fn at(&mut self, at_ms: u64, fault: Fault) {
-        self.planned.push(Planned { at_ms, fault });
+        self.planned.push(ScheduledFault { at_ms, fault });
     }
 
     /// Picks a follower.
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn every_theme_generates_sorted_faults() {
-        for theme in Theme::ALL {
+        for theme in RunProfile::ALL {
             let plan = draw(theme, 9, 3, 3_000, 40_000);
             assert!(!plan.is_empty(), "{theme:?}");
             assert!(plan.is_sorted_by_key(|planned| planned.at_ms));

@@ -1,7 +1,7 @@
 //! Holds the cluster version back in some runs, and releases it with a rolling restart.
 
-use super::{Fault, Planned};
-use crate::chance::Chance;
+use super::{Fault, ScheduledFault};
+use crate::chance::SeededRng;
 
 /// The seeds, modulo 20, in which the version is held back.
 const HELD: std::ops::RangeInclusive<u64> = 5..=6;
@@ -12,18 +12,18 @@ const RESTART_INTERVAL_MS: u64 = 1_500;
 /// Processes that start before this moment accept only the initial cluster version; 0 if none do.
 pub(crate) fn released_at_ms(seed: u64) -> u64 {
     match HELD.contains(&(seed % 20)) {
-        true => Chance::new(seed, "version hold").between(5_000, 20_000),
+        true => SeededRng::new(seed, "version hold").between(5_000, 20_000),
         false => 0,
     }
 }
 
 /// Adds a rolling restart of all machines to `faults`, keeping them sorted by time.
-pub(crate) fn add_restarts(faults: &mut Vec<Planned>, seed: u64, machines: usize, until_ms: u64) {
+pub(crate) fn add_restarts(faults: &mut Vec<ScheduledFault>, seed: u64, machines: usize, until_ms: u64) {
     let released_at_ms = released_at_ms(seed);
     if released_at_ms == 0 {
         return;
     }
-    let restarts = (0..machines).map(|host| Planned {
+    let restarts = (0..machines).map(|host| ScheduledFault {
         at_ms: released_at_ms + host as u64 * RESTART_INTERVAL_MS,
         fault: Fault::Restart { host, down_ms: 100 },
     });

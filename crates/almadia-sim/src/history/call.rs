@@ -176,7 +176,7 @@ impl Response {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Outcome {
     /// The call succeeded with this response.
-    Done(Answer),
+    Done(NormalizedResponse),
     /// The call was definitely not executed.
     Refused(Refusal),
     /// The call may have been executed, for example after a timeout or a broken connection.
@@ -186,22 +186,22 @@ pub enum Outcome {
 
 /// A response without member-specific fields.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct NormalizedResponse {
     /// The header's revision: the one that a write created, or the one that a read observed.
     pub revision: Revision,
     /// The response body.
     pub response: Response,
 }
 
-impl Answer {
+impl NormalizedResponse {
     /// Strips the headers from a response.
-    pub fn of(response: impl Into<Response>) -> Answer {
+    pub fn of(response: impl Into<Response>) -> NormalizedResponse {
         let mut response = response.into();
         if let Response::Txn(txn) = &mut response {
             without_headers(txn);
         }
         let header = response.header_mut().take();
-        Answer {
+        NormalizedResponse {
             revision: header.map_or(0, |header| header.revision),
             response,
         }

@@ -5,18 +5,18 @@
 
 use super::call::target_of;
 use super::compare::{CompareResult, TargetUnion};
-use super::lines::{Record, Sent};
+use super::lines::{Record, WatchResponseLine};
 use super::text::{of_shown, shown};
 use super::*;
 use serde_json::{Value, json};
 
 /// A decoding error message.
-type Wrong = String;
+type JsonError = String;
 
 /// A type that converts to and from JSON.
 pub(super) trait Json: Sized {
     fn to_json(&self) -> Value;
-    fn from_json(value: &Value) -> Result<Self, Wrong>;
+    fn from_json(value: &Value) -> Result<Self, JsonError>;
 }
 
 /// Copies fields between a JSON object and a message, in either direction.
@@ -27,7 +27,7 @@ pub(super) struct Fields {
 
 impl Fields {
     /// Maps a required field. A path such as `outer/inner` refers to a nested object.
-    fn field<T: Json>(&mut self, path: &str, field: &mut T) -> Result<(), Wrong> {
+    fn field<T: Json>(&mut self, path: &str, field: &mut T) -> Result<(), JsonError> {
         if !self.is_read {
             let place = path
                 .split('/')
@@ -42,7 +42,11 @@ impl Fields {
     }
 
     /// Maps a field that is omitted when it has its default value.
-    fn optional<T: Json + Default + PartialEq>(&mut self, path: &str, field: &mut T) -> Result<(), Wrong> {
+    fn optional<T: Json + Default + PartialEq>(
+        &mut self,
+        path: &str,
+        field: &mut T,
+    ) -> Result<(), JsonError> {
         let is_there = match self.is_read {
             true => self.json.pointer(&format!("/{path}")).is_some(),
             false => *field != T::default(),
@@ -52,11 +56,11 @@ impl Fields {
 }
 
 /// A message that can enumerate its fields.
-pub(super) trait Listed: Clone + Default {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong>;
+pub(super) trait ListFields: Clone + Default {
+    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError>;
 }
 
-impl<T: Listed> Json for T {
+impl<T: ListFields> Json for T {
     fn to_json(&self) -> Value {
         let mut fields = Fields {
             json: json!({}),
@@ -67,7 +71,7 @@ impl<T: Listed> Json for T {
         fields.json
     }
 
-    fn from_json(value: &Value) -> Result<Self, Wrong> {
+    fn from_json(value: &Value) -> Result<Self, JsonError> {
         let mut message = T::default();
         message.list(&mut Fields {
             json: value.clone(),
@@ -84,7 +88,7 @@ macro_rules! plain {
             json!(self)
         }
 
-        fn from_json(value: &Value) -> Result<Self, Wrong> {
+        fn from_json(value: &Value) -> Result<Self, JsonError> {
             serde_json::from_value(value.clone()).map_err(|error| error.to_string())
         }
     })* };
@@ -97,7 +101,7 @@ impl Json for Bytes {
         shown(self).into()
     }
 
-    fn from_json(value: &Value) -> Result<Self, Wrong> {
+    fn from_json(value: &Value) -> Result<Self, JsonError> {
         let bytes = value.as_str().and_then(of_shown);
         let bytes = bytes.ok_or_else(|| format!("{value} is no text, or has a broken %-sequence"))?;
         Ok(bytes.into())
@@ -109,7 +113,7 @@ impl<T: Json> Json for Option<T> {
         self.as_ref().map_or(Value::Null, T::to_json)
     }
 
-    fn from_json(value: &Value) -> Result<Self, Wrong> {
+    fn from_json(value: &Value) -> Result<Self, JsonError> {
         if value.is_null() {
             Ok(None)
         } else {
@@ -123,7 +127,7 @@ impl<T: Json> Json for Vec<T> {
         self.iter().map(T::to_json).collect()
     }
 
-    fn from_json(value: &Value) -> Result<Self, Wrong> {
+    fn from_json(value: &Value) -> Result<Self, JsonError> {
         let list = value.as_array().ok_or_else(|| format!("{value} is no list"))?;
         list.iter().map(T::from_json).collect()
     }
@@ -131,8 +135,8 @@ impl<T: Json> Json for Vec<T> {
 
 /// Declares the fields of messages, each with its kind, JSON name and Rust name.
 macro_rules! listed {
-    ($($message:ident { $($how:ident $name:literal $field:ident),* })*) => { $(impl Listed for $message {
-        fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong> {
+    ($($message:ident { $($how:ident $name:literal $field:ident),* })*) => { $(impl ListFields for $message {
+        fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
             $(fields.$how($name, &mut self.$field)?;)*
             Ok(())
         }
@@ -178,14 +182,14 @@ listed! {
         field "id" id, optional "member" member, field "invoked_us" invoked_us, field "request" request,
         optional "responses" responses
     }
-    Received { field "at_us" at_us, field "revision" revision, field "report" response }
-    Sent { field "watch" watch, field "response" response }
+    WatchMessage { field "at_us" at_us, field "revision" revision, field "report" response }
+    WatchResponseLine { field "watch" watch, field "response" response }
     Change { field "member" member, field "revision" revision, field "events" events }
     Disturbance { field "from_us" from_us, field "until_us" until_us, field "what" what }
 }
 
-impl Listed for Compare {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong> {
+impl ListFields for Compare {
+    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
         fields.field("span/key", &mut self.key)?;
         fields.optional("span/range_end", &mut self.range_end)?;
         let mut result = self.result().as_str_name().to_lowercase();
@@ -200,8 +204,8 @@ impl Listed for Compare {
     }
 }
 
-impl Listed for WatchCreateRequest {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong> {
+impl ListFields for WatchCreateRequest {
+    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
         fields.field("span/key", &mut self.key)?;
         fields.optional("span/range_end", &mut self.range_end)?;
         fields.optional("start_revision", &mut self.start_revision)?;
@@ -219,7 +223,7 @@ impl Listed for WatchCreateRequest {
 }
 
 /// Splits a single-field object into its tag and value. A string is a tag without a value.
-fn untagged(value: &Value) -> Result<(&str, &Value), Wrong> {
+fn untagged(value: &Value) -> Result<(&str, &Value), JsonError> {
     if let Some(name) = value.as_str() {
         return Ok((name, &Value::Null));
     }
@@ -239,7 +243,7 @@ macro_rules! tagged {
             }
         }
 
-        fn from_json(value: &Value) -> Result<Self, Wrong> {
+        fn from_json(value: &Value) -> Result<Self, JsonError> {
             match untagged(value)? {
                 $(($tag, content) => Json::from_json(content).map(Self::$variant),)*
                 (tag, _) => Err(format!("unknown `{tag}`")),
@@ -272,7 +276,7 @@ impl Json for RequestOp {
         self.request.to_json()
     }
 
-    fn from_json(value: &Value) -> Result<Self, Wrong> {
+    fn from_json(value: &Value) -> Result<Self, JsonError> {
         Json::from_json(value).map(|request| Self { request })
     }
 }
@@ -282,13 +286,13 @@ impl Json for ResponseOp {
         self.response.to_json()
     }
 
-    fn from_json(value: &Value) -> Result<Self, Wrong> {
+    fn from_json(value: &Value) -> Result<Self, JsonError> {
         Json::from_json(value).map(|response| Self { response })
     }
 }
 
-impl Listed for Event {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong> {
+impl ListFields for Event {
+    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
         let is_put = match fields.is_read {
             true => fields.json.get("put").is_some(),
             false => self.is_put(),
@@ -320,7 +324,7 @@ impl Json for WatchResponse {
         }
     }
 
-    fn from_json(value: &Value) -> Result<Self, Wrong> {
+    fn from_json(value: &Value) -> Result<Self, JsonError> {
         let (report, content) = untagged(value)?;
         let mut fields = Fields {
             json: content.clone(),
@@ -345,15 +349,15 @@ impl Json for WatchResponse {
     }
 }
 
-impl Listed for Call {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), Wrong> {
+impl ListFields for Call {
+    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
         fields.field("client", &mut self.client)?;
         fields.optional("member", &mut self.member)?;
         fields.field("invoked_us", &mut self.invoked_us)?;
         fields.field("returned_us", &mut self.returned_us)?;
         fields.field("request", &mut self.request)?;
         let mut outcome = match &self.outcome {
-            Outcome::Done(Answer { revision, response }) => {
+            Outcome::Done(NormalizedResponse { revision, response }) => {
                 json!({ "done": { "revision": revision, "body": body_to_json(response) } })
             }
             Outcome::Refused(refusal) => json!({ "refused": refusal }),
@@ -361,7 +365,7 @@ impl Listed for Call {
         };
         fields.field("outcome", &mut outcome)?;
         self.outcome = match untagged(&outcome)? {
-            ("done", answer) => Outcome::Done(Answer {
+            ("done", answer) => Outcome::Done(NormalizedResponse {
                 revision: Json::from_json(&answer["revision"])?,
                 response: body_from_json(&answer["body"], &self.request)?,
             }),
@@ -383,7 +387,7 @@ macro_rules! bodies {
             }
         }
 
-        fn body_from_json(value: &Value, request: &Request) -> Result<Response, Wrong> {
+        fn body_from_json(value: &Value, request: &Request) -> Result<Response, JsonError> {
             match (request, untagged(value)?) {
                 $((Request::$variant(_), ($tag, content)) => Json::from_json(content).map(Response::$variant),)*
                 (_, ("nothing", _)) => Ok(request.empty_response()),

@@ -3,7 +3,7 @@
 //! Each line holds one record. Lines may be in any order, except that a watcher's responses must stay in order.
 
 use super::json::Json;
-use super::{Call, Change, Disturbance, History, Received, Watch};
+use super::{Call, Change, Disturbance, History, Watch, WatchMessage};
 use serde::de::Error;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
@@ -16,7 +16,7 @@ pub enum Record {
     /// A watcher, with the responses known so far.
     Watch(Watch),
     /// An additional response for a watcher declared on an earlier line.
-    Sent(Sent),
+    Sent(WatchResponseLine),
     /// A member's changes at one revision.
     Change(Change),
     /// A period affected by faults.
@@ -25,11 +25,11 @@ pub enum Record {
 
 /// An additional response for a watcher.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Sent {
+pub struct WatchResponseLine {
     /// The watcher's id.
     pub watch: u64,
     /// The received response.
-    pub response: Received,
+    pub response: WatchMessage,
 }
 
 /// An error from reading a history file.
@@ -100,7 +100,7 @@ pub fn read(from: impl BufRead) -> Result<History, LineError> {
                 }
                 history.watches.push(watch);
             }
-            Record::Sent(Sent { watch, response }) => {
+            Record::Sent(WatchResponseLine { watch, response }) => {
                 let place = places
                     .get(&watch)
                     .ok_or_else(|| trouble(watch, "was never asked for"))?;
@@ -169,9 +169,9 @@ mod tests {
             revision: 9,
             physical: false,
         };
-        let compacted = Answer::of(CompactionResponse::default());
+        let compacted = NormalizedResponse::of(CompactionResponse::default());
         vec![
-            call(txn, Outcome::Done(Answer::of(answer))),
+            call(txn, Outcome::Done(NormalizedResponse::of(answer))),
             call(compact, Outcome::Refused(Refusal::FutureRevision)),
             call(compact, Outcome::Done(compacted)),
             call(UnlockRequest { key: "l/1".into() }, Outcome::Unknown),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     fn watch(event: Event) -> Watch {
-        let response = |at_us, revision, response| Received {
+        let response = |at_us, revision, response| WatchMessage {
             at_us,
             revision,
             response,
@@ -243,7 +243,7 @@ mod tests {
         let mut lines = Vec::new();
         write(&bare, &mut lines).unwrap();
         for response in responses {
-            let sent = Record::Sent(Sent { watch: 4, response });
+            let sent = Record::Sent(WatchResponseLine { watch: 4, response });
             serde_json::to_writer(&mut lines, &sent.to_json()).unwrap();
             lines.push(b'\n');
         }

@@ -19,12 +19,15 @@ pub use almadia_etcd::proto::etcdserverpb::{
 };
 pub use almadia_etcd::proto::mvccpb::{Event, KeyValue, event::EventType};
 pub use almadia_etcd::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-pub use call::{Answer, Outcome, Refusal, Request, Response, comparing, operation, range_of};
+pub use call::{NormalizedResponse, Outcome, Refusal, Request, Response, comparing, operation, range_of};
 pub use lines::{LineError, Record, read, write};
 pub use text::shown;
-pub use watch::{EventExt, Received, Watch};
+pub use watch::{EventExt, Watch, WatchMessage};
 
 use bytes::Bytes;
+
+#[doc(hidden)]
+pub use self::{LockHold as Hold, NormalizedResponse as Answer, WatchMessage as Received};
 
 /// A store revision, as in etcd's headers. An empty store is at revision 1.
 pub type Revision = i64;
@@ -74,7 +77,7 @@ pub struct Disturbance {
 
 /// An interval in which a client considered itself the holder of a client-side lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hold {
+pub struct LockHold {
     /// Name of the lock.
     pub name: Bytes,
     /// The client's key in the lock queue.
@@ -99,5 +102,5 @@ pub struct History {
     /// Fault periods, in any order.
     pub disturbances: Vec<Disturbance>,
     /// Client-side lock intervals, in any order. Only the simulator records them, and they are not written to files.
-    pub holds: Vec<Hold>,
+    pub holds: Vec<LockHold>,
 }

@@ -16,12 +16,12 @@ pub struct Watch {
     /// The create request.
     pub request: WatchCreateRequest,
     /// The responses, in arrival order.
-    pub responses: Vec<Received>,
+    pub responses: Vec<WatchMessage>,
 }
 
 /// A watch response without its header.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Received {
+pub struct WatchMessage {
     /// Arrival time.
     pub at_us: u64,
     /// The header's revision.
@@ -30,11 +30,11 @@ pub struct Received {
     pub response: WatchResponse,
 }
 
-impl Received {
+impl WatchMessage {
     /// Strips the header from a response.
-    pub fn of(at_us: u64, mut response: WatchResponse) -> Received {
+    pub fn of(at_us: u64, mut response: WatchResponse) -> WatchMessage {
         let header = response.header.take();
-        Received {
+        WatchMessage {
             at_us,
             revision: header.map_or(0, |header| header.revision),
             response,

@@ -4,28 +4,31 @@
 
 use tokio::sync::watch;
 
+#[doc(hidden)]
+pub use self::CallGuard as UnderWay;
+
 #[derive(Clone, Copy, Debug, Default)]
-struct Counted {
+struct CallCount {
     under_way: usize,
     is_closed: bool,
 }
 
 /// The in-flight calls of one process. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub struct Calls(watch::Sender<Counted>);
+pub struct Calls(watch::Sender<CallCount>);
 
 /// A guard for an in-flight call.
 #[derive(Debug)]
-pub struct UnderWay(watch::Sender<Counted>);
+pub struct CallGuard(watch::Sender<CallCount>);
 
 impl Calls {
     /// Begins a call, unless the process is stopping.
-    pub fn begin(&self) -> Option<UnderWay> {
+    pub fn begin(&self) -> Option<CallGuard> {
         let is_taken = self.0.send_if_modified(|counted| {
             counted.under_way += usize::from(!counted.is_closed);
             !counted.is_closed
         });
-        is_taken.then(|| UnderWay(self.0.clone()))
+        is_taken.then(|| CallGuard(self.0.clone()))
     }
 
     /// Whether new calls are rejected.
@@ -42,7 +45,7 @@ impl Calls {
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         self.0.send_modify(|counted| counted.under_way -= 1);
     }

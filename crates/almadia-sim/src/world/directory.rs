@@ -3,7 +3,7 @@
 use super::calls::Calls;
 use super::host::Host;
 use crate::clients::serve;
-use almadia_etcd::Edge;
+use almadia_etcd::ApiService;
 use almadia_member::Member;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,7 +19,7 @@ pub struct Entry {
     /// Tracker of in-flight calls.
     pub calls: Calls,
     /// The member's API layer.
-    pub edge: Edge<Member>,
+    pub edge: ApiService<Member>,
 }
 
 /// The running members, by machine. Clones share their state.

@@ -5,17 +5,17 @@
 //! with a write and its sync as separate events.
 
 use super::calls::Calls;
-use super::life::{Flags, SharedSigns, Surroundings, live_in, look};
+use super::life::{Flags, ProcessEnvironment, SharedProcessState, live_in, look};
 use super::load::ProcessLoad;
-use super::net::{Net, VoteGiven};
+use super::net::{GrantedVote, Net};
 use super::wall_clock::WallClock;
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use crate::faults::version_hold;
 use crate::features::Features;
 use almadia_command::{ClusterVersion, MemberId};
 use almadia_disk::{Loss, MemDisk};
 use almadia_member::Member;
-use almadia_member::node::{Ending, PeerIdentity};
+use almadia_member::node::{PeerIdentity, StopReason};
 use almadia_wal::{LogId, Vote, Wal, Writer};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -23,6 +23,9 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+#[doc(hidden)]
+pub use self::PowerState as Power;
 
 /// Delay before the supervisor restarts an exited process.
 const RESTART_MS: u64 = 300;
@@ -61,9 +64,9 @@ impl Default for DiskPace {
 }
 
 /// One incarnation of a running process.
-struct Life {
+struct Incarnation {
     runtime: Runtime,
-    signs: SharedSigns,
+    signs: SharedProcessState,
     /// The runtime's clock at startup.
     base: Instant,
     /// Simulated time and local time at the last change of clock rate.
@@ -84,7 +87,7 @@ struct Life {
     polls: u64,
 }
 
-impl Life {
+impl Incarnation {
     /// Returns whether any task was polled since the last call; otherwise the process is unchanged. Polls are counted
     /// only with `tokio_unstable`.
     fn has_polled(&mut self) -> bool {
@@ -96,7 +99,7 @@ impl Life {
     }
 }
 
-impl Life {
+impl Incarnation {
     /// Converts simulated time to the process's local time.
     fn local_ms(&self, now_ms: u64, ppm: i64) -> u64 {
         let (since_ms, local_ms) = self.since_ms;
@@ -107,7 +110,7 @@ impl Life {
 
 /// The power state of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Power {
+pub enum PowerState {
     /// A process is running or scheduled to start.
     On {
         /// Time at which the process starts if it is not running.
@@ -140,7 +143,7 @@ pub struct Host {
     /// The current disk, which is replaced when the machine is wiped.
     pub disk: MemDisk,
     /// Current power state.
-    pub power: Power,
+    pub power: PowerState,
     /// Time until which the process is paused.
     pub paused_until_ms: u64,
     /// Clock drift in parts per million.
@@ -160,14 +163,14 @@ pub struct Host {
     pub(crate) is_replica: bool,
     /// The load of its current process.
     pub(crate) load: ProcessLoad,
-    life: Option<Life>,
+    life: Option<Incarnation>,
     lives: u64,
     disks: u64,
     /// ID of the current disk; see [`Volume`].
     volume: (usize, u64),
     /// Durable state that the next process must recover.
-    owed: Owed,
-    chance: Chance,
+    owed: DurableState,
+    chance: SeededRng,
     seed: u64,
     /// Whether anything may have changed during or since the last step.
     has_acted: bool,
@@ -177,14 +180,14 @@ pub struct Host {
 
 /// Durable state that the next process must find on the disk.
 #[derive(Clone, Copy, Debug, Default)]
-struct Owed {
+struct DurableState {
     /// The last entry and the vote in the log, if everything was synced when the last process ended.
     kept: Option<(Option<LogId>, Option<Vote>)>,
     /// The newest vote that its member has sent to a peer.
-    given: Option<VoteGiven>,
+    given: Option<GrantedVote>,
 }
 
-impl Owed {
+impl DurableState {
     /// Checks a newly opened log against the expected state.
     fn check(&self, wal: &Wal) -> Result<(), String> {
         let (last, vote) = (wal.last(), wal.vote());
@@ -210,7 +213,7 @@ impl Owed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The process exited, normally or with an error.
-    Ended(Result<Ending, String>),
+    Ended(Result<StopReason, String>),
     /// The log could not be written; the process aborted.
     LogFailed(String),
     /// The machine lost power during a disk operation.
@@ -229,10 +232,10 @@ impl Host {
         let host = flags.host;
         Self {
             index: host,
-            chance: Chance::new(seed, &format!("host {}", flags.host)),
+            chance: SeededRng::new(seed, &format!("host {}", flags.host)),
             flags,
             disk: MemDisk::new(),
-            power: Power::On { start_ms: 0 },
+            power: PowerState::On { start_ms: 0 },
             paused_until_ms: 0,
             clock_ppm: 0,
             leapt_until_ms: 0,
@@ -247,7 +250,7 @@ impl Host {
             lives: 0,
             disks: 1,
             volume: (host, 1),
-            owed: Owed::default(),
+            owed: DurableState::default(),
             seed,
             has_acted: true,
             last_number: 0,
@@ -283,7 +286,7 @@ impl Host {
     pub(crate) fn is_undamaged(&self, now_ms: u64) -> bool {
         self.clock_ppm == 0
             && !self.has_leapt(now_ms)
-            && matches!(self.power, Power::On { .. })
+            && matches!(self.power, PowerState::On { .. })
             && !self.is_stopping()
             && self.dies_inside.is_none()
             && self.disk.is_free_of_faults()
@@ -360,7 +363,7 @@ impl Host {
         self.disk.clear_faults();
         self.disk.set_capacity(PLENTY_BYTES);
         self.dies_inside = None;
-        self.owed = Owed::default();
+        self.owed = DurableState::default();
         let name = std::mem::replace(&mut self.volume, volume.name);
         let disk = std::mem::replace(&mut self.disk, volume.disk);
         Volume { disk, name }
@@ -387,7 +390,7 @@ impl Host {
     }
 
     /// Records a vote that the member has sent to a peer.
-    pub fn has_given(&mut self, vote: VoteGiven) {
+    pub fn has_given(&mut self, vote: GrantedVote) {
         if self.flags.set.is_none() && self.owed.given.is_none_or(|given| given.term <= vote.term) {
             self.owed.given = Some(vote);
         }
@@ -402,13 +405,13 @@ impl Host {
         self.lives += 1;
         let seed = crate::chance::mix(self.seed ^ (self.index as u64) << 32 ^ self.lives);
         let runtime = seeded_runtime(seed);
-        let signs = SharedSigns::default();
+        let signs = SharedProcessState::default();
         look(&signs).keeper_ms_max = self.pace.keeper_ms_max;
-        let chance = Chance::new(seed, "life");
+        let chance = SeededRng::new(seed, "life");
         let base = runtime.block_on(async { Instant::now() });
         let stop = watch::Sender::new(false);
         let holds_version = now_ms < version_hold::released_at_ms(self.seed);
-        let surroundings = Surroundings {
+        let surroundings = ProcessEnvironment {
             features: self.features,
             is_replica: self.is_replica,
             load: self.load.clone(),
@@ -424,7 +427,7 @@ impl Host {
             Arc::clone(&signs),
             stop.subscribe(),
         ));
-        self.life = Some(Life {
+        self.life = Some(Incarnation {
             runtime,
             signs,
             base,
@@ -469,18 +472,18 @@ impl Host {
         match &self.life {
             Some(life) => {
                 life.stop.send_replace(true);
-                self.power = Power::Ending {
+                self.power = PowerState::Ending {
                     kill_ms: now_ms + GRACE_MS,
                 };
             }
-            None => self.power = Power::Off,
+            None => self.power = PowerState::Off,
         }
     }
 
     /// Schedules a restart at `start_ms`, unless the pod is terminating or off.
     pub fn start_again(&mut self, start_ms: u64) {
-        if let Power::On { .. } = self.power {
-            self.power = Power::On { start_ms };
+        if let PowerState::On { .. } = self.power {
+            self.power = PowerState::On { start_ms };
         }
     }
 
@@ -531,7 +534,7 @@ impl Host {
         let before = self.life.as_ref().map(|life| (life.number, life.sync_at_ms));
         let event = self.take_turn(now_ms, net);
         let after = self.life.as_ref().map(|life| (life.number, life.sync_at_ms));
-        let has_polled = self.life.as_mut().is_some_and(Life::has_polled);
+        let has_polled = self.life.as_mut().is_some_and(Incarnation::has_polled);
         // Comparing incarnations detects a process that ended between two steps.
         self.has_acted =
             event.is_some() || has_polled || before != after || self.last_number != self.life_number();
@@ -540,18 +543,18 @@ impl Host {
     }
 
     fn take_turn(&mut self, now_ms: u64, net: &Net) -> Option<Event> {
-        if let Power::On { start_ms } = self.power
+        if let PowerState::On { start_ms } = self.power
             && self.life.is_none()
             && start_ms <= now_ms
         {
             self.start(now_ms, net);
             return Some(Event::Started);
         }
-        if let Power::Ending { kill_ms } = self.power
+        if let PowerState::Ending { kill_ms } = self.power
             && (self.life.is_none() || kill_ms <= now_ms)
         {
             self.kill(net);
-            self.power = Power::Off;
+            self.power = PowerState::Off;
             return None;
         }
         if !self.is_awake(now_ms) {
@@ -568,13 +571,13 @@ impl Host {
                 self.lose_power(net, loss);
                 self.start_again(now_ms + RESTART_MS);
             }
-            Some(Event::Ended(Ok(Ending::Removed))) if self.flags.set.is_none() => {
+            Some(Event::Ended(Ok(StopReason::Removed))) if self.flags.set.is_none() => {
                 self.end_life(net, false);
-                self.power = Power::Off;
+                self.power = PowerState::Off;
             }
             Some(Event::Ended(_)) => {
                 self.end_life(net, false);
-                if let Power::On { start_ms } = &mut self.power {
+                if let PowerState::On { start_ms } = &mut self.power {
                     *start_ms = (*start_ms).max(now_ms + RESTART_MS);
                 }
             }

@@ -4,25 +4,28 @@
 
 use super::calls::Calls;
 use super::load::ProcessLoad;
-use super::net::{Door, HostIndex, Net, Wire};
+use super::net::{HostIndex, Net, SimListener, Wire};
 use super::set::SetFlags;
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use crate::features::{Features, SHORT_CHECKPOINT_BYTES};
 use almadia_command::{ClusterVersion, GroupId};
-use almadia_consensus::{ApplyPace, KeeperHandle};
+use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_disk::MemDisk;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::{
-    Ending, LogEnd, Node, NodeError, NodeOptions, PeerIdentity, Random, StorageDriver, TargetSize,
+    LogEnd, Node, NodeError, NodeOptions, PeerIdentity, Random, StopReason, StorageDriver, TargetSize,
 };
 use almadia_member::{Limits, Member, Settings, WallClock};
-use almadia_store::Paging;
-use almadia_store::disk::Keeper;
+use almadia_store::PagingBudget;
+use almadia_store::disk::DiskStore;
 use almadia_wal::{Options, Wal, Writer};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
+
+#[doc(hidden)]
+pub use self::{ProcessState as Signs, SharedProcessState as SharedSigns};
 
 /// Small log files, so that short runs have many.
 const LOG_FILE_BYTES: (u64, u64) = (64 * 1024, 256 * 1024);
@@ -56,7 +59,7 @@ pub struct Flags {
 
 /// The environment of a process, in addition to its [`Flags`].
 #[derive(Default)]
-pub(super) struct Surroundings {
+pub(super) struct ProcessEnvironment {
     pub(super) features: Features,
     pub(super) is_replica: bool,
     pub(super) load: ProcessLoad,
@@ -67,7 +70,7 @@ pub(super) struct Surroundings {
 
 /// Process state that is shared between its tasks and the simulation.
 #[derive(Default)]
-pub struct Signs {
+pub struct ProcessState {
     /// The peer identity, once it is known.
     pub identity: Option<PeerIdentity>,
     /// The log, for inspection by the checks.
@@ -81,15 +84,15 @@ pub struct Signs {
     /// In-flight client calls.
     pub calls: Calls,
     /// The exit status, once the process has ended.
-    pub ended: Option<Result<Ending, String>>,
+    pub ended: Option<Result<StopReason, String>>,
     /// Maximum duration of a storage job, set by the machine.
     pub keeper_ms_max: u64,
 }
 
-/// Shared [`Signs`].
-pub type SharedSigns = Arc<Mutex<Signs>>;
+/// Shared [`ProcessState`].
+pub type SharedProcessState = Arc<Mutex<ProcessState>>;
 
-pub(super) fn look(signs: &SharedSigns) -> MutexGuard<'_, Signs> {
+pub(super) fn look(signs: &SharedProcessState) -> MutexGuard<'_, ProcessState> {
     signs
         .lock()
         .expect("nobody panics while holding the signs of a life")
@@ -100,27 +103,36 @@ pub async fn live(
     flags: Flags,
     disk: MemDisk,
     net: Net,
-    chance: Chance,
-    signs: SharedSigns,
+    chance: SeededRng,
+    signs: SharedProcessState,
     stop: watch::Receiver<bool>,
 ) {
-    live_in(Surroundings::default(), flags, disk, net, chance, signs, stop).await;
+    live_in(
+        ProcessEnvironment::default(),
+        flags,
+        disk,
+        net,
+        chance,
+        signs,
+        stop,
+    )
+    .await;
 }
 
 pub(super) async fn live_in(
-    surroundings: Surroundings,
+    surroundings: ProcessEnvironment,
     flags: Flags,
     disk: MemDisk,
     net: Net,
-    chance: Chance,
-    signs: SharedSigns,
+    chance: SeededRng,
+    signs: SharedProcessState,
     stop: watch::Receiver<bool>,
 ) {
     let mut stopped = stop.clone();
     let started = tokio::select! {
         biased;
         started = start(surroundings, flags, disk, net, chance, &signs) => started,
-        _ = stopped.wait_for(|stops| *stops) => return look(&signs).ended = Some(Ok(Ending::Stopped)),
+        _ = stopped.wait_for(|stops| *stops) => return look(&signs).ended = Some(Ok(StopReason::Stopped)),
     };
     let calls = look(&signs).calls.clone();
     let serve = |mut closing: watch::Receiver<bool>| async move {
@@ -136,12 +148,12 @@ pub(super) async fn live_in(
 }
 
 async fn start(
-    surroundings: Surroundings,
+    surroundings: ProcessEnvironment,
     flags: Flags,
     disk: MemDisk,
     net: Net,
-    chance: Chance,
-    signs: &SharedSigns,
+    chance: SeededRng,
+    signs: &SharedProcessState,
 ) -> Result<Node, NodeError> {
     let chance = Mutex::new(chance);
     let random: Random = Arc::new(move || chance.lock().expect("drawing a number does not panic").draw());
@@ -180,7 +192,7 @@ async fn start(
     }))?;
     net.listen(
         flags.host,
-        Door {
+        SimListener {
             identity,
             acceptor: joining.acceptor().clone(),
         },
@@ -214,7 +226,7 @@ struct Machine {
     load: ProcessLoad,
     has_short_log: bool,
     recent_bytes: Option<u64>,
-    signs: SharedSigns,
+    signs: SharedProcessState,
     random: Random,
 }
 
@@ -230,10 +242,10 @@ impl StorageDriver for Machine {
         }
     }
 
-    fn paging(&self) -> Option<Arc<Paging>> {
+    fn paging(&self) -> Option<Arc<PagingBudget>> {
         Some(
             self.recent_bytes
-                .map_or_else(|| Paging::new(u64::MAX, |work| work()), Paging::eager),
+                .map_or_else(|| PagingBudget::new(u64::MAX, |work| work()), PagingBudget::eager),
         )
     }
 
@@ -252,13 +264,13 @@ impl StorageDriver for Machine {
     }
 
     /// Delays each job. With a fast disk it draws no random number.
-    fn drive_store(&mut self, keeper: Keeper) -> io::Result<KeeperHandle> {
+    fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
         let (signs, random) = (Arc::clone(&self.signs), self.random.clone());
         let pace = move || match look(&signs).keeper_ms_max {
             0 => Duration::ZERO,
             most => Duration::from_millis(random() % (most + 1)),
         };
-        Ok(KeeperHandle::spawn_slow(keeper, pace))
+        Ok(StorageHandle::spawn_slow(keeper, pace))
     }
 
     fn log_end(&mut self) -> LogEnd {

@@ -12,9 +12,9 @@ pub mod net;
 pub mod set;
 pub(crate) mod wall_clock;
 
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use crate::features::Features;
-use crate::theme::Theme;
+use crate::theme::RunProfile;
 use crate::trace::Trace;
 use almadia_command::GroupId;
 use almadia_member::Settings;
@@ -23,11 +23,14 @@ use directory::Directory;
 use host::{Event, Host, seeded_runtime};
 use life::Flags;
 use net::Net;
-use set::Set;
+use set::StatefulSet;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use wall_clock::WallClock;
+
+#[doc(hidden)]
+pub use self::WorldConfig as Beginning;
 
 /// Duration of one step. Shorter steps would cost as much each; events within a step are ordered randomly, not by time.
 pub const STEP_MS: u64 = 10;
@@ -57,7 +60,7 @@ impl Side {
 
 /// The initial configuration of a simulation.
 #[derive(Clone, Debug)]
-pub struct Beginning {
+pub struct WorldConfig {
     /// The seed for all random choices.
     pub seed: u64,
     /// Initial number of members.
@@ -89,26 +92,26 @@ pub struct World {
     /// Time until which a leadership transfer may be in progress or retried.
     pub hands_over_until_ms: u64,
     /// The simulated StatefulSet, if the cluster is self-managed.
-    pub set: Option<Set>,
+    pub set: Option<StatefulSet>,
     pub(crate) features: Features,
     roads: Side,
     clients: Side,
     now_ms: u64,
-    chance: Chance,
+    chance: SeededRng,
     order: Vec<usize>,
 }
 
 impl World {
     /// Creates a simulation with all machines on except the spares. Events are recorded in `trace`.
-    pub fn new(beginning: &Beginning, trace: Trace) -> Self {
-        let Beginning { seed, size, .. } = *beginning;
+    pub fn new(beginning: &WorldConfig, trace: Trace) -> Self {
+        let WorldConfig { seed, size, .. } = *beginning;
         almadia_consensus::seed_rng(crate::chance::mix(seed));
         align_task_ids();
         let roads = Side::new(crate::chance::mix(seed ^ 1));
         let clients = Side::new(crate::chance::mix(seed ^ 2));
         let net = Net::new(
             (roads.runtime.handle().clone(), roads.base),
-            Chance::new(seed, "net"),
+            SeededRng::new(seed, "net"),
             trace.clone(),
         );
         let initial: Vec<InitialPeer> = (0..size).map(peer).collect();
@@ -134,12 +137,14 @@ impl World {
         });
         let mut hosts: Vec<Host> = hosts.collect();
         for host in &mut hosts[size..] {
-            host.power = host::Power::Off;
+            host.power = host::PowerState::Off;
         }
         for (machine, start_ms) in &beginning.late {
-            hosts[*machine].power = host::Power::On { start_ms: *start_ms };
+            hosts[*machine].power = host::PowerState::On { start_ms: *start_ms };
         }
-        let set = beginning.is_set.then(|| Set::new(&mut hosts, size, &net, seed));
+        let set = beginning
+            .is_set
+            .then(|| StatefulSet::new(&mut hosts, size, &net, seed));
         Self {
             set,
             features,
@@ -153,7 +158,7 @@ impl World {
             roads,
             clients,
             now_ms: 0,
-            chance: Chance::new(seed, "world"),
+            chance: SeededRng::new(seed, "world"),
         }
     }
 
@@ -241,8 +246,8 @@ fn words(event: &Event) -> String {
 
 /// Members evict in a third of all runs, and most eagerly in those with that theme.
 fn recent_bytes(seed: u64) -> Option<u64> {
-    match Theme::of(seed) {
-        Some(Theme::Eviction) => Some(512),
+    match RunProfile::of(seed) {
+        Some(RunProfile::Eviction) => Some(512),
         _ => (seed % 3 == 2).then_some(2048),
     }
 }

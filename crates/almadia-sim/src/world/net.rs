@@ -8,7 +8,7 @@ mod dial;
 
 pub use dial::Wire;
 
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use crate::trace::Trace;
 use almadia_command::{MemberId, Term};
 use almadia_consensus::{Lane, PIPE_FRAMES_MAX, brings_own_term, vote_given, vote_question};
@@ -22,6 +22,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
+
+#[doc(hidden)]
+pub use self::{GrantedVote as VoteGiven, SimListener as Door};
 
 /// Polling interval for a partitioned link.
 const LOOK: Duration = Duration::from_millis(20);
@@ -69,9 +72,9 @@ pub struct Net {
 }
 
 struct State {
-    chance: Chance,
+    chance: SeededRng,
     network_conditions: NetworkConditions,
-    doors: BTreeMap<HostIndex, Door>,
+    doors: BTreeMap<HostIndex, SimListener>,
     /// The machine on which a dialer finds the pod of an ordinal. Names are resolved at each dial, and may be stale.
     names: BTreeMap<(HostIndex, u32), HostIndex>,
     /// Machines without power. Their peers receive nothing, not even connection resets.
@@ -84,14 +87,14 @@ struct State {
     frames: u64,
     /// Number of connection resets.
     resets: u64,
-    given: Vec<VoteGiven>,
+    given: Vec<GrantedVote>,
     /// Number of disk replacements per machine.
     disks: BTreeMap<HostIndex, u64>,
 }
 
 /// A member's listener for peer connections.
 #[derive(Clone)]
-pub struct Door {
+pub struct SimListener {
     /// The member's identity.
     pub identity: PeerIdentity,
     /// Takes accepted connections.
@@ -118,7 +121,7 @@ struct Pump {
 
 /// A vote that a member on this machine has sent to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VoteGiven {
+pub struct GrantedVote {
     /// The voter's machine.
     pub host: HostIndex,
     /// The term of the vote.
@@ -128,10 +131,10 @@ pub struct VoteGiven {
 }
 
 /// IDs of the vote requests sent over one connection, for matching responses.
-type Asked = Arc<Mutex<BTreeSet<u64>>>;
+type PendingVoteRequests = Arc<Mutex<BTreeSet<u64>>>;
 
 /// One direction of a connection.
-struct Road {
+struct DirectedLink {
     from: HostIndex,
     to: HostIndex,
     from_member: MemberId,
@@ -139,14 +142,14 @@ struct Road {
     lane: Lane,
     /// Whether it carries frames from the dialer.
     is_outward: bool,
-    asked: Asked,
+    asked: PendingVoteRequests,
     /// The sender's disk generation. Frames queue during a partition and may outlive the disk.
     disk: u64,
 }
 
 impl Net {
     /// Creates a network on the given runtime, whose clock started at `base`.
-    pub fn new((handle, base): (Handle, Instant), chance: Chance, trace: Trace) -> Self {
+    pub fn new((handle, base): (Handle, Instant), chance: SeededRng, trace: Trace) -> Self {
         let state = State {
             chance,
             network_conditions: NetworkConditions::default(),
@@ -215,7 +218,7 @@ impl Net {
     }
 
     /// Accepts connections to this machine from now on.
-    pub fn listen(&self, host: HostIndex, door: Door) {
+    pub fn listen(&self, host: HostIndex, door: SimListener) {
         let mut state = self.lock();
         state.silent.remove(&host);
         state.doors.insert(host, door);
@@ -330,12 +333,12 @@ impl Net {
     }
 
     /// Takes the votes that were sent since the last call.
-    pub fn take_given(&self) -> Vec<VoteGiven> {
+    pub fn take_given(&self) -> Vec<GrantedVote> {
         std::mem::take(&mut self.lock().given)
     }
 
     /// Inspects an outgoing frame for votes.
-    fn overhear(&self, road: &Road, frame: &Bytes) {
+    fn overhear(&self, road: &DirectedLink, frame: &Bytes) {
         if road.lane != Lane::Control {
             return;
         }
@@ -352,7 +355,7 @@ impl Net {
             let host = road.from;
             let mut state = self.lock();
             if state.disk(host) == road.disk {
-                state.given.push(VoteGiven { host, term, member });
+                state.given.push(GrantedVote { host, term, member });
             }
         }
     }
@@ -366,7 +369,7 @@ impl Net {
     }
 
     /// Returns whether the next frame is held back because of its contents.
-    fn is_held(&self, way: &Road, next: Option<&(Instant, Bytes)>) -> bool {
+    fn is_held(&self, way: &DirectedLink, next: Option<&(Instant, Bytes)>) -> bool {
         way.lane == Lane::Append
             && way.is_outward
             && self.lock().network_conditions.holds_own
@@ -383,12 +386,12 @@ impl Net {
     /// Forwards frames in one direction of a connection.
     async fn pump(
         self,
-        way: Road,
+        way: DirectedLink,
         mut receive: mpsc::Receiver<Bytes>,
         send: mpsc::Sender<Bytes>,
         delivered: Arc<AtomicU64>,
     ) {
-        let Road { from, to, lane, .. } = way;
+        let DirectedLink { from, to, lane, .. } = way;
         let mut road: VecDeque<(Instant, Bytes)> = VecDeque::new();
         let mut last = Instant::now();
         let mut has_ended = false;
@@ -435,7 +438,7 @@ impl Net {
         self.wait_for_close(&way).await;
     }
 
-    fn carry(&self, road: Road, receive: mpsc::Receiver<Bytes>, send: mpsc::Sender<Bytes>) {
+    fn carry(&self, road: DirectedLink, receive: mpsc::Receiver<Bytes>, send: mpsc::Sender<Bytes>) {
         let (from, to, is_outward, lane) = (road.from, road.to, road.is_outward, road.lane);
         let delivered = Arc::<AtomicU64>::default();
         let pump = self.clone().pump(road, receive, send, Arc::clone(&delivered));

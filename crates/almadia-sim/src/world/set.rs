@@ -3,12 +3,12 @@
 //! Each ordinal below the target size has a pod, on some machine, with a volume that outlives it. All pods come and go at the same time
 //! (`podManagementPolicy: Parallel`). The platform never reads the messages between members.
 
-use super::host::{Host, Power};
+use super::host::{Host, PowerState};
 use super::net::Net;
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 use almadia_member::Member;
 use almadia_member::bootstrap::InitialState;
-use almadia_member::naming::Naming;
+use almadia_member::naming::MemberNamePattern;
 use almadia_member::node::TargetSize;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -17,6 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
+
+#[doc(hidden)]
+pub use self::{PolledTargetSize as Polled, StatefulSet as Set};
 
 /// Maximum number of pods.
 pub const PODS_MAX: usize = 5;
@@ -65,8 +68,8 @@ impl Api {
     }
 
     /// Polls the target size on the calling process's runtime.
-    pub fn follow(&self) -> Polled {
-        let polled = Polled {
+    pub fn follow(&self) -> PolledTargetSize {
+        let polled = PolledTargetSize {
             api: self.clone(),
             size: watch::Sender::new(None),
         };
@@ -83,12 +86,12 @@ impl Api {
 
 /// The target size as a process knows it.
 #[derive(Clone, Debug)]
-pub struct Polled {
+pub struct PolledTargetSize {
     api: Api,
     size: watch::Sender<Option<u32>>,
 }
 
-impl Polled {
+impl PolledTargetSize {
     fn look(&self) {
         if !self.api.is_down.load(Ordering::Relaxed) {
             let now = self.api.size();
@@ -98,7 +101,7 @@ impl Polled {
     }
 }
 
-impl TargetSize for Polled {
+impl TargetSize for PolledTargetSize {
     fn size(&self) -> watch::Receiver<Option<u32>> {
         self.size.subscribe()
     }
@@ -113,7 +116,7 @@ impl TargetSize for Polled {
 #[derive(Clone, Debug)]
 pub struct SetFlags {
     /// Naming scheme for pods and their addresses.
-    pub naming: Naming,
+    pub naming: MemberNamePattern,
     /// The pod's ordinal.
     pub own: u32,
     /// Source of the target size.
@@ -121,9 +124,9 @@ pub struct SetFlags {
 }
 
 /// A simulated StatefulSet.
-pub struct Set {
+pub struct StatefulSet {
     /// Naming scheme for pods and their addresses.
-    pub naming: Naming,
+    pub naming: MemberNamePattern,
     /// The platform API that members poll.
     pub api: Api,
     founders: u32,
@@ -137,12 +140,12 @@ pub struct Set {
     size: (usize, u64),
 }
 
-impl Set {
+impl StatefulSet {
     /// Creates a StatefulSet whose pods start in random order.
     pub fn new(hosts: &mut [Host], founders: usize, net: &Net, seed: u64) -> Self {
-        let mut chance = Chance::new(seed, "set");
+        let mut chance = SeededRng::new(seed, "set");
         let mut set = Self {
-            naming: Naming::new("m-0", "sim://m-%d").expect("this name fits this pattern"),
+            naming: MemberNamePattern::new("m-0", "sim://m-%d").expect("this name fits this pattern"),
             api: Api::new(founders as u32),
             founders: founders as u32,
             places: (0..PODS_MAX).collect(),
@@ -154,15 +157,15 @@ impl Set {
         for ordinal in 0..PODS_MAX {
             set.install(&mut hosts[ordinal], ordinal);
             hosts[ordinal].power = match ordinal < founders {
-                true => Power::On {
+                true => PowerState::On {
                     start_ms: chance.between(0, spread_ms),
                 },
-                false => Power::Off,
+                false => PowerState::Off,
             };
             set.tell_all(net, hosts.len(), ordinal);
         }
         for host in &mut hosts[PODS_MAX..] {
-            host.power = Power::Off;
+            host.power = PowerState::Off;
         }
         set.late_ms = *chance.pick(&[0, LATE_MS]);
         set
@@ -183,7 +186,7 @@ impl Set {
         let is_free = |machine: &usize| {
             self.ordinal_at(*machine).is_none()
                 && !self.ghosts.contains_key(machine)
-                && hosts[*machine].power == Power::Off
+                && hosts[*machine].power == PowerState::Off
         };
         (0..hosts.len()).find(is_free)
     }
@@ -220,7 +223,7 @@ impl Set {
     pub fn put_on(&mut self, hosts: &mut [Host], ordinal: usize, machine: usize, start_ms: u64) {
         self.places[ordinal] = machine;
         self.install(&mut hosts[machine], ordinal);
-        hosts[machine].power = Power::On { start_ms };
+        hosts[machine].power = PowerState::On { start_ms };
     }
 
     /// Abandons the pod on this machine. It keeps running until `until_ms`.
@@ -250,17 +253,17 @@ impl Set {
         for (ordinal, place) in self.places.iter().enumerate() {
             let host = &mut hosts[*place];
             match host.power {
-                Power::Off if ordinal < size => host.power = Power::On { start_ms: now_ms },
-                Power::On { .. } if ordinal >= size && ends => host.end_pod(now_ms),
+                PowerState::Off if ordinal < size => host.power = PowerState::On { start_ms: now_ms },
+                PowerState::On { .. } if ordinal >= size && ends => host.end_pod(now_ms),
                 _ => {}
             }
         }
         self.ghosts.retain(|machine, until_ms| {
             let host = &mut hosts[*machine];
-            if *until_ms <= now_ms && matches!(host.power, Power::On { .. }) {
+            if *until_ms <= now_ms && matches!(host.power, PowerState::On { .. }) {
                 host.end_pod(now_ms);
             }
-            let is_gone = host.power == Power::Off;
+            let is_gone = host.power == PowerState::Off;
             if is_gone {
                 // The volume is deleted with the pod.
                 let fresh = host.fresh_volume();
@@ -283,7 +286,7 @@ impl Set {
                 .next()
                 .is_some_and(|one| one.votes && Some(one.id) == own)
         };
-        let up = hosts.iter().filter(|host| host.power != Power::Off).count();
+        let up = hosts.iter().filter(|host| host.power != PowerState::Off).count();
         members.len() == size && up == size && (0..size).all(is_right)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Wall clocks are a function of the seed and not part of the plan's faults, so shrinking keeps them.
 
-use crate::chance::{Chance, mix};
+use crate::chance::{SeededRng, mix};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -28,12 +28,12 @@ pub(crate) fn true_time_ms(now_ms: u64) -> u64 {
 pub(crate) struct WallClock {
     reading_ms: Arc<AtomicU64>,
     skew_ms: i64,
-    fault: Option<Stepping>,
+    fault: Option<SteppingClock>,
 }
 
 /// A clock fault whose offset changes in each period.
 #[derive(Clone, Copy, Debug)]
-struct Stepping {
+struct SteppingClock {
     period_ms: u64,
     seed: u64,
 }
@@ -42,8 +42,8 @@ impl WallClock {
     /// Draws the clock of a machine. With an even seed, the largest minority of the first `size` machines has faulty clocks, or
     /// the only machine.
     pub(super) fn draw(seed: u64, size: usize, machine: usize) -> Self {
-        let mut cluster = Chance::new(seed, "wall clocks");
-        let mut own = Chance::new(seed, &format!("wall clock {machine}"));
+        let mut cluster = SeededRng::new(seed, "wall clocks");
+        let mut own = SeededRng::new(seed, &format!("wall clock {machine}"));
         let place = (machine + cluster.below(size as u64) as usize) % size;
         let is_faulty = seed.is_multiple_of(2) && machine < size && (size == 1 || place < (size - 1) / 2);
         // Two clocks with the same error agree with each other.
@@ -51,7 +51,7 @@ impl WallClock {
         Self {
             reading_ms: Arc::default(),
             skew_ms: own.below(2 * SKEW_MS_MAX + 1).cast_signed() - SKEW_MS_MAX.cast_signed(),
-            fault: is_faulty.then(|| Stepping {
+            fault: is_faulty.then(|| SteppingClock {
                 period_ms: *cluster.pick(&[2_000, 9_000, 40_000]),
                 seed: shared_seed.unwrap_or_else(|| own.draw()),
             }),

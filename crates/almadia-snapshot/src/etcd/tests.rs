@@ -9,7 +9,7 @@ use almadia_command::{
 };
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::Options;
-use almadia_store::{Paging, Store, View};
+use almadia_store::{PagingBudget, Store, View};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -99,7 +99,7 @@ fn restored(file: &[u8]) -> Result<Arc<View>, Box<dyn std::error::Error>> {
         .unpack_with_quotas(
             &disk,
             Options::deterministic(),
-            &Paging::eager(4096),
+            &PagingBudget::eager(4096),
             None,
             &quotas,
             snapshot.records()?,

@@ -3,7 +3,7 @@
 //! Authorization is checked in `permit`.
 
 use super::table::{AuthTable, Content, ROOT_ROLE, ROOT_USER, Role, User};
-use crate::outcome::{Answer, AuthRefusal, Refusal};
+use crate::outcome::{AuthRefusal, CommandResponse, Refusal};
 use crate::view::View;
 use almadia_command::{
     AuthChange, AuthChangeKind, AuthEnable, Permission, RoleGrantPermission, RoleRevokePermission, UserAdd,
@@ -11,10 +11,10 @@ use almadia_command::{
 };
 
 /// Applies a change. A rejected change has no effect.
-pub(crate) fn apply_change(state: &mut View, change: &AuthChange) -> Result<Answer, Refusal> {
+pub(crate) fn apply_change(state: &mut View, change: &AuthChange) -> Result<CommandResponse, Refusal> {
     let kind = change.kind.as_ref().ok_or(Refusal::EmptyOperation)?;
     carry_out(&mut state.auth, kind)?;
-    Ok(Answer::Auth {
+    Ok(CommandResponse::Auth {
         auth_revision: state.auth.revision(),
     })
 }

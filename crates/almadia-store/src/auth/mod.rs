@@ -11,6 +11,6 @@ mod table;
 mod tests;
 
 pub(crate) use change::apply_change;
-pub use permit::Need;
+pub use permit::RequiredPermission;
 pub(crate) use permit::check;
 pub use table::{AuthTable, Role, User};

@@ -3,7 +3,7 @@
 //! The decision depends only on the state and the user. Every field that reads, writes or attaches a lease requires
 //! permission, in both branches of a transaction and at any depth, whether or not the branch executes.
 
-use super::ranges::{self, Ranges, Until};
+use super::ranges::{self, IntervalEnd, Ranges};
 use super::table::{AuthTable, Role, User};
 use crate::bounds::Bounds;
 use crate::outcome::{AuthRefusal, Refusal};
@@ -15,7 +15,7 @@ use almadia_command::{
 
 /// A permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need<'a> {
+pub enum RequiredPermission<'a> {
     /// Any user that exists.
     User,
     /// The role `root`.
@@ -45,8 +45,8 @@ impl View {
     ///
     /// # Errors
     /// [`Refusal::Auth`].
-    pub fn permits(&self, actor: Option<&Actor>, need: Need<'_>) -> Result<(), Refusal> {
-        let Some(asking) = Asking::of(self, actor) else {
+    pub fn permits(&self, actor: Option<&Actor>, need: RequiredPermission<'_>) -> Result<(), Refusal> {
+        let Some(asking) = RequestUser::of(self, actor) else {
             return Ok(());
         };
         Ok(asking.may(need)?)
@@ -57,7 +57,7 @@ impl View {
     /// # Errors
     /// [`Refusal::Auth`], or a transaction that is nested too deeply.
     pub fn permits_txn(&self, actor: Option<&Actor>, txn: &Txn) -> Result<(), Refusal> {
-        match Asking::of(self, actor) {
+        match RequestUser::of(self, actor) {
             Some(asking) => asking.may_txn(txn, 0),
             None => Ok(()),
         }
@@ -66,32 +66,32 @@ impl View {
 
 /// Rejects a command that its user may not send, before any of it is applied.
 pub(crate) fn check(state: &View, command: &Command) -> Result<(), Refusal> {
-    let (Some(asking), Some(kind)) = (Asking::of(state, command.actor.as_ref()), &command.kind) else {
+    let (Some(asking), Some(kind)) = (RequestUser::of(state, command.actor.as_ref()), &command.kind) else {
         return Ok(());
     };
     match kind {
         Kind::Put(put) => asking.may_put(put)?,
         Kind::DeleteRange(delete) => asking.may_delete(delete)?,
         Kind::Txn(txn) => asking.may_txn(txn, 0)?,
-        Kind::LeaseGrant(_) => asking.may(Need::User)?,
+        Kind::LeaseGrant(_) => asking.may(RequiredPermission::User)?,
         Kind::LeaseRevoke(revoke) => asking.may_revoke(revoke)?,
         // Only the cluster itself proposes checkpoints, and its commands were allowed above.
         Kind::LeaseCheckpoint(_) => return Err(AuthRefusal::PermissionDenied.into()),
         // Compactions, users and roles, alarms; also the default for commands of later releases.
-        _ => asking.may(Need::Root)?,
+        _ => asking.may(RequiredPermission::Root)?,
     }
     Ok(())
 }
 
 /// The user whose permissions are being checked.
-struct Asking<'a> {
+struct RequestUser<'a> {
     state: &'a View,
     actor: Option<&'a Actor>,
     /// Absent for a user that does not exist.
     user: Option<&'a User>,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> RequestUser<'a> {
     /// None while auth is disabled, and for the cluster itself: neither needs permission.
     fn of(state: &'a View, actor: Option<&'a Actor>) -> Option<Self> {
         if !state.auth.is_enabled() || actor.is_some_and(|actor| actor.internal) {
@@ -102,20 +102,24 @@ impl<'a> Asking<'a> {
         Some(Self { state, actor, user })
     }
 
-    fn may(&self, need: Need<'_>) -> Result<(), AuthRefusal> {
+    fn may(&self, need: RequiredPermission<'_>) -> Result<(), AuthRefusal> {
         let actor = self.actor.ok_or(AuthRefusal::UserEmpty)?;
         match need {
-            Need::User => self.user.map(|_| ()).ok_or(AuthRefusal::PermissionDenied),
+            RequiredPermission::User => self.user.map(|_| ()).ok_or(AuthRefusal::PermissionDenied),
             // The user's roles at the token's revision do not matter here. As in etcd.
-            Need::Root => match self.user {
+            RequiredPermission::Root => match self.user {
                 None => Err(AuthRefusal::UserNotFound),
                 Some(user) if user.is_root() => Ok(()),
                 Some(_) => Err(AuthRefusal::PermissionDenied),
             },
-            Need::Read { key, range_end } => self.may_touch(actor, key, range_end, Role::readable),
-            Need::Write { key, range_end } => self.may_touch(actor, key, range_end, Role::writable),
-            Need::ReadLease(lease) => self.may_touch_all(actor, lease, Role::readable),
-            Need::WriteLease(lease) => self.may_touch_all(actor, lease, Role::writable),
+            RequiredPermission::Read { key, range_end } => {
+                self.may_touch(actor, key, range_end, Role::readable)
+            }
+            RequiredPermission::Write { key, range_end } => {
+                self.may_touch(actor, key, range_end, Role::writable)
+            }
+            RequiredPermission::ReadLease(lease) => self.may_touch_all(actor, lease, Role::readable),
+            RequiredPermission::WriteLease(lease) => self.may_touch_all(actor, lease, Role::writable),
         }
     }
 
@@ -157,8 +161,8 @@ impl<'a> Asking<'a> {
                 .into_iter()
                 .flat_map(|user| granted(&self.state.auth, user, permitted));
             match ranges::farthest_end(sets, &key).ok_or(AuthRefusal::PermissionDenied)? {
-                Until::Before(end) => from = end,
-                Until::Open => break,
+                IntervalEnd::Before(end) => from = end,
+                IntervalEnd::Open => break,
             }
         }
         Ok(())
@@ -168,21 +172,21 @@ impl<'a> Asking<'a> {
     /// user that may not revoke the lease must not make the key depend on it.
     fn may_put(&self, put: &Put) -> Result<(), AuthRefusal> {
         let (key, range_end) = (put.key.as_ref(), &[][..]);
-        self.may(Need::Write { key, range_end })?;
+        self.may(RequiredPermission::Write { key, range_end })?;
         if put.lease != 0 {
-            self.may(Need::WriteLease(LeaseId(put.lease)))?;
+            self.may(RequiredPermission::WriteLease(LeaseId(put.lease)))?;
         }
         if put.prev_kv {
-            self.may(Need::Read { key, range_end })?;
+            self.may(RequiredPermission::Read { key, range_end })?;
         }
         Ok(())
     }
 
     fn may_delete(&self, delete: &DeleteRange) -> Result<(), AuthRefusal> {
         let (key, range_end) = (delete.key.as_ref(), delete.range_end.as_ref());
-        self.may(Need::Write { key, range_end })?;
+        self.may(RequiredPermission::Write { key, range_end })?;
         if delete.prev_kv {
-            self.may(Need::Read { key, range_end })?;
+            self.may(RequiredPermission::Read { key, range_end })?;
         }
         Ok(())
     }
@@ -192,8 +196,8 @@ impl<'a> Asking<'a> {
         if revoke.expired_in_term != 0 {
             return Err(AuthRefusal::PermissionDenied);
         }
-        self.may(Need::User)?;
-        self.may(Need::WriteLease(LeaseId(revoke.id)))
+        self.may(RequiredPermission::User)?;
+        self.may(RequiredPermission::WriteLease(LeaseId(revoke.id)))
     }
 
     fn may_txn(&self, txn: &Txn, depth: usize) -> Result<(), Refusal> {
@@ -201,9 +205,9 @@ impl<'a> Asking<'a> {
             return Err(Refusal::NestedTooDeeply);
         }
         // An empty transaction reveals nothing, but it still needs a known user.
-        self.may(Need::User)?;
+        self.may(RequiredPermission::User)?;
         for compare in &txn.compares {
-            self.may(Need::Read {
+            self.may(RequiredPermission::Read {
                 key: &compare.key,
                 range_end: &compare.range_end,
             })?;
@@ -214,7 +218,7 @@ impl<'a> Asking<'a> {
 
     fn may_operation(&self, operation: &Operation, depth: usize) -> Result<(), Refusal> {
         match &operation.kind {
-            Some(OperationKind::Range(range)) => self.may(Need::Read {
+            Some(OperationKind::Range(range)) => self.may(RequiredPermission::Read {
                 key: &range.key,
                 range_end: &range.range_end,
             })?,

@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 /// The end of an interval: before a key, or unbounded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Until {
+pub(super) enum IntervalEnd {
     Before(Bytes),
     Open,
 }
 
-impl Until {
+impl IntervalEnd {
     fn of(bounds: Bounds<'_>) -> Self {
         match bounds.end {
             End::Only => {
@@ -39,22 +39,22 @@ impl Until {
 /// A set of keys, stored as sorted, non-adjacent, non-empty intervals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ranges {
-    intervals: Vec<(Bytes, Until)>,
+    intervals: Vec<(Bytes, IntervalEnd)>,
 }
 
 impl Ranges {
     /// The union of these pairs of key and range end. Pairs that contain no key are skipped.
     pub(super) fn of<'a>(pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Self {
-        let mut given: Vec<(Bytes, Until)> = pairs
-            .map(|(key, range_end)| (key.clone(), Until::of(Bounds::new(key, range_end))))
+        let mut given: Vec<(Bytes, IntervalEnd)> = pairs
+            .map(|(key, range_end)| (key.clone(), IntervalEnd::of(Bounds::new(key, range_end))))
             .filter(|(start, until)| until.is_after(start))
             .collect();
         given.sort();
-        let mut intervals: Vec<(Bytes, Until)> = Vec::with_capacity(given.len());
+        let mut intervals: Vec<(Bytes, IntervalEnd)> = Vec::with_capacity(given.len());
         for (start, until) in given {
             match intervals.last_mut() {
                 // The next one begins within this one or directly after it.
-                Some((_, last)) if *last >= Until::Before(start.clone()) => {
+                Some((_, last)) if *last >= IntervalEnd::Before(start.clone()) => {
                     if until > *last {
                         *last = until;
                     }
@@ -66,7 +66,7 @@ impl Ranges {
     }
 
     /// The end of the interval that holds `key`, if any does.
-    fn until(&self, key: &[u8]) -> Option<&Until> {
+    fn until(&self, key: &[u8]) -> Option<&IntervalEnd> {
         let after = self.intervals.partition_point(|(start, _)| start.as_ref() <= key);
         let (_, until) = &self.intervals[after.checked_sub(1)?];
         until.is_after(key).then_some(until)
@@ -74,7 +74,10 @@ impl Ranges {
 }
 
 /// The farthest end among the intervals that contain `key`, if any does.
-pub(super) fn farthest_end<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a Until> {
+pub(super) fn farthest_end<'a>(
+    sets: impl Iterator<Item = &'a Ranges>,
+    key: &[u8],
+) -> Option<&'a IntervalEnd> {
     sets.filter_map(|set| set.until(key)).max()
 }
 
@@ -91,9 +94,9 @@ pub(super) fn cover<'a>(sets: impl Iterator<Item = &'a Ranges> + Clone, wanted: 
     // Each step reaches farther than the one before, so there are at most as many steps as intervals.
     loop {
         let here = match (reached, wanted.end) {
-            (Until::Open, _) => return true,
-            (Until::Before(here), End::Before(end)) if here.as_ref() >= end => return true,
-            (Until::Before(here), _) => here,
+            (IntervalEnd::Open, _) => return true,
+            (IntervalEnd::Before(here), End::Before(end)) if here.as_ref() >= end => return true,
+            (IntervalEnd::Before(here), _) => here,
         };
         let Some(next) = farthest(here) else {
             return false;

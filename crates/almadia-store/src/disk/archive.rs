@@ -11,14 +11,14 @@
 //! checksum.
 
 use super::archive_records::ArchiveRecords;
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::fields::{Fields, put_u32};
 use super::inspect::{self, Inspection, Summary};
-use super::keeper::Keeper;
+use super::keeper::DiskStore;
 use super::manifest::{self, FORMAT_VERSION, MANIFEST_BYTES_MAX, Manifest};
 use super::snapshot_sink::SnapshotSink;
 use super::snapshot_source::SnapshotSource;
-use crate::{Paging, Record, Store, View};
+use crate::{PagingBudget, Record, Store, View};
 use almadia_command::{LogIndex, Revision, Term};
 use almadia_disk::Disk;
 use bytes::Bytes;
@@ -75,7 +75,7 @@ impl ArchiveSource {
     ///
     /// # Errors
     /// Fails on a disk error.
-    pub fn read(&self, offset: u64, bytes_max: usize) -> Result<Bytes, KeeperError> {
+    pub fn read(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let front = self.front.len() as u64;
         if offset < front {
             let rest = self.front.slice(offset as usize..);
@@ -97,12 +97,12 @@ impl ArchiveSource {
 pub struct Archive<R> {
     pub(super) manifest: Manifest,
     pub(super) rest: R,
-    pub(super) paging: Option<Arc<Paging>>,
+    pub(super) paging: Option<Arc<PagingBudget>>,
 }
 
 /// Overrides that are applied when a backup is restored as a new cluster.
 #[derive(Clone, Debug)]
-pub struct Beginning {
+pub struct RestoreOverrides {
     /// The start of the new cluster's log. The whole backup counts as applied at this entry.
     pub applied: (LogIndex, Term),
     /// The membership, as encoded by the consensus layer.
@@ -117,8 +117,8 @@ impl<R: Read> Archive<R> {
     /// Reads the header and the manifest of a backup.
     ///
     /// # Errors
-    /// [`KeeperError::Damaged`] or [`KeeperError::Newer`] when this release cannot read it.
-    pub fn open(mut from: R) -> Result<Self, KeeperError> {
+    /// [`StorageError::Damaged`] or [`StorageError::Newer`] when this release cannot read it.
+    pub fn open(mut from: R) -> Result<Self, StorageError> {
         let mut prelude = [0; PRELUDE_BYTES];
         from.read_exact(&mut prelude)
             .map_err(|error| damaged(format!("failed to read the {PRELUDE_BYTES}-byte header: {error}")))?;
@@ -131,7 +131,7 @@ impl<R: Read> Archive<R> {
             return Err(damaged("the format version is missing"));
         }
         if version > FORMAT_VERSION {
-            return Err(KeeperError::Newer {
+            return Err(StorageError::Newer {
                 name: NAME.to_owned(),
                 version,
                 known: FORMAT_VERSION,
@@ -155,7 +155,7 @@ impl<R: Read> Archive<R> {
 
     /// Makes [`Archive::unpack`] build a store within this budget.
     #[must_use]
-    pub fn paged(self, paging: Arc<Paging>) -> Self {
+    pub fn paged(self, paging: Arc<PagingBudget>) -> Self {
         Self {
             paging: Some(paging),
             ..self
@@ -170,15 +170,15 @@ impl<R: Read> Archive<R> {
     /// The backup as a view without keys: its revisions, log time, journal, leases, users and other tables.
     ///
     /// # Errors
-    /// [`KeeperError::Damaged`] when a table cannot be decoded.
-    pub fn tables(&self) -> Result<View, KeeperError> {
+    /// [`StorageError::Damaged`] when a table cannot be decoded.
+    pub fn tables(&self) -> Result<View, StorageError> {
         inspect::tables(&self.manifest)
     }
 
     /// All records in the order of the changes, with one block in memory. They include tombstones and superseded
     /// versions; the last record of a key is its state. The backup is verified only when the iterator has ended
     /// without an error.
-    pub fn records(self) -> impl Iterator<Item = Result<Record, KeeperError>> {
+    pub fn records(self) -> impl Iterator<Item = Result<Record, StorageError>> {
         ArchiveRecords::new(self.rest, &self.manifest.segments)
     }
 
@@ -187,7 +187,7 @@ impl<R: Read> Archive<R> {
     ///
     /// # Errors
     /// Fails if the backup is corrupt.
-    pub fn inspect(mut self, hash_revision: Option<Revision>) -> Result<Summary, KeeperError> {
+    pub fn inspect(mut self, hash_revision: Option<Revision>) -> Result<Summary, StorageError> {
         let mut inspection = Inspection::new(&self.manifest, hash_revision)?;
         for segment in &self.manifest.segments {
             let mut bytes = Vec::new();
@@ -208,13 +208,13 @@ impl<R: Read> Archive<R> {
         mut self,
         disk: Arc<dyn Disk>,
         options: super::Options,
-        beginning: Option<Beginning>,
+        beginning: Option<RestoreOverrides>,
         mut progress: impl FnMut(u64),
-    ) -> Result<Store, KeeperError> {
+    ) -> Result<Store, StorageError> {
         if let Some(beginning) = beginning {
             beginning.change(&mut self.manifest)?;
         }
-        let mut keeper = Keeper::open_empty(&disk, options, self.paging.as_ref())?;
+        let mut keeper = DiskStore::open_empty(&disk, options, self.paging.as_ref())?;
         let mut sink = SnapshotSink::begin(disk, &self.manifest.encode())?;
         let mut piece = vec![0; PIECE_BYTES];
         while let Some((file, offset)) = sink.next() {
@@ -234,15 +234,15 @@ impl<R: Read> Archive<R> {
     }
 }
 
-impl Keeper {
+impl DiskStore {
     pub(super) fn open_empty(
         disk: &Arc<dyn Disk>,
         options: super::Options,
-        paging: Option<&Arc<Paging>>,
-    ) -> Result<Self, KeeperError> {
+        paging: Option<&Arc<PagingBudget>>,
+    ) -> Result<Self, StorageError> {
         let (keeper, _) = Self::open_paged(Arc::clone(disk), options, paging)?;
         if keeper.checkpointed().0 != LogIndex(0) || keeper.segment_count() > 0 {
-            return Err(KeeperError::Transfer(
+            return Err(StorageError::Transfer(
                 "the data directory already contains a store".to_owned(),
             ));
         }
@@ -250,12 +250,12 @@ impl Keeper {
     }
 }
 
-impl Beginning {
-    pub(super) fn change(self, manifest: &mut Manifest) -> Result<(), KeeperError> {
+impl RestoreOverrides {
+    pub(super) fn change(self, manifest: &mut Manifest) -> Result<(), StorageError> {
         let more = i64::try_from(self.revisions_more).ok();
         manifest.revision = more
             .and_then(|more| manifest.revision.checked_add(more))
-            .ok_or_else(|| KeeperError::Transfer("the revision bump is too large".to_owned()))?;
+            .ok_or_else(|| StorageError::Transfer("the revision bump is too large".to_owned()))?;
         if self.mark_compacted {
             manifest.compacted = manifest.revision;
         }
@@ -266,7 +266,7 @@ impl Beginning {
 }
 
 /// Verifies that only zero padding follows the last segment.
-pub(super) fn check_end(rest: &mut impl Read) -> Result<(), KeeperError> {
+pub(super) fn check_end(rest: &mut impl Read) -> Result<(), StorageError> {
     let mut end = Vec::new();
     let read = rest.take(PAGE_BYTES).read_to_end(&mut end);
     read.map_err(|error| damaged(error.to_string()))?;
@@ -276,6 +276,6 @@ pub(super) fn check_end(rest: &mut impl Read) -> Result<(), KeeperError> {
     Ok(())
 }
 
-pub(super) fn damaged(why: impl Into<String>) -> KeeperError {
+pub(super) fn damaged(why: impl Into<String>) -> StorageError {
     Damage::new(NAME, why).into()
 }

@@ -1,8 +1,8 @@
 //! Reads the records of a backup from its stream, with one block in memory.
 
 use super::archive::{check_end, damaged};
-use super::block::{BLOCK_HEADER_BYTES, Stored, read_block};
-use super::error::{Damage, KeeperError};
+use super::block::{BLOCK_HEADER_BYTES, StoredRecord, read_block};
+use super::error::{Damage, StorageError};
 use super::fields::Fields;
 use super::segment::{self, HEADER_BYTES, SegmentInfo};
 use super::segment_reader::differs;
@@ -17,7 +17,7 @@ const PIECE_BYTES: u64 = 64 << 10;
 pub(super) struct ArchiveRecords<R> {
     from: R,
     unread: VecDeque<SegmentInfo>,
-    reading: Option<Reading>,
+    reading: Option<SegmentCursor>,
     /// The rest of the current block.
     records: VecDeque<Record>,
     last: Option<Position>,
@@ -28,16 +28,16 @@ pub(super) struct ArchiveRecords<R> {
 }
 
 /// The progress in one segment.
-struct Reading {
+struct SegmentCursor {
     info: SegmentInfo,
     bytes_left: u64,
     records_left: u64,
     checksum: u32,
 }
 
-impl Reading {
+impl SegmentCursor {
     /// Appends the next `len` bytes to `into`, which grows only as they arrive.
-    fn read(&mut self, from: &mut impl Read, len: u64, into: &mut Vec<u8>) -> Result<(), KeeperError> {
+    fn read(&mut self, from: &mut impl Read, len: u64, into: &mut Vec<u8>) -> Result<(), StorageError> {
         let left = self.bytes_left.checked_sub(len);
         self.bytes_left = left.ok_or_else(|| self.damaged("invalid block length"))?;
         let (start, name) = (into.len(), || self.info.name());
@@ -49,7 +49,7 @@ impl Reading {
         Ok(())
     }
 
-    fn damaged(&self, why: impl ToString) -> KeeperError {
+    fn damaged(&self, why: impl ToString) -> StorageError {
         Damage::new(&self.info.name(), why.to_string()).into()
     }
 }
@@ -69,7 +69,7 @@ impl<R: Read> ArchiveRecords<R> {
     }
 
     /// Reads the next header, block or footer, or the end of the backup.
-    fn advance(&mut self) -> Result<(), KeeperError> {
+    fn advance(&mut self) -> Result<(), StorageError> {
         self.stored.clear();
         self.reading = match self.reading.take() {
             Some(reading) if reading.records_left > 0 => Some(self.read_records(reading)?),
@@ -79,12 +79,12 @@ impl<R: Read> ArchiveRecords<R> {
         Ok(())
     }
 
-    fn read_header(&mut self) -> Result<Option<Reading>, KeeperError> {
+    fn read_header(&mut self) -> Result<Option<SegmentCursor>, StorageError> {
         let Some(info) = self.unread.pop_front() else {
             self.is_done = true;
             return check_end(&mut self.from).map(|()| None);
         };
-        let mut reading = Reading {
+        let mut reading = SegmentCursor {
             info,
             bytes_left: info.bytes,
             records_left: info.counts.records,
@@ -97,14 +97,14 @@ impl<R: Read> ArchiveRecords<R> {
         Ok(Some(reading))
     }
 
-    fn read_records(&mut self, mut reading: Reading) -> Result<Reading, KeeperError> {
+    fn read_records(&mut self, mut reading: SegmentCursor) -> Result<SegmentCursor, StorageError> {
         reading.read(&mut self.from, BLOCK_HEADER_BYTES as u64, &mut self.stored)?;
         let len = Fields(&self.stored).u32().unwrap_or(0);
         reading.read(&mut self.from, len.into(), &mut self.stored)?;
         read_block(&self.stored, &mut self.raw).map_err(|why| reading.damaged(why))?;
         let mut fields = Fields(&self.raw);
         while !fields.is_done() {
-            let stored = Stored::take(&mut fields);
+            let stored = StoredRecord::take(&mut fields);
             let stored = stored.ok_or_else(|| reading.damaged("block contains a truncated record"))?;
             let record = Record::try_from(stored).map_err(|error| reading.damaged(error))?;
             let (main, sub) = stored.place();
@@ -121,7 +121,7 @@ impl<R: Read> ArchiveRecords<R> {
         Ok(reading)
     }
 
-    fn read_footer(&mut self, mut reading: Reading) -> Result<(), KeeperError> {
+    fn read_footer(&mut self, mut reading: SegmentCursor) -> Result<(), StorageError> {
         while reading.bytes_left > 0 {
             self.stored.clear();
             let len = reading.bytes_left.min(PIECE_BYTES);
@@ -135,7 +135,7 @@ impl<R: Read> ArchiveRecords<R> {
 }
 
 impl<R: Read> Iterator for ArchiveRecords<R> {
-    type Item = Result<Record, KeeperError>;
+    type Item = Result<Record, StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.records.is_empty() && !self.is_done {

@@ -3,7 +3,7 @@
 use almadia_disk::{Disk, DiskError};
 use std::sync::Arc;
 
-use super::block::Stored;
+use super::block::StoredRecord;
 use super::keeper::Options;
 use super::lookup::OpenSegment;
 use super::segment::SegmentInfo;
@@ -34,7 +34,7 @@ impl Batch {
         &mut self,
         disk: &dyn Disk,
         next_generation: &mut u64,
-        record: &Stored<'_>,
+        record: &StoredRecord<'_>,
     ) -> Result<(), DiskError> {
         let is_full = self.writer.as_ref().is_some_and(|writer| {
             writer.len_bytes() >= self.options.segment_bytes && writer.last_revision() < Some(record.main)

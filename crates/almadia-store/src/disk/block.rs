@@ -25,7 +25,7 @@ const FLAG_PROVENANCE: u8 = 2;
 ///
 /// Records in a segment are strictly ordered by (`main`, `sub`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stored<'a> {
+pub(super) struct StoredRecord<'a> {
     /// The revision that wrote the record.
     pub(super) main: i64,
     /// The sub-revision.
@@ -39,7 +39,7 @@ pub(super) struct Stored<'a> {
     pub(super) provenance_len: usize,
 }
 
-impl<'a> Stored<'a> {
+impl<'a> StoredRecord<'a> {
     /// Appends the record to a raw block.
     pub(super) fn put(&self, into: &mut Vec<u8>) {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
@@ -97,7 +97,7 @@ fn unsigned(number: i64) -> u64 {
     u64::try_from(number).expect("revisions and versions are not negative")
 }
 
-impl<'a> From<&'a Record> for Stored<'a> {
+impl<'a> From<&'a Record> for StoredRecord<'a> {
     fn from(record: &'a Record) -> Self {
         let encoded = if Mutant::ProvenanceNotSaved.is_planted() {
             record.encoded()
@@ -117,10 +117,10 @@ impl<'a> From<&'a Record> for Stored<'a> {
     }
 }
 
-impl TryFrom<Stored<'_>> for Record {
+impl TryFrom<StoredRecord<'_>> for Record {
     type Error = RecordError;
 
-    fn try_from(stored: Stored<'_>) -> Result<Self, RecordError> {
+    fn try_from(stored: StoredRecord<'_>) -> Result<Self, RecordError> {
         let parts = RecordParts {
             main: Revision(stored.main),
             sub: stored.sub,
@@ -136,12 +136,12 @@ impl TryFrom<Stored<'_>> for Record {
 }
 
 /// Encodes blocks, reusing its buffers.
-pub(super) struct BlockMaker {
+pub(super) struct BlockEncoder {
     table: CompressTable,
     payload: Vec<u8>,
 }
 
-impl BlockMaker {
+impl BlockEncoder {
     pub(super) fn new() -> Self {
         Self {
             table: CompressTable::large(),
@@ -209,8 +209,8 @@ mod tests {
 
     use super::*;
 
-    fn stored(encoded: &[u8]) -> Stored<'_> {
-        Stored {
+    fn stored(encoded: &[u8]) -> StoredRecord<'_> {
+        StoredRecord {
             main: 300,
             sub: 2,
             create: 7,
@@ -232,7 +232,7 @@ mod tests {
         ];
         assert_eq!(raw, golden_raw);
         let mut block = Vec::new();
-        BlockMaker::new().put(&raw, &mut block);
+        BlockEncoder::new().put(&raw, &mut block);
         let mut again = Vec::new();
         read_block(&block, &mut again).unwrap();
         assert_eq!(again, raw);
@@ -244,7 +244,7 @@ mod tests {
         #[test]
         fn block_round_trips(raw in prop::collection::vec(prop_oneof![Just(0_u8), any::<u8>()], 1..2000), at: prop::sample::Index) {
             let mut block = Vec::new();
-            BlockMaker::new().put(&raw, &mut block);
+            BlockEncoder::new().put(&raw, &mut block);
             let mut again = Vec::new();
             prop_assert_eq!(read_block(&block, &mut again), Ok(()));
             prop_assert_eq!(&again, &raw);
@@ -267,18 +267,18 @@ mod tests {
                 let _ = read_block(&block, &mut raw);
             }
             let mut fields = Fields(&block);
-            while Stored::take(&mut fields).is_some() {}
+            while StoredRecord::take(&mut fields).is_some() {}
         }
 
         #[test]
         fn record_round_trips(main in 0..i64::MAX, sub: u32, create: u32, lease: i64, is_tombstone: bool, encoded: Vec<u8>) {
             let (create, provenance_len) = (i64::from(create), encoded.len() / 3);
             let record =
-                Stored { main, sub, create, version: 1, lease, is_tombstone, encoded: &encoded, provenance_len };
+                StoredRecord { main, sub, create, version: 1, lease, is_tombstone, encoded: &encoded, provenance_len };
             let mut bytes = Vec::new();
             record.put(&mut bytes);
             let mut fields = Fields(&bytes);
-            prop_assert_eq!(Stored::take(&mut fields), Some(record));
+            prop_assert_eq!(StoredRecord::take(&mut fields), Some(record));
             prop_assert!(fields.is_done());
         }
     }

@@ -5,9 +5,9 @@ use almadia_command::{LogIndex, Revision, Term};
 use std::sync::Arc;
 
 use super::batch::{Batch, infos, remove_all};
-use super::block::Stored;
-use super::error::KeeperError;
-use super::keeper::Keeper;
+use super::block::StoredRecord;
+use super::error::StorageError;
+use super::keeper::DiskStore;
 use super::lookup::{OpenSegment, Segments};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
@@ -34,14 +34,14 @@ pub(super) struct Replacement {
     pub(super) new: Vec<Arc<OpenSegment>>,
 }
 
-impl Keeper {
+impl DiskStore {
     /// Persists the changes in `view` since the last checkpoint. After it returns, a restart recovers this view or a
     /// newer one. The cost is proportional to the changes, not to the size of the store; without changes nothing is
     /// written.
     ///
     /// # Errors
     /// Fails on a disk error. The previous checkpoint remains valid, and the call may be retried.
-    pub fn checkpoint(&mut self, view: &View) -> Result<CheckpointDone, KeeperError> {
+    pub fn checkpoint(&mut self, view: &View) -> Result<CheckpointDone, StorageError> {
         let is_new = view.applied().0 > self.current.applied.0;
         let bytes_written = if is_new {
             self.checkpoint_replacing(view, None)?
@@ -61,7 +61,7 @@ impl Keeper {
         &mut self,
         view: &View,
         replacement: Option<Replacement>,
-    ) -> Result<u64, KeeperError> {
+    ) -> Result<u64, StorageError> {
         assert!(
             view.applied().0 >= self.current.applied.0,
             "a checkpoint never goes back"
@@ -93,7 +93,7 @@ impl Keeper {
         view: &View,
         segments: Vec<SegmentInfo>,
         written: &[Arc<OpenSegment>],
-    ) -> Result<(), KeeperError> {
+    ) -> Result<(), StorageError> {
         let new = &infos(written);
         if let Err(error) = self.sync_segments(new) {
             remove_all(self.disk.as_ref(), new);
@@ -137,7 +137,7 @@ impl Keeper {
         pager.newest.store(Arc::new(Segments { revision, open }));
     }
 
-    fn sync_segments(&self, new: &[SegmentInfo]) -> Result<(), KeeperError> {
+    fn sync_segments(&self, new: &[SegmentInfo]) -> Result<(), StorageError> {
         if !new.is_empty() {
             self.disk.sync_dir(SEGMENT_DIR)?;
         }
@@ -156,7 +156,7 @@ impl Keeper {
 
     /// Writes the records after the last checkpoint, except dead values: on a full volume, deleting and compacting must make a
     /// checkpoint fit, because no file is freed without one.
-    fn write_delta(&mut self, view: &View) -> Result<Vec<Arc<OpenSegment>>, KeeperError> {
+    fn write_delta(&mut self, view: &View) -> Result<Vec<Arc<OpenSegment>>, StorageError> {
         let from = self.current.revision;
         // A view with another pager belongs to the state before a snapshot.
         if let (Some(pager), Some(paged)) = (&self.pager, &view.paged)
@@ -173,7 +173,7 @@ impl Keeper {
             let pushed = batch.push(
                 self.disk.as_ref(),
                 &mut self.next_generation,
-                &Stored::from(record),
+                &StoredRecord::from(record),
             );
             if let Err(error) = pushed {
                 batch.abandon(self.disk.as_ref());

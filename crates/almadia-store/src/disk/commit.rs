@@ -3,8 +3,8 @@
 use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskError};
 
-use super::error::{KeeperError, is_no_space};
-use super::keeper::Keeper;
+use super::error::{StorageError, is_no_space};
+use super::keeper::DiskStore;
 use super::manifest::{MANIFEST_BYTES_MAX, Manifest};
 use super::names;
 use super::reserve;
@@ -16,13 +16,13 @@ pub(super) struct CommitError {
     pub(super) may_be_named: bool,
 }
 
-impl From<CommitError> for KeeperError {
+impl From<CommitError> for StorageError {
     fn from(error: CommitError) -> Self {
         error.cause.into()
     }
 }
 
-impl Keeper {
+impl DiskStore {
     /// Writes `manifest` under the next number. Its segments must be synced, with their final names. On success it is the current manifest,
     /// the current one becomes the previous one, and files that neither names are removed.
     ///

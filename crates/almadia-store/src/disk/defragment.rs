@@ -4,19 +4,19 @@
 
 use almadia_command::Revision;
 
-use super::error::KeeperError;
+use super::error::StorageError;
 use super::garbage::RECORD_OVERHEAD_BYTES;
-use super::keeper::Keeper;
+use super::keeper::DiskStore;
 use crate::View;
 
-impl Keeper {
+impl DiskStore {
     /// Does a bounded piece of a defragmentation; returns true while there is more to do. At its end no file holds a record that was
     /// dead at the compacted revision `compacted`. Later compactions do not prolong it. Calls may alternate with
-    /// [`Keeper::collect_garbage`], which also completes an abandoned rewrite.
+    /// [`DiskStore::collect_garbage`], which also completes an abandoned rewrite.
     ///
     /// # Errors
-    /// As [`Keeper::collect_garbage`].
-    pub fn defragment(&mut self, view: &View, compacted: Revision) -> Result<bool, KeeperError> {
+    /// As [`DiskStore::collect_garbage`].
+    pub fn defragment(&mut self, view: &View, compacted: Revision) -> Result<bool, StorageError> {
         if view.applied().0 < self.current.applied.0 {
             // A snapshot has replaced the state, and its view is not published yet.
             return Ok(true);
@@ -38,7 +38,7 @@ impl Keeper {
         Ok(true)
     }
 
-    /// Approximate bytes that [`Keeper::defragment`] would free; 0 after one, until the next compaction or merge.
+    /// Approximate bytes that [`DiskStore::defragment`] would free; 0 after one, until the next compaction or merge.
     pub fn reclaimable_bytes(&self, view: &View) -> u64 {
         let segments = &self.current.segments;
         let (mut dirty_bytes, mut counted_bytes, mut bytes, mut raw_bytes) = (0, 0, 0, 0);
@@ -62,7 +62,7 @@ impl Keeper {
     fn first_run_with_garbage(
         &mut self,
         compacted: i64,
-    ) -> Result<Option<std::ops::Range<usize>>, KeeperError> {
+    ) -> Result<Option<std::ops::Range<usize>>, StorageError> {
         let free_bytes = self.make_room()?;
         let segments = &self.current.segments;
         let is_dirty = |at: usize| segments[at].clean_at() < compacted;

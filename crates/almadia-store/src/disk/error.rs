@@ -31,7 +31,7 @@ impl fmt::Display for Damage {
 /// An error from the disk store. After any of these errors, the on-disk state is the last acknowledged one, or a newer
 /// complete one.
 #[derive(Debug, thiserror::Error)]
-pub enum KeeperError {
+pub enum StorageError {
     /// A disk operation failed. The call may be retried.
     #[error("storage I/O error: {0}")]
     Disk(#[from] DiskError),
@@ -63,13 +63,13 @@ pub enum KeeperError {
     Transfer(String),
 }
 
-impl From<Damage> for KeeperError {
+impl From<Damage> for StorageError {
     fn from(damage: Damage) -> Self {
         Self::Damaged(damage)
     }
 }
 
-impl KeeperError {
+impl StorageError {
     /// True when the volume was full.
     pub fn is_no_space(&self) -> bool {
         matches!(self, Self::Disk(error) if is_no_space(error))

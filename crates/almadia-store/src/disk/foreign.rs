@@ -1,14 +1,14 @@
 //! Writes the contents of another database as the first checkpoint of a directory.
 
-use super::archive::Beginning;
+use super::archive::RestoreOverrides;
 use super::batch::{Batch, infos};
-use super::error::{Damage, KeeperError};
-use super::keeper::{Keeper, Options};
+use super::error::{Damage, StorageError};
+use super::keeper::{DiskStore, Options};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
 use crate::cluster;
 use crate::import::{NUMBER_MAX, is_possible};
-use crate::{Alarm, AuthTable, HistoryHash, Paging, Record, Store, View};
+use crate::{Alarm, AuthTable, HistoryHash, PagingBudget, Record, Store, View};
 use almadia_command::{
     AlarmChange, ClusterVersion, ControlKind, ImportedAuth, ImportedLease, LogIndex, Quota, Revision,
 };
@@ -42,10 +42,10 @@ impl ForeignState {
         &self,
         disk: &Arc<dyn Disk>,
         options: Options,
-        paging: &Arc<Paging>,
-        beginning: Option<Beginning>,
+        paging: &Arc<PagingBudget>,
+        beginning: Option<RestoreOverrides>,
         records: impl Iterator<Item = Result<Record, impl Display>>,
-    ) -> Result<Store, KeeperError> {
+    ) -> Result<Store, StorageError> {
         self.unpack_with_quotas(disk, options, paging, beginning, &[], records)
     }
 
@@ -57,12 +57,12 @@ impl ForeignState {
         &self,
         disk: &Arc<dyn Disk>,
         options: Options,
-        paging: &Arc<Paging>,
-        beginning: Option<Beginning>,
+        paging: &Arc<PagingBudget>,
+        beginning: Option<RestoreOverrides>,
         quotas: &[Quota],
         records: impl Iterator<Item = Result<Record, impl Display>>,
-    ) -> Result<Store, KeeperError> {
-        let mut keeper = Keeper::open_empty(disk, options, Some(paging))?;
+    ) -> Result<Store, StorageError> {
+        let mut keeper = DiskStore::open_empty(disk, options, Some(paging))?;
         let mut batch = Batch::new(&options, 0);
         let hash = self.for_each_record(records, |record| {
             Ok(batch.push(disk.as_ref(), &mut keeper.next_generation, &record.into())?)
@@ -95,9 +95,9 @@ impl ForeignState {
     pub(super) fn for_each_record(
         &self,
         records: impl Iterator<Item = Result<Record, impl Display>>,
-        mut take: impl FnMut(&Record) -> Result<(), KeeperError>,
-    ) -> Result<HistoryHash, KeeperError> {
-        let damaged = |why: String| KeeperError::from(Damage::new("the snapshot", why));
+        mut take: impl FnMut(&Record) -> Result<(), StorageError>,
+    ) -> Result<HistoryHash, StorageError> {
+        let damaged = |why: String| StorageError::from(Damage::new("the snapshot", why));
         if self.revision.0 >= NUMBER_MAX {
             return Err(damaged(format!("revision {} is too high", self.revision)));
         }

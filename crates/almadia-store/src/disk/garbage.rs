@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering;
 use almadia_command::Revision;
 use almadia_disk::Space;
 
-use super::error::KeeperError;
-use super::keeper::{Keeper, Options};
+use super::error::StorageError;
+use super::keeper::{DiskStore, Options};
 use super::segment::SegmentInfo;
 use crate::View;
 use crate::bounds::{Bounds, End};
@@ -211,15 +211,15 @@ impl Garbage {
     }
 }
 
-impl Keeper {
+impl DiskStore {
     /// Performs one bounded step of garbage collection: counts dead records, rewrites segments with too many, merges
     /// small segments, and writes key files. Returns true if more work remains. A step that completes a rewrite also
     /// checkpoints `view`.
     ///
     /// # Errors
     /// On a disk error the rewrite is abandoned, the state is unchanged, and a later call starts over. An unreadable
-    /// segment is first repaired from `view`; see [`Keeper::scrub`].
-    pub fn collect_garbage(&mut self, view: &View) -> Result<bool, KeeperError> {
+    /// segment is first repaired from `view`; see [`DiskStore::scrub`].
+    pub fn collect_garbage(&mut self, view: &View) -> Result<bool, StorageError> {
         if view.applied().0 < self.current.applied.0 {
             return Ok(false);
         }
@@ -233,7 +233,7 @@ impl Keeper {
 
     /// Records that the space of the last compaction has been reclaimed. If the volume is more than half full, removes
     /// the replaced segments without waiting for the next checkpoint.
-    fn end_collection(&mut self, view: &View) -> Result<(), KeeperError> {
+    fn end_collection(&mut self, view: &View) -> Result<(), StorageError> {
         let is_short = |space: Space| space.free_bytes < space.total_bytes / 2;
         let mut removed = Ok(());
         if self.replaced_bytes() > 0 && self.disk.space().is_ok_and(is_short) {
@@ -245,7 +245,7 @@ impl Keeper {
         Ok(removed?)
     }
 
-    fn collect_piece(&mut self, view: &View) -> Result<bool, KeeperError> {
+    fn collect_piece(&mut self, view: &View) -> Result<bool, StorageError> {
         if self.rewrite.is_some() {
             return self.step_rewrite(view).map(|()| true);
         }
@@ -279,7 +279,7 @@ impl Keeper {
     }
 
     /// Removes the segments that only the previous manifest names, if the next rewrite may need their space. Returns the free bytes.
-    pub(super) fn make_room(&mut self) -> Result<u64, KeeperError> {
+    pub(super) fn make_room(&mut self) -> Result<u64, StorageError> {
         let free_bytes = self.free_bytes();
         if self.replaced_bytes() <= room_bytes(free_bytes) {
             return Ok(free_bytes);
@@ -299,7 +299,7 @@ impl Keeper {
     ///
     /// # Errors
     /// Fails on a disk error. The call may be retried.
-    pub fn remove_replaced(&mut self) -> Result<(), KeeperError> {
+    pub fn remove_replaced(&mut self) -> Result<(), StorageError> {
         if self.replaced_bytes() > self.options.segment_bytes {
             self.commit(self.current.clone())?;
         }

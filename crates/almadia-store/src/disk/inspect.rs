@@ -8,7 +8,7 @@ use std::fmt::Display;
 use almadia_command::{LogIndex, Revision};
 use almadia_disk::{Disk, MemDisk};
 
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::foreign::ForeignState;
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
@@ -55,7 +55,7 @@ pub(super) struct Inspection {
 
 impl Inspection {
     /// `hash_revision` is the revision of [`Summary::hash`]; without one it is the newest.
-    pub(super) fn new(manifest: &Manifest, hash_revision: Option<Revision>) -> Result<Self, KeeperError> {
+    pub(super) fn new(manifest: &Manifest, hash_revision: Option<Revision>) -> Result<Self, StorageError> {
         let tables = tables(manifest)?;
         Ok(Self {
             hash_revision: hash_revision.unwrap_or(tables.revision()),
@@ -66,7 +66,7 @@ impl Inspection {
     }
 
     /// Adds the records of a segment's file. A manifest's segments ascend, and the reader checks the order within one.
-    pub(super) fn add_segment(&mut self, info: &SegmentInfo, bytes: Vec<u8>) -> Result<(), KeeperError> {
+    pub(super) fn add_segment(&mut self, info: &SegmentInfo, bytes: Vec<u8>) -> Result<(), StorageError> {
         let disk = MemDisk::new();
         disk.create_dir(SEGMENT_DIR)?;
         disk.create(&info.name())?.write_at(0, &bytes)?;
@@ -76,7 +76,7 @@ impl Inspection {
         Ok(())
     }
 
-    fn add(&mut self, record: &Record) -> Result<(), KeeperError> {
+    fn add(&mut self, record: &Record) -> Result<(), StorageError> {
         let (revision, newest) = (record.mod_revision(), self.tables.revision());
         if revision > newest {
             return Err(damaged(RestoreError::Beyond(revision, newest)));
@@ -121,7 +121,7 @@ impl ForeignState {
         &self,
         hash_revision: Option<Revision>,
         records: impl Iterator<Item = Result<Record, impl Display>>,
-    ) -> Result<Summary, KeeperError> {
+    ) -> Result<Summary, StorageError> {
         let mut inspection = Inspection::new(&self.manifest(), hash_revision)?;
         let hash = self.for_each_record(records, |record| inspection.add(record))?;
         inspection.tables = View {
@@ -134,7 +134,7 @@ impl ForeignState {
 }
 
 /// The revisions and the small tables of a manifest, as a view without records.
-pub(super) fn tables(manifest: &Manifest) -> Result<View, KeeperError> {
+pub(super) fn tables(manifest: &Manifest) -> Result<View, StorageError> {
     let restorer = Restorer::new(&RestoredState {
         applied: manifest.applied,
         membership: manifest.membership.clone(),
@@ -146,6 +146,6 @@ pub(super) fn tables(manifest: &Manifest) -> Result<View, KeeperError> {
     Ok(restorer.map_err(damaged)?.finish())
 }
 
-fn damaged(why: impl Display) -> KeeperError {
+fn damaged(why: impl Display) -> StorageError {
     Damage::new("the snapshot", why.to_string()).into()
 }

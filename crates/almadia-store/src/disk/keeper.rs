@@ -26,9 +26,9 @@ pub struct Options {
     pub small_segments_max: usize,
     /// Upper bound of the reserve, which is at most 2 % of the volume; 0 for none.
     pub reserve_bytes_max: u64,
-    /// Maximum number of blocks rewritten per call to [`Keeper::collect_garbage`].
+    /// Maximum number of blocks rewritten per call to [`DiskStore::collect_garbage`].
     pub slice_blocks: usize,
-    /// Maximum number of keys counted per call to [`Keeper::collect_garbage`].
+    /// Maximum number of keys counted per call to [`DiskStore::collect_garbage`].
     pub slice_keys: usize,
 }
 
@@ -62,7 +62,7 @@ impl Options {
 /// Invariants: `current` is the last acknowledged state, complete and synced. Files referenced by `current` or
 /// `previous` are never changed or removed. Generations from `next_generation` on are unused.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct DiskStore {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) options: Options,
     pub(super) current: Manifest,
@@ -88,7 +88,7 @@ pub struct Keeper {
     pub(super) pager: Option<Arc<Pager>>,
 }
 
-impl Keeper {
+impl DiskStore {
     /// Returns the corrupt files that were skipped when the disk store was opened.
     pub fn damages(&self) -> &[Damage] {
         &self.damages

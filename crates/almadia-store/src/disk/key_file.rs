@@ -14,16 +14,16 @@ use std::sync::Arc;
 use almadia_command::{LeaseId, Revision};
 use almadia_disk::{Disk, DiskError};
 
-use super::block::{BlockMaker, Stored, read_block};
-use super::error::{Damage, KeeperError};
+use super::block::{BlockEncoder, StoredRecord, read_block};
+use super::error::{Damage, StorageError};
 use super::fields::{Fields, put_u32, put_varint};
-use super::keeper::Keeper;
-use super::lookup::{BlockPlace, OpenSegment};
+use super::keeper::DiskStore;
+use super::lookup::{BlockLocation, OpenSegment};
 use super::names;
 use super::segment::{self, HEADER_BYTES, SegmentInfo};
 use super::segment_reader::{SegmentReader, open_whole};
 use crate::record::{Record, RecordParts};
-use crate::{Paging, View};
+use crate::{PagingBudget, View};
 
 const MAGIC: &[u8; 8] = b"ALMA-key";
 
@@ -41,7 +41,7 @@ const PAGE_BYTES: u64 = 4096;
 const FREE_SHARE_MIN: u64 = 10;
 
 /// Returns the oldest segments, whose values do not fit into memory alongside those of newer segments.
-pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &Paging) -> &'a [SegmentInfo] {
+pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &PagingBudget) -> &'a [SegmentInfo] {
     let mut newer_bytes = 0_u64;
     let last = segments.iter().rposition(|segment| {
         newer_bytes = newer_bytes.saturating_add(segment.counts.raw_bytes);
@@ -50,7 +50,7 @@ pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &Paging) -> &'a [Seg
     &segments[..last.unwrap_or(0)]
 }
 
-impl Keeper {
+impl DiskStore {
     /// Writes the key file of one cold segment if the current values exceed their memory. Returns false if none is due.
     /// Removes all key files when the values fit comfortably, so that the next startup loads them, or when the volume
     /// is nearly full.
@@ -80,7 +80,7 @@ impl Keeper {
         self.key_files.insert(info.generation);
         match write(self.disk.as_ref(), info) {
             Ok(()) => {}
-            Err(KeeperError::Damaged(damage)) => {
+            Err(StorageError::Damaged(damage)) => {
                 tracing::error!(%damage, "found a corrupt segment file; rewriting it from the records in memory or on peers. Check the disk for hardware errors");
                 paged.pager.repairs().damaged.insert(info.generation);
             }
@@ -102,7 +102,7 @@ pub(super) fn remove_all(disk: &dyn Disk) -> bool {
         > 0
 }
 
-fn write(disk: &dyn Disk, info: &SegmentInfo) -> Result<(), KeeperError> {
+fn write(disk: &dyn Disk, info: &SegmentInfo) -> Result<(), StorageError> {
     let bytes_max = (info.counts.raw_bytes / SEGMENT_SHARE).clamp(PAGE_BYTES, KEY_FILE_BYTES_MAX);
     let (mut reader, mut records) = (SegmentReader::open(disk, info)?, Vec::new());
     let mut has_more = true;
@@ -110,7 +110,7 @@ fn write(disk: &dyn Disk, info: &SegmentInfo) -> Result<(), KeeperError> {
         has_more = reader.read_next(|stored| {
             let record =
                 Record::try_from(stored).map_err(|why| Damage::new(&info.name(), why.to_string()))?;
-            let key = Stored {
+            let key = StoredRecord {
                 encoded: record.key(),
                 provenance_len: 0,
                 ..stored
@@ -136,7 +136,7 @@ fn write(disk: &dyn Disk, info: &SegmentInfo) -> Result<(), KeeperError> {
         }
     }
     raw.append(&mut records);
-    BlockMaker::new().put(&raw, &mut records);
+    BlockEncoder::new().put(&raw, &mut records);
     let written = disk
         .create(&names::key_file(info.generation))?
         .write_at(0, &records);
@@ -155,8 +155,8 @@ fn header(info: &SegmentInfo) -> Vec<u8> {
 pub(super) fn read(
     disk: &dyn Disk,
     info: &SegmentInfo,
-    mut take: impl FnMut(Record) -> Result<(), KeeperError>,
-) -> Result<Option<Arc<OpenSegment>>, KeeperError> {
+    mut take: impl FnMut(Record) -> Result<(), StorageError>,
+) -> Result<Option<Arc<OpenSegment>>, StorageError> {
     let name = names::key_file(info.generation);
     let raw = match read_raw(disk, &name) {
         Err(error) if error.cause.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -193,11 +193,11 @@ fn read_raw(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, DiskError> {
 }
 
 /// Returns the block positions and record bytes, or `None` if they are incomplete or belong to another segment.
-fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockPlace]>, Fields<'a>)> {
+fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockLocation]>, Fields<'a>)> {
     let mut fields = Fields(raw.strip_prefix(&header(info)[..])?);
     let count = fields.varint().filter(|count| *count > 0)?;
     let take_block = |_| {
-        Some(BlockPlace {
+        Some(BlockLocation {
             main: fields.varint()?.try_into().ok()?,
             sub: fields.varint()?.try_into().ok()?,
             len: fields.varint().filter(|len| *len < info.bytes)?.try_into().ok()?,
@@ -212,7 +212,7 @@ fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockPlace]>, Fi
 
 /// The fields of the next record, and its length in the segment.
 fn take_record<'a>(fields: &mut Fields<'a>) -> Option<(RecordParts<'a>, u32)> {
-    let stored = Stored::take(fields).filter(|stored| !stored.encoded.is_empty())?;
+    let stored = StoredRecord::take(fields).filter(|stored| !stored.encoded.is_empty())?;
     let parts = RecordParts {
         main: Revision(stored.main),
         sub: stored.sub,

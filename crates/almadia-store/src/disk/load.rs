@@ -7,13 +7,13 @@ use std::thread;
 use almadia_command::Revision;
 use almadia_disk::Disk;
 
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::key_file;
 use super::lookup::{OpenSegment, Segments};
 use super::manifest::Manifest;
 use super::names;
 use super::segment_reader::SegmentReader;
-use crate::paging::{Pager, Paging};
+use crate::paging::{Pager, PagingBudget};
 use crate::record::{Record, RecordError};
 use crate::restore::{Restorer, Run};
 use crate::{RestoreError, RestoredState, Store};
@@ -29,10 +29,10 @@ pub(super) fn load(
     disk: &dyn Disk,
     manifest: &Manifest,
     threads: usize,
-    paging: Option<&Arc<Paging>>,
-) -> Result<Store, KeeperError> {
+    paging: Option<&Arc<PagingBudget>>,
+) -> Result<Store, StorageError> {
     let damaged = |error: RestoreError| {
-        KeeperError::from(Damage::new(&names::manifest(manifest.number), error.to_string()))
+        StorageError::from(Damage::new(&names::manifest(manifest.number), error.to_string()))
     };
     let revision = Revision(manifest.revision);
     let mut restorer = Restorer::new(&RestoredState {
@@ -49,13 +49,15 @@ pub(super) fn load(
         let raw_bytes = manifest.segments.iter().map(|segment| segment.counts.raw_bytes);
         restorer.page(pager.clone(), raw_bytes.fold(0, u64::saturating_add));
     }
-    let read = |take: &mut dyn FnMut(Run) -> Result<(), KeeperError>| read_runs(disk, manifest, paging, take);
+    let read =
+        |take: &mut dyn FnMut(Run) -> Result<(), StorageError>| read_runs(disk, manifest, paging, take);
     let mut insert = |run| restorer.add(run).map_err(damaged);
     let open = if threads > 1 {
         // Neither is the caller's thread: the allocator returns freed memory to the thread that allocated it, unless that has ended.
         thread::scope(|scope| {
             let (sender, runs) = sync_channel(0);
-            let gone = |_| KeeperError::Transfer("loading was aborted because of invalid records".to_owned());
+            let gone =
+                |_| StorageError::Transfer("loading was aborted because of invalid records".to_owned());
             let reader = scope.spawn(move || read(&mut |run| sender.send(run).map_err(gone)));
             let inserter = scope.spawn(move || runs.into_iter().try_for_each(insert));
             inserter.join().expect("inserting does not panic")?;
@@ -74,9 +76,9 @@ pub(super) fn load(
 fn read_runs(
     disk: &dyn Disk,
     manifest: &Manifest,
-    paging: Option<&Arc<Paging>>,
-    take: &mut dyn FnMut(Run) -> Result<(), KeeperError>,
-) -> Result<Vec<Arc<OpenSegment>>, KeeperError> {
+    paging: Option<&Arc<PagingBudget>>,
+    take: &mut dyn FnMut(Run) -> Result<(), StorageError>,
+) -> Result<Vec<Arc<OpenSegment>>, StorageError> {
     let file_bytes = (manifest.segments.iter()).fold(0, |sum, segment| segment.bytes.saturating_add(sum));
     let run_bytes = (file_bytes / RUN_SHARE).clamp(RUN_BYTES_MIN, RUN_BYTES_MAX);
     let bytes_max = paging.map_or(run_bytes, |paging| {

@@ -3,7 +3,7 @@
 //! Segments and their blocks ascend by position, and memory has the first position of each block. So a record costs one read, and a
 //! rewrite of its segment changes nothing in the index.
 
-use super::block::{Stored, read_block};
+use super::block::{StoredRecord, read_block};
 use super::fields::Fields;
 use super::segment::SegmentInfo;
 use crate::outcome::Refusal;
@@ -27,11 +27,11 @@ pub(super) struct OpenSegment {
     pub(super) info: SegmentInfo,
     pub(super) file: Box<dyn DiskFile>,
     /// The position of each block. Never empty.
-    pub(super) blocks: Box<[BlockPlace]>,
+    pub(super) blocks: Box<[BlockLocation]>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BlockPlace {
+pub(super) struct BlockLocation {
     /// The position of its first record.
     pub(super) main: i64,
     pub(super) sub: u32,
@@ -66,7 +66,7 @@ impl Segments {
 
     /// The last block that begins at or before `position`, or else the first of all.
     fn block_of(&self, position: Position) -> Option<BlockId> {
-        let is_before = |block: &BlockPlace| (Revision(block.main), block.sub) <= position;
+        let is_before = |block: &BlockLocation| (Revision(block.main), block.sub) <= position;
         let segment = self
             .open
             .partition_point(|open| open.info.first <= position.0.0)
@@ -147,7 +147,8 @@ impl<'a> Cursor<'a> {
         self.passed = position;
         let mut fields = Fields(&self.raw[self.next..]);
         while !fields.is_done() {
-            let stored = Stored::take(&mut fields).ok_or_else(|| self.damaged(id, "truncated record"))?;
+            let stored =
+                StoredRecord::take(&mut fields).ok_or_else(|| self.damaged(id, "truncated record"))?;
             if (Revision(stored.main), stored.sub) >= position {
                 return Record::try_from(stored)
                     .map(Some)
@@ -178,7 +179,7 @@ impl<'a> Cursor<'a> {
         }
         read_block(&self.stored, &mut self.raw)?;
         // A misdirected write leaves a block with a valid checksum.
-        match Stored::take(&mut Fields(&self.raw)) {
+        match StoredRecord::take(&mut Fields(&self.raw)) {
             Some(first) if first.place() == (place.main, place.sub) => Ok(()),
             _ => Err("block does not match the segment index".to_owned()),
         }

@@ -18,7 +18,7 @@ use almadia_command::{LogIndex, Term};
 use almadia_disk::Disk;
 use bytes::Bytes;
 
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::fields::{Fields, put_i64, put_u16, put_u32, put_u64};
 use super::segment::{Counts, SegmentInfo};
 use crate::cluster::ClusterTable;
@@ -108,9 +108,9 @@ impl Manifest {
     /// Decodes a manifest; `name` is for the error.
     ///
     /// # Errors
-    /// [`KeeperError::Damaged`], or [`KeeperError::Newer`] when a newer release wrote it; never panics.
-    pub(super) fn decode(bytes: &[u8], name: &str) -> Result<Self, KeeperError> {
-        let damaged = |why: &str| KeeperError::from(Damage::new(name, why));
+    /// [`StorageError::Damaged`], or [`StorageError::Newer`] when a newer release wrote it; never panics.
+    pub(super) fn decode(bytes: &[u8], name: &str) -> Result<Self, StorageError> {
+        let damaged = |why: &str| StorageError::from(Damage::new(name, why));
         let (body, checksum) = bytes
             .split_last_chunk::<CHECKSUM_BYTES>()
             .ok_or_else(|| damaged("file is too short to be a manifest"))?;
@@ -125,7 +125,7 @@ impl Manifest {
             .u32()
             .ok_or_else(|| damaged("file is too short to be a manifest"))?;
         if version > FORMAT_VERSION {
-            return Err(KeeperError::Newer {
+            return Err(StorageError::Newer {
                 name: name.to_owned(),
                 version,
                 known: FORMAT_VERSION,
@@ -186,7 +186,7 @@ pub(super) fn format_version(encoded: &[u8]) -> u32 {
 }
 
 /// Reads a manifest file. A missing or unreadable file is treated as corrupt.
-pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Manifest, KeeperError> {
+pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Manifest, StorageError> {
     let file = disk.open(name)?;
     let len = file.len()?;
     if len > MANIFEST_BYTES_MAX {
@@ -295,7 +295,7 @@ mod tests {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1 << (at % 8);
             assert!(
-                matches!(Manifest::decode(&damaged, "m"), Err(KeeperError::Damaged(_))),
+                matches!(Manifest::decode(&damaged, "m"), Err(StorageError::Damaged(_))),
                 "byte {at}"
             );
             assert!(Manifest::decode(&bytes[..at], "m").is_err());

@@ -34,15 +34,21 @@ mod segment_writer;
 mod snapshot_sink;
 mod snapshot_source;
 
-pub use archive::{Archive, ArchiveSource, Beginning, is_archive};
+pub use archive::{Archive, ArchiveSource, RestoreOverrides, is_archive};
 pub use checkpoint::CheckpointDone;
-pub use error::{Damage, KeeperError};
+pub use error::{Damage, StorageError};
 pub use foreign::ForeignState;
 pub use inspect::Summary;
-pub use keeper::{Keeper, Options};
+pub use keeper::{DiskStore, Options};
 pub(crate) use lookup::{Cursor, Segments};
 pub use manifest::MANIFEST_BYTES_MAX;
-pub use repair::Scrubbed;
-pub use replay::{ReplayTarget, Replayed};
+pub use repair::ScrubResult;
+pub use replay::{ReplayTarget, ReplayedChange};
 pub use snapshot_sink::{SnapshotSink, SpaceShortage};
 pub use snapshot_source::{SnapshotFile, SnapshotSource};
+
+#[doc(hidden)]
+pub use self::{
+    DiskStore as Keeper, ReplayedChange as Replayed, RestoreOverrides as Beginning, ScrubResult as Scrubbed,
+    StorageError as KeeperError,
+};

@@ -6,46 +6,46 @@ use std::sync::Arc;
 use almadia_command::Revision;
 use almadia_disk::Disk;
 
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::garbage::Garbage;
-use super::keeper::{Keeper, Options};
+use super::keeper::{DiskStore, Options};
 use super::key_file;
 use super::load::load;
 use super::manifest::{self, Manifest};
 use super::names::{self, INCOMING_DIR, OUTGOING_DIR, SEGMENT_DIR};
 use super::reserve;
 use super::segment_reader::open_whole;
-use crate::{Paging, Store};
+use crate::{PagingBudget, Store};
 
 /// A loaded manifest with its segments, and the corrupt files that were skipped.
-struct Found {
+struct LoadedManifest {
     manifest: Manifest,
     store: Store,
     damages: Vec<Damage>,
 }
 
-impl Keeper {
+impl DiskStore {
     /// Opens the state on `disk` and builds the store from the newest usable manifest. An empty disk yields an empty
-    /// store. The caller must then apply the log entries after [`Keeper::checkpointed`].
+    /// store. The caller must then apply the log entries after [`DiskStore::checkpointed`].
     ///
-    /// If the newest manifest or one of its segments is corrupt, the previous manifest is used, and [`Keeper::damages`]
+    /// If the newest manifest or one of its segments is corrupt, the previous manifest is used, and [`DiskStore::damages`]
     /// lists the corrupt files. Files left by a crash are removed. Only an empty disk requires free space.
     ///
     /// # Errors
-    /// [`KeeperError::NothingValid`], [`KeeperError::ManifestMissing`], [`KeeperError::Newer`], or a disk error.
-    pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<(Self, Store), KeeperError> {
+    /// [`StorageError::NothingValid`], [`StorageError::ManifestMissing`], [`StorageError::Newer`], or a disk error.
+    pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<(Self, Store), StorageError> {
         Self::open_paged(disk, options, None)
     }
 
-    /// As [`Keeper::open`]. With `paging` the store evicts records to stay within that budget, and keeps each segment open.
+    /// As [`DiskStore::open`]. With `paging` the store evicts records to stay within that budget, and keeps each segment open.
     ///
     /// # Errors
-    /// As [`Keeper::open`].
+    /// As [`DiskStore::open`].
     pub fn open_paged(
         disk: Arc<dyn Disk>,
         options: Options,
-        paging: Option<&Arc<Paging>>,
-    ) -> Result<(Self, Store), KeeperError> {
+        paging: Option<&Arc<PagingBudget>>,
+    ) -> Result<(Self, Store), StorageError> {
         assert!(
             options.load_threads > 0 && options.slice_blocks > 0 && options.slice_keys > 0,
             "at least one thread must load"
@@ -62,7 +62,7 @@ impl Keeper {
         let attempt = || find(disk.as_ref(), &numbers, &options, paging);
         let found = match attempt() {
             // A cache must never be the reason why a member does not start.
-            Err(KeeperError::NothingValid(_)) if key_file::remove_all(disk.as_ref()) => attempt(),
+            Err(StorageError::NothingValid(_)) if key_file::remove_all(disk.as_ref()) => attempt(),
             found => found,
         };
         let found = match found? {
@@ -99,7 +99,7 @@ impl Keeper {
         options: Options,
         current: Manifest,
         damages: Vec<Damage>,
-    ) -> Result<Self, KeeperError> {
+    ) -> Result<Self, StorageError> {
         let files = disk.list(SEGMENT_DIR)?;
         let key_files: BTreeSet<u64> = files
             .iter()
@@ -186,8 +186,8 @@ fn find(
     disk: &dyn Disk,
     numbers: &[u64],
     options: &Options,
-    paging: Option<&Arc<Paging>>,
-) -> Result<Option<Found>, KeeperError> {
+    paging: Option<&Arc<PagingBudget>>,
+) -> Result<Option<LoadedManifest>, StorageError> {
     let mut damages = Vec::new();
     for number in numbers {
         let name = names::manifest(*number);
@@ -197,14 +197,14 @@ fn find(
         });
         match read {
             Ok((manifest, store)) => {
-                return Ok(Some(Found {
+                return Ok(Some(LoadedManifest {
                     manifest,
                     store,
                     damages,
                 }));
             }
-            Err(error @ KeeperError::Newer { .. }) => return Err(error),
-            Err(KeeperError::Damaged(damage)) => damages.push(damage),
+            Err(error @ StorageError::Newer { .. }) => return Err(error),
+            Err(StorageError::Damaged(damage)) => damages.push(damage),
             // Treat an unreadable file as corrupt: the older manifest may not need it.
             Err(error) => damages.push(Damage::new(&name, error.to_string())),
         }
@@ -212,16 +212,16 @@ fn find(
     if damages.is_empty() {
         Ok(None)
     } else {
-        Err(KeeperError::NothingValid(damages))
+        Err(StorageError::NothingValid(damages))
     }
 }
 
-fn found_fresh(disk: &dyn Disk, paging: Option<&Arc<Paging>>) -> Result<Found, KeeperError> {
+fn found_fresh(disk: &dyn Disk, paging: Option<&Arc<PagingBudget>>) -> Result<LoadedManifest, StorageError> {
     let segments = disk.list(SEGMENT_DIR)?;
     if let Some(name) = segments.iter().find(|name| name.ends_with(".seg")) {
-        return Err(KeeperError::ManifestMissing(names::inside(SEGMENT_DIR, name)));
+        return Err(StorageError::ManifestMissing(names::inside(SEGMENT_DIR, name)));
     }
-    Ok(Found {
+    Ok(LoadedManifest {
         manifest: Manifest::empty(0),
         store: load(disk, &Manifest::empty(0), 1, paging)?,
         damages: Vec::new(),

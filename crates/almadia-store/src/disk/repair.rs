@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use almadia_command::Revision;
 
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::garbage::Garbage;
-use super::keeper::Keeper;
+use super::keeper::DiskStore;
 use super::rewrite::Rewrite;
 use super::segment::SegmentInfo;
 use super::segment_reader::verify_file;
 use crate::View;
 use crate::bounds::{Bounds, End};
-use crate::paging::Paged;
+use crate::paging::EvictedRecords;
 use crate::record::{Position, Record, end_of};
 
-/// The result of one call of [`Keeper::scrub`].
+/// The result of one call of [`DiskStore::scrub`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scrubbed {
+pub enum ScrubResult {
     /// There are no segments.
     Nothing,
     /// The segment with this name is intact.
@@ -26,35 +26,35 @@ pub enum Scrubbed {
     Repaired(Damage),
 }
 
-impl Keeper {
+impl DiskStore {
     /// Verifies the next retained segment. A corrupt segment is rebuilt from `view`, at a cost proportional to the
     /// segments that must be replaced with it. A full round takes one call per segment.
     ///
     /// # Errors
     /// Fails on a disk error or a failed repair. The next round detects the corruption again.
-    pub fn scrub(&mut self, view: &View) -> Result<Scrubbed, KeeperError> {
+    pub fn scrub(&mut self, view: &View) -> Result<ScrubResult, StorageError> {
         let Some(segment) = self.next_to_scrub() else {
-            return Ok(Scrubbed::Nothing);
+            return Ok(ScrubResult::Nothing);
         };
         self.scrubbed = segment.generation;
         let name = segment.name();
         let damage = match verify_file(self.disk.as_ref(), &name, &segment) {
-            Ok(()) => return Ok(Scrubbed::Clean(name)),
-            Err(KeeperError::Damaged(damage)) => damage,
+            Ok(()) => return Ok(ScrubResult::Clean(name)),
+            Err(StorageError::Damaged(damage)) => damage,
             Err(error) => Damage::new(&name, error.to_string()),
         };
         self.repair(segment.generation, view, &mut Vec::new())?;
-        Ok(Scrubbed::Repaired(damage))
+        Ok(ScrubResult::Repaired(damage))
     }
 
     /// Scrubs all segments, for a caller that has just encountered a corrupt file. Returns the repaired files.
     ///
     /// # Errors
-    /// See [`Keeper::scrub`].
-    pub fn scrub_all(&mut self, view: &View) -> Result<Vec<Damage>, KeeperError> {
+    /// See [`DiskStore::scrub`].
+    pub fn scrub_all(&mut self, view: &View) -> Result<Vec<Damage>, StorageError> {
         let mut mended = Vec::new();
         for _ in self.kept_generations() {
-            if let Scrubbed::Repaired(damage) = self.scrub(view)? {
+            if let ScrubResult::Repaired(damage) = self.scrub(view)? {
                 mended.push(damage);
             }
         }
@@ -63,7 +63,7 @@ impl Keeper {
 
     /// Repairs the segments that [`View::has_damage`] reports. Returns the positions of records that neither memory nor an intact block
     /// has: call it again with those records, from a peer's [`View::records_at`], as `supplied`. If no peer has them, see
-    /// [`Keeper::abandon_provenance`].
+    /// [`DiskStore::abandon_provenance`].
     ///
     /// # Errors
     /// A failing disk; the call may be repeated.
@@ -71,7 +71,7 @@ impl Keeper {
         &mut self,
         view: &View,
         supplied: Vec<Record>,
-    ) -> Result<Vec<Position>, KeeperError> {
+    ) -> Result<Vec<Position>, StorageError> {
         let mut missing = Vec::new();
         let Some(pager) = self
             .pager
@@ -134,7 +134,7 @@ impl Keeper {
         rotten: u64,
         view: &View,
         missing: &mut Vec<Position>,
-    ) -> Result<(), KeeperError> {
+    ) -> Result<(), StorageError> {
         if view.applied().0 < self.current.applied.0 {
             // The view is too old to replace anything. The next round brings a newer one.
             return Ok(());
@@ -166,7 +166,7 @@ impl Keeper {
         at: usize,
         view: &View,
         missing: &mut Vec<Position>,
-    ) -> Result<(), KeeperError> {
+    ) -> Result<(), StorageError> {
         let (segments, compacted) = (&self.current.segments, view.compacted().0);
         let rotten = segments[at];
         let mut records = Some(retained(view, &rotten, missing)?);
@@ -193,7 +193,7 @@ fn retained(
     view: &View,
     segment: &SegmentInfo,
     missing: &mut Vec<Position>,
-) -> Result<Vec<Record>, KeeperError> {
+) -> Result<Vec<Record>, StorageError> {
     let (compacted, revisions) = (view.compacted(), Revision(segment.first)..=Revision(segment.last));
     // Records or stubs; `None` where only the position is known.
     let mut wanted: BTreeMap<Position, Option<Record>> = BTreeMap::new();
@@ -238,7 +238,7 @@ fn retained(
         }
     }
     *missing = evicted(&wanted);
-    let is_awaited = |paged: &Paged| !unread.is_subset(&paged.pager.repairs().abandoned);
+    let is_awaited = |paged: &EvictedRecords| !unread.is_subset(&paged.pager.repairs().abandoned);
     if !missing.is_empty() || view.paged.as_ref().is_some_and(is_awaited) {
         *missing = unread.into_iter().collect();
     }

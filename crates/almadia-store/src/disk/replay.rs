@@ -3,11 +3,11 @@
 //! Revisions go straight into segments, and events into the tables, so neither is kept in memory. All input is
 //! untrusted. The result is then loaded like any other state, which checks that the records form a history.
 
-use super::archive::{Archive, Beginning};
+use super::archive::{Archive, RestoreOverrides};
 use super::archive_records::ArchiveRecords;
 use super::batch::{Batch, infos};
-use super::error::{Damage, KeeperError};
-use super::keeper::{Keeper, Options};
+use super::error::{Damage, StorageError};
+use super::keeper::{DiskStore, Options};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
 use crate::alarm::AlarmTable;
@@ -51,7 +51,7 @@ impl ReplayTarget {
 /// A change after a backup. Revisions ascend and so do events; how the two are interleaved does not matter.
 #[derive(Clone)]
 #[non_exhaustive]
-pub enum Replayed {
+pub enum ReplayedChange {
     /// The records of one revision, or a part of them.
     Revision(Provenance, Vec<Record>),
     /// The [`JournalEvent::payload`] of an event.
@@ -70,10 +70,10 @@ impl<R: Read> Archive<R> {
         self,
         disk: &Arc<dyn Disk>,
         options: Options,
-        beginning: Option<Beginning>,
+        beginning: Option<RestoreOverrides>,
         target: &ReplayTarget,
-        changes: impl Iterator<Item = Result<Replayed, impl Display>>,
-    ) -> Result<Store, KeeperError> {
+        changes: impl Iterator<Item = Result<ReplayedChange, impl Display>>,
+    ) -> Result<Store, StorageError> {
         let tables = self.tables()?;
         if !(tables.revision.0..NUMBER_MAX).contains(&target.revision.0) {
             let (wanted, found) = (target.revision, tables.revision);
@@ -81,7 +81,7 @@ impl<R: Read> Archive<R> {
                 "revision {wanted} cannot be restored from a snapshot at revision {found}"
             )));
         }
-        let mut keeper = Keeper::open_empty(disk, options, self.paging.as_ref())?;
+        let mut keeper = DiskStore::open_empty(disk, options, self.paging.as_ref())?;
         let mut replay = Replay {
             disk: disk.as_ref(),
             next_generation: &mut keeper.next_generation,
@@ -89,7 +89,7 @@ impl<R: Read> Archive<R> {
             target,
             base: (tables.revision, tables.journal.last_sequence()),
             tables,
-            current: Current::default(),
+            current: CurrentRevision::default(),
             last: None,
             time_ms: 0,
         };
@@ -113,7 +113,7 @@ struct Replay<'a> {
     base: (Revision, u64),
     /// The tables after the events so far. Its revision is that of the last event, or of the backup.
     tables: View,
-    current: Current,
+    current: CurrentRevision,
     /// The last record after the backup, with the number that it had in the input.
     last: Option<Position>,
     /// The highest time of a revision after the backup.
@@ -123,7 +123,7 @@ struct Replay<'a> {
 /// The revision that is being written. Its records are numbered again without the excluded ones, and the first that
 /// remains gets the provenance.
 #[derive(Default)]
-struct Current {
+struct CurrentRevision {
     revision: Revision,
     provenance: Vec<u8>,
     written: u32,
@@ -133,19 +133,19 @@ struct Current {
 impl Replay<'_> {
     fn run(
         &mut self,
-        records: impl Iterator<Item = Result<Record, KeeperError>>,
-        changes: impl Iterator<Item = Result<Replayed, impl Display>>,
+        records: impl Iterator<Item = Result<Record, StorageError>>,
+        changes: impl Iterator<Item = Result<ReplayedChange, impl Display>>,
         backup: &Manifest,
-    ) -> Result<Manifest, KeeperError> {
+    ) -> Result<Manifest, StorageError> {
         for record in records {
             self.add_from_backup(record?)?;
         }
         for change in changes {
             match change.map_err(|error| invalid(error.to_string()))? {
-                Replayed::Revision(provenance, records) => {
+                ReplayedChange::Revision(provenance, records) => {
                     (records.iter()).try_for_each(|record| self.add_later(record, &provenance))?;
                 }
-                Replayed::Event(payload) => self.add_event(payload)?,
+                ReplayedChange::Event(payload) => self.add_event(payload)?,
             }
         }
         self.finish_tables()?;
@@ -160,7 +160,7 @@ impl Replay<'_> {
         })
     }
 
-    fn add_from_backup(&mut self, record: Record) -> Result<(), KeeperError> {
+    fn add_from_backup(&mut self, record: Record) -> Result<(), StorageError> {
         if self.enter(record.mod_revision()) {
             self.current
                 .provenance
@@ -177,7 +177,7 @@ impl Replay<'_> {
         }
     }
 
-    fn add_later(&mut self, record: &Record, provenance: &Provenance) -> Result<(), KeeperError> {
+    fn add_later(&mut self, record: &Record, provenance: &Provenance) -> Result<(), StorageError> {
         let (revision, sub) = record.position();
         if revision <= self.base.0 && self.last.is_none() {
             return Ok(());
@@ -221,7 +221,7 @@ impl Replay<'_> {
         self.write(&record)
     }
 
-    fn add_event(&mut self, payload: Bytes) -> Result<(), KeeperError> {
+    fn add_event(&mut self, payload: Bytes) -> Result<(), StorageError> {
         let last = self.tables.journal.last_sequence();
         let event = JournalEvent::decode(payload).filter(|event| event.provenance.time_ms <= TIME_MS_MAX);
         let event = event.ok_or_else(|| {
@@ -245,7 +245,7 @@ impl Replay<'_> {
         replayed.map_err(|why| invalid(format!("failed to replay journal event {sequence}: {why}")))
     }
 
-    fn finish_tables(&mut self) -> Result<(), KeeperError> {
+    fn finish_tables(&mut self) -> Result<(), StorageError> {
         let (reached, tables) = (self.last.map_or(self.base.0, |last| last.0), &mut self.tables);
         if reached < self.target.revision && self.target.excluded.is_empty() {
             return Err(invalid(format!("changes after revision {reached} are missing")));
@@ -281,11 +281,11 @@ impl Replay<'_> {
         is_new
     }
 
-    fn write(&mut self, record: &Record) -> Result<(), KeeperError> {
+    fn write(&mut self, record: &Record) -> Result<(), StorageError> {
         Ok(self.batch.push(self.disk, self.next_generation, &record.into())?)
     }
 }
 
-fn invalid(why: impl Into<String>) -> KeeperError {
+fn invalid(why: impl Into<String>) -> StorageError {
     Damage::new("the archive", why).into()
 }

@@ -7,11 +7,11 @@ use std::fmt;
 use std::ops::Range;
 
 use super::batch::{Batch, infos};
-use super::block::Stored;
+use super::block::StoredRecord;
 use super::checkpoint::Replacement;
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::garbage::tombstones_needed_after;
-use super::keeper::{Keeper, Options};
+use super::keeper::{DiskStore, Options};
 
 use super::segment::SegmentInfo;
 use super::segment_reader::SegmentReader;
@@ -63,10 +63,10 @@ impl Rewrite {
     /// Rewrites all segments at once. For a corrupt segment, `rebuild` returns the records that are still needed.
     pub(super) fn run(
         &mut self,
-        keeper: &mut Keeper,
+        keeper: &mut DiskStore,
         view: &View,
-        mut rebuild: impl FnMut(&SegmentInfo) -> Result<Option<Vec<Record>>, KeeperError>,
-    ) -> Result<(), KeeperError> {
+        mut rebuild: impl FnMut(&SegmentInfo) -> Result<Option<Vec<Record>>, StorageError>,
+    ) -> Result<(), StorageError> {
         let (disk, next_generation) = (keeper.disk.as_ref(), &mut keeper.next_generation);
         let mut write = || {
             for at in 0..self.old.len() {
@@ -86,7 +86,12 @@ impl Rewrite {
     }
 
     /// Copies the next block's records that are still needed; false when there is no next block.
-    fn step(&mut self, disk: &dyn Disk, next_generation: &mut u64, view: &View) -> Result<bool, KeeperError> {
+    fn step(
+        &mut self,
+        disk: &dyn Disk,
+        next_generation: &mut u64,
+        view: &View,
+    ) -> Result<bool, StorageError> {
         let Some(info) = self.old.get(self.done) else {
             return Ok(false);
         };
@@ -110,7 +115,7 @@ impl Rewrite {
 }
 
 /// Whether a restart needs the record: for reads, or to hide an older one that is still on disk.
-fn is_needed(stored: &Stored<'_>, view: &View, tombstones_to: i64) -> Result<bool, String> {
+fn is_needed(stored: &StoredRecord<'_>, view: &View, tombstones_to: i64) -> Result<bool, String> {
     // Everything after the compacted revision is readable, and the changes of that revision itself are visible to a watch, tombstones too.
     // This check also saves an allocation.
     if stored.main >= view.compacted().0 {
@@ -123,7 +128,7 @@ fn is_needed(stored: &Stored<'_>, view: &View, tombstones_to: i64) -> Result<boo
     Ok(view.is_live(&record))
 }
 
-impl Keeper {
+impl DiskStore {
     pub(super) fn begin_rewrite(&mut self, run: Range<usize>, view: &View) {
         assert!(self.rewrite.is_none(), "one rewrite at a time");
         self.garbage.abandon_walk();
@@ -136,7 +141,7 @@ impl Keeper {
     }
 
     /// Continues the rewrite; at its end the new segments replace the old ones.
-    pub(super) fn step_rewrite(&mut self, view: &View) -> Result<(), KeeperError> {
+    pub(super) fn step_rewrite(&mut self, view: &View) -> Result<(), StorageError> {
         let Some(mut rewrite) = self.rewrite.take() else {
             return Ok(());
         };
@@ -149,7 +154,7 @@ impl Keeper {
             Err(error) => {
                 rewrite.batch.abandon(self.disk.as_ref());
                 match error {
-                    KeeperError::Damaged(damage) => {
+                    StorageError::Damaged(damage) => {
                         let rotten = rewrite.old[rewrite.done].generation;
                         if view.has_damage() {
                             // A repair is in progress and is waiting for peers.
@@ -164,7 +169,7 @@ impl Keeper {
         }
     }
 
-    fn step_blocks(&mut self, rewrite: &mut Rewrite, view: &View) -> Result<bool, KeeperError> {
+    fn step_blocks(&mut self, rewrite: &mut Rewrite, view: &View) -> Result<bool, StorageError> {
         for _ in 0..self.options.slice_blocks {
             let is_unneeded = |old: &SegmentInfo| {
                 self.garbage.has_no_live_record(old)
@@ -179,7 +184,7 @@ impl Keeper {
         Ok(true)
     }
 
-    pub(super) fn end_rewrite(&mut self, mut rewrite: Rewrite, view: &View) -> Result<(), KeeperError> {
+    pub(super) fn end_rewrite(&mut self, mut rewrite: Rewrite, view: &View) -> Result<(), StorageError> {
         let finished = rewrite.batch.finish(self.disk.as_ref());
         let new = finished.inspect_err(|_| rewrite.batch.abandon(self.disk.as_ref()))?;
         let replacement = Replacement {

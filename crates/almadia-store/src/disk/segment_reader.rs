@@ -4,10 +4,10 @@ use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskFile};
 use std::sync::Arc;
 
-use super::block::{Stored, read_block};
-use super::error::{Damage, KeeperError};
+use super::block::{StoredRecord, read_block};
+use super::error::{Damage, StorageError};
 use super::fields::Fields;
-use super::lookup::{BlockPlace, OpenSegment};
+use super::lookup::{BlockLocation, OpenSegment};
 use super::segment::{FORMAT_VERSION, Footer, HEADER_BYTES, SegmentInfo, TAIL_BYTES, Tail, is_header};
 
 /// Chunk size for verifying the whole file.
@@ -23,7 +23,7 @@ pub(super) struct SegmentReader {
     /// CRC32C of footer and tail, for the checksum of the whole.
     end_checksum: u32,
     /// The blocks that were read so far, their checksum, the number of their records and the last of those.
-    blocks: Vec<BlockPlace>,
+    blocks: Vec<BlockLocation>,
     checksum: u32,
     records: u64,
     last: Option<(i64, u32)>,
@@ -34,10 +34,10 @@ pub(super) struct SegmentReader {
 
 impl SegmentReader {
     /// Opens the segment that a manifest names and reads its footer.
-    pub(super) fn open(disk: &dyn Disk, info: &SegmentInfo) -> Result<Self, KeeperError> {
+    pub(super) fn open(disk: &dyn Disk, info: &SegmentInfo) -> Result<Self, StorageError> {
         let name = info.name();
         let file = open_whole(disk, &name, info.bytes)?;
-        let damaged = |why: &str| KeeperError::from(Damage::new(&name, why));
+        let damaged = |why: &str| StorageError::from(Damage::new(&name, why));
         if info.bytes < HEADER_BYTES + TAIL_BYTES as u64 {
             return Err(damaged("file is too short to be a segment"));
         }
@@ -84,8 +84,8 @@ impl SegmentReader {
     /// Passes the records of the next block to `take`. After the last block it checks the whole file, and returns false.
     pub(super) fn read_next(
         &mut self,
-        mut take: impl FnMut(Stored<'_>) -> Result<(), KeeperError>,
-    ) -> Result<bool, KeeperError> {
+        mut take: impl FnMut(StoredRecord<'_>) -> Result<(), StorageError>,
+    ) -> Result<bool, StorageError> {
         let offsets = &self.footer.offsets[self.blocks.len()..];
         let (offset, next) = (offsets[0], offsets.get(1).copied());
         let len = u32::try_from(next.unwrap_or(self.footer_start) - offset)
@@ -96,15 +96,15 @@ impl SegmentReader {
         read_block(&self.stored, &mut self.raw).map_err(|why| self.damaged(why))?;
         let (mut fields, mut first) = (Fields(&self.raw), None);
         while !fields.is_done() {
-            let stored =
-                Stored::take(&mut fields).ok_or_else(|| self.damaged("block contains a truncated record"))?;
+            let stored = StoredRecord::take(&mut fields)
+                .ok_or_else(|| self.damaged("block contains a truncated record"))?;
             let (main, sub) = stored.place();
             if self.last.replace((main, sub)) >= self.last
                 || !(self.info.first..=self.info.last).contains(&main)
             {
                 return Err(self.damaged(format!("the record at revision {main}.{sub} is out of order")));
             }
-            first.get_or_insert(BlockPlace {
+            first.get_or_insert(BlockLocation {
                 main,
                 sub,
                 len,
@@ -130,7 +130,7 @@ impl SegmentReader {
         })
     }
 
-    fn check_whole(&self) -> Result<(), KeeperError> {
+    fn check_whole(&self) -> Result<(), StorageError> {
         let end_len = (self.info.bytes - self.footer_start) as usize;
         if differs(
             crc32c::crc32c_combine(self.checksum, self.end_checksum, end_len),
@@ -144,13 +144,13 @@ impl SegmentReader {
         Ok(())
     }
 
-    fn damaged(&self, why: impl Into<String>) -> KeeperError {
+    fn damaged(&self, why: impl Into<String>) -> StorageError {
         Damage::new(&self.info.name(), why).into()
     }
 }
 
 /// Opens a file that must be `bytes` long. A missing file is reported as corruption, not as a disk error.
-pub(super) fn open_whole(disk: &dyn Disk, name: &str, bytes: u64) -> Result<Box<dyn DiskFile>, KeeperError> {
+pub(super) fn open_whole(disk: &dyn Disk, name: &str, bytes: u64) -> Result<Box<dyn DiskFile>, StorageError> {
     let file = match disk.open(name) {
         Err(error) if error.cause.kind() == std::io::ErrorKind::NotFound => {
             return Err(Damage::new(name, "the file is missing").into());
@@ -166,7 +166,7 @@ pub(super) fn open_whole(disk: &dyn Disk, name: &str, bytes: u64) -> Result<Box<
 }
 
 /// CRC32C of a file's first `bytes` bytes.
-pub(super) fn file_checksum(file: &dyn DiskFile, bytes: u64) -> Result<u32, KeeperError> {
+pub(super) fn file_checksum(file: &dyn DiskFile, bytes: u64) -> Result<u32, StorageError> {
     let mut buffer = vec![0; CHECK_BYTES.min(bytes as usize)];
     let (mut checksum, mut at) = (0, 0);
     while at < bytes {
@@ -179,7 +179,7 @@ pub(super) fn file_checksum(file: &dyn DiskFile, bytes: u64) -> Result<u32, Keep
 }
 
 /// Checks a segment's file against its manifest without decoding it.
-pub(super) fn verify_file(disk: &dyn Disk, name: &str, info: &SegmentInfo) -> Result<(), KeeperError> {
+pub(super) fn verify_file(disk: &dyn Disk, name: &str, info: &SegmentInfo) -> Result<(), StorageError> {
     let file = open_whole(disk, name, info.bytes)?;
     if differs(file_checksum(file.as_ref(), info.bytes)?, info.checksum) {
         Err(Damage::new(name, "file checksum mismatch").into())
@@ -194,9 +194,9 @@ pub(super) fn differs(found: u32, wanted: u32) -> bool {
 }
 
 /// Reports a newer format version only if the whole file matches its manifest, and corruption otherwise.
-fn newer_or_damaged(file: &dyn DiskFile, name: &str, info: &SegmentInfo, version: u32) -> KeeperError {
+fn newer_or_damaged(file: &dyn DiskFile, name: &str, info: &SegmentInfo, version: u32) -> StorageError {
     match file_checksum(file, info.bytes) {
-        Ok(checksum) if checksum == info.checksum => KeeperError::Newer {
+        Ok(checksum) if checksum == info.checksum => StorageError::Newer {
             name: name.to_owned(),
             version,
             known: FORMAT_VERSION,

@@ -4,8 +4,8 @@ use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskError, DiskFile};
 use std::sync::Arc;
 
-use super::block::{BlockMaker, Stored};
-use super::lookup::{BlockPlace, OpenSegment};
+use super::block::{BlockEncoder, StoredRecord};
+use super::lookup::{BlockLocation, OpenSegment};
 use super::names;
 use super::segment::{Counts, FIRST_FORMAT_VERSION, FORMAT_VERSION, Footer, SegmentInfo, header};
 
@@ -23,12 +23,12 @@ pub(super) struct SegmentWriter {
     version: u32,
     last: Option<(i64, u32)>,
     counts: Counts,
-    blocks: Vec<BlockPlace>,
+    blocks: Vec<BlockLocation>,
     raw: Vec<u8>,
     block_bytes: usize,
     /// Closed blocks that follow `end`.
     unwritten: Vec<u8>,
-    maker: BlockMaker,
+    maker: BlockEncoder,
 }
 
 impl SegmentWriter {
@@ -46,7 +46,7 @@ impl SegmentWriter {
             raw: Vec::with_capacity(block_bytes * 2),
             block_bytes,
             unwritten: header(FIRST_FORMAT_VERSION),
-            maker: BlockMaker::new(),
+            maker: BlockEncoder::new(),
         };
         writer
             .write_out()
@@ -55,13 +55,13 @@ impl SegmentWriter {
     }
 
     /// Adds a record, which must follow the last one.
-    pub(super) fn push(&mut self, record: &Stored<'_>) -> Result<(), DiskError> {
+    pub(super) fn push(&mut self, record: &StoredRecord<'_>) -> Result<(), DiskError> {
         assert!(
             self.last < Some(record.place()),
             "records are written in revision order"
         );
         if self.raw.is_empty() {
-            self.blocks.push(BlockPlace {
+            self.blocks.push(BlockLocation {
                 main: record.main,
                 sub: record.sub,
                 len: 0,

@@ -7,9 +7,9 @@ use almadia_command::{LogIndex, Revision, Term};
 use almadia_disk::{Disk, DiskFile};
 use bytes::Bytes;
 
-use super::error::{Damage, KeeperError};
+use super::error::{Damage, StorageError};
 use super::garbage::Garbage;
-use super::keeper::Keeper;
+use super::keeper::DiskStore;
 use super::load::load;
 use super::manifest::Manifest;
 use super::names::{self, INCOMING_DIR, SEGMENT_DIR};
@@ -22,13 +22,13 @@ use crate::Store;
 const SPACE_MARGIN_SHARE: u64 = 64;
 
 /// Receives the files of a snapshot, in any order but each sequentially. Dropping the sink removes the received files,
-/// unless it was created by [`Keeper::resume`]. Only one sink may exist per data directory.
+/// unless it was created by [`DiskStore::resume`]. Only one sink may exist per data directory.
 #[derive(Debug)]
 pub struct SnapshotSink {
     disk: Arc<dyn Disk>,
     manifest: Manifest,
     files: Vec<SnapshotFile>,
-    arriving: Vec<Arriving>,
+    arriving: Vec<IncomingFile>,
     /// Whether the received files are kept when the sink is dropped.
     is_resumable: bool,
 }
@@ -45,7 +45,7 @@ pub struct SpaceShortage {
 
 /// The progress of one file.
 #[derive(Debug, Default)]
-struct Arriving {
+struct IncomingFile {
     file: Option<Box<dyn DiskFile>>,
     bytes: u64,
     /// The checksum of the bytes received so far.
@@ -58,17 +58,17 @@ impl SnapshotSink {
     /// Starts a transfer from the sender's header.
     ///
     /// # Errors
-    /// [`KeeperError::Damaged`] or [`KeeperError::Newer`] for an unreadable header, or a disk error.
-    pub fn begin(disk: Arc<dyn Disk>, header: &[u8]) -> Result<Self, KeeperError> {
+    /// [`StorageError::Damaged`] or [`StorageError::Newer`] for an unreadable header, or a disk error.
+    pub fn begin(disk: Arc<dyn Disk>, header: &[u8]) -> Result<Self, StorageError> {
         let sink = Self::new(disk, header)?;
         remove_incoming(sink.disk.as_ref(), &BTreeSet::new())?;
         Ok(sink)
     }
 
-    fn new(disk: Arc<dyn Disk>, header: &[u8]) -> Result<Self, KeeperError> {
+    fn new(disk: Arc<dyn Disk>, header: &[u8]) -> Result<Self, StorageError> {
         let manifest = Manifest::decode(header, "the snapshot header")?;
         let files = list_files(&manifest);
-        let arriving = files.iter().map(|_| Arriving::default()).collect();
+        let arriving = files.iter().map(|_| IncomingFile::default()).collect();
         Ok(Self {
             disk,
             manifest,
@@ -79,7 +79,7 @@ impl SnapshotSink {
     }
 
     /// Reuses files from earlier attempts that belong to this snapshot, and removes the others.
-    fn adopt_files(&mut self) -> Result<(), KeeperError> {
+    fn adopt_files(&mut self) -> Result<(), StorageError> {
         let found: BTreeSet<String> = self.disk.list(INCOMING_DIR)?.into_iter().collect();
         let mut adopted = BTreeSet::new();
         for (segment, arriving) in self.manifest.segments.iter().zip(&mut self.arriving) {
@@ -93,7 +93,7 @@ impl SnapshotSink {
                 let file = self.disk.open(&incoming(segment, false))?;
                 let bytes = file.len()?.min(segment.bytes.saturating_sub(1));
                 let checksum = file_checksum(file.as_ref(), bytes)?;
-                *arriving = Arriving {
+                *arriving = IncomingFile {
                     file: Some(file),
                     bytes,
                     checksum,
@@ -156,11 +156,11 @@ impl SnapshotSink {
     /// Writes a chunk of a file, which must start where the previous chunk ended.
     ///
     /// # Errors
-    /// [`KeeperError::Transfer`] for a misplaced chunk (nothing is written); [`KeeperError::Damaged`] for the last
+    /// [`StorageError::Transfer`] for a misplaced chunk (nothing is written); [`StorageError::Damaged`] for the last
     /// chunk of a file with a checksum mismatch (resend the file); or a disk error (the chunk may be resent).
-    pub fn write(&mut self, file: usize, offset: u64, bytes: &[u8]) -> Result<(), KeeperError> {
+    pub fn write(&mut self, file: usize, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let (Some(wanted), Some(arriving)) = (self.files.get(file), self.arriving.get_mut(file)) else {
-            return Err(KeeperError::Transfer(format!(
+            return Err(StorageError::Transfer(format!(
                 "received data for unknown file number {file}"
             )));
         };
@@ -172,7 +172,7 @@ impl SnapshotSink {
                 "unexpected chunk of {len} bytes at offset {offset} of {}; {have} of {} bytes have been received",
                 wanted.name, wanted.bytes
             );
-            return Err(KeeperError::Transfer(why));
+            return Err(StorageError::Transfer(why));
         }
         if bytes.is_empty() {
             return Ok(());
@@ -193,9 +193,9 @@ impl SnapshotSink {
         // After a failed sync the file's content is unknown, so it is resent like a corrupt file.
         let verified = match differs(checksum, wanted.checksum) {
             true => Err(Damage::new(&wanted.name, "checksum mismatch in the received file").into()),
-            false => target.sync_all().map_err(KeeperError::from),
+            false => target.sync_all().map_err(StorageError::from),
         };
-        *arriving = Arriving::default();
+        *arriving = IncomingFile::default();
         let (partial, complete) = (incoming(segment, false), incoming(segment, true));
         verified
             .and_then(|()| Ok(self.disk.rename(&partial, &complete)?))
@@ -209,14 +209,14 @@ impl SnapshotSink {
     ///
     /// # Errors
     /// Fails if a file is corrupt or unreadable. All such files are removed, so that only they are resent.
-    pub fn verify_resumed_files(&mut self) -> Result<(), KeeperError> {
+    pub fn verify_resumed_files(&mut self) -> Result<(), StorageError> {
         let mut result = Ok(());
         for (segment, arriving) in self.manifest.segments.iter().zip(&mut self.arriving) {
             let name = incoming(segment, true);
             if std::mem::take(&mut arriving.is_unverified)
                 && let Err(error) = verify_file(self.disk.as_ref(), &name, segment)
             {
-                *arriving = Arriving::default();
+                *arriving = IncomingFile::default();
                 self.disk.remove(&name)?;
                 result = Err(error);
             }
@@ -230,14 +230,14 @@ impl SnapshotSink {
     ///
     /// # Errors
     /// Fails on corruption or a disk error. The state of `keeper` is unchanged, and the received files are removed.
-    pub fn finish(mut self, keeper: &mut Keeper) -> Result<Store, KeeperError> {
+    pub fn finish(mut self, keeper: &mut DiskStore) -> Result<Store, StorageError> {
         self.is_resumable = false;
         let (have, sent) = (keeper.checkpointed().0, self.manifest.applied.0);
         if sent < have {
             let why = format!(
                 "it ends at log index {sent}, but this member already has a checkpoint at index {have}"
             );
-            return Err(KeeperError::Transfer(why));
+            return Err(StorageError::Transfer(why));
         }
         if let Some((file, bytes)) = self.next() {
             let wanted = &self.files[file];
@@ -245,7 +245,7 @@ impl SnapshotSink {
                 "{} is incomplete: received {bytes} of {} bytes",
                 wanted.name, wanted.bytes
             );
-            return Err(KeeperError::Transfer(why));
+            return Err(StorageError::Transfer(why));
         }
         keeper.take_over(&self.manifest)
     }
@@ -261,21 +261,21 @@ impl Drop for SnapshotSink {
     }
 }
 
-impl Keeper {
+impl DiskStore {
     /// Starts receiving a snapshot into the data directory.
     ///
     /// # Errors
     /// See [`SnapshotSink::begin`].
-    pub fn receive(&self, header: &[u8]) -> Result<SnapshotSink, KeeperError> {
+    pub fn receive(&self, header: &[u8]) -> Result<SnapshotSink, StorageError> {
         SnapshotSink::begin(self.disk.clone(), header)
     }
 
-    /// Like [`Keeper::receive`], but reuses matching files from earlier calls, even across restarts and from other
+    /// Like [`DiskStore::receive`], but reuses matching files from earlier calls, even across restarts and from other
     /// snapshots. Received files are kept until a local checkpoint reaches the snapshot's log index.
     ///
     /// # Errors
     /// See [`SnapshotSink::begin`].
-    pub fn resume(&mut self, header: &[u8]) -> Result<SnapshotSink, KeeperError> {
+    pub fn resume(&mut self, header: &[u8]) -> Result<SnapshotSink, StorageError> {
         let mut sink = SnapshotSink::new(self.disk.clone(), header)?;
         sink.adopt_files()?;
         let index = sink.applied().0.0;
@@ -298,7 +298,7 @@ impl Keeper {
     }
 
     /// Installs the files in [`INCOMING_DIR`] and their manifest as the current state.
-    fn take_over(&mut self, sent: &Manifest) -> Result<Store, KeeperError> {
+    fn take_over(&mut self, sent: &Manifest) -> Result<Store, StorageError> {
         // Assign local generations, because the sender's may collide with local files.
         let segments: Vec<SegmentInfo> = sent
             .segments
@@ -318,7 +318,7 @@ impl Keeper {
     }
 
     /// Verifies a state and replaces all others with it. Its segments must be synced and in place.
-    pub(super) fn replace_state(&mut self, manifest: Manifest) -> Result<Store, KeeperError> {
+    pub(super) fn replace_state(&mut self, manifest: Manifest) -> Result<Store, StorageError> {
         let paging = self.pager.as_ref().map(|pager| &pager.paging);
         let loaded = load(self.disk.as_ref(), &manifest, self.options.load_threads, paging);
         let mut store = loaded.inspect_err(|_| self.give_up_segments(&manifest.segments, false))?;
@@ -335,7 +335,7 @@ impl Keeper {
         Ok(store)
     }
 
-    fn move_in(&self, segments: &[SegmentInfo]) -> Result<(), KeeperError> {
+    fn move_in(&self, segments: &[SegmentInfo]) -> Result<(), StorageError> {
         for segment in segments {
             self.disk.rename(&incoming(segment, true), &segment.name())?;
         }
@@ -355,7 +355,7 @@ fn incoming(segment: &SegmentInfo, is_complete: bool) -> String {
 }
 
 /// Removes all received files except `kept`. Continues after an error, and returns the last one.
-fn remove_incoming(disk: &dyn Disk, kept: &BTreeSet<String>) -> Result<(), KeeperError> {
+fn remove_incoming(disk: &dyn Disk, kept: &BTreeSet<String>) -> Result<(), StorageError> {
     let mut result = Ok(());
     for name in disk
         .list(INCOMING_DIR)?

@@ -7,8 +7,8 @@ use almadia_command::{LogIndex, Term};
 use almadia_disk::{Disk, DiskFile};
 use bytes::Bytes;
 
-use super::error::{Damage, KeeperError};
-use super::keeper::Keeper;
+use super::error::{Damage, StorageError};
+use super::keeper::DiskStore;
 use super::manifest::Manifest;
 use super::names::{self, OUTGOING_DIR};
 use super::segment_reader::{differs, file_checksum};
@@ -36,7 +36,7 @@ pub struct SnapshotSource {
     /// One pin for each entry of `files`.
     pins: Vec<Pin>,
     /// The checksum of the file that is being read, so far.
-    summed: Mutex<Summed>,
+    summed: Mutex<RunningChecksum>,
 }
 
 /// Keeps a segment readable after the disk store has removed it.
@@ -50,18 +50,18 @@ struct Pin {
 
 /// The running checksum of a partially read file.
 #[derive(Debug, Default)]
-struct Summed {
+struct RunningChecksum {
     file: usize,
     bytes: u64,
     checksum: u32,
 }
 
-impl Keeper {
+impl DiskStore {
     /// Checkpoints `view` and creates a snapshot from it, using one link per segment.
     ///
     /// # Errors
     /// Fails on a disk error, leaving no files behind.
-    pub fn snapshot(&mut self, view: &View) -> Result<SnapshotSource, KeeperError> {
+    pub fn snapshot(&mut self, view: &View) -> Result<SnapshotSource, StorageError> {
         self.checkpoint(view)?;
         self.snapshots_made += 1;
         let mut source = SnapshotSource {
@@ -129,11 +129,11 @@ impl SnapshotSource {
     /// whole-file checksum matches, so that local corruption cannot reach a peer or a backup.
     ///
     /// # Errors
-    /// [`KeeperError::Damaged`] instead of the last chunk of a corrupt file, [`KeeperError::Transfer`] for an invalid
+    /// [`StorageError::Damaged`] instead of the last chunk of a corrupt file, [`StorageError::Transfer`] for an invalid
     /// file or offset, or a disk error.
-    pub fn read(&self, file: usize, offset: u64, bytes_max: usize) -> Result<Bytes, KeeperError> {
+    pub fn read(&self, file: usize, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let outside = || {
-            KeeperError::Transfer(format!(
+            StorageError::Transfer(format!(
                 "requested offset {offset} of file number {file} is out of range"
             ))
         };
@@ -166,9 +166,9 @@ impl SnapshotSource {
     fn sum_up(&self, file: usize, offset: u64, bytes: &[u8]) -> Option<u32> {
         let mut summed = self.summed.lock().unwrap_or_else(PoisonError::into_inner);
         if offset == 0 {
-            *summed = Summed {
+            *summed = RunningChecksum {
                 file,
-                ..Summed::default()
+                ..RunningChecksum::default()
             };
         }
         if (summed.file, summed.bytes) != (file, offset) {

@@ -3,7 +3,7 @@
 use super::history::History;
 use super::leaf::below;
 use super::rows::Rows;
-use super::sweep::{Freed, Holds, Trim};
+use super::sweep::{SweepFlags, SweepStats, Trim};
 use super::version::{Metadata, Version};
 use crate::record::{Position, Record, end_of};
 use std::hint::black_box;
@@ -87,12 +87,12 @@ impl Base {
     }
 
     /// Returns the kinds of sweepable data in the base. `has_tombstone` is true if any key is deleted.
-    pub(super) fn holds(&self, has_tombstone: bool) -> Holds {
+    pub(super) fn holds(&self, has_tombstone: bool) -> SweepFlags {
         let has_superseded = self.older.items().any(|history| history.has_records())
             || has_tombstone && self.records().any(Record::is_tombstone);
-        Holds::HISTORY.when(has_tombstone || !self.older.0.is_empty() || self.inline != 0)
-            | Holds::SUPERSEDED.when(has_superseded)
-            | Holds::VALUES.when(!self.newest.0.is_empty())
+        SweepFlags::HISTORY.when(has_tombstone || !self.older.0.is_empty() || self.inline != 0)
+            | SweepFlags::SUPERSEDED.when(has_superseded)
+            | SweepFlags::VALUES.when(!self.newest.0.is_empty())
     }
 
     pub(super) fn supersede(&mut self, slot: usize, record: Record) {
@@ -148,7 +148,7 @@ impl Base {
     }
 
     /// Drops and evicts superseded versions.
-    pub(super) fn trim_histories(&mut self, trim: Trim, freed: &mut Freed) {
+    pub(super) fn trim_histories(&mut self, trim: Trim, freed: &mut SweepStats) {
         self.touch_history();
         for slot in 0..self.rows.len() {
             if let Some(older) = self.inline_version(slot)
@@ -188,7 +188,7 @@ impl Base {
     }
 
     /// Evicts newest records. The histories must have been trimmed with the same `trim`.
-    pub(super) fn evict_newest(&mut self, trim: Trim, freed: &mut Freed) {
+    pub(super) fn evict_newest(&mut self, trim: Trim, freed: &mut SweepStats) {
         let goes = |record: &Record| {
             record.mod_revision() <= trim.evictable && (trim.evicts_values() || record.is_tombstone())
         };

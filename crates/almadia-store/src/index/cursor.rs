@@ -1,12 +1,12 @@
 //! Iterates lazily over index entries in forward or reverse key order.
 
 use super::leaf::Leaf;
-use super::node::{Inner, Node, Touch};
+use super::node::{Inner, Node, Prefetch};
 use super::{EntryRef, Span};
 
 /// A position in the tree: the path down, and a slot in a leaf.
 #[derive(Clone)]
-struct Place<'a> {
+struct TreePosition<'a> {
     /// Each inner node on the path with the chosen child, from the root on.
     way: Vec<(&'a Inner, usize)>,
     leaf: &'a Leaf,
@@ -15,7 +15,7 @@ struct Place<'a> {
     looks_back: bool,
 }
 
-impl<'a> Place<'a> {
+impl<'a> TreePosition<'a> {
     /// The entry at `position`, which exists.
     fn select(root: &'a Node, mut position: u64, looks_back: bool) -> Self {
         let mut way = Vec::new();
@@ -98,7 +98,7 @@ impl<'a> Place<'a> {
 /// Entries in key order.
 pub(crate) struct Forward<'a> {
     /// `None` when there are no entries. Points at the next entry to return, or one past the end of its leaf.
-    place: Option<Place<'a>>,
+    place: Option<TreePosition<'a>>,
     left: u64,
 }
 
@@ -106,7 +106,7 @@ impl<'a> Forward<'a> {
     pub(super) fn new(root: &'a Node, span: Span, looks_back: bool) -> Self {
         let left = span.inside.entries;
         Self {
-            place: (left > 0).then(|| Place::select(root, span.first, looks_back)),
+            place: (left > 0).then(|| TreePosition::select(root, span.first, looks_back)),
             left,
         }
     }
@@ -128,23 +128,23 @@ impl<'a> Iterator for Forward<'a> {
 }
 
 /// Entries in reverse key order.
-pub(crate) struct Backward<'a> {
+pub(crate) struct ReverseIter<'a> {
     /// `None` when there are no entries. Points at the next entry to return.
-    place: Option<Place<'a>>,
+    place: Option<TreePosition<'a>>,
     left: u64,
 }
 
-impl<'a> Backward<'a> {
+impl<'a> ReverseIter<'a> {
     pub(super) fn new(root: &'a Node, span: Span, looks_back: bool) -> Self {
         let left = span.inside.entries;
         Self {
-            place: (left > 0).then(|| Place::select(root, span.first + left - 1, looks_back)),
+            place: (left > 0).then(|| TreePosition::select(root, span.first + left - 1, looks_back)),
             left,
         }
     }
 }
 
-impl<'a> Iterator for Backward<'a> {
+impl<'a> Iterator for ReverseIter<'a> {
     type Item = EntryRef<'a>;
 
     fn next(&mut self) -> Option<EntryRef<'a>> {

@@ -1,6 +1,6 @@
 //! Holds the superseded versions of one key: old ones as packed metadata, others as records.
 
-use super::sweep::Freed;
+use super::sweep::SweepStats;
 use super::version::{Metadata, Version};
 use crate::record::{Position, Record};
 use crate::sequence::Sequence;
@@ -131,7 +131,7 @@ impl History {
     }
 
     /// Drops the versions before `end`.
-    pub(super) fn drop_before(&mut self, end: Position, freed: &mut Freed) {
+    pub(super) fn drop_before(&mut self, end: Position, freed: &mut SweepStats) {
         let freed_before = freed.bytes;
         if let Some(full) = self.full.take() {
             let left: Vec<Chunk> = full.iter().filter_map(|chunk| chunk.rest(end, freed)).collect();
@@ -146,7 +146,7 @@ impl History {
     }
 
     /// Keeps only the metadata of the records before `end`.
-    pub(super) fn evict_before(&mut self, end: Position, freed: &mut Freed) {
+    pub(super) fn evict_before(&mut self, end: Position, freed: &mut SweepStats) {
         let records = self.resident.take_before(end);
         records.iter().for_each(|record| freed.note_evicted(record));
         self.bytes -= records.iter().map(Record::encoded_len).sum::<u64>();
@@ -183,7 +183,7 @@ impl Chunk {
     }
 
     /// The chunk without its versions before `end`.
-    fn rest(&self, end: Position, freed: &mut Freed) -> Option<Self> {
+    fn rest(&self, end: Position, freed: &mut SweepStats) -> Option<Self> {
         if !self.begins_before(end) {
             return Some(self.clone());
         }

@@ -6,10 +6,10 @@
 
 use super::base::Base;
 use super::delete::MakeTombstone;
-use super::node::Touch;
+use super::node::Prefetch;
 use super::rows::Rows;
 use super::slots::Slots;
-use super::sweep::{Freed, Holds, Trim};
+use super::sweep::{SweepFlags, SweepStats, Trim};
 use super::version::Version;
 use super::{Counts, EntryRef, UsageChange};
 use crate::record::{Position, Record};
@@ -43,13 +43,13 @@ pub(super) struct Leaf {
     slots: u64,
     /// See [`Leaf::bytes`].
     bytes: u32,
-    holds: Holds,
+    holds: SweepFlags,
     /// See [`Usage`]. Its number of keys follows from `live`.
     live_bytes: u64,
     history_bytes: u64,
 }
 
-impl Touch for Leaf {
+impl Prefetch for Leaf {
     fn touch(&self) {
         let records = self.base.records().chain(self.fresh.iter());
         let revisions = records.map(|record| record.mod_revision().0);
@@ -65,7 +65,7 @@ impl Leaf {
             fresh: Slots::new(),
             slots: NO_SLOTS,
             bytes: 0,
-            holds: Holds::default(),
+            holds: SweepFlags::default(),
             live_bytes: 0,
             history_bytes: 0,
         }
@@ -76,7 +76,7 @@ impl Leaf {
         self.bytes.into()
     }
 
-    pub(super) fn holds(&self) -> Holds {
+    pub(super) fn holds(&self) -> SweepFlags {
         self.holds
     }
 
@@ -195,7 +195,7 @@ impl Leaf {
     pub(super) fn supersede(&mut self, slot: usize, record: Record, change: &UsageChange) {
         self.account(change);
         self.set_live(slot, !record.is_tombstone());
-        self.holds = Holds::ALL;
+        self.holds = SweepFlags::ALL;
         if self.fresh.is_full() {
             self.renew();
             self.measure();
@@ -215,7 +215,7 @@ impl Leaf {
             };
             self.account(&change);
             self.set_live(slot, false);
-            self.holds = Holds::ALL;
+            self.holds = SweepFlags::ALL;
             Arc::make_mut(&mut self.base).supersede(slot, tombstone);
         }
         self.measure();
@@ -244,7 +244,7 @@ impl Leaf {
 
     pub(super) fn insert(&mut self, slot: usize, record: Record, change: &UsageChange) {
         self.account(change);
-        self.holds = self.holds | Holds::VALUES | Holds::ALL.when(record.is_tombstone());
+        self.holds = self.holds | SweepFlags::VALUES | SweepFlags::ALL.when(record.is_tombstone());
         let low = self.live & below(slot);
         self.live = low | ((self.live & !below(slot)) << 1);
         self.set_live(slot, !record.is_tombstone());
@@ -258,7 +258,7 @@ impl Leaf {
     }
 
     /// Drops and evicts what `trim` allows.
-    pub(super) fn trim(&mut self, trim: Trim, freed: &mut Freed) {
+    pub(super) fn trim(&mut self, trim: Trim, freed: &mut SweepStats) {
         self.touch();
         let freed_before = freed.bytes;
         self.renew().trim_histories(trim, freed);

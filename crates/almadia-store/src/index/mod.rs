@@ -33,10 +33,10 @@ use std::borrow::Cow;
 use std::ops::{Add, AddAssign, Sub};
 use triomphe::Arc;
 
-pub(crate) use cursor::{Backward, Forward};
+pub(crate) use cursor::{Forward, ReverseIter};
 pub(crate) use entry::EntryRef;
 pub(crate) use rows::Rows;
-pub(crate) use sweep::{Holds, Trim};
+pub(crate) use sweep::{SweepFlags, Trim};
 pub(crate) use usage::{UsageChange, UsageSink};
 pub(crate) use version::Version;
 
@@ -187,8 +187,8 @@ impl Index {
     }
 
     /// Iterates over a span in reverse key order.
-    pub(crate) fn backward(&self, span: Span) -> Backward<'_> {
-        Backward::new(&self.root, span, false)
+    pub(crate) fn backward(&self, span: Span) -> ReverseIter<'_> {
+        ReverseIter::new(&self.root, span, false)
     }
 
     /// The versions that a read of `bounds` sees, in key order.

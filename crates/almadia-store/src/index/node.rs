@@ -3,7 +3,7 @@
 use super::leaf::Leaf;
 use super::separators::Separators;
 use super::slots::Slots;
-use super::sweep::Holds;
+use super::sweep::SweepFlags;
 use super::{Counts, UsageChange};
 use crate::usage::Usage;
 use std::hint::black_box;
@@ -28,7 +28,7 @@ pub(super) struct Inner {
     /// The live and history bytes of each child. Unused slots are undefined.
     bytes: [(u64, u64); INNER_MAX],
     /// The kinds of sweepable data that each child may contain. Unused slots are undefined.
-    holds: [Holds; INNER_MAX],
+    holds: [SweepFlags; INNER_MAX],
     /// The keys between adjacent children, shared between copies of the node.
     separators: Arc<Separators>,
 }
@@ -48,12 +48,12 @@ impl Node {
         }
     }
 
-    pub(super) fn holds(&self) -> Holds {
+    pub(super) fn holds(&self) -> SweepFlags {
         match self {
             Self::Leaf(leaf) => leaf.holds(),
             Self::Inner(inner) => inner.holds[..inner.len()]
                 .iter()
-                .fold(Holds::default(), |all, one| all | *one),
+                .fold(SweepFlags::default(), |all, one| all | *one),
         }
     }
 
@@ -68,11 +68,11 @@ impl Node {
 
 /// Prefetches the data that a node references before incrementing its reference counts. The cache misses of plain reads
 /// overlap, whereas those of atomic increments are serialized.
-pub(super) trait Touch {
+pub(super) trait Prefetch {
     fn touch(&self);
 }
 
-impl Touch for Inner {
+impl Prefetch for Inner {
     fn touch(&self) {
         let holders = self.children.iter().map(|child| match child {
             Node::Leaf(leaf) => leaf.base_holders(),
@@ -88,7 +88,7 @@ impl Inner {
             children: Slots::new(),
             counts: [Counts::default(); INNER_MAX],
             bytes: [(0, 0); INNER_MAX],
-            holds: [Holds::default(); INNER_MAX],
+            holds: [SweepFlags::default(); INNER_MAX],
             separators: Arc::default(),
         };
         inner.children.push(child);
@@ -135,12 +135,12 @@ impl Inner {
         }
     }
 
-    pub(super) fn holds_of(&self, at: usize) -> Holds {
+    pub(super) fn holds_of(&self, at: usize) -> SweepFlags {
         self.holds[at]
     }
 
     /// Updates a child's counts and adds `more` to its flags.
-    pub(super) fn note_change(&mut self, at: usize, counts: Counts, change: &UsageChange, more: Holds) {
+    pub(super) fn note_change(&mut self, at: usize, counts: Counts, change: &UsageChange, more: SweepFlags) {
         let usage = change.apply_to(self.usage_of(at));
         self.bytes[at] = (usage.live_bytes, usage.history_bytes);
         self.counts[at] = counts;

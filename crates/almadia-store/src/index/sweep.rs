@@ -16,9 +16,9 @@ const LEAF_EFFORT: u64 = 8;
 
 /// Flags for the kinds of sweepable data that a subtree may contain. Writes set flags, and a sweep recomputes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Holds(u8);
+pub(crate) struct SweepFlags(u8);
 
-impl Holds {
+impl SweepFlags {
     /// Superseded versions or tombstones.
     pub(crate) const HISTORY: Self = Self(1);
     /// Resident records of superseded versions or tombstones.
@@ -36,7 +36,7 @@ impl Holds {
     }
 }
 
-impl BitOr for Holds {
+impl BitOr for SweepFlags {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
@@ -47,8 +47,8 @@ impl BitOr for Holds {
 /// The parameters of a sweep.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trim {
-    /// Selects the leaves to visit. With [`Holds::VALUES`], the newest records are evicted too.
-    pub(crate) visits: Holds,
+    /// Selects the leaves to visit. With [`SweepFlags::VALUES`], the newest records are evicted too.
+    pub(crate) visits: SweepFlags,
     /// Versions that are not visible at this revision or later are dropped.
     pub(crate) compacted: Revision,
     /// Records up to this revision can be read from disk; 0 for none.
@@ -57,13 +57,13 @@ pub(crate) struct Trim {
 
 impl Trim {
     pub(super) fn evicts_values(self) -> bool {
-        self.visits.meets(Holds::VALUES)
+        self.visits.meets(SweepFlags::VALUES)
     }
 }
 
 /// Statistics on the data that a sweep dropped and evicted.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Freed {
+pub(crate) struct SweepStats {
     /// Dropped versions, tombstones included.
     pub(crate) versions: u64,
     /// Encoded size of the dropped versions.
@@ -75,7 +75,7 @@ pub(crate) struct Freed {
     effort: u64,
 }
 
-impl Freed {
+impl SweepStats {
     pub(super) fn note_dropped(&mut self, version: Version<'_>) {
         self.versions += 1;
         self.bytes += version.encoded_len();
@@ -95,8 +95,13 @@ impl Freed {
 impl Index {
     /// Trims leaves from the key `from` on: at least one, and then until `effort_max` is spent. Returns the key to continue with; `None`
     /// at the end.
-    pub(crate) fn sweep(&mut self, from: &[u8], trim: Trim, effort_max: u64) -> (Freed, Option<Vec<u8>>) {
-        let mut freed = Freed::default();
+    pub(crate) fn sweep(
+        &mut self,
+        from: &[u8],
+        trim: Trim,
+        effort_max: u64,
+    ) -> (SweepStats, Option<Vec<u8>>) {
+        let mut freed = SweepStats::default();
         let next = sweep(&mut self.root, from, trim, effort_max, &mut freed);
         self.total = self.root.counts();
         self.record_bytes -= freed.record_bytes;
@@ -111,7 +116,13 @@ impl Index {
     }
 }
 
-fn sweep(node: &mut Node, from: &[u8], trim: Trim, effort_max: u64, freed: &mut Freed) -> Option<Vec<u8>> {
+fn sweep(
+    node: &mut Node,
+    from: &[u8],
+    trim: Trim,
+    effort_max: u64,
+    freed: &mut SweepStats,
+) -> Option<Vec<u8>> {
     let inner = match node {
         Node::Leaf(leaf) => {
             let before = leaf.bytes();
@@ -148,7 +159,7 @@ fn sweep(node: &mut Node, from: &[u8], trim: Trim, effort_max: u64, freed: &mut 
 
 /// Merges each child that is at most a quarter full with a neighbour when both fit into one node. Otherwise the few keys left after
 /// deletions would stay spread over many nodes.
-fn merge_small(inner: &mut Inner, freed: &mut Freed) {
+fn merge_small(inner: &mut Inner, freed: &mut SweepStats) {
     for at in (0..inner.len()).rev() {
         if inner.counts_of(at).entries == 0 {
             inner.remove(at);

@@ -162,7 +162,7 @@ fn sweep(index: &mut Index, trim: Trim, effort: u64) -> ((u64, u64), usize) {
 
 fn compaction(revision: i64) -> Trim {
     Trim {
-        visits: Holds::HISTORY,
+        visits: SweepFlags::HISTORY,
         compacted: Revision(revision),
         evictable: Revision(0),
     }
@@ -170,7 +170,7 @@ fn compaction(revision: i64) -> Trim {
 
 /// Evicts records, and checks that no leaf was skipped.
 fn evict(index: &mut Index, revision: i64, values: bool, effort: u64) {
-    let visits = Holds::SUPERSEDED | Holds::VALUES.when(values);
+    let visits = SweepFlags::SUPERSEDED | SweepFlags::VALUES.when(values);
     sweep(
         index,
         Trim {

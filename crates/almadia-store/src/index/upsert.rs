@@ -3,7 +3,7 @@
 use super::leaf::{LEAF_MAX, Leaf};
 use super::node::{INNER_MAX, Inner, Node};
 use super::separators::between;
-use super::sweep::Holds;
+use super::sweep::SweepFlags;
 use super::{Counts, Index, UsageChange};
 use crate::record::Record;
 use triomphe::Arc;
@@ -17,7 +17,7 @@ pub(crate) struct Upserted {
     /// The effect on the usage of the key's prefixes.
     pub(crate) change: UsageChange,
     /// The kinds of sweepable data that the leaf may now contain.
-    holds: Holds,
+    holds: SweepFlags,
     /// The change in leaf memory.
     bytes: i64,
 }

@@ -2,7 +2,7 @@
 
 use super::Index;
 use super::leaf::Leaf;
-use super::node::{Node, Touch};
+use super::node::{Node, Prefetch};
 use super::rows::shared;
 use super::version::Version;
 use crate::record::Record;

@@ -19,7 +19,7 @@ const CHUNK_KEYS_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
 /// The keys of every lease that has keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct LeaseKeys {
     keys: OrdMap<LeaseId, HeldKeys>,
 }
 
@@ -40,7 +40,7 @@ struct Chunk {
     lent: OnceLock<Box<[HeldKey]>>,
 }
 
-impl Held {
+impl LeaseKeys {
     pub(super) fn attach(&mut self, key: &[u8], lease: LeaseId) {
         self.keys.entry(lease).or_default().insert(key);
     }
@@ -195,7 +195,7 @@ mod tests {
         fn chunks_match_ordered_set(
             steps in proptest::collection::vec((any::<bool>(), proptest::collection::vec(0u8..3, 1..4)), 0..200),
         ) {
-            let (mut held, mut plain, lease) = (Held::default(), BTreeSet::<Vec<u8>>::new(), LeaseId(1));
+            let (mut held, mut plain, lease) = (LeaseKeys::default(), BTreeSet::<Vec<u8>>::new(), LeaseId(1));
             for (attaches, key) in steps {
                 let before = (held.clone(), plain.clone());
                 prop_assert_eq!(held.first_from(lease, &key), plain.range(key.clone()..).next().cloned());

@@ -8,14 +8,14 @@ mod held;
 mod tests;
 
 use crate::apply;
-use crate::outcome::{Answer, Refusal};
+use crate::outcome::{CommandResponse, Refusal};
 
 use crate::table::{Table, TableError};
 use crate::view::View;
 use almadia_command::{ImportedLease, LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRevoke, LogIndex, Term};
 use bytes::Bytes;
 pub use held::HeldKey;
-use held::{Held, HeldKeys};
+use held::{HeldKeys, LeaseKeys};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use prost::Message;
@@ -52,7 +52,7 @@ pub enum LeaseChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTable {
     leases: OrdMap<LeaseId, Lease>,
-    held: Held,
+    held: LeaseKeys,
 }
 
 impl LeaseTable {
@@ -107,7 +107,7 @@ impl LeaseTable {
     pub fn without_keys(&self) -> Self {
         Self {
             leases: self.leases.clone(),
-            held: Held::default(),
+            held: LeaseKeys::default(),
         }
     }
 
@@ -216,7 +216,7 @@ impl LeaseTable {
     }
 }
 
-pub(crate) fn apply_grant(state: &mut View, grant: &LeaseGrant) -> Result<Answer, Refusal> {
+pub(crate) fn apply_grant(state: &mut View, grant: &LeaseGrant) -> Result<CommandResponse, Refusal> {
     let id = LeaseId(grant.id);
     // The API layer chooses an id when the client gives none; 0 means "no lease" everywhere else.
     if id == LeaseId(0) {
@@ -231,7 +231,7 @@ pub(crate) fn apply_grant(state: &mut View, grant: &LeaseGrant) -> Result<Answer
         granted: state.applied.0,
     };
     state.leases.leases.insert(id, lease);
-    Ok(Answer::LeaseGrant { id, ttl: grant.ttl })
+    Ok(CommandResponse::LeaseGrant { id, ttl: grant.ttl })
 }
 
 pub(crate) fn apply_revoke(
@@ -239,7 +239,7 @@ pub(crate) fn apply_revoke(
     term: Term,
     revoke: &LeaseRevoke,
     provenance: &[u8],
-) -> Result<Answer, Refusal> {
+) -> Result<CommandResponse, Refusal> {
     if revoke.expired_in_term != 0 && revoke.expired_in_term != term.0 {
         return Err(Refusal::StaleTerm);
     }
@@ -249,14 +249,14 @@ pub(crate) fn apply_revoke(
     }
     let keys = state.leases.end(id).ok_or(Refusal::LeaseNotFound)?;
     apply::delete_keys(state, keys.iter(), provenance);
-    Ok(Answer::LeaseRevoke)
+    Ok(CommandResponse::LeaseRevoke)
 }
 
 pub(crate) fn apply_checkpoint(
     state: &mut View,
     term: Term,
     checkpoint: &LeaseCheckpoint,
-) -> Result<Answer, Refusal> {
+) -> Result<CommandResponse, Refusal> {
     if checkpoint.term != term.0 {
         return Err(Refusal::StaleTerm);
     }
@@ -271,7 +271,7 @@ pub(crate) fn apply_checkpoint(
             lease.remaining_ms = noted.remaining_ms;
         }
     }
-    Ok(Answer::LeaseCheckpoint)
+    Ok(CommandResponse::LeaseCheckpoint)
 }
 
 /// The encoded section. It omits the attached keys, because their records contain the lease ID.
@@ -324,7 +324,7 @@ impl Table for LeaseTable {
         }
         Ok(Self {
             leases,
-            held: Held::default(),
+            held: LeaseKeys::default(),
         })
     }
 }

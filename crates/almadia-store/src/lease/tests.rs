@@ -43,7 +43,7 @@ impl Run {
         run
     }
 
-    fn apply(&mut self, command: &Command) -> Result<Answer, Refusal> {
+    fn apply(&mut self, command: &Command) -> Result<CommandResponse, Refusal> {
         let index = self.0.publish().applied().0.next();
         self.0.apply(index, TERM, command).result
     }
@@ -119,7 +119,7 @@ fn commands_from_stale_term_are_rejected() {
     };
     assert_eq!(
         run.apply(&Kind::LeaseRevoke(revoke).into()),
-        Ok(Answer::LeaseRevoke)
+        Ok(CommandResponse::LeaseRevoke)
     );
     assert!(run.table().is_empty());
 }
@@ -139,7 +139,7 @@ fn checkpoint_skips_revoked_leases() {
     };
     assert_eq!(
         run.apply(&Kind::LeaseCheckpoint(noted).into()),
-        Ok(Answer::LeaseCheckpoint)
+        Ok(CommandResponse::LeaseCheckpoint)
     );
     assert_eq!(run.table().get(LeaseId(1)).unwrap().remaining_ms, 2);
     assert_eq!(run.table().len(), 1);
@@ -221,5 +221,8 @@ fn reused_id_identifies_a_new_lease() {
     run.apply(&note.into()).unwrap();
     let lease = run.table().get(LeaseId(7)).unwrap();
     assert_eq!(lease.remaining_ms, 0);
-    assert_eq!(run.apply(&end(lease.granted.0, TERM.0)), Ok(Answer::LeaseRevoke));
+    assert_eq!(
+        run.apply(&end(lease.granted.0, TERM.0)),
+        Ok(CommandResponse::LeaseRevoke)
+    );
 }

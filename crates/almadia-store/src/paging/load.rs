@@ -5,7 +5,7 @@
 use crate::bounds::Bounds;
 use crate::disk::Cursor;
 use crate::index::Version;
-use crate::outcome::{Answer, Refusal, TxnAnswer};
+use crate::outcome::{CommandResponse, Refusal, TxnResult};
 use crate::record::{Position, Record, end_of};
 use crate::view::View;
 use almadia_command::planted::{Bug, planted};
@@ -39,17 +39,17 @@ impl View {
     ///
     /// # Errors
     /// [`Refusal::Corrupt`] when a record cannot be read, or has since been compacted and garbage-collected.
-    pub fn load_answer(&self, answer: &mut Answer) -> Result<(), Refusal> {
+    pub fn load_answer(&self, answer: &mut CommandResponse) -> Result<(), Refusal> {
         match answer {
-            Answer::Put { prev } => self.load_all(prev),
-            Answer::DeleteRange { prev, .. } => self.load_all(prev),
-            Answer::Range(range) => self.load_all(&mut range.records),
-            Answer::Txn(txn) => self.load_txn(txn),
+            CommandResponse::Put { prev } => self.load_all(prev),
+            CommandResponse::DeleteRange { prev, .. } => self.load_all(prev),
+            CommandResponse::Range(range) => self.load_all(&mut range.records),
+            CommandResponse::Txn(txn) => self.load_txn(txn),
             _ => Ok(()),
         }
     }
 
-    pub(crate) fn load_txn(&self, txn: &mut TxnAnswer) -> Result<(), Refusal> {
+    pub(crate) fn load_txn(&self, txn: &mut TxnResult) -> Result<(), Refusal> {
         txn.responses
             .iter_mut()
             .try_for_each(|operation| self.load_answer(&mut operation.answer))

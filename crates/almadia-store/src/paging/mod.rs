@@ -33,17 +33,17 @@ const CACHE_QUARTERS: u64 = 3;
 const VERSION_BYTES: u64 = 6;
 
 /// Runs work that may wait for the disk, without delaying other tasks of the caller's thread.
-pub type Blocking = fn(&mut dyn FnMut());
+pub type BlockingRunner = fn(&mut dyn FnMut());
 
 /// The memory budget of a store. It may change at any time.
 #[derive(Debug)]
-pub struct Paging {
+pub struct PagingBudget {
     budget_bytes: AtomicU64,
     /// Memory withheld from values while the process exceeds the budget.
     withheld_bytes: AtomicU64,
-    /// See [`Paging::eager`].
+    /// See [`PagingBudget::eager`].
     eager_bytes: Option<u64>,
-    blocking: Blocking,
+    blocking: BlockingRunner,
     blocks_read: AtomicU64,
 }
 
@@ -60,7 +60,7 @@ pub struct Memory {
 
 /// A view's access to its evicted records.
 #[derive(Clone, Debug)]
-pub(crate) struct Paged {
+pub(crate) struct EvictedRecords {
     pub(crate) pager: Arc<Pager>,
     /// The segments that contain this view's evicted records. They stay open after the disk store replaces them.
     pub(crate) segments: Arc<Segments>,
@@ -70,9 +70,9 @@ pub(crate) struct Paged {
     pub(crate) evicts_values: bool,
 }
 
-impl Paging {
+impl PagingBudget {
     /// With a budget of `u64::MAX` only superseded versions are evicted.
-    pub fn new(budget_bytes: u64, blocking: Blocking) -> Arc<Self> {
+    pub fn new(budget_bytes: u64, blocking: BlockingRunner) -> Arc<Self> {
         Arc::new(Self {
             budget_bytes: budget_bytes.into(),
             eager_bytes: None,
@@ -152,13 +152,13 @@ impl Paging {
     pub(crate) fn block_on<T>(&self, work: impl FnOnce() -> T) -> T {
         let (mut work, mut result) = (Some(work), None);
         (self.blocking)(&mut || result = work.take().map(|work| work()));
-        result.expect("`Blocking` runs its work once")
+        result.expect("`BlockingRunner` runs its work once")
     }
 }
 
 impl View {
     /// The budget; `None` for a store that keeps everything in memory.
-    pub fn paging(&self) -> Option<&Arc<Paging>> {
+    pub fn paging(&self) -> Option<&Arc<PagingBudget>> {
         self.paged.as_ref().map(|paged| &paged.pager.paging)
     }
 
@@ -172,14 +172,14 @@ impl View {
         }
     }
 
-    /// Returns true if a corrupt segment awaits [`Keeper::repair_damaged`](crate::disk::Keeper::repair_damaged).
+    /// Returns true if a corrupt segment awaits [`DiskStore::repair_damaged`](crate::disk::DiskStore::repair_damaged).
     pub fn has_damage(&self) -> bool {
         self.paged
             .as_ref()
             .is_some_and(|paged| !paged.pager.repairs().damaged.is_empty())
     }
 
-    /// Returns true if the disk space of the last compaction is not yet reclaimed. Always false without [`Paging`].
+    /// Returns true if the disk space of the last compaction is not yet reclaimed. Always false without [`PagingBudget`].
     pub fn reclaim_pending(&self) -> bool {
         self.paged
             .as_ref()

@@ -1,6 +1,6 @@
 //! Shares the latest segments, cache and known corruption between disk store, store and views.
 
-use super::Paging;
+use super::PagingBudget;
 use crate::disk::Segments;
 use crate::record::{Position, Record};
 use arc_swap::ArcSwap;
@@ -20,7 +20,7 @@ const CACHE_ENTRY_BYTES: u64 = 96;
 /// Shared paging state. Each loaded state has its own, because a snapshot may change which record a position refers to.
 #[derive(Debug)]
 pub(crate) struct Pager {
-    pub(crate) paging: Arc<Paging>,
+    pub(crate) paging: Arc<PagingBudget>,
     /// The segments of the newest manifest, published by the disk store and adopted by the store.
     pub(crate) newest: ArcSwap<Segments>,
     /// The compacted revision up to which all reclaimable disk space has been freed.
@@ -49,7 +49,7 @@ impl Weighter<Position, Record> for Weight {
 }
 
 impl Pager {
-    pub(crate) fn new(paging: Arc<Paging>) -> Arc<Self> {
+    pub(crate) fn new(paging: Arc<PagingBudget>) -> Arc<Self> {
         let options = OptionsBuilder::new()
             .shards(CACHE_SHARDS)
             .weight_capacity(1 << 20)

@@ -1,6 +1,6 @@
 //! Divides the memory budget among everything that grows with the data or the load.
 
-use super::Paging;
+use super::PagingBudget;
 use crate::view::View;
 
 const MIB: u64 = 1 << 20;
@@ -69,8 +69,8 @@ impl MemoryPlan {
     }
 
     /// The plan for the current budget. Without paging, the budget is unlimited.
-    pub fn of(paging: Option<&Paging>) -> Self {
-        Self::new(paging.map_or(u64::MAX, Paging::budget_bytes))
+    pub fn of(paging: Option<&PagingBudget>) -> Self {
+        Self::new(paging.map_or(u64::MAX, PagingBudget::budget_bytes))
     }
 
     /// The whole budget; `u64::MAX` if it is unlimited.

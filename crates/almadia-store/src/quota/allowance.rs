@@ -3,7 +3,7 @@
 //! Kubernetes marks an object before it deletes it, and heartbeats change their length. Without an allowance, a control
 //! plane with a full quota could neither free space nor keep its leaders. These rules are part of the cluster version.
 
-use super::Used;
+use super::QuotaUsage;
 use super::enforce::for_each_put;
 use crate::view::View;
 use almadia_command::{ClusterVersion, Kind, Priority};
@@ -16,7 +16,7 @@ const QUOTA_FRACTION: u64 = 16;
 const BYTES_MIN: u64 = 64 * 1024;
 
 /// Whether a command that changes the usage of rule `at` to `after` is within the allowance.
-pub(super) fn covers(before: &View, at: usize, after: Used, kind: &Kind) -> bool {
+pub(super) fn covers(before: &View, at: usize, after: QuotaUsage, kind: &Kind) -> bool {
     let table = &before.quotas;
     let (rule, used) = (&table.rules[at], table.used[at]);
     if before.cluster_version() < ClusterVersion::QUOTA_ALLOWANCE

@@ -3,9 +3,9 @@
 //! Most commands fit even if every put creates a key, and cost one lookup. Any other command is applied and then undone if
 //! it exceeded a quota, so that deletions, overwrites and branches count exactly as they were executed.
 
-use super::{QuotaTable, Used, allowance, covering};
-use crate::apply::Heard;
-use crate::outcome::{Answer, Refusal};
+use super::{QuotaTable, QuotaUsage, allowance, covering};
+use crate::apply::ResponseMode;
+use crate::outcome::{CommandResponse, Refusal};
 use crate::view::View;
 use almadia_command::planted::Mutant;
 use almadia_command::{AlarmKind, Kind, LogIndex, OperationKind, Put, Txn};
@@ -46,9 +46,9 @@ impl fmt::Display for QuotaExceeded {
 pub(crate) fn enforce(
     state: &mut View,
     kind: &Kind,
-    heard: Heard,
-    execute: impl FnOnce(&mut View) -> Result<Answer, Refusal>,
-) -> Result<Answer, Refusal> {
+    heard: ResponseMode,
+    execute: impl FnOnce(&mut View) -> Result<CommandResponse, Refusal>,
+) -> Result<CommandResponse, Refusal> {
     if state.quotas.is_empty() {
         return execute(state);
     }
@@ -69,7 +69,7 @@ pub(crate) fn enforce(
         return Ok(answer);
     };
     *state = before;
-    if heard == Heard::Yes {
+    if heard == ResponseMode::Yes {
         let rejections = &mut state.quotas.rejections;
         if rejections.len() == REJECTIONS_MAX {
             rejections.pop_front();
@@ -117,9 +117,9 @@ impl QuotaTable {
         at_risk
     }
 
-    fn used_at_most(&self, at: usize, growth: Used) -> Used {
+    fn used_at_most(&self, at: usize, growth: QuotaUsage) -> QuotaUsage {
         let used = self.used[at];
-        Used {
+        QuotaUsage {
             bytes: used.bytes + growth.bytes,
             keys: used.keys + growth.keys,
         }
@@ -127,7 +127,7 @@ impl QuotaTable {
 
     /// Returns the limit that rule `at` would exceed with usage `after`. Usage that does not grow never exceeds a
     /// limit.
-    fn exceeded(&self, at: usize, after: Used) -> Option<QuotaExceeded> {
+    fn exceeded(&self, at: usize, after: QuotaUsage) -> Option<QuotaExceeded> {
         let quota = &self.rules[at].quota;
         let keys = (quota.keys).filter(|limit| after.keys > *limit && after.keys > self.used[at].keys);
         let bytes = (quota.bytes).filter(|limit| after.bytes > *limit && after.bytes > self.used[at].bytes);
@@ -141,11 +141,11 @@ impl QuotaTable {
 }
 
 /// An upper bound of the growth of any prefix. A put that keeps its value adds nothing: its key exists.
-fn growth_max(kind: &Kind) -> Used {
-    let mut growth = Used::default();
+fn growth_max(kind: &Kind) -> QuotaUsage {
+    let mut growth = QuotaUsage::default();
     for_each_put(kind, &mut |put| {
         if Mutant::QuotaChecksPutsAlone.is_planted() {
-            growth = Used::default();
+            growth = QuotaUsage::default();
         }
         growth.bytes += (put.key.len() + put.value.len()) as u64;
         growth.keys += 1;

@@ -30,7 +30,7 @@ pub struct QuotaTable {
     /// The rules, sorted by prefix, so that each follows the rules that enclose it.
     rules: Arc<Vec<Rule>>,
     /// The usage of each rule. Separate from the rules, so that a write copies little.
-    used: Vector<Used>,
+    used: Vector<QuotaUsage>,
     is_configured: bool,
     /// The most recent rejections that a client of this member waited for. Not part of the replicated state.
     rejections: Vector<(LogIndex, QuotaExceeded)>,
@@ -58,7 +58,7 @@ struct Rule {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Used {
+struct QuotaUsage {
     bytes: u64,
     keys: u64,
 }
@@ -185,7 +185,7 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
         }
         Err(_) if table.len() >= QuotaTable::QUOTAS_MAX => return Err(Refusal::NoSpace),
         Err(at) => {
-            let used = Used {
+            let used = QuotaUsage {
                 bytes: usage.live_bytes,
                 keys: usage.keys,
             };
@@ -264,7 +264,7 @@ impl Table for QuotaTable {
             return Err(TableError::new(Self::SECTION, "the prefixes are out of order"));
         }
         let mut table = Self {
-            used: wire.quotas.iter().map(|_| Used::default()).collect(),
+            used: wire.quotas.iter().map(|_| QuotaUsage::default()).collect(),
             ..Self::default()
         };
         let unlinked = (0..).zip(wire.quotas).map(|(at, quota)| Rule {

@@ -1,7 +1,7 @@
 //! Finds out whether a quota would reject a command, without changing the store.
 
 use super::QuotaExceeded;
-use crate::apply::{self, Heard};
+use crate::apply::{self, ResponseMode};
 use crate::view::View;
 use almadia_command::{Command, Kind, OperationKind, Txn};
 
@@ -15,7 +15,7 @@ impl View {
         }
         let mut trial = self.clone();
         trial.quotas.rejections = Default::default();
-        apply::apply_command(&mut trial, self.applied.1, command, &[], Heard::Yes).err()?;
+        apply::apply_command(&mut trial, self.applied.1, command, &[], ResponseMode::Yes).err()?;
         trial.quotas.rejections.pop_back().map(|(_, exceeded)| exceeded)
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the accounting and the enforcement of quotas.
 
 use super::*;
-use crate::apply::{Heard, apply};
+use crate::apply::{ResponseMode, apply};
 use crate::restore::{RestoredState, restore};
 use crate::usage::tests::{delete as delete_range, put};
 use almadia_command::{
@@ -28,7 +28,7 @@ fn run(state: &mut View, kind: Kind) -> Result<(), String> {
     state.applied.0.0 += 1;
     let before = (state.revision, state.hash, state.sizes());
     let predicted = state.quota_exceeded_by(&kind.clone().into());
-    match apply(state, Term(1), &kind.clone().into(), Heard::Yes) {
+    match apply(state, Term(1), &kind.clone().into(), ResponseMode::Yes) {
         Ok(_) => {
             assert_eq!(predicted, None);
             Ok(())

@@ -1,7 +1,7 @@
 //! Compares usage reports with sums over all keys.
 
 use super::*;
-use crate::{Answer, Refusal, Store};
+use crate::{CommandResponse, Refusal, Store};
 use almadia_command::{Command, Compact, DeleteRange, Kind, LogIndex, Put, Range, Term};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub(crate) fn delete(key: &'static str, range_end: &'static str) -> DeleteRange 
     }
 }
 
-fn apply(store: &mut Store, kind: Kind) -> Result<Answer, Refusal> {
+fn apply(store: &mut Store, kind: Kind) -> Result<CommandResponse, Refusal> {
     let index = LogIndex(store.publish().applied().0.0 + 1);
     store.apply(index, Term(1), &Command::from(kind)).result
 }

@@ -3,7 +3,7 @@
 //! A cursor is a run of positions in the history. It holds at most one slice of events, which it can give up and read again.
 
 use super::WatchHub;
-use super::event::{Event, EventSize, Parcel, load_previous};
+use super::event::{Event, EventBatch, EventSize, load_previous};
 use super::history::{self, Selection};
 use super::parking::Ticket;
 use crate::outcome::Refusal;
@@ -38,7 +38,7 @@ pub struct EventCursor {
 #[derive(Debug)]
 enum Buffer {
     Empty,
-    Held(Arc<Parcel>),
+    Held(Arc<EventBatch>),
     Parked(Ticket),
 }
 
@@ -65,7 +65,7 @@ impl EventCursor {
     }
 
     /// Preloads the buffer with `parcel`, which must contain all events before `end`, fully loaded.
-    pub(super) fn buffering(mut self, parcel: Arc<Parcel>, end: Position) -> Self {
+    pub(super) fn buffering(mut self, parcel: Arc<EventBatch>, end: Position) -> Self {
         self.fill(parcel, end);
         self
     }
@@ -123,7 +123,7 @@ impl EventCursor {
             let mut slice =
                 history::read_part(&view, &self.selection, self.next, self.last, self.has_lost_buffer)?;
             load_previous(&view, &mut slice.events)?;
-            self.fill(Parcel::new(slice.events), slice.end);
+            self.fill(EventBatch::new(slice.events), slice.end);
         }
         Ok(match &self.buffer {
             Buffer::Held(parcel) => Some(&parcel.events[self.at]),
@@ -166,7 +166,7 @@ impl EventCursor {
         }
     }
 
-    fn fill(&mut self, parcel: Arc<Parcel>, end: Position) {
+    fn fill(&mut self, parcel: Arc<EventBatch>, end: Position) {
         (self.buffer, self.at, self.buffer_end) = (Buffer::Held(parcel), 0, end);
         self.settle();
     }

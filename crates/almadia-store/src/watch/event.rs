@@ -23,11 +23,11 @@ pub struct Event {
 
 /// Events in order, never empty. They contain every event of each revision that the watcher follows.
 #[derive(Clone, Debug)]
-pub struct Events(pub(super) Arc<Parcel>);
+pub struct Events(pub(super) Arc<EventBatch>);
 
 /// A batch of matched events, for one watcher or shared by all live watchers of a range.
 #[derive(Debug)]
-pub(super) struct Parcel {
+pub(super) struct EventBatch {
     pub(super) events: Vec<Event>,
     /// The size of its records, as if all were loaded.
     pub(super) bytes: usize,
@@ -47,7 +47,7 @@ pub struct EventSize {
     pub prev_bytes: Option<usize>,
 }
 
-impl Parcel {
+impl EventBatch {
     pub(super) fn new(events: Vec<Event>) -> Arc<Self> {
         Arc::new(Self {
             bytes: events.iter().map(Event::bytes).sum(),

@@ -15,7 +15,7 @@ const SLICE_REVISIONS_MAX: i64 = if cfg!(test) { 6 } else { 1000 };
 
 /// The work and memory of a slice.
 #[derive(Clone, Copy, Debug, Default)]
-struct Effort {
+struct SliceCost {
     /// Records that were checked.
     records: usize,
     /// Bytes of the events that were found.
@@ -25,21 +25,21 @@ struct Effort {
 }
 
 /// Soft limit: a slice ends at the next revision boundary, and a part of a large response ends immediately.
-const SLICE_EFFORT: Effort = Effort {
+const SLICE_EFFORT: SliceCost = SliceCost {
     records: if cfg!(test) { 2 } else { 2000 },
     bytes: 512 * 1024,
     loaded_bytes: 128 * 1024,
 };
 
 /// Hard limit: a slice ends in the middle of a revision, which is then streamed.
-const SLICE_EFFORT_MAX: Effort = Effort {
+const SLICE_EFFORT_MAX: SliceCost = SliceCost {
     records: if cfg!(test) { 3 } else { 16_000 },
     bytes: 4 << 20,
     loaded_bytes: LOADED_BYTES_MAX,
 };
 
 /// The effort of a part while memory is short. Such a part may be dropped again after one frame, so most of a larger one would be wasted.
-const BRIEF_EFFORT: Effort = Effort {
+const BRIEF_EFFORT: SliceCost = SliceCost {
     records: SLICE_EFFORT.records,
     bytes: 16 * 1024,
     loaded_bytes: SLICE_EFFORT.loaded_bytes,
@@ -48,7 +48,7 @@ const BRIEF_EFFORT: Effort = Effort {
 /// The bytes that a stream loads from segments at once, unless one event needs more.
 pub(super) const LOADED_BYTES_MAX: u64 = 512 * 1024;
 
-impl Effort {
+impl SliceCost {
     fn reaches(self, max: Self) -> bool {
         self.records >= max.records || self.bytes >= max.bytes || self.loaded_bytes >= max.loaded_bytes
     }
@@ -58,18 +58,18 @@ impl Effort {
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
     pub(super) range: KeyRange,
-    pub(super) wishes: Wishes,
+    pub(super) wishes: WatchFilter,
 }
 
 /// A watcher's event filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Wishes {
+pub(super) struct WatchFilter {
     pub(super) puts: bool,
     pub(super) deletes: bool,
     pub(super) prev: bool,
 }
 
-impl Wishes {
+impl WatchFilter {
     pub(super) fn include(self, record: &Record) -> bool {
         if record.is_tombstone() {
             self.deletes
@@ -116,10 +116,10 @@ fn scan(
     Selection { range, wishes }: &Selection,
     from: Position,
     last: Revision,
-    effort_max: Effort,
+    effort_max: SliceCost,
 ) -> Result<Slice, Refusal> {
     assert!(from.0 >= view.compacted, "compacted history is not read");
-    let (mut events, mut effort, mut current) = (Vec::new(), Effort::default(), from.0);
+    let (mut events, mut effort, mut current) = (Vec::new(), SliceCost::default(), from.0);
     let (bounds, mut end) = (range.bounds(), end_of(last));
     for record in view.changes_from(from) {
         let record = record?;

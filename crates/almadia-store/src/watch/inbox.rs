@@ -5,7 +5,7 @@
 //!
 //! It also publishes the first revision that the stream has not sent yet, readable without a lock.
 
-use super::event::Parcel;
+use super::event::EventBatch;
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
 use std::collections::{BTreeSet, VecDeque};
@@ -43,7 +43,7 @@ impl Default for Inbox {
 
 #[derive(Debug, Default)]
 struct State {
-    arrived: VecDeque<Arrived>,
+    arrived: VecDeque<QueuedNotification>,
     /// Whether batches were queued at the last [`Inbox::shed_if_stalled`] and none has been dequeued since.
     is_stalled: bool,
     events: usize,
@@ -55,16 +55,16 @@ struct State {
 
 /// A queued notification for a watcher.
 #[derive(Clone, Debug)]
-pub(super) enum Arrived {
+pub(super) enum QueuedNotification {
     /// Events for the watcher with this number, starting no earlier than this revision.
-    Parcel(u64, Arc<Parcel>, Revision),
+    Parcel(u64, Arc<EventBatch>, Revision),
     /// From this revision on the watcher must read the revision log.
     Missed(u64, Revision),
     /// A progress response for one watcher or all, due after everything that arrived before the request.
     Reached(Option<u64>, Revision),
 }
 
-impl Arrived {
+impl QueuedNotification {
     /// Returns the first revision that the notification covers.
     fn first_revision(&self) -> Option<Revision> {
         match self {
@@ -76,7 +76,7 @@ impl Arrived {
 
 /// The result of taking from the inbox.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum DequeueResult {
     Something,
     Nothing,
 }
@@ -87,7 +87,7 @@ impl Inbox {
     }
 
     /// Queues events that start no earlier than `from`. Returns the task to wake.
-    pub(super) fn push(&self, watcher: u64, parcel: &Arc<Parcel>, from: Revision) -> Option<Waker> {
+    pub(super) fn push(&self, watcher: u64, parcel: &Arc<EventBatch>, from: Revision) -> Option<Waker> {
         let mut state = self.state();
         if state.refused.contains(&watcher) {
             return None;
@@ -105,7 +105,7 @@ impl Inbox {
         (state.events, state.bytes) = (events, bytes);
         state
             .arrived
-            .push_back(Arrived::Parcel(watcher, parcel.clone(), from));
+            .push_back(QueuedNotification::Parcel(watcher, parcel.clone(), from));
         state.reader.take()
     }
 
@@ -123,7 +123,7 @@ impl Inbox {
     pub(super) fn mark(&self, watcher: Option<u64>, revision: Revision) {
         self.state()
             .arrived
-            .push_back(Arrived::Reached(watcher, revision));
+            .push_back(QueuedNotification::Reached(watcher, revision));
     }
 
     /// Drops the queued batches if the stream has dequeued none since the last call, because they would keep evicted
@@ -139,12 +139,12 @@ impl Inbox {
         let mut missing = BTreeSet::new();
         for arrived in std::mem::take(&mut state.arrived) {
             match arrived {
-                Arrived::Parcel(watcher, _, from) | Arrived::Missed(watcher, from) => {
+                QueuedNotification::Parcel(watcher, _, from) | QueuedNotification::Missed(watcher, from) => {
                     if missing.insert(watcher) {
-                        state.arrived.push_back(Arrived::Missed(watcher, from));
+                        state.arrived.push_back(QueuedNotification::Missed(watcher, from));
                     }
                 }
-                Arrived::Reached(..) => state.arrived.push_back(arrived),
+                QueuedNotification::Reached(..) => state.arrived.push_back(arrived),
             }
         }
         state.refused.append(&mut missing);
@@ -179,20 +179,25 @@ impl Inbox {
 
     /// Moves the oldest arrivals to the end of `into`; call it when everything that was taken before has been sent. If there is nothing
     /// new, the task wakes as soon as there is. `reads` is the first revision that the stream must still read from the log itself.
-    pub(super) fn take(&self, into: &mut VecDeque<Arrived>, context: &Context<'_>, reads: Revision) -> Taken {
+    pub(super) fn take(
+        &self,
+        into: &mut VecDeque<QueuedNotification>,
+        context: &Context<'_>,
+        reads: Revision,
+    ) -> DequeueResult {
         let mut state = self.state();
         if state.arrived.is_empty() {
             state.reader = Some(context.waker().clone());
             self.untold.store(reads.0, Ordering::Relaxed);
-            return Taken::Nothing;
+            return DequeueResult::Nothing;
         }
-        let from = state.arrived.iter().find_map(Arrived::first_revision);
+        let from = state.arrived.iter().find_map(QueuedNotification::first_revision);
         let from = from.unwrap_or(ALL_TOLD).min(reads);
         self.untold.store(from.0, Ordering::Relaxed);
         state.is_stalled = false;
         let mut bytes = 0;
         while let Some(arrived) = state.arrived.pop_front() {
-            if let Arrived::Parcel(_, parcel, _) = &arrived {
+            if let QueuedNotification::Parcel(_, parcel, _) = &arrived {
                 bytes += parcel.memory_bytes();
                 if bytes > TAKEN_BYTES_MAX && !into.is_empty() {
                     state.arrived.push_front(arrived);
@@ -203,14 +208,14 @@ impl Inbox {
             }
             into.push_back(arrived);
         }
-        Taken::Something
+        DequeueResult::Something
     }
 }
 
 impl State {
     fn miss(&mut self, watcher: u64, from: Revision) -> Option<Waker> {
         self.refused.insert(watcher);
-        self.arrived.push_back(Arrived::Missed(watcher, from));
+        self.arrived.push_back(QueuedNotification::Missed(watcher, from));
         self.reader.take()
     }
 }

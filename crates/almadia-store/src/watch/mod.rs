@@ -26,20 +26,23 @@ pub use cursor::EventCursor;
 pub use event::{Event, EventSize, Events};
 pub use key_range::KeyRange;
 pub use retention::Retention;
-pub use watches::{Delivery, Told, Watch, WatchSlot, Watches};
+pub use watches::{Delivery, Watch, WatchNotification, WatchSlot, Watches};
 
 use crate::paging::MemoryShare;
 use crate::store::Views;
 use crate::view::View;
 use almadia_command::Revision;
-use event::Parcel;
+use event::EventBatch;
 use inbox::Inbox;
 use notifier::Notifier;
-use parking::{Parking, Ticket};
+use parking::{ParkedEvents, Ticket};
 use registry::{Follower, Registry};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
+
+#[doc(hidden)]
+pub use self::WatchNotification as Told;
 
 /// Creates watch streams. Each store has one hub for its whole lifetime, even after a snapshot replaces its state.
 /// Cheap to clone.
@@ -60,7 +63,7 @@ struct Shared {
     streams: Mutex<Streams>,
     /// Compaction keeps the records after this revision, because watchers still need them. Read by the store.
     held: Arc<AtomicI64>,
-    parking: Arc<Parking>,
+    parking: Arc<ParkedEvents>,
     retentions: retention::Retentions,
 }
 
@@ -196,7 +199,7 @@ impl WatchHub {
         self.shared.views.load()
     }
 
-    fn park(&self, parcel: Arc<Parcel>) -> Ticket {
+    fn park(&self, parcel: Arc<EventBatch>) -> Ticket {
         let bytes_max = share_bytes(&self.view(), MemoryShare::WatchSlices);
         self.shared.parking.park(parcel, bytes_max)
     }

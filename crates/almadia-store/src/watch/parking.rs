@@ -3,14 +3,14 @@
 //! A stream parks the events of a large response between two chunks. Above the bound the events that were parked first are dropped, and
 //! their streams read them again when their clients continue. So no stream ever waits for memory that another stream holds.
 
-use super::event::Parcel;
+use super::event::EventBatch;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The parked events of all streams of a store.
 #[derive(Debug, Default)]
-pub(super) struct Parking(Mutex<State>);
+pub(super) struct ParkedEvents(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -23,20 +23,20 @@ struct State {
 /// A parked batch. Its memory is counted once, even if several streams parked it.
 #[derive(Debug)]
 struct Parked {
-    parcel: Arc<Parcel>,
+    parcel: Arc<EventBatch>,
     tickets: usize,
 }
 
 /// A handle to a parked batch. The batch is freed when its last ticket is dropped.
 #[derive(Debug)]
 pub(super) struct Ticket {
-    parking: Arc<Parking>,
+    parking: Arc<ParkedEvents>,
     number: u64,
 }
 
-impl Parking {
+impl ParkedEvents {
     /// Parks `parcel`, and drops older ones until all fit into `bytes_max`. The newest stays, whatever its size.
-    pub(super) fn park(self: &Arc<Self>, parcel: Arc<Parcel>, bytes_max: u64) -> Ticket {
+    pub(super) fn park(self: &Arc<Self>, parcel: Arc<EventBatch>, bytes_max: u64) -> Ticket {
         let mut dropped = Vec::new();
         let mut state = self.state();
         let mut number = parcel.ticket_number.load(Ordering::Relaxed);
@@ -73,7 +73,7 @@ impl Parking {
 
 impl Ticket {
     /// Returns the batch, unless it was dropped to free memory.
-    pub(super) fn redeem(self) -> Option<Arc<Parcel>> {
+    pub(super) fn redeem(self) -> Option<Arc<EventBatch>> {
         let state = self.parking.state();
         state.parked.get(&self.number).map(|parked| parked.parcel.clone())
     }

@@ -4,7 +4,7 @@
 //!
 //! It uses neither tasks nor clocks; [`super::WatchHub`] calls it under its lock.
 
-use super::event::{EVENT_OVERHEAD_BYTES, Event, Parcel, previous};
+use super::event::{EVENT_OVERHEAD_BYTES, Event, EventBatch, previous};
 use super::inbox::Inbox;
 use super::key_range::KeyRange;
 use super::ranges::Ranges;
@@ -243,7 +243,7 @@ impl Registry {
             wake.extend(followers.filter_map(|follower| follower.inbox.miss(follower.watcher, from)));
             return;
         }
-        let parcel = Parcel::new(std::mem::take(&mut group.gathered));
+        let parcel = EventBatch::new(std::mem::take(&mut group.gathered));
         let pushed = group
             .followers
             .iter()

@@ -15,11 +15,11 @@ const VIEWS_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub struct Retention {
     /// The retained views, oldest first.
-    views: Mutex<Vec<Retained>>,
+    views: Mutex<Vec<RetainedView>>,
 }
 
 #[derive(Debug)]
-struct Retained {
+struct RetainedView {
     view: Arc<View>,
     /// Whether the next [`Retention::expire`] drops this view.
     is_due: bool,
@@ -41,7 +41,7 @@ impl Retention {
 
     /// Drops the views that were already retained at the previous call.
     pub fn expire(&self) {
-        let is_due = |retained: &mut Retained| std::mem::replace(&mut retained.is_due, true);
+        let is_due = |retained: &mut RetainedView| std::mem::replace(&mut retained.is_due, true);
         // Freed without the lock, which the store takes when it applies a compaction.
         let expired: Vec<_> = lock(&self.views).extract_if(.., is_due).collect();
         drop(expired);
@@ -52,7 +52,7 @@ impl Retention {
         if views.len() == VIEWS_MAX {
             views.remove(0);
         }
-        views.push(Retained { view, is_due: false });
+        views.push(RetainedView { view, is_due: false });
     }
 }
 

@@ -73,13 +73,13 @@ fn put(number: u8, value: usize) -> Put {
 
 /// All changes, with the previous versions.
 #[derive(Default)]
-struct Past {
+struct ChangeHistory {
     events: Vec<(Record, Option<Record>)>,
 }
 
-impl Past {
+impl ChangeHistory {
     /// The events that `watcher` must receive, from revision `from` up to `upto`.
-    fn expected(&self, watcher: &Expecting, from: i64, upto: i64) -> Vec<&(Record, Option<Record>)> {
+    fn expected(&self, watcher: &WatcherExpectation, from: i64, upto: i64) -> Vec<&(Record, Option<Record>)> {
         let within = |record: &Record| (from..=upto).contains(&record.mod_revision().0);
         self.events
             .iter()
@@ -89,7 +89,7 @@ impl Past {
 }
 
 /// The expectations for one watcher.
-struct Expecting {
+struct WatcherExpectation {
     stream: usize,
     slot: WatchSlot,
     range: KeyRange,
@@ -114,10 +114,10 @@ struct World {
     /// Applies the same commands but never compacts, so it has every version.
     oracle: Store,
     commands: Vec<Command>,
-    past: Past,
+    past: ChangeHistory,
     streams: Vec<Watches>,
     streaming: [Option<Streaming>; STREAMS],
-    watchers: Vec<Expecting>,
+    watchers: Vec<WatcherExpectation>,
 }
 
 impl World {
@@ -128,7 +128,7 @@ impl World {
             store,
             oracle: Store::empty(),
             commands: Vec::new(),
-            past: Past::default(),
+            past: ChangeHistory::default(),
             streams: (0..STREAMS).map(|_| hub.watches()).collect(),
             streaming: Default::default(),
             watchers: Vec::new(),
@@ -268,7 +268,7 @@ impl World {
         };
         let (slot, revision) = self.streams[stream].add(watch);
         assert_eq!(revision.0, now);
-        self.watchers.push(Expecting {
+        self.watchers.push(WatcherExpectation {
             stream,
             slot,
             range,
@@ -327,9 +327,9 @@ impl World {
         let sizes: Vec<_> = streaming.taken.iter().map(|event| event.size(prev)).collect();
         assert_eq!(sizes, streaming.measured, "the response has its announced length");
         if !streaming.taken.is_empty() {
-            let told = Told::Events {
+            let told = WatchNotification::Events {
                 slot: streaming.slot,
-                events: Events(Parcel::new(streaming.taken)),
+                events: Events(EventBatch::new(streaming.taken)),
                 revision: streaming.revision,
             };
             self.check(stream, told);
@@ -367,10 +367,10 @@ impl World {
     }
 
     /// Compares a message with what its watchers expect.
-    fn check(&mut self, stream: usize, told: Told) {
+    fn check(&mut self, stream: usize, told: WatchNotification) {
         let compacted = self.store.views().load().compacted().0;
         match told {
-            Told::Events {
+            WatchNotification::Events {
                 slot,
                 events,
                 revision,
@@ -397,7 +397,7 @@ impl World {
                 }
                 watcher.next = last + 1;
             }
-            Told::Compacted { slot, compacted: at } => {
+            WatchNotification::Compacted { slot, compacted: at } => {
                 let watcher = find(&mut self.watchers, stream, slot);
                 assert_eq!(at.0, compacted);
                 assert!(!watcher.is_ended);
@@ -405,7 +405,7 @@ impl World {
                 // No watcher ends without need.
                 assert!(watcher.next < at.0);
             }
-            Told::Reached { slot, revision } => {
+            WatchNotification::Reached { slot, revision } => {
                 // Bookmarkable: no event up to this revision is still to come for the watchers that the answer covers.
                 let concerned = self.watchers.iter_mut().filter(|watcher| {
                     watcher.stream == stream && slot.is_none_or(|slot| slot == watcher.slot)
@@ -422,7 +422,7 @@ impl World {
     /// Asserts that no live watcher lags more than reported.
     fn check_lag(&self) {
         let now = self.store.views().load().revision().0;
-        let behind = |watcher: &Expecting| {
+        let behind = |watcher: &WatcherExpectation| {
             let first = *self.past.expected(watcher, watcher.next, now).first()?;
             Some(now + 1 - first.0.mod_revision().0)
         };
@@ -457,7 +457,7 @@ impl World {
     }
 }
 
-fn find(watchers: &mut [Expecting], stream: usize, slot: WatchSlot) -> &mut Expecting {
+fn find(watchers: &mut [WatcherExpectation], stream: usize, slot: WatchSlot) -> &mut WatcherExpectation {
     let found = watchers
         .iter_mut()
         .find(|watcher| watcher.stream == stream && watcher.slot == slot);

@@ -2,9 +2,9 @@
 
 use super::WatchHub;
 use super::cursor::EventCursor;
-use super::event::{Event, Events, Parcel, drop_compacted_previous, load_previous};
-use super::history::{self, LOADED_BYTES_MAX, Selection, Wishes};
-use super::inbox::{ALL_TOLD, Arrived, Inbox, Taken};
+use super::event::{Event, EventBatch, Events, drop_compacted_previous, load_previous};
+use super::history::{self, LOADED_BYTES_MAX, Selection, WatchFilter};
+use super::inbox::{ALL_TOLD, DequeueResult, Inbox, QueuedNotification};
 use super::key_range::KeyRange;
 use super::registry::Follower;
 use crate::record::{Record, end_of};
@@ -51,7 +51,7 @@ pub struct WatchSlot(u64);
 
 /// The next message of a stream.
 #[derive(Clone, Debug)]
-pub enum Told {
+pub enum WatchNotification {
     /// Changes for one watcher.
     Events {
         /// The watcher.
@@ -82,8 +82,8 @@ pub enum Told {
 #[non_exhaustive]
 pub enum Delivery {
     /// A message with at most 32 KiB of events.
-    Whole(Told),
-    /// As [`Told::Events`], for events that may be of any size.
+    Whole(WatchNotification),
+    /// As [`WatchNotification::Events`], for events that may be of any size.
     Streamed {
         /// The watcher.
         slot: WatchSlot,
@@ -109,7 +109,7 @@ pub struct Watches {
     /// The stream's number in the hub.
     stream: u64,
     /// Taken from the inbox and not returned yet.
-    queue: VecDeque<Arrived>,
+    queue: VecDeque<QueuedNotification>,
     /// Watchers with an unanswered progress request, and whether there has been another request since.
     asked: BTreeMap<Option<u64>, bool>,
     next_number: u64,
@@ -178,7 +178,7 @@ impl Watches {
         let watcher = Watcher {
             selection: Selection {
                 range: watch.range,
-                wishes: Wishes {
+                wishes: WatchFilter {
                     puts: watch.puts,
                     deletes: watch.deletes,
                     prev: watch.prev,
@@ -216,7 +216,7 @@ impl Watches {
         true
     }
 
-    /// Requests a progress message ([`Told::Reached`]) after all current events, for one watcher or, with `None`, the
+    /// Requests a progress message ([`WatchNotification::Reached`]) after all current events, for one watcher or, with `None`, the
     /// whole stream. No message is sent if a watcher has not caught up, or if there are no watchers.
     pub fn ask_progress(&mut self, slot: Option<WatchSlot>) {
         let number = slot.map(|slot| slot.0);
@@ -231,7 +231,8 @@ impl Watches {
         self.asked.insert(number, false);
         let revision = if planted(Bug::ProgressAhead) {
             let revision = self.hub.view().revision();
-            self.queue.push_front(Arrived::Reached(number, revision));
+            self.queue
+                .push_front(QueuedNotification::Reached(number, revision));
             return;
         } else {
             self.hub.dispatch_all()
@@ -255,7 +256,7 @@ impl Watches {
 
     /// The next message; none when the store is gone or cannot be read. Reads one slice of history at most, but always whole
     /// revisions: [`Watches::poll_delivery`] does not hold a large one in memory.
-    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Told>> {
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<WatchNotification>> {
         loop {
             let (slot, events, revision) = match ready!(self.poll_delivery(context)) {
                 Some(Delivery::Streamed {
@@ -269,8 +270,8 @@ impl Watches {
             match events {
                 Ok(events) if events.is_empty() => {}
                 Ok(events) => {
-                    let events = Events(Parcel::new(events));
-                    return Poll::Ready(Some(Told::Events {
+                    let events = Events(EventBatch::new(events));
+                    return Poll::Ready(Some(WatchNotification::Events {
                         slot,
                         events,
                         revision,
@@ -296,7 +297,7 @@ impl Watches {
                     return Poll::Ready(Some(told));
                 }
             }
-            if self.is_broken || self.take(context) == Taken::Nothing {
+            if self.is_broken || self.take(context) == DequeueResult::Nothing {
                 break;
             }
         }
@@ -315,7 +316,7 @@ impl Watches {
     }
 
     /// The next message; none when the store is gone.
-    pub async fn next(&mut self) -> Option<Told> {
+    pub async fn next(&mut self) -> Option<WatchNotification> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }
 
@@ -325,17 +326,17 @@ impl Watches {
         self.queue.len() + self.inbox.waiting()
     }
 
-    fn take(&mut self, context: &Context<'_>) -> Taken {
+    fn take(&mut self, context: &Context<'_>) -> DequeueResult {
         if self.behind.is_empty() {
             self.slowest = [ALL_TOLD; 2];
         }
         self.inbox.take(&mut self.queue, context, self.slowest[0])
     }
 
-    fn tell(&mut self, next: Arrived) -> Option<Delivery> {
+    fn tell(&mut self, next: QueuedNotification) -> Option<Delivery> {
         match next {
-            Arrived::Parcel(number, parcel, _) => self.open_parcel(number, parcel),
-            Arrived::Missed(number, from) => {
+            QueuedNotification::Parcel(number, parcel, _) => self.open_parcel(number, parcel),
+            QueuedNotification::Missed(number, from) => {
                 let watcher = self.watchers.get_mut(&number);
                 let Some(watcher) = watcher.filter(|watcher| watcher.state != State::Ended) else {
                     self.inbox.readmit(number);
@@ -347,11 +348,13 @@ impl Watches {
                 self.fall_behind(number, next);
                 None
             }
-            Arrived::Reached(number, revision) => {
-                let told = self.have_reached(number, revision).then_some(Told::Reached {
-                    slot: number.map(WatchSlot),
-                    revision,
-                });
+            QueuedNotification::Reached(number, revision) => {
+                let told = self
+                    .have_reached(number, revision)
+                    .then_some(WatchNotification::Reached {
+                        slot: number.map(WatchSlot),
+                        revision,
+                    });
                 let again = self.asked.remove(&number).unwrap_or(false);
                 if again && self.hub.view().revision() > revision {
                     self.ask_progress(number.map(WatchSlot));
@@ -362,7 +365,7 @@ impl Watches {
     }
 
     /// Selects a watcher's events from a batch, and loads their previous versions unless that takes too much memory.
-    fn open_parcel(&mut self, number: u64, parcel: Arc<Parcel>) -> Option<Delivery> {
+    fn open_parcel(&mut self, number: u64, parcel: Arc<EventBatch>) -> Option<Delivery> {
         let watcher = self.watchers.get_mut(&number);
         let watcher = watcher.filter(|watcher| watcher.state != State::Ended)?;
         let (from, wishes) = (watcher.next, watcher.selection.wishes);
@@ -376,7 +379,7 @@ impl Watches {
                 .iter()
                 .filter(is_wanted)
                 .filter(|event| !has_stub(event));
-            let twice = Parcel::new(once.clone().chain(once).cloned().collect());
+            let twice = EventBatch::new(once.clone().chain(once).cloned().collect());
             return self.deliver(number, twice, last);
         }
         if parcel
@@ -400,7 +403,7 @@ impl Watches {
             load_previous(&view, &mut own)
                 .inspect_err(|_| self.is_broken = true)
                 .ok()?;
-            return self.deliver(number, Parcel::new(own), last);
+            return self.deliver(number, EventBatch::new(own), last);
         }
         if first < view.compacted() {
             return Some(self.end(number, view.compacted()));
@@ -413,10 +416,10 @@ impl Watches {
     }
 
     /// Delivers loaded events of whole revisions; nothing if there are none.
-    fn deliver(&self, number: u64, parcel: Arc<Parcel>, revision: Revision) -> Option<Delivery> {
+    fn deliver(&self, number: u64, parcel: Arc<EventBatch>, revision: Revision) -> Option<Delivery> {
         let first = parcel.events.first()?.record.mod_revision();
         if parcel.memory_bytes() <= WHOLE_BYTES_MAX {
-            return Some(Delivery::Whole(Told::Events {
+            return Some(Delivery::Whole(WatchNotification::Events {
                 slot: WatchSlot(number),
                 events: Events(parcel),
                 revision,
@@ -465,7 +468,7 @@ impl Watches {
                 self.try_to_join(number);
             }
         }
-        let parcel = Parcel::new(slice.events);
+        let parcel = EventBatch::new(slice.events);
         if sub == 0 && parcel.memory_bytes() <= WHOLE_BYTES_MAX {
             return self.deliver(number, parcel, view.revision());
         }
@@ -510,7 +513,7 @@ impl Watches {
             watcher.state = State::Ended;
             self.watchers.insert(number, watcher);
         }
-        Delivery::Whole(Told::Compacted {
+        Delivery::Whole(WatchNotification::Compacted {
             slot: WatchSlot(number),
             compacted,
         })

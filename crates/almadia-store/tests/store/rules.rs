@@ -6,7 +6,7 @@ use almadia_command::{
     Command, Compact, Compare, CompareTarget, DeleteRange, Kind, LogIndex, Operation, OperationKind, Put,
     Range, SortTarget, Term, Txn,
 };
-use almadia_store::{Answer, NESTING_MAX, OpAnswer, Refusal, Store, TxnAnswer, View};
+use almadia_store::{CommandResponse, NESTING_MAX, OpResult, Refusal, Store, TxnResult, View};
 use bytes::Bytes;
 
 struct Script {
@@ -22,7 +22,7 @@ impl Script {
         }
     }
 
-    fn apply(&mut self, kind: Kind) -> Result<Answer, Refusal> {
+    fn apply(&mut self, kind: Kind) -> Result<CommandResponse, Refusal> {
         self.index += 1;
         self.store
             .apply(LogIndex(self.index), Term(1), &Command::from(kind))
@@ -34,9 +34,9 @@ impl Script {
             .expect("a plain put is never refused");
     }
 
-    fn txn(&mut self, operations: Vec<OperationKind>) -> Result<TxnAnswer, Refusal> {
+    fn txn(&mut self, operations: Vec<OperationKind>) -> Result<TxnResult, Refusal> {
         match self.apply(Kind::Txn(txn(operations)))? {
-            Answer::Txn(answer) => Ok(answer),
+            CommandResponse::Txn(answer) => Ok(answer),
             other => panic!("a transaction is not answered with {other:?}"),
         }
     }
@@ -192,11 +192,11 @@ fn write_txn_with_unreadable_range_is_rejected_atomically() {
     assert!(script.apply(Kind::Txn(unharmed)).is_ok());
 }
 
-fn headers(answer: &TxnAnswer) -> Vec<i64> {
+fn headers(answer: &TxnResult) -> Vec<i64> {
     answer
         .responses
         .iter()
-        .map(|OpAnswer { revision, .. }| revision.0)
+        .map(|OpResult { revision, .. }| revision.0)
         .collect()
 }
 
@@ -218,14 +218,14 @@ fn sub_response_revision_advances_at_first_write() {
     ]);
     let answer = answer.unwrap();
     assert_eq!(headers(&answer), [2, 2, 3, 3, 0, 3]);
-    let Answer::Range(at_two) = &answer.responses[3].answer else {
+    let CommandResponse::Range(at_two) = &answer.responses[3].answer else {
         panic!("a range is answered with a range")
     };
     assert_eq!(
         at_two.count, 1,
         "a range at the current revision does not see the transaction's own writes"
     );
-    let Answer::Txn(nested) = &answer.responses[4].answer else {
+    let CommandResponse::Txn(nested) = &answer.responses[4].answer else {
         panic!("a transaction is answered with one")
     };
     assert_eq!(headers(nested), [3]);
@@ -248,11 +248,11 @@ fn nested_compares_see_state_before_txn() {
             OperationKind::Txn(nested),
         ])
         .unwrap();
-    let Answer::Txn(nested) = &answer.responses[1].answer else {
+    let CommandResponse::Txn(nested) = &answer.responses[1].answer else {
         panic!("a transaction is answered with one")
     };
     assert!(nested.succeeded, "the key was not there before the transaction");
-    let Answer::Range(found) = &nested.responses[0].answer else {
+    let CommandResponse::Range(found) = &nested.responses[0].answer else {
         panic!("a range is answered with a range")
     };
     assert_eq!(found.count, 1);
@@ -412,7 +412,7 @@ fn compaction_advances_oldest_readable_revision() {
     ] {
         assert_eq!(script.apply(compact(revision)), Err(refusal));
     }
-    assert_eq!(script.apply(compact(3)), Ok(Answer::Compact));
+    assert_eq!(script.apply(compact(3)), Ok(CommandResponse::Compact));
     assert_eq!(script.apply(compact(3)), Err(Refusal::Compacted));
     let view = script.store.publish();
     assert!(view.compaction_pending());

@@ -3,7 +3,7 @@
 use super::{FakeBackend, MEMBER};
 use almadia_command::MemberId;
 use almadia_etcd::{ClusterBackend, ClusterMember, MemberInfo};
-use almadia_member::{Changed, MemberChangeError, MoveLeaderError};
+use almadia_member::{ChangeResult, MemberChangeError, MoveLeaderError};
 use bytes::Bytes;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -117,7 +117,7 @@ fn member(id: MemberId, name: &str, peer_address: &str, client_address: &str) ->
 }
 
 impl FakeBackend {
-    fn changed(&self, member: MemberId, asked: MembershipRequest) -> Result<Changed, MemberChangeError> {
+    fn changed(&self, member: MemberId, asked: MembershipRequest) -> Result<ChangeResult, MemberChangeError> {
         let mut state = self.cluster.state();
         if let Some(refusal) = &state.refusal {
             return Err(refusal.clone());
@@ -136,7 +136,7 @@ impl FakeBackend {
         }
         state.asked.push(asked);
         let members = state.members.clone();
-        Ok(Changed { member, members })
+        Ok(ChangeResult { member, members })
     }
 }
 
@@ -145,15 +145,15 @@ impl ClusterBackend for FakeBackend {
         &self,
         peer_urls: Vec<String>,
         is_learner: bool,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.changed(ADDED, MembershipRequest::Add(peer_urls, is_learner))
     }
 
-    async fn remove_member(&self, id: MemberId) -> Result<Changed, MemberChangeError> {
+    async fn remove_member(&self, id: MemberId) -> Result<ChangeResult, MemberChangeError> {
         self.changed(id, MembershipRequest::Remove(id))
     }
 
-    async fn remove_member_by(&self, author: Bytes, id: MemberId) -> Result<Changed, MemberChangeError> {
+    async fn remove_member_by(&self, author: Bytes, id: MemberId) -> Result<ChangeResult, MemberChangeError> {
         self.cluster.state().removal_author = author;
         self.remove_member(id).await
     }
@@ -162,11 +162,11 @@ impl ClusterBackend for FakeBackend {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> Result<Changed, MemberChangeError> {
+    ) -> Result<ChangeResult, MemberChangeError> {
         self.changed(id, MembershipRequest::Update(id, peer_urls))
     }
 
-    async fn promote_member(&self, id: MemberId) -> Result<Changed, MemberChangeError> {
+    async fn promote_member(&self, id: MemberId) -> Result<ChangeResult, MemberChangeError> {
         self.cluster.work().await;
         self.changed(id, MembershipRequest::Promote(id))
     }

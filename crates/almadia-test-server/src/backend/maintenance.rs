@@ -1,20 +1,20 @@
 //! Implements the Maintenance service's part of the double, with real backups from memory.
 
 use super::FakeBackend;
-use almadia_consensus::{KeeperHandle, NewestView};
+use almadia_consensus::{NewestView, StorageHandle};
 use almadia_disk::MemDisk;
 use almadia_etcd::MaintenanceBackend;
 use almadia_member::backup::Backup;
-use almadia_store::disk::{Keeper, Options};
+use almadia_store::disk::{DiskStore, Options};
 use std::sync::Arc;
 
 impl MaintenanceBackend for FakeBackend {
     async fn backup(&self) -> Result<Backup, String> {
-        let opened = Keeper::open(Arc::new(MemDisk::new()), Options::deterministic());
+        let opened = DiskStore::open(Arc::new(MemDisk::new()), Options::deterministic());
         let (keeper, _) = opened.map_err(|error| error.to_string())?;
         let views = self.views.clone();
         Backup::open(
-            KeeperHandle::spawn_inline(keeper),
+            StorageHandle::spawn_inline(keeper),
             NewestView::new(move || views.load()),
         )
         .await

@@ -9,7 +9,7 @@ mod watches;
 use almadia_command::{
     ClusterId, ClusterVersion, Command, Control, ControlKind, Entry, LogIndex, MemberId, Term,
 };
-use almadia_etcd::{Applied, Backend, Health, Identity, ProposeError, ReadError, Status};
+use almadia_etcd::{AppliedCommand, Backend, Health, Identity, ProposeError, ReadError, Status};
 use almadia_member::{ClientId, SubmitError};
 use almadia_store::{Store, View, Views};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -117,7 +117,7 @@ impl FakeBackend {
             .expect("the version is supported");
     }
 
-    async fn decide(&self, entry: Entry) -> Result<Applied, ProposeError> {
+    async fn decide(&self, entry: Entry) -> Result<AppliedCommand, ProposeError> {
         self.proposals.fetch_add(1, Ordering::Relaxed);
         if self.faults().stuck {
             std::future::pending::<()>().await;
@@ -129,7 +129,7 @@ impl FakeBackend {
     }
 
     /// Applies an entry with the time of the cluster clock.
-    pub fn apply(&self, mut entry: Entry) -> Applied {
+    pub fn apply(&self, mut entry: Entry) -> AppliedCommand {
         entry.time_ms = self.time_ms.load(Ordering::Relaxed);
         let mut guard = self.store.lock().expect("applying does not panic");
         let (store, last) = &mut *guard;
@@ -137,7 +137,7 @@ impl FakeBackend {
         let outcome = store.apply_entry(*last, TERM, &entry);
         while store.compact_slice(1000) {}
         store.publish();
-        Applied {
+        AppliedCommand {
             outcome,
             index: *last,
             term: TERM,
@@ -154,11 +154,11 @@ impl Backend for FakeBackend {
         Err("a double has no log".to_owned())
     }
 
-    async fn propose(&self, command: Command) -> Result<Applied, ProposeError> {
+    async fn propose(&self, command: Command) -> Result<AppliedCommand, ProposeError> {
         self.decide(command.into()).await
     }
 
-    async fn submit(&self, entry: Entry, _client: ClientId) -> Result<Applied, SubmitError> {
+    async fn submit(&self, entry: Entry, _client: ClientId) -> Result<AppliedCommand, SubmitError> {
         self.decide(entry).await.map_err(SubmitError::Propose)
     }
 

@@ -2,8 +2,8 @@
 
 use super::{FakeBackend, MEMBER, TERM};
 use almadia_etcd::{
-    Backend, ClusterMonitor, EventKind, Looking, MemberObservation, OverviewBackend, Report, ReportedEvent,
-    Status,
+    Backend, ClusterMonitor, EventKind, MemberObservation, OverviewBackend, OverviewFuture, Report,
+    ReportedEvent, Status,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,7 +47,7 @@ fn elected() -> ReportedEvent {
 }
 
 impl ClusterMonitor for FakeMonitor {
-    fn look(&mut self) -> Looking<'_> {
+    fn look(&mut self) -> OverviewFuture<'_> {
         self.counts.looks.fetch_add(1, Ordering::SeqCst);
         let events = std::mem::take(&mut self.events);
         let status = &self.status;

@@ -8,11 +8,11 @@ mod show;
 use crate::local::{LocalCluster, Plan, new_directory};
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Output;
-use almadia_client::interrupt::{Interrupt, Wish};
+use almadia_client::interrupt::{Interrupt, ReceivedSignal};
 use almadia_client::output::{print, tell};
 use screen::Screen;
 use serde_json::json;
-use show::{Facts, Show};
+use show::{DemoResults, DemoRun};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -44,7 +44,7 @@ enum End {
     /// An error occurred or a check failed.
     Failed(String),
     /// A signal stopped the demo.
-    Stopped(Wish),
+    Stopped(ReceivedSignal),
 }
 
 impl End {
@@ -53,9 +53,9 @@ impl End {
         match self {
             Self::Passed => 0,
             Self::Failed(_) => 1,
-            Self::Stopped(Wish::Hangup) => 129,
-            Self::Stopped(Wish::Interrupt) => 130,
-            Self::Stopped(Wish::Terminate) => 143,
+            Self::Stopped(ReceivedSignal::Hangup) => 129,
+            Self::Stopped(ReceivedSignal::Interrupt) => 130,
+            Self::Stopped(ReceivedSignal::Terminate) => 143,
         }
     }
 
@@ -87,7 +87,7 @@ async fn perform(flags: &Flags, output: Output) -> Result<ExitCode, String> {
     let directory = &plan.directory;
     let cluster =
         LocalCluster::new(plan.clone()).map_err(|error| format!("cannot find free ports: {error}"))?;
-    let mut show = Show::new(Screen::new(output == Output::Json), cluster);
+    let mut show = DemoRun::new(Screen::new(output == Output::Json), cluster);
     show.screen.line(format!(
         "almadia demo: {} members on this machine, data and logs in {}",
         flags.members,
@@ -136,7 +136,7 @@ fn plan(flags: &Flags) -> Result<Plan, String> {
     })
 }
 
-fn print_json(facts: &Facts, reason: Option<&str>, endpoints: Vec<String>) {
+fn print_json(facts: &DemoResults, reason: Option<&str>, endpoints: Vec<String>) {
     let summary = json!({
         "passed": reason.is_none(),
         "reason": reason,

@@ -33,7 +33,7 @@ const LAST_WORDS: usize = 5;
 
 /// The results so far.
 #[derive(Debug, Default)]
-pub struct Facts {
+pub struct DemoResults {
     /// Acknowledged writes.
     pub acknowledged: usize,
     /// Writes of unknown outcome when the leader was killed.
@@ -49,18 +49,18 @@ pub struct Facts {
 }
 
 /// A running demo.
-pub struct Show {
+pub struct DemoRun {
     /// The demo's output.
     pub screen: Screen,
     /// The local cluster.
     pub cluster: LocalCluster,
     /// The results so far.
-    pub facts: Facts,
+    pub facts: DemoResults,
     urls: Vec<String>,
     members: RemoteCluster,
 }
 
-impl Show {
+impl DemoRun {
     /// A demo that has not started yet.
     pub fn new(screen: Screen, cluster: LocalCluster) -> Self {
         let urls = cluster.client_urls();
@@ -68,7 +68,7 @@ impl Show {
             members: RemoteCluster::at(&urls).expect("URLs of our own"),
             screen,
             cluster,
-            facts: Facts::default(),
+            facts: DemoResults::default(),
             urls,
         }
     }

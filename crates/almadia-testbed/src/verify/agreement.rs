@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use super::cluster::{PATIENCE, TestCluster};
 use super::lines::Line;
 use super::reporter::Reporter;
-use super::writing::{Fate, Written, put};
+use super::writing::{WriteOutcome, WritePosition, put};
 
 /// The isolated follower, and the required leader: the suite's lines name ordinals 0 and 1.
 const FIRST: usize = 0;
@@ -42,7 +42,7 @@ async fn good(
     cluster: &TestCluster,
     reporter: &mut Reporter,
     member: usize,
-    written: &[Written],
+    written: &[WritePosition],
 ) -> Result<(), String> {
     cluster.holds(member, written).await?;
     reporter.says(Line::Good(cluster.members[member].ordinal))
@@ -71,7 +71,7 @@ pub async fn no_agreement(cluster: &mut TestCluster, reporter: &mut Reporter) ->
     reporter.says(Line::NotCommitted(cluster.members[LEADER].ordinal))?;
     heal_in_turn(cluster, reporter, &followers, &pending).await?;
     for fate in asked.join_all().await {
-        if let Fate::Refused(reason) = fate {
+        if let WriteOutcome::Refused(reason) = fate {
             return Err(format!(
                 "an operation was rejected after it had been appended to the log: {reason}"
             ));
@@ -89,7 +89,7 @@ pub async fn no_agreement(cluster: &mut TestCluster, reporter: &mut Reporter) ->
 
 /// Checks that no operation gets a result in time. Their calls stay open: a write that is not in the log yet is proposed when there
 /// is a leader again.
-async fn stay_unknown(asked: &mut JoinSet<Fate>) -> Result<(), String> {
+async fn stay_unknown(asked: &mut JoinSet<WriteOutcome>) -> Result<(), String> {
     let over = tokio::time::sleep(UNKNOWN_AFTER);
     tokio::pin!(over);
     loop {
@@ -99,14 +99,14 @@ async fn stay_unknown(asked: &mut JoinSet<Fate>) -> Result<(), String> {
             else => return Ok(()),
         };
         match fate.expect("a call neither panics nor is cancelled") {
-            Fate::Unknown(_) => {}
-            Fate::Written(written) => {
+            WriteOutcome::Unknown(_) => {}
+            WriteOutcome::Written(written) => {
                 return Err(format!(
                     "an operation committed at log index {} without a majority",
                     written.index
                 ));
             }
-            Fate::Refused(reason) => {
+            WriteOutcome::Refused(reason) => {
                 return Err(format!("an operation was not appended to the log: {reason}"));
             }
         }
@@ -114,7 +114,7 @@ async fn stay_unknown(asked: &mut JoinSet<Fate>) -> Result<(), String> {
 }
 
 /// The leader's entries that are not committed.
-async fn pending(cluster: &TestCluster, before: u64) -> Result<Vec<Written>, String> {
+async fn pending(cluster: &TestCluster, before: u64) -> Result<Vec<WritePosition>, String> {
     let log = cluster.raw_log(LEADER, before + 1).await?;
     let own = cluster.key("T5c-");
     let is_own = |entry: &&LogEntry| entry.description.contains(&own);
@@ -130,7 +130,7 @@ async fn pending(cluster: &TestCluster, before: u64) -> Result<Vec<Written>, Str
             entry.index
         ));
     }
-    let written = |entry: &LogEntry| Written {
+    let written = |entry: &LogEntry| WritePosition {
         key: String::new(),
         index: entry.index,
         term: entry.term,
@@ -145,7 +145,7 @@ async fn heal_in_turn(
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
     followers: &[usize],
-    pending: &[Written],
+    pending: &[WritePosition],
 ) -> Result<(), String> {
     let majority = cluster.members.len() / 2 + 1;
     let needed = majority - 1;
@@ -175,8 +175,8 @@ pub async fn at_the_same_time(cluster: &mut TestCluster, reporter: &mut Reporter
     let mut written = Vec::new();
     for fate in asked.join_all().await {
         match fate {
-            Fate::Written(one) => written.push(one),
-            Fate::Unknown(reason) | Fate::Refused(reason) => {
+            WriteOutcome::Written(one) => written.push(one),
+            WriteOutcome::Unknown(reason) | WriteOutcome::Refused(reason) => {
                 return Err(format!("an operation failed: {reason}"));
             }
         }
@@ -200,7 +200,7 @@ async fn advanced(
     cluster: &TestCluster,
     member: usize,
     before: u64,
-    written: &[Written],
+    written: &[WritePosition],
 ) -> Result<(), String> {
     let own = cluster.key("T5e-");
     let deadline = Instant::now() + PATIENCE;

@@ -14,10 +14,10 @@ use super::own::OwnMembers;
 use crate::client::{MemberClient, after_prefix};
 use crate::remote::{Leader, RemoteCluster, Statuses, agreed_leader, retry};
 use almadia_client::check::ordinal_in;
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
-use almadia_client::fault::{self, Exercise};
-use almadia_client::global::{Address, Global};
+use almadia_client::fault::{self, FaultInjection};
+use almadia_client::global::{Address, GlobalOptions};
 use almadia_client::output::tell;
 use almadia_client::tls::TlsArguments;
 use almadia_client::{members, move_leader};
@@ -71,7 +71,7 @@ impl TestCluster {
 
     /// Creates a test cluster from local members that are not started yet.
     pub fn of_own(own: OwnMembers) -> Result<Self, CommandError> {
-        let global = Global::of(own.client_urls(), Duration::from_secs(5), TlsArguments::default());
+        let global = GlobalOptions::of(own.client_urls(), Duration::from_secs(5), TlsArguments::default());
         Ok(Self::new(Cluster::new(&global)?, Some(own)))
     }
 
@@ -90,7 +90,7 @@ impl TestCluster {
 
     /// Rejects a cluster with an isolated member, because the suite would interfere with that fault injection.
     async fn refuse_exercises_under_way(&self) -> Result<(), CommandError> {
-        let asked = fault::ask(self.addresses(), Exercise::Status, &self.client).await;
+        let asked = fault::ask(self.addresses(), FaultInjection::Status, &self.client).await;
         let isolated = asked.iter().zip(&self.members).find(|(asked, _)| {
             let answer = asked.answer.as_ref();
             answer.is_ok_and(|answer| answer.isolated || !answer.cut_from.is_empty())
@@ -269,7 +269,7 @@ impl TestCluster {
     pub async fn isolate(&mut self, members: &[usize]) -> Result<(), String> {
         // Stored before it is done: an interruption in between must heal it too.
         self.isolated.extend(members);
-        let exercise = Exercise::Isolate(IsolateRequest {
+        let exercise = FaultInjection::Isolate(IsolateRequest {
             peers: Vec::new(),
             heal_after_ms: HEAL_AFTER.as_millis() as u64,
         });
@@ -278,7 +278,7 @@ impl TestCluster {
 
     /// Ends the isolation of these members.
     pub async fn heal(&mut self, members: &[usize]) -> Result<(), String> {
-        self.exercise(members, Exercise::Heal).await?;
+        self.exercise(members, FaultInjection::Heal).await?;
         self.isolated.retain(|member| !members.contains(member));
         Ok(())
     }
@@ -319,7 +319,7 @@ impl TestCluster {
     }
 
     /// Sends a fault injection request to these members.
-    pub async fn exercise(&self, members: &[usize], exercise: Exercise) -> Result<(), String> {
+    pub async fn exercise(&self, members: &[usize], exercise: FaultInjection) -> Result<(), String> {
         let address = |member: &usize| self.members[*member].address.clone();
         let asked = fault::ask(members.iter().map(address).collect(), exercise, &self.client).await;
         for (member, asked) in members.iter().zip(asked) {
@@ -337,7 +337,9 @@ impl TestCluster {
             range_end: after_prefix(&self.prefix).into(),
             ..DeleteRangeRequest::default()
         };
-        let swept = self.client.ask(Repeat::Freely, message, KvClient::delete_range);
+        let swept = self
+            .client
+            .ask(RetryPolicy::Freely, message, KvClient::delete_range);
         // At worst a few small keys remain.
         let _ = swept.await;
     }
@@ -365,7 +367,7 @@ async fn voters(client: &Cluster) -> Result<Vec<TestMember>, CommandError> {
             "a member has an invalid client URL; see 'almadia members'",
         ));
     }
-    let asked = fault::ask(addresses.clone(), Exercise::Status, client).await;
+    let asked = fault::ask(addresses.clone(), FaultInjection::Status, client).await;
     let mut voters: Vec<TestMember> = voters
         .iter()
         .zip(addresses)

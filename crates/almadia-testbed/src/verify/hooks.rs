@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::cluster::{TestCluster, TestMember};
 use super::own::OwnMembers;
-use almadia_client::fault::Exercise;
-use almadia_client::lock_command::Running;
+use almadia_client::fault::FaultInjection;
+use almadia_client::lock_command::RunningCommand;
 
 /// Timeout for a hook command.
 const COMMAND_MAX: Duration = Duration::from_secs(180);
@@ -54,7 +54,7 @@ impl Hooks {
             return Hook::about(command, &cluster.members[member]).run().await;
         }
         // The response may be lost with the process: a new leader proves the crash.
-        let _ = cluster.exercise(&[member], Exercise::Crash).await;
+        let _ = cluster.exercise(&[member], FaultInjection::Crash).await;
         match &mut cluster.own {
             Some(own) => own.end_of(member).await.map(drop),
             None => Ok(()),
@@ -168,7 +168,7 @@ async fn shell(command: &str, environment: &[(&str, String)]) -> Result<(), Stri
         .into_iter()
         .map(OsString::from)
         .collect();
-    let mut running = Running::start(&words, environment).map_err(|error| error.to_string())?;
+    let mut running = RunningCommand::start(&words, environment).map_err(|error| error.to_string())?;
     match tokio::time::timeout(COMMAND_MAX, running.ended()).await {
         Ok(Ok(0)) => Ok(()),
         Ok(Ok(code)) => Err(format!("'{command}' exited with code {code}")),

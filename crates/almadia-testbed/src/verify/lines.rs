@@ -2,7 +2,7 @@
 //!
 //! Course material matches on this text, so it must not change.
 
-use almadia_client::check::Language;
+use almadia_client::check::OutputLanguage;
 
 /// A test of the suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,22 +113,22 @@ pub enum Line {
 
 impl Line {
     /// Returns the text in the given language.
-    pub fn text(self, language: Language) -> String {
+    pub fn text(self, language: OutputLanguage) -> String {
         match (language, self) {
-            (Language::Es, Self::LookingForLeader) => "Probando lider en curso".to_owned(),
-            (Language::En, Self::LookingForLeader) => "Looking for the current leader".to_owned(),
-            (Language::Es, Self::Leader(leader, term)) => format!("Lider: {leader}, mandato: {term}"),
-            (Language::En, Self::Leader(leader, term)) => format!("Leader: {leader}, term: {term}"),
-            (Language::Es, Self::Cutting(ordinal)) => format!("Desconecto a: {ordinal}"),
-            (Language::En, Self::Cutting(ordinal)) => format!("Disconnecting: {ordinal}"),
-            (Language::Es, Self::Healing(ordinal)) => format!("Reconectando {ordinal}"),
-            (Language::En, Self::Healing(ordinal)) => format!("Reconnecting {ordinal}"),
-            (Language::Es, Self::Good(ordinal)) => format!("BIEN: {ordinal}"),
-            (Language::En, Self::Good(ordinal)) => format!("GOOD: {ordinal}"),
-            (Language::Es, Self::NotCommitted(ordinal)) => {
+            (OutputLanguage::Es, Self::LookingForLeader) => "Probando lider en curso".to_owned(),
+            (OutputLanguage::En, Self::LookingForLeader) => "Looking for the current leader".to_owned(),
+            (OutputLanguage::Es, Self::Leader(leader, term)) => format!("Lider: {leader}, mandato: {term}"),
+            (OutputLanguage::En, Self::Leader(leader, term)) => format!("Leader: {leader}, term: {term}"),
+            (OutputLanguage::Es, Self::Cutting(ordinal)) => format!("Desconecto a: {ordinal}"),
+            (OutputLanguage::En, Self::Cutting(ordinal)) => format!("Disconnecting: {ordinal}"),
+            (OutputLanguage::Es, Self::Healing(ordinal)) => format!("Reconectando {ordinal}"),
+            (OutputLanguage::En, Self::Healing(ordinal)) => format!("Reconnecting {ordinal}"),
+            (OutputLanguage::Es, Self::Good(ordinal)) => format!("BIEN: {ordinal}"),
+            (OutputLanguage::En, Self::Good(ordinal)) => format!("GOOD: {ordinal}"),
+            (OutputLanguage::Es, Self::NotCommitted(ordinal)) => {
                 format!("El nodo {ordinal} no tiene todas las entradas comprometidas")
             }
-            (Language::En, Self::NotCommitted(ordinal)) => {
+            (OutputLanguage::En, Self::NotCommitted(ordinal)) => {
                 format!("Member {ordinal} does not have all entries committed")
             }
         }
@@ -153,8 +153,8 @@ mod tests {
                 "El nodo 1 no tiene todas las entradas comprometidas",
             ),
         ] {
-            assert_eq!(line.text(Language::Es), text);
-            assert_ne!(line.text(Language::En), text);
+            assert_eq!(line.text(OutputLanguage::Es), text);
+            assert_ne!(line.text(OutputLanguage::En), text);
         }
     }
 }

@@ -19,7 +19,7 @@ pub struct Load {
 
 /// Statistics of a verified write load.
 #[derive(Debug)]
-pub struct Judged {
+pub struct LoadStats {
     /// Writes that were acknowledged.
     pub acknowledged: usize,
     /// Writes of unknown outcome.
@@ -49,7 +49,7 @@ impl Load {
     }
 
     /// Stops the clients and compares the acknowledged writes with each member's data.
-    pub async fn judge(self, cluster: &TestCluster, from: Instant) -> Result<Judged, String> {
+    pub async fn judge(self, cluster: &TestCluster, from: Instant) -> Result<LoadStats, String> {
         let history = self.writers.stop().await;
         if let Some(violation) = history.violations.first() {
             return Err(format!("consistency violation: {violation}"));
@@ -65,7 +65,7 @@ impl Load {
         }
         let prefix = format!("{}/", self.prefix);
         cluster.remote().holds(&history, &prefix).await?;
-        Ok(Judged {
+        Ok(LoadStats {
             acknowledged: history.acknowledged.len(),
             unknown: history.unknown.len(),
             silence: history.longest_silence_after(from),

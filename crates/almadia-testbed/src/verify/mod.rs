@@ -26,7 +26,7 @@ use self::lines::Test;
 use self::own::OwnMembers;
 use self::prerequisites::cannot;
 use self::reporter::Reporter;
-use almadia_client::check::Language;
+use almadia_client::check::OutputLanguage;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::{CommandError, EXIT_FAILED};
 use almadia_client::global::Output;
@@ -51,7 +51,7 @@ Examples:
 pub struct VerifyArguments {
     /// Output language.
     #[arg(long, value_enum, default_value = "es")]
-    pub lang: Language,
+    pub lang: OutputLanguage,
     /// Run only the tests whose name contains this text. The flag can be repeated.
     #[arg(long, value_name = "TEXT")]
     pub only: Vec<String>,
@@ -76,7 +76,7 @@ enum Outcome {
 }
 
 /// A finished test.
-struct Done {
+struct FinishedTest {
     name: &'static str,
     outcome: Outcome,
     lines: Vec<String>,
@@ -107,7 +107,7 @@ async fn verify(
     arguments: &VerifyArguments,
     cluster: &Cluster,
     reporter: &mut Reporter,
-) -> Result<Vec<Done>, CommandError> {
+) -> Result<Vec<FinishedTest>, CommandError> {
     let hooks = Hooks {
         arguments: arguments.hooks.clone(),
     };
@@ -152,14 +152,14 @@ async fn run_all(
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
     hooks: &Hooks,
-    done: &mut Vec<Done>,
+    done: &mut Vec<FinishedTest>,
 ) -> Result<(), CommandError> {
     cluster.start_own().await?;
     for test in chosen {
         let began = Instant::now();
         let outcome = run_one(*test, cluster, reporter, hooks).await?;
         cluster.mend().await;
-        done.push(Done {
+        done.push(FinishedTest {
             name: test.name(),
             outcome,
             lines: reporter.take_lines(),
@@ -202,7 +202,7 @@ async fn run_one(
     }
 }
 
-fn report(done: &[Done], reporter: &mut Reporter) -> Result<Report, CommandError> {
+fn report(done: &[FinishedTest], reporter: &mut Reporter) -> Result<Report, CommandError> {
     let count = |is: fn(&Outcome) -> bool| done.iter().filter(|done| is(&done.outcome)).count();
     let failed = count(|outcome| matches!(outcome, Outcome::Failed(_)));
     let left_out = count(|outcome| matches!(outcome, Outcome::LeftOut(_)));
@@ -218,7 +218,7 @@ fn report(done: &[Done], reporter: &mut Reporter) -> Result<Report, CommandError
     Ok(report)
 }
 
-fn json_of(done: &Done) -> Value {
+fn json_of(done: &FinishedTest) -> Value {
     let (result, reason) = match &done.outcome {
         Outcome::Passed => ("passed", None),
         Outcome::Failed(reason) => ("failed", Some(reason)),

@@ -4,13 +4,13 @@ use super::cluster::TestCluster;
 use super::hooks::Hooks;
 use super::lines::Test;
 use super::small_disk::SmallDisk;
-use almadia_client::check::Language;
+use almadia_client::check::OutputLanguage;
 
 /// Tests that isolate or stop a member need this many voters.
 const SEATS_MIN: usize = 3;
 
 /// Why a test cannot run here; `None` if it can.
-pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: Language) -> Option<String> {
+pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: OutputLanguage) -> Option<String> {
     let given = &hooks.arguments;
     let takes_away = test.cuts() || test.is_disruptive();
     if takes_away && cluster.members.len() < SEATS_MIN {
@@ -52,7 +52,7 @@ pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: Langua
     }
 }
 
-fn missing(language: Language, flags: &str) -> String {
+fn missing(language: OutputLanguage, flags: &str) -> String {
     pick(
         language,
         format!("hace falta decir cómo: {flags}"),
@@ -60,9 +60,9 @@ fn missing(language: Language, flags: &str) -> String {
     )
 }
 
-fn pick(language: Language, es: String, en: String) -> String {
+fn pick(language: OutputLanguage, es: String, en: String) -> String {
     match language {
-        Language::Es => es,
-        Language::En => en,
+        OutputLanguage::Es => es,
+        OutputLanguage::En => en,
     }
 }

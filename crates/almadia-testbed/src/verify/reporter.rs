@@ -1,21 +1,21 @@
 //! Prints the suite's lines to standard output, or to standard error next to JSON.
 
 use super::lines::Line;
-use almadia_client::check::Language;
+use almadia_client::check::OutputLanguage;
 use almadia_client::error::CommandError;
 use almadia_client::global::Output;
 use almadia_client::output::{print, tell};
 
 /// Prints lines in one language and stores those of the current test.
 pub struct Reporter {
-    language: Language,
+    language: OutputLanguage,
     output: Output,
     lines: Vec<String>,
 }
 
 impl Reporter {
     /// Creates a reporter.
-    pub fn new(language: Language, output: Output) -> Self {
+    pub fn new(language: OutputLanguage, output: Output) -> Self {
         Self {
             language,
             output,
@@ -24,15 +24,15 @@ impl Reporter {
     }
 
     /// Returns the output language.
-    pub fn language(&self) -> Language {
+    pub fn language(&self) -> OutputLanguage {
         self.language
     }
 
     /// Selects the text for the output language.
     pub fn pick<'a>(&self, es: &'a str, en: &'a str) -> &'a str {
         match self.language {
-            Language::Es => es,
-            Language::En => en,
+            OutputLanguage::Es => es,
+            OutputLanguage::En => en,
         }
     }
 
@@ -60,8 +60,8 @@ impl Reporter {
     /// Prints one of these lines, depending on the language.
     pub fn tells_pair(&mut self, es: String, en: String) -> Result<(), String> {
         let text = match self.language {
-            Language::Es => es,
-            Language::En => en,
+            OutputLanguage::Es => es,
+            OutputLanguage::En => en,
         };
         self.tells(text).map_err(|error| error.to_string())
     }
@@ -98,8 +98,8 @@ impl Reporter {
         is_passed: bool,
     ) -> Result<(), CommandError> {
         let text = match self.language {
-            Language::Es => format!("superadas: {passed}, omitidas: {left_out}, falladas: {failed}"),
-            Language::En => format!("passed: {passed}, left out: {left_out}, failed: {failed}"),
+            OutputLanguage::Es => format!("superadas: {passed}, omitidas: {left_out}, falladas: {failed}"),
+            OutputLanguage::En => format!("passed: {passed}, left out: {left_out}, failed: {failed}"),
         };
         self.tells(text)?;
         self.ends(is_passed)

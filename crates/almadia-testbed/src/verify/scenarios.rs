@@ -9,7 +9,7 @@ use super::hooks::Hooks;
 use super::lines::Test;
 use super::load::Load;
 use super::reporter::Reporter;
-use super::writing::{Fate, put};
+use super::writing::{WriteOutcome, put};
 use crate::remote::Leader;
 
 /// Timeout for a killed or wiped member to recover. A lost disk with a million keys is repaired within two minutes.
@@ -106,8 +106,8 @@ async fn partition(cluster: &mut TestCluster, reporter: &mut Reporter, old: Lead
     cluster.isolate(&[old.ordinal]).await?;
     let key = cluster.key("stranded");
     match put(connection, key, STRANDED_MAX).await {
-        Fate::Written(_) => return Err(format!("{name} acknowledged a write without a majority")),
-        Fate::Unknown(_) | Fate::Refused(_) => reporter.tells_pair(
+        WriteOutcome::Written(_) => return Err(format!("{name} acknowledged a write without a majority")),
+        WriteOutcome::Unknown(_) | WriteOutcome::Refused(_) => reporter.tells_pair(
             format!("{name} no confirma la escritura que recibe: no tiene mayoría"),
             format!("{name} does not acknowledge the write it is given: it has no majority"),
         )?,

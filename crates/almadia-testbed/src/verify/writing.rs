@@ -24,7 +24,7 @@ const ASK_MAX: Duration = Duration::from_secs(5);
 
 /// The log position of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct WritePosition {
     /// The written key.
     pub key: String,
     /// Log index.
@@ -37,9 +37,9 @@ pub struct Written {
 
 /// The outcome of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum WriteOutcome {
     /// The write was committed.
-    Written(Written),
+    Written(WritePosition),
     /// The write may or may not be applied.
     Unknown(String),
     /// The write was rejected.
@@ -47,7 +47,7 @@ pub enum Fate {
 }
 
 /// Writes through the member of this connection; the value is the key.
-pub async fn put(connection: Connection, key: String, limit: Duration) -> Fate {
+pub async fn put(connection: Connection, key: String, limit: Duration) -> WriteOutcome {
     let message = PutRequest {
         key: key.clone().into(),
         value: key.clone().into(),
@@ -55,24 +55,26 @@ pub async fn put(connection: Connection, key: String, limit: Duration) -> Fate {
     };
     let mut client = KvClient::new(connection);
     match tokio::time::timeout(limit, client.put(patient_request(message))).await {
-        Err(_) => Fate::Unknown(format!("no response within {} s", limit.as_secs())),
+        Err(_) => WriteOutcome::Unknown(format!("no response within {} s", limit.as_secs())),
         Ok(Err(status)) => {
             let reason = without_origin(status.message()).to_owned();
             match classify(&status) {
-                ErrorClass::Unknown => Fate::Unknown(reason),
-                _ => Fate::Refused(reason),
+                ErrorClass::Unknown => WriteOutcome::Unknown(reason),
+                _ => WriteOutcome::Refused(reason),
             }
         }
         Ok(Ok(answer)) => {
             let position = Position::read(answer.metadata(), answer.get_ref().header.as_ref());
             match (position.log_index, position.term, position.leader) {
-                (Some(index), Some(term), Some(leader)) => Fate::Written(Written {
+                (Some(index), Some(term), Some(leader)) => WriteOutcome::Written(WritePosition {
                     key,
                     index,
                     term,
                     leader,
                 }),
-                _ => Fate::Refused("the response does not include the log index, term and leader".to_owned()),
+                _ => WriteOutcome::Refused(
+                    "the response does not include the log index, term and leader".to_owned(),
+                ),
             }
         }
     }
@@ -80,11 +82,11 @@ pub async fn put(connection: Connection, key: String, limit: Duration) -> Fate {
 
 impl TestCluster {
     /// Writes through this member; the write must succeed.
-    pub async fn write(&self, member: usize, name: &str) -> Result<Written, String> {
+    pub async fn write(&self, member: usize, name: &str) -> Result<WritePosition, String> {
         let key = self.key(name);
         match put(self.connect(member).await?.connection(), key, WRITE_MAX).await {
-            Fate::Written(written) => Ok(written),
-            Fate::Unknown(reason) | Fate::Refused(reason) => Err(format!(
+            WriteOutcome::Written(written) => Ok(written),
+            WriteOutcome::Unknown(reason) | WriteOutcome::Refused(reason) => Err(format!(
                 "a write through {} failed: {reason}",
                 self.members[member].name
             )),
@@ -92,7 +94,7 @@ impl TestCluster {
     }
 
     /// Writes three keys in a row.
-    pub async fn write_three(&self, member: usize, name: &str) -> Result<Vec<Written>, String> {
+    pub async fn write_three(&self, member: usize, name: &str) -> Result<Vec<WritePosition>, String> {
         let mut written = Vec::new();
         for number in 1..=3 {
             written.push(self.write(member, &format!("{name}-{number}")).await?);
@@ -113,7 +115,7 @@ impl TestCluster {
     }
 
     /// Waits until a member has all these entries and knows that they are committed.
-    pub async fn holds(&self, member: usize, written: &[Written]) -> Result<(), String> {
+    pub async fn holds(&self, member: usize, written: &[WritePosition]) -> Result<(), String> {
         let wanted: BTreeSet<(u64, u64)> = written.iter().map(|entry| (entry.index, entry.term)).collect();
         let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else {
             return Ok(());

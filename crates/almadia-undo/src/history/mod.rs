@@ -107,7 +107,7 @@ pub(crate) async fn run(
         query: &query,
         output,
         count: 0,
-        notices: Notices::default(),
+        notices: NoticePrinter::default(),
     };
     match source.changes(&query, &mut |item| printer.visit(item)).await {
         Err(error)
@@ -159,11 +159,11 @@ pub(crate) fn includes_time(query: &Query, time_ms: u64) -> bool {
 
 /// Prints the notices of a source, but not the same one twice in a row.
 #[derive(Default)]
-pub(crate) struct Notices {
+pub(crate) struct NoticePrinter {
     last: String,
 }
 
-impl Notices {
+impl NoticePrinter {
     pub(crate) fn tell(&mut self, notice: &str) {
         if notice != self.last {
             tell_line(&format!("almadia: {notice}"));
@@ -179,7 +179,7 @@ struct Printer<'a> {
     output: Output,
     /// Changes printed so far.
     count: u64,
-    notices: Notices,
+    notices: NoticePrinter,
 }
 
 impl Printer<'_> {

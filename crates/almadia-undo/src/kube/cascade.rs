@@ -38,13 +38,13 @@ pub(super) enum Content {
 pub(super) struct DeletionTracker {
     /// The deletions, in revision order.
     pub deletions: Vec<Deletion>,
-    objects: HashMap<u64, Tracked>,
+    objects: HashMap<u64, TrackedObject>,
     /// The indexes of the deletions that were the first change of their object.
     unseen: HashMap<u64, usize>,
 }
 
 #[derive(Clone, Copy)]
-enum Tracked {
+enum TrackedObject {
     Present(Content),
     /// The index of the deletion.
     Deleted(usize),
@@ -56,10 +56,10 @@ impl DeletionTracker {
         let tracked = self
             .objects
             .entry(hash)
-            .or_insert(Tracked::Present(Content::Unseen));
+            .or_insert(TrackedObject::Present(Content::Unseen));
         let before = match *tracked {
-            Tracked::Present(content) => content,
-            Tracked::Deleted(index) => self.deletions[index].content,
+            TrackedObject::Present(content) => content,
+            TrackedObject::Deleted(index) => self.deletions[index].content,
         };
         let content = if is_removal {
             before
@@ -67,7 +67,7 @@ impl DeletionTracker {
             Content::of(&pair.value)
         };
         let is_deleted = is_removal || content.ownership().is_terminating;
-        if let Tracked::Deleted(index) = *tracked {
+        if let TrackedObject::Deleted(index) = *tracked {
             let deletion = &mut self.deletions[index];
             if is_deleted && !deletion.is_removed {
                 (deletion.is_removed, deletion.content) = (is_removal, content);
@@ -76,10 +76,10 @@ impl DeletionTracker {
             deletion.reverted_at = Some(pair.mod_revision);
         }
         if !is_deleted {
-            *tracked = Tracked::Present(content);
+            *tracked = TrackedObject::Present(content);
             return;
         }
-        *tracked = Tracked::Deleted(self.deletions.len());
+        *tracked = TrackedObject::Deleted(self.deletions.len());
         if before == Content::Unseen && pair.version != 1 {
             self.unseen.insert(hash, self.deletions.len());
         }

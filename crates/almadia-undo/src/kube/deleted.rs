@@ -18,7 +18,7 @@ use super::object::{PrefixArguments, namespace};
 use super::window::WindowArguments;
 use crate::history::diff::printable;
 use crate::history::render::row;
-use crate::history::{Notices, includes_time};
+use crate::history::{NoticePrinter, includes_time};
 use crate::source::{Item, Query, Source};
 
 /// After this many deletions, the command prints them and fails with the time from which to continue.
@@ -119,7 +119,7 @@ impl Listing<'_> {
         query: &Query,
         segments: &mut Vec<Segment>,
     ) -> Result<(), CommandError> {
-        let (mut notices, mut earlier_count) = (Notices::default(), 0);
+        let (mut notices, mut earlier_count) = (NoticePrinter::default(), 0);
         let mut visit = |item: Item<'_>| {
             let segment = segments.last_mut().expect("the first segment exists");
             let count = earlier_count + segment.tracker.deletions.len();

@@ -14,7 +14,7 @@ use super::window::WindowArguments;
 use crate::history::diff::printable;
 use crate::history::object::{ObjectDiff, ViewArguments};
 use crate::history::render::{author_text, change_json, indented, row};
-use crate::history::{Notices, includes_time};
+use crate::history::{NoticePrinter, includes_time};
 use crate::source::Item;
 
 #[derive(Debug, clap::Args)]
@@ -37,7 +37,7 @@ pub(super) async fn run(
     let mut query = arguments.window.query(&source, range.clone()).await?;
     query.previous = true;
     let mut heading = Some(row("REVISION", "TIME", "FIELD MANAGER", "CHANGE"));
-    let (mut notices, mut hidden_count) = (Notices::default(), 0_u64);
+    let (mut notices, mut hidden_count) = (NoticePrinter::default(), 0_u64);
     let mut visit = |item: Item<'_>| {
         match item {
             Item::Notice(notice) => notices.tell(notice),

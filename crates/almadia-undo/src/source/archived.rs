@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use almadia_archive::archive::{self, Archive, Scope, Timeline, Walked, Window, is_placeholder};
+use almadia_archive::archive::{self, Archive, Scope, Timeline, WalkItem, Window, is_placeholder};
 use almadia_archive::key_range::overlaps;
 use almadia_archive::point::{Target, now_ms};
 use almadia_client::error::CommandError;
@@ -146,8 +146,8 @@ impl ArchivedHistory {
         let mut span: Option<Span> = None;
         while let Some(walked) = walk.next().await? {
             let flow = match (walked, &mut span) {
-                (Walked::Branch(notice) | Walked::Missing(notice), _) => visit(Item::Notice(&notice))?,
-                (Walked::Start(start), span) => {
+                (WalkItem::Branch(notice) | WalkItem::Missing(notice), _) => visit(Item::Notice(&notice))?,
+                (WalkItem::Start(start), span) => {
                     notify(
                         visit,
                         span.replace(Span::at(start)).iter().flat_map(Span::notices),
@@ -155,12 +155,12 @@ impl ArchivedHistory {
                     notify(visit, self.exclusion_notice(start.timeline, query).await?)?;
                     visit(Item::Timeline(start.timeline.number))?
                 }
-                (Walked::Item(archive::Item::Event(event)), Some(span)) if is_placeholder(&event) => {
+                (WalkItem::Item(archive::Item::Event(event)), Some(span)) if is_placeholder(&event) => {
                     span.dropped_events += 1;
                     ControlFlow::Continue(())
                 }
-                (Walked::Item(archive::Item::Event(event)), _) => visit(Item::Event(&event))?,
-                (Walked::Item(archive::Item::Revision(mut revision)), span) => {
+                (WalkItem::Item(archive::Item::Event(event)), _) => visit(Item::Event(&event))?,
+                (WalkItem::Item(archive::Item::Revision(mut revision)), span) => {
                     if let Some(span) = span.as_mut().filter(|_| query.previous) {
                         span.add_previous(&mut revision, &self.archive, &wanted).await?;
                     }

@@ -8,7 +8,7 @@ use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::etcdctl::Kind;
 use almadia_client::foreground::Foreground;
-use almadia_client::global::{Global, Output};
+use almadia_client::global::{GlobalOptions, Output};
 use almadia_client::login::{Login, LoginSource};
 
 use crate::history::{self, HistoryArguments};
@@ -18,7 +18,7 @@ use crate::undo::{self, UndoArguments};
 /// Runs `almadia history` as the user that `login` returns.
 pub fn run_history(
     arguments: &HistoryArguments,
-    global: &Global,
+    global: &GlobalOptions,
     login: impl FnOnce() -> Result<Option<Login>, CommandError>,
 ) -> ExitCode {
     run(Command::History(arguments), global, Box::new(login))
@@ -27,7 +27,7 @@ pub fn run_history(
 /// Runs `almadia undo` as the user that `login` returns.
 pub fn run_undo(
     arguments: &UndoArguments,
-    global: &Global,
+    global: &GlobalOptions,
     login: impl FnOnce() -> Result<Option<Login>, CommandError>,
 ) -> ExitCode {
     run(Command::Undo(arguments), global, Box::new(login))
@@ -36,7 +36,7 @@ pub fn run_undo(
 /// Runs `almadia kube` as the user that `login` returns.
 pub fn run_kube(
     arguments: &KubeArguments,
-    global: &Global,
+    global: &GlobalOptions,
     login: impl FnOnce() -> Result<Option<Login>, CommandError>,
 ) -> ExitCode {
     run(Command::Kube(arguments), global, Box::new(login))
@@ -48,7 +48,7 @@ enum Command<'a> {
     Kube(&'a KubeArguments),
 }
 
-fn run(command: Command<'_>, global: &Global, login: LoginSource<'_>) -> ExitCode {
+fn run(command: Command<'_>, global: &GlobalOptions, login: LoginSource<'_>) -> ExitCode {
     let command = async {
         // etcdctl has no such commands, so its `--write-out json` means Almadia's JSON.
         let output = match global.print_as()? {

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use almadia_archive::point::{Target, format_point, format_time};
-use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, Repeat, request};
+use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, RetryPolicy, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::refused;
 use almadia_proto::almadia_v1::history_client::HistoryClient;
@@ -19,7 +19,7 @@ async fn look_up(cluster: &Cluster, target: Target) -> Result<RevisionAtResponse
         Target::Age(age_ms) => (0, age_ms),
         Target::Revision(_) => (0, 0),
     };
-    let response = cluster.call(Repeat::Freely, |connection| async move {
+    let response = cluster.call(RetryPolicy::Freely, |connection| async move {
         let message = message!(pb::RevisionAtRequest { time_ms, age_ms });
         HistoryClient::new(connection).revision_at(request(message)).await
     });
@@ -155,7 +155,7 @@ pub(super) async fn changes(
         previous: query.previous,
         events: query.events,
     });
-    let opened = cluster.call(Repeat::Freely, |connection| {
+    let opened = cluster.call(RetryPolicy::Freely, |connection| {
         let mut client = HistoryClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let message = request(message.clone());
         async move { client.changes(message).await }

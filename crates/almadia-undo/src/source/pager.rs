@@ -1,6 +1,6 @@
 //! Reads a key range from the cluster in pages of bounded size.
 
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 use almadia_proto::etcdserverpb::RangeRequest;
@@ -46,7 +46,9 @@ impl<'a> Pager<'a> {
         let Some(request) = &mut self.request else {
             return Ok(None);
         };
-        let asked = self.cluster.ask(Repeat::Freely, request.clone(), KvClient::range);
+        let asked = self
+            .cluster
+            .ask(RetryPolicy::Freely, request.clone(), KvClient::range);
         let response = asked.await?.into_inner();
         match response.kvs.last().filter(|_| response.more) {
             Some(last) => {

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use almadia_proto::etcdserverpb::kv_client::KvClient;
@@ -197,7 +197,10 @@ async fn read(
 async fn send(cluster: &Cluster, request: TxnRequest) -> Result<TxnResponse, CommandError> {
     let deadline = Instant::now() + RATE_LIMIT_WAIT_MAX;
     loop {
-        match cluster.ask(Repeat::Freely, request.clone(), KvClient::txn).await {
+        match cluster
+            .ask(RetryPolicy::Freely, request.clone(), KvClient::txn)
+            .await
+        {
             Err(error) if is_rejected(&error, "rate limit exceeded") && Instant::now() < deadline => {
                 tokio::time::sleep(RATE_LIMIT_PAUSE).await;
             }

@@ -18,7 +18,7 @@ mod step;
 
 use almadia_archive::key_range::{is_within, overlaps};
 use almadia_archive::point::{Target, format_point, format_time, now_ms};
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::global::Output;
 use almadia_client::key_range::KeyRange;
@@ -33,7 +33,7 @@ pub(crate) use arguments::KubeUndoArguments;
 pub use arguments::UndoArguments;
 use keys::KeyPlan;
 use kubernetes::moment::Search;
-use kubernetes::{Goal, ObjectPlan};
+use kubernetes::{ObjectPlan, UndoTarget};
 use plan::{Comparison, Differences};
 use report::Reporter;
 pub(crate) use report::shell_word;
@@ -111,7 +111,7 @@ async fn current_header(cluster: &Cluster, range: &KeyRange) -> Result<ResponseH
         count_only: true,
         ..RangeRequest::default()
     };
-    let response = cluster.ask(Repeat::Freely, request, KvClient::range).await?;
+    let response = cluster.ask(RetryPolicy::Freely, request, KvClient::range).await?;
     response
         .into_inner()
         .header
@@ -280,7 +280,7 @@ impl Undo<'_> {
             plan_revision: plan.plan_revision,
         };
         let (keys, goal) = match &request.subject {
-            Subject::Object(named) => (None, Some(Goal::Named(named.clone()))),
+            Subject::Object(named) => (None, Some(UndoTarget::Named(named.clone()))),
             Subject::Keys(range) => {
                 let mut state = StateBuilder::new();
                 source
@@ -304,7 +304,7 @@ impl Undo<'_> {
                 }
                 (
                     Some(KeyPlan { comparison, steps }),
-                    (!objects.is_empty()).then_some(Goal::Keys(objects)),
+                    (!objects.is_empty()).then_some(UndoTarget::Keys(objects)),
                 )
             }
         };

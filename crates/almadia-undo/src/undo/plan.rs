@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use almadia_client::cluster::{Cluster, Repeat};
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 use almadia_kube::Layout;
@@ -114,7 +114,7 @@ async fn is_gone(cluster: &Cluster, id: i64, cache: &mut HashMap<i64, bool>) -> 
     }
     let request = LeaseTimeToLiveRequest { id, keys: false };
     let response = cluster
-        .ask(Repeat::Freely, request, LeaseClient::lease_time_to_live)
+        .ask(RetryPolicy::Freely, request, LeaseClient::lease_time_to_live)
         .await?;
     if cache.len() >= CACHED_LEASES_MAX {
         cache.clear();

@@ -235,7 +235,7 @@ fn writer_thread_works_on_real_files() {
     let (tell, completed) = std::sync::mpsc::channel();
     for index in 1..=200 {
         let tell = tell.clone();
-        let done: Done = Box::new(move |result| tell.send((index, result.is_ok())).unwrap());
+        let done: CompletionCallback = Box::new(move |result| tell.send((index, result.is_ok())).unwrap());
         wal.append(vec![entry(index, 1, 500)], done);
         if index % 2 == 0 {
             assert_eq!(completed.recv().unwrap(), (index - 1, true));

@@ -10,7 +10,7 @@ use crate::*;
 const SECTOR_BYTES: usize = 512;
 
 /// A log with one complete group and a partially written second one.
-struct Unfinished {
+struct TornLog {
     disk: MemDisk,
     name: String,
     offset: usize,
@@ -18,7 +18,7 @@ struct Unfinished {
     salt: u64,
 }
 
-impl Unfinished {
+impl TornLog {
     fn new(entries: &[Entry]) -> Self {
         let disk = MemDisk::new();
         let mut log = open(&disk).unwrap();
@@ -81,7 +81,7 @@ proptest! {
         sectors in prop::collection::vec(any_sector(), 1..24),
     ) {
         let entries: Vec<_> = lens.iter().zip(4..).map(|(len, index)| entry(index, 2, *len)).collect();
-        let unfinished = Unfinished::new(&entries);
+        let unfinished = TornLog::new(&entries);
         let mut old = FrameBuilder::new();
         lens.iter().zip(90..).for_each(|(len, index)| old.entry(&entry(index, 1, *len)));
         old.seal(77, unfinished.offset as u64);
@@ -111,8 +111,8 @@ proptest! {
 /// 130,000 single-block groups, so the test constructs the case. The entry's own checksum matches too.
 #[test]
 fn repair_requires_both_checksums() {
-    let unfinished = Unfinished::new(&[entry(4, 2, 3000)]);
-    let Unfinished {
+    let unfinished = TornLog::new(&[entry(4, 2, 3000)]);
+    let TornLog {
         frame, salt, offset, ..
     } = &unfinished;
     let mut torn = frame.clone();
@@ -135,7 +135,7 @@ fn repair_requires_both_checksums() {
 #[test]
 fn repairs_flipped_bit_in_multi_block_group() {
     let entries: Vec<_> = (4..9).map(|index| entry(index, 2, 2400)).collect();
-    let unfinished = Unfinished::new(&entries);
+    let unfinished = TornLog::new(&entries);
     assert_eq!(unfinished.frame.len(), 3 * 4096);
     let header = 0..40 * 8;
     for bit in header.chain((40 * 8..unfinished.frame.len() * 8).step_by(97)) {
@@ -156,7 +156,7 @@ fn repairs_flipped_bit_in_multi_block_group() {
 /// salts differ only in that bit.
 #[test]
 fn frame_with_old_salt_is_never_repaired() {
-    let unfinished = Unfinished::new(&[entry(4, 2, 30)]);
+    let unfinished = TornLog::new(&[entry(4, 2, 30)]);
     for bit in 0..64 {
         let mut old = FrameBuilder::new();
         old.entry(&entry(4, 1, 30));

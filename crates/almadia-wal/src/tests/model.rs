@@ -38,14 +38,14 @@ enum Change {
 
 /// The reference model of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Twin {
+pub(super) struct LogModel {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
     entries: BTreeMap<u64, Entry>,
 }
 
-impl Twin {
+impl LogModel {
     fn last_index(&self) -> u64 {
         self.last.map_or(0, |last| last.index.get())
     }
@@ -91,7 +91,7 @@ impl Twin {
 /// An initial state, the changes made since, and how many of them were acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
-    start: Twin,
+    start: LogModel,
     changes: Vec<Change>,
     pub acknowledged: usize,
 }
@@ -101,14 +101,14 @@ impl History {
         self.changes.len()
     }
 
-    fn now(&self) -> Twin {
+    fn now(&self) -> LogModel {
         let mut twin = self.start.clone();
         self.changes.iter().for_each(|change| twin.apply(change));
         twin
     }
 
     /// Finds the prefix that matches the log, with between `acknowledged` and `asked` changes.
-    pub fn expect_prefix(&self, log: &Log, acknowledged: usize, asked: usize) -> Twin {
+    pub fn expect_prefix(&self, log: &Log, acknowledged: usize, asked: usize) -> LogModel {
         let entries = log.read_all();
         let mut twin = self.start.clone();
         for position in 0..=asked {

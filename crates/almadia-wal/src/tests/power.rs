@@ -9,7 +9,7 @@ use super::model::*;
 use super::support::*;
 
 /// The acknowledged and the requested state after this many syncs.
-struct Moment {
+struct SyncPoint {
     syncs: usize,
     acknowledged: usize,
     asked: usize,
@@ -19,7 +19,7 @@ fn check_every_moment(ops: &[Op], seed: u64) {
     let disk = MemDisk::new();
     disk.start_recording();
     let mut pair = Pair::new(disk.clone());
-    let mut moments = vec![Moment {
+    let mut moments = vec![SyncPoint {
         syncs: 0,
         acknowledged: 0,
         asked: 0,
@@ -27,7 +27,7 @@ fn check_every_moment(ops: &[Op], seed: u64) {
     for op in ops {
         pair.apply(op).unwrap();
         let (acknowledged, asked) = (pair.history.acknowledged, pair.history.len());
-        moments.push(Moment {
+        moments.push(SyncPoint {
             syncs: disk.recorded_syncs(),
             acknowledged,
             asked,

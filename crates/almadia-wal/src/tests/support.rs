@@ -13,7 +13,7 @@ use crate::*;
 pub(super) struct Log {
     pub wal: Wal,
     pub writer: Writer,
-    pub recovered: Recovered,
+    pub recovered: RecoveredLog,
     /// The completed calls, in order: their label, and whether they succeeded.
     pub completed: Arc<Mutex<Vec<(u64, bool)>>>,
     pub fatal: Arc<AtomicU64>,
@@ -55,7 +55,7 @@ pub(super) fn open_with(disk: &MemDisk, mut options: Options) -> Result<Log, Wal
 }
 
 impl Log {
-    pub fn done(&self, label: u64) -> Done {
+    pub fn done(&self, label: u64) -> CompletionCallback {
         let completed = Arc::clone(&self.completed);
         Box::new(move |result| completed.lock().unwrap().push((label, result.is_ok())))
     }

@@ -5,7 +5,7 @@
 use super::auth_token::AuthToken;
 use super::distributed_tracing::TracingConfig;
 use super::log::{LogFormat, LogOutput};
-use super::table::{self, Treatment};
+use super::table::{self, SettingSupport};
 use super::values::{Values, asks_for_nothing};
 use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, read_replica, tls};
 use almadia_client::read;
@@ -466,7 +466,7 @@ fn limits(values: &Values, defaults: Limits) -> Result<Limits, ConfigError> {
 /// Rejects unsupported settings that must not be ignored.
 fn refuse(values: &Values) -> Result<(), ConfigError> {
     for (setting, text) in values.iter() {
-        if let Treatment::Refused(reason) = setting.treatment
+        if let SettingSupport::Refused(reason) = setting.treatment
             && !asks_for_nothing(setting, text)
         {
             return Err(values.complain(setting.name, reason));
@@ -488,8 +488,8 @@ fn ignored(values: &Values) -> Option<String> {
                 .is_some_and(|text| !asks_for_nothing(setting, text))
         })
         .filter_map(|setting| match setting.treatment {
-            Treatment::Ignored(reason) => Some(format!("--{} ({reason})", setting.name)),
-            Treatment::Used | Treatment::Refused(_) => None,
+            SettingSupport::Ignored(reason) => Some(format!("--{} ({reason})", setting.name)),
+            SettingSupport::Used | SettingSupport::Refused(_) => None,
         })
         .collect();
     (!ignored.is_empty()).then(|| {

@@ -2,10 +2,10 @@
 
 use super::ConfigError;
 use almadia_client::snapshot::unpack_progress;
-use almadia_data_dir::rng::Chance;
+use almadia_data_dir::rng::OsRng;
 use almadia_identity::IDENT_FILE;
 use almadia_server::config::ServerConfig;
-use almadia_snapshot::etcd_directory::{self, ImportError, Imported};
+use almadia_snapshot::etcd_directory::{self, ImportError, ImportSummary};
 use std::path::{Path, PathBuf};
 use std::thread;
 use tracing::{info, warn};
@@ -69,9 +69,9 @@ pub(super) fn import_from_etcd(config: &ServerConfig, wal_dir: Option<&Path>) ->
     Ok(())
 }
 
-fn import(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<Imported, ImportError> {
+fn import(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<ImportSummary, ImportError> {
     let root = &config.data_dir;
-    let mut chance = Chance::open().map_err(|error| ImportError::new(root, error))?;
+    let mut chance = OsRng::open().map_err(|error| ImportError::new(root, error))?;
     let random = move || chance.draw();
     etcd_directory::import(root, wal_dir, config.group, random, unpack_progress(), |write| {
         almadia_data_dir::import(root, write)

@@ -2,7 +2,7 @@
 //!
 //! The API layer authorizes the requests.
 
-use almadia_etcd::{CutOff, FaultSwitch};
+use almadia_etcd::{FaultSwitch, IsolatedPeers};
 use almadia_member::Member;
 use almadia_member::event_log::Isolation;
 use almadia_server::peers::{LocalPeer, PeerIsolation};
@@ -32,14 +32,14 @@ impl Switch {
 }
 
 impl FaultSwitch for Switch {
-    fn cut(&self, from: CutOff, heal_after: Option<Duration>) {
+    fn cut(&self, from: IsolatedPeers, heal_after: Option<Duration>) {
         let now = {
             let mut switched = self.switched.lock().expect("nothing panics while it is held");
             *switched += 1;
             self.who.cut_off(match from {
-                CutOff::Nobody => PeerIsolation::None,
-                CutOff::Some(peers) => PeerIsolation::Peers(peers),
-                CutOff::All => PeerIsolation::All,
+                IsolatedPeers::Nobody => PeerIsolation::None,
+                IsolatedPeers::Some(peers) => PeerIsolation::Peers(peers),
+                IsolatedPeers::All => PeerIsolation::All,
             });
             *switched
         };
@@ -54,11 +54,11 @@ impl FaultSwitch for Switch {
         });
     }
 
-    fn cut_off(&self) -> CutOff {
+    fn cut_off(&self) -> IsolatedPeers {
         match self.who.cut() {
-            PeerIsolation::None => CutOff::Nobody,
-            PeerIsolation::Peers(peers) => CutOff::Some(peers),
-            PeerIsolation::All => CutOff::All,
+            PeerIsolation::None => IsolatedPeers::Nobody,
+            PeerIsolation::Peers(peers) => IsolatedPeers::Some(peers),
+            PeerIsolation::All => IsolatedPeers::All,
         }
     }
 
@@ -105,12 +105,12 @@ mod tests {
     async fn timed_isolation_expires_without_ending_later_one() {
         let switch = switch();
         let second = Duration::from_secs(1);
-        switch.cut(CutOff::All, Some(second));
-        assert_eq!(switch.cut_off(), CutOff::All);
+        switch.cut(IsolatedPeers::All, Some(second));
+        assert_eq!(switch.cut_off(), IsolatedPeers::All);
         tokio::time::sleep(second * 2).await;
-        assert_eq!(switch.cut_off(), CutOff::Nobody);
-        switch.cut(CutOff::All, Some(second));
-        let later = CutOff::Some([MemberId(2)].into());
+        assert_eq!(switch.cut_off(), IsolatedPeers::Nobody);
+        switch.cut(IsolatedPeers::All, Some(second));
+        let later = IsolatedPeers::Some([MemberId(2)].into());
         switch.cut(later.clone(), None);
         tokio::time::sleep(second * 2).await;
         assert_eq!(switch.cut_off(), later);

@@ -2,7 +2,7 @@
 //!
 //! It also accepts etcd's flags with one dash. It checks names of flags, never values.
 
-use super::table::{self, Treatment, Value};
+use super::table::{self, SettingSupport, Value};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
@@ -102,7 +102,7 @@ fn argument(setting: &'static table::Setting) -> clap::Arg {
             .require_equals(true)
             .default_missing_value("true"),
     };
-    if setting.treatment != Treatment::Used {
+    if setting.treatment != SettingSupport::Used {
         return argument.hide(true);
     }
     let default = match setting.default {
@@ -188,15 +188,16 @@ fn known_flag(argument: &str) -> Option<(&'static table::Setting, Option<&str>)>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use almadia_client::{global::Global, login::LoginArguments};
+    use almadia_client::{global::GlobalOptions, login::LoginArguments};
     use clap::{Args, FromArgMatches};
 
     /// Ignoring them could start the server without the TLS or authentication that the operator intended.
     #[test]
     fn client_flags_are_rejected_with_server_equivalent() {
         let server = Flags::augment_args(clap::Command::new("server"));
-        let command = LoginArguments::augment_args(Global::augment_args(clap::Command::new("almadia")))
-            .subcommand(server);
+        let command =
+            LoginArguments::augment_args(GlobalOptions::augment_args(clap::Command::new("almadia")))
+                .subcommand(server);
         for (id, name, instead) in OF_CLIENTS {
             assert!(
                 command.get_arguments().any(|argument| argument.get_id() == id),

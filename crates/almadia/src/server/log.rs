@@ -9,7 +9,7 @@ mod shutdown_filter;
 
 use super::values::Values;
 use super::{ConfigError, Settings, called_as_etcd};
-use outlet::{LogFile, Outlet};
+use outlet::{LogFile, LogWriter};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -91,21 +91,21 @@ impl LogOutput {
 pub(super) static SHUTDOWN_FILTER: shutdown_filter::ShutdownFilter = shutdown_filter::ShutdownFilter::new();
 
 /// The outputs of this process, once it logs.
-static OUTLETS: OnceLock<Outlets> = OnceLock::new();
+static OUTLETS: OnceLock<LogWriters> = OnceLock::new();
 
-struct Outlets {
-    output: Outlet,
-    error: Outlet,
+struct LogWriters {
+    output: LogWriter,
+    error: LogWriter,
     /// The outputs for log messages; these may include the two above.
-    log: Vec<Outlet>,
+    log: Vec<LogWriter>,
 }
 
-impl Outlets {
+impl LogWriters {
     fn open(outputs: &[LogOutput]) -> Result<Self, ConfigError> {
         let standard = |name: &str, stream: &dyn AsStream| {
             let outlet = stream
                 .copy()
-                .and_then(|file| Outlet::start(name.to_owned(), file));
+                .and_then(|file| LogWriter::start(name.to_owned(), file));
             outlet.map_err(|error| ConfigError::new(format!("cannot log to {name}: {error}")))
         };
         let output = standard("standard output", &io::stdout())?;
@@ -121,7 +121,7 @@ impl Outlets {
                 LogOutput::Error => error.clone(),
                 LogOutput::File(path) => {
                     let file = LogFile::open(Path::new(path));
-                    let outlet = file.and_then(|file| Outlet::start(path.clone(), file));
+                    let outlet = file.and_then(|file| LogWriter::start(path.clone(), file));
                     outlet.map_err(|error| {
                         ConfigError::new(format!("--log-outputs: cannot open {path}: {error}"))
                     })?
@@ -148,7 +148,7 @@ impl<T: AsFd> AsStream for T {
 /// # Errors
 /// A file cannot be opened.
 pub fn start(settings: &Settings) -> Result<(), ConfigError> {
-    let opened = Outlets::open(&settings.log_outputs)?;
+    let opened = LogWriters::open(&settings.log_outputs)?;
     let outlets = OUTLETS.get_or_init(|| opened);
     // openraft logs every tick at INFO and every missed heartbeat at WARN; we log the important events ourselves. After its core
     // has ended it also logs an error for each caller: that happens at every stop.
@@ -164,7 +164,7 @@ pub fn start(settings: &Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn install(format: LogFormat, filter: Targets, is_terminal: bool, outlets: &'static [Outlet]) {
+fn install(format: LogFormat, filter: Targets, is_terminal: bool, outlets: &'static [LogWriter]) {
     let builder = tracing_subscriber::fmt()
         .with_writer(Messages(outlets))
         // Otherwise it would write to standard error, and panic when that fails.
@@ -222,7 +222,7 @@ pub fn lost() -> u64 {
     let Some(outlets) = OUTLETS.get() else {
         return 0;
     };
-    outlets.log.iter().map(Outlet::lost).sum()
+    outlets.log.iter().map(LogWriter::lost).sum()
 }
 
 /// Logs a panic like other important events: the standard library would block on an output that is not read.
@@ -240,11 +240,11 @@ fn tell_of_panic(panic: &PanicHookInfo<'_>) {
 }
 
 /// Writes each message to all outputs.
-struct Messages(&'static [Outlet]);
+struct Messages(&'static [LogWriter]);
 
 /// One message that is being formatted.
 struct Message {
-    outlets: &'static [Outlet],
+    outlets: &'static [LogWriter],
     is_error: bool,
 }
 
@@ -271,7 +271,7 @@ impl Write for Message {
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
         self.outlets.iter().for_each(|outlet| outlet.put(message));
         if self.is_error {
-            self.outlets.iter().for_each(Outlet::settle);
+            self.outlets.iter().for_each(LogWriter::settle);
         }
         Ok(message.len())
     }

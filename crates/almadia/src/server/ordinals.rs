@@ -5,7 +5,7 @@
 use super::values::Values;
 use super::{ConfigError, read_replica};
 use almadia_member::bootstrap::InitialPeer;
-use almadia_member::naming::{MEMBERS_MAX, Naming, before_ordinal, set_of_replica};
+use almadia_member::naming::{MEMBERS_MAX, MemberNamePattern, before_ordinal, set_of_replica};
 use almadia_net::tls::TlsSettings;
 use almadia_net::url::{ClientUrl, Url};
 use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};
@@ -18,7 +18,7 @@ const OF_A_SET: [&str; 3] = ["cluster-size", "peer-port", "target-size"];
 
 /// The settings of a member of a self-managed cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Set {
+pub struct SelfManagedSettings {
     /// The member's name.
     pub name: String,
     /// The peer pattern and the cluster size.
@@ -41,7 +41,7 @@ pub struct Listen {
     pub client: Vec<String>,
 }
 
-impl Set {
+impl SelfManagedSettings {
     /// Returns the members that this one contacts at its first start, and itself.
     pub(super) fn initial_cluster(&self) -> Vec<InitialPeer> {
         let Some(replica) = &self.replica else {
@@ -73,7 +73,7 @@ impl Set {
 ///
 /// # Errors
 /// Describes the first invalid setting in one line.
-pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigError> {
+pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<SelfManagedSettings>, ConfigError> {
     let Some((setting, pattern)) = pattern(values, tls)? else {
         let stray = OF_A_SET.into_iter().find(|name| values.written(name).is_some());
         return match stray {
@@ -88,8 +88,9 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
     let name = own_name(values)?;
     let replica = read_replica::own_peer(values, &name)?;
     let named = match replica {
-        Some(_) => Naming::for_replica(&name, &pattern),
-        None => Naming::new(&name, &pattern).and_then(|naming| naming.own(&name).map(|own| (naming, own))),
+        Some(_) => MemberNamePattern::for_replica(&name, &pattern),
+        None => MemberNamePattern::new(&name, &pattern)
+            .and_then(|naming| naming.own(&name).map(|own| (naming, own))),
     };
     let (naming, own) = named.map_err(|error| ConfigError::new(format!("--{setting}: {error}")))?;
     let size = size(values)?;
@@ -102,7 +103,7 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<Set>, ConfigErr
     };
     let own_url = Url::parse(&own_peer.peer_urls[0]);
     let own_url = own_url.map_err(|error| values.complain(setting, error))?;
-    Ok(Some(Set {
+    Ok(Some(SelfManagedSettings {
         name,
         ordinals: Ordinals {
             naming,

@@ -1,6 +1,6 @@
 //! Generates the flag reference, and checks it against `docs/reference/flags.md` and the real defaults.
 
-use super::table::{self, RENAMED, SECTIONS, Setting, Treatment, Value};
+use super::table::{self, RENAMED, SECTIONS, Setting, SettingSupport, Value};
 use super::tests::load;
 use crate::reference_page::{check, item, paragraph};
 
@@ -34,7 +34,7 @@ fn supported(setting: &Setting) -> String {
 }
 
 /// Lists the flags with one kind of treatment. Flags with the same reason share an item.
-fn unsupported(reason_of: fn(Treatment) -> Option<&'static str>) -> String {
+fn unsupported(reason_of: fn(SettingSupport) -> Option<&'static str>) -> String {
     let mut groups: Vec<(&str, Vec<String>)> = Vec::new();
     for setting in table::settings() {
         let Some(reason) = reason_of(setting.treatment) else {
@@ -65,13 +65,13 @@ fn flag_reference_is_current() {
          no effect. At startup, the member logs one warning that lists those that are set.",
     );
     page += &unsupported(|treatment| match treatment {
-        Treatment::Ignored(reason) => Some(reason),
+        SettingSupport::Ignored(reason) => Some(reason),
         _ => None,
     });
     page += "## Rejected etcd flags\n\n";
     page += &paragraph("The member does not start if one of these flags has a value, and exits with code 2.");
     page += &unsupported(|treatment| match treatment {
-        Treatment::Refused(reason) => Some(reason),
+        SettingSupport::Refused(reason) => Some(reason),
         _ => None,
     });
     check("flags.md", "Server flags", &page);

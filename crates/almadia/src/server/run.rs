@@ -13,11 +13,11 @@ use super::{Flags, Settings};
 use almadia_etcd::proto::almadia_v1::Quota;
 use almadia_etcd::quota_preset;
 use almadia_etcd::spans::Tracer;
-use almadia_etcd::{CertificateName, Connection, Limits, ReadError, Served};
+use almadia_etcd::{CertificateName, Connection, Limits, ReadError, ServedProtocols};
 use almadia_member::Member;
-use almadia_server::clients::{ClientListener, Entrance};
+use almadia_server::clients::{ClientListener, ListenerKind};
 use almadia_server::config::CheckedConfig;
-use almadia_server::{Started, Starting};
+use almadia_server::{MemberHandles, StartupHandles};
 use std::convert::Infallible;
 use std::error::Error;
 use std::pin::Pin;
@@ -92,14 +92,14 @@ fn complain(error: &dyn Error, code: ExitCode) -> ExitCode {
 
 /// Serves clients from the beginning of startup until shutdown.
 async fn serve(
-    starting: Starting,
+    starting: StartupHandles,
     edge: almadia_etcd::Config,
     fault_injection: bool,
     root: Option<RootSetting>,
     initial_quotas: Option<Vec<Quota>>,
     tracer: Option<Arc<dyn Tracer>>,
 ) {
-    let Starting {
+    let StartupHandles {
         clients,
         state,
         started,
@@ -109,7 +109,7 @@ async fn serve(
     let (mut config, stopping) = (edge.clone(), stop.clone());
     let progress = state.clone();
     let member = async move {
-        let Ok(Started { member, who, metrics }) = started.await else {
+        let Ok(MemberHandles { member, who, metrics }) = started.await else {
             // The start has failed, and the process ends.
             return std::future::pending().await;
         };
@@ -162,22 +162,22 @@ async fn serve(
 }
 
 fn addresses(clients: &ClientListener) -> String {
-    clients.urls(Entrance::Clients).join(",")
+    clients.urls(ListenerKind::Clients).join(",")
 }
 
 /// Returns the services for a connection of this listener.
-fn served(clients: &ClientListener, entrance: Entrance) -> Served {
+fn served(clients: &ClientListener, entrance: ListenerKind) -> ServedProtocols {
     match entrance {
-        Entrance::Metrics => Served::Metrics,
-        Entrance::Http => Served::Http,
-        Entrance::Clients if clients.urls(Entrance::Http).is_empty() => Served::Everything,
-        Entrance::Clients => Served::Grpc,
+        ListenerKind::Metrics => ServedProtocols::Metrics,
+        ListenerKind::Http => ServedProtocols::Http,
+        ListenerKind::Clients if clients.urls(ListenerKind::Http).is_empty() => ServedProtocols::Everything,
+        ListenerKind::Clients => ServedProtocols::Grpc,
     }
 }
 
 /// Returns the other listeners, for the line that reports readiness.
 fn others(clients: &ClientListener) -> String {
-    let all = [("http", Entrance::Http), ("metrics", Entrance::Metrics)];
+    let all = [("http", ListenerKind::Http), ("metrics", ListenerKind::Metrics)];
     all.into_iter()
         .filter(|(_, entrance)| !clients.urls(*entrance).is_empty())
         .map(|(name, entrance)| format!(", {name} {}", clients.urls(entrance).join(",")))

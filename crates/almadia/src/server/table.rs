@@ -14,7 +14,7 @@ pub struct Setting {
     pub name: &'static str,
     /// A switch works without a value (`--pre-vote`, `--pre-vote=false`); for other settings the help shows this word.
     pub value: Value,
-    pub treatment: Treatment,
+    pub treatment: SettingSupport,
     pub prefix: Prefix,
     /// The help text; empty for settings that are accepted only for compatibility with etcd.
     pub help: &'static str,
@@ -52,7 +52,7 @@ pub enum Value {
 
 /// Almadia's support for a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Treatment {
+pub enum SettingSupport {
     /// It works as described.
     Used,
     /// Accepted without effect; a warning states this reason.
@@ -110,7 +110,7 @@ mod tests {
     fn only_supported_settings_have_help() {
         for setting in settings() {
             assert_eq!(
-                setting.treatment == Treatment::Used,
+                setting.treatment == SettingSupport::Used,
                 !setting.help.is_empty(),
                 "{}",
                 setting.name

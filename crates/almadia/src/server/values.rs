@@ -17,7 +17,7 @@ const FILE_TYPOS_MAX: usize = 2;
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum ValueSource {
     /// A flag on the command line.
     Flag,
     /// The setting's environment variable.
@@ -28,11 +28,11 @@ pub enum Place {
 
 /// An unparsed value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Given {
+pub struct RawValue {
     /// The text; a switch is `true` or `false`.
     pub text: String,
     /// The source of the value.
-    pub place: Place,
+    pub place: ValueSource,
 }
 
 /// Facts about this container's pod, from variables that the manifest fills through the downward API.
@@ -53,7 +53,7 @@ pub struct Values {
     pub pod: Pod,
     /// The address by which others can probably reach this machine, if it has one.
     pub host: Option<String>,
-    given: BTreeMap<&'static str, Given>,
+    given: BTreeMap<&'static str, RawValue>,
     /// Warnings for the operator about these settings.
     pub warnings: Vec<String>,
 }
@@ -155,7 +155,7 @@ impl Values {
             self.warnings
                 .push(format!("--{name} overrides the different value in {variable}"));
         }
-        self.put(name, text.to_owned(), Place::Flag);
+        self.put(name, text.to_owned(), ValueSource::Flag);
         self.check_switch(name)
     }
 
@@ -197,7 +197,7 @@ impl Values {
             }
             self.warnings.push(format!("{twice}; using the last one"));
         }
-        self.put(setting.name, text, Place::File(path.to_owned()));
+        self.put(setting.name, text, ValueSource::File(path.to_owned()));
         self.check_switch(setting.name)
     }
 
@@ -213,7 +213,7 @@ impl Values {
             match setting.filter(|_| !is_of_a_service(key, text)) {
                 // The current name wins over an earlier one.
                 Some(setting) if self.text(setting.name).is_some() && *key != setting.environment() => {}
-                Some(setting) => self.put(setting.name, text.clone(), Place::Environment),
+                Some(setting) => self.put(setting.name, text.clone(), ValueSource::Environment),
                 None if variables::is_expected(prefix, key, text) => {}
                 None => unknown.push((key.as_str(), text.as_str())),
             }
@@ -232,8 +232,8 @@ impl Values {
         }
     }
 
-    fn put(&mut self, name: &'static str, text: String, place: Place) {
-        self.given.insert(name, Given { text, place });
+    fn put(&mut self, name: &'static str, text: String, place: ValueSource) {
+        self.given.insert(name, RawValue { text, place });
     }
 
     /// Returns the text of a setting, if it was set.
@@ -245,7 +245,7 @@ impl Values {
     pub fn is_from_file(&self, name: &str) -> bool {
         self.given
             .get(name)
-            .is_some_and(|given| matches!(given.place, Place::File(_)))
+            .is_some_and(|given| matches!(given.place, ValueSource::File(_)))
     }
 
     /// Returns the setting and its value as the operator wrote them, for an error message.
@@ -254,12 +254,12 @@ impl Values {
             return format!("--{name}");
         };
         match &given.place {
-            Place::Flag => format!("--{name}={}", given.text),
-            Place::Environment => {
+            ValueSource::Flag => format!("--{name}={}", given.text),
+            ValueSource::Environment => {
                 let variable = table::find(name).map(Setting::environment).unwrap_or_default();
                 format!("{variable}={}", given.text)
             }
-            Place::File(path) => format!("{path}: {name}: {}", given.text),
+            ValueSource::File(path) => format!("{path}: {name}: {}", given.text),
         }
     }
 

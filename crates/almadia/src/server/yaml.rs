@@ -126,16 +126,16 @@ impl<'de> DeserializeSeed<'de> for &Shape {
         match self {
             Shape::Nothing => IgnoredAny::deserialize(deserializer).map(|_| Node::Nothing),
             Shape::Scalar => String::deserialize(deserializer).map(Node::Text),
-            Shape::List(shapes) => deserializer.deserialize_seq(Inside(shapes)),
-            Shape::Map(shapes) => deserializer.deserialize_map(Inside(shapes)),
+            Shape::List(shapes) => deserializer.deserialize_seq(CollectionVisitor(shapes)),
+            Shape::Map(shapes) => deserializer.deserialize_map(CollectionVisitor(shapes)),
         }
     }
 }
 
 /// Reads a sequence or a mapping with values of these kinds.
-struct Inside<'a>(&'a [Shape]);
+struct CollectionVisitor<'a>(&'a [Shape]);
 
-impl<'de> Visitor<'de> for Inside<'_> {
+impl<'de> Visitor<'de> for CollectionVisitor<'_> {
     type Value = Node;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -31,12 +31,12 @@ fn json(output: &Output) -> Value {
 }
 
 /// The new cluster: its members have no directories yet.
-struct Heirs {
+struct RestoredCluster {
     deployment: Deployment,
     list: String,
 }
 
-impl Heirs {
+impl RestoredCluster {
     fn planned() -> Self {
         let deployment = Deployment::planned_with(3, &["--initial-cluster-token", TOKEN]);
         let members = deployment.cluster.members();
@@ -98,7 +98,7 @@ async fn filled(old: &Deployment) -> Vec<KeyValue> {
 
 /// `snapshot status` prints what the member reported. If any byte is wrong or the end is missing, `status` and `restore` reject the
 /// file in one line, and `restore` leaves no files behind.
-fn is_checked(file: &Path, old: &Deployment, heirs: &Heirs, revision: i64) {
+fn is_checked(file: &Path, old: &Deployment, heirs: &RestoredCluster, revision: i64) {
     let path = file.to_str().unwrap();
     let told = json(&almadia(&["snapshot", "status", path, "-o", "json"]));
     let rev = revision.to_string();
@@ -196,14 +196,14 @@ async fn ids(of: &Deployment) -> Vec<u64> {
 }
 
 /// Saves the data of one member, writes another change, checks the file, and restores the directories of the new members from it.
-async fn made_heirs(old: &Deployment, revision: i64) -> Heirs {
+async fn made_heirs(old: &Deployment, revision: i64) -> RestoredCluster {
     let file: PathBuf = old.directory().join("backup.db");
     let words = ["snapshot", "save", file.to_str().unwrap(), "-o", "json"];
     let saved = json(&almadia_at(&old.urls[1..2], &words));
     let len = std::fs::metadata(&file).unwrap().len();
     assert_eq!(saved["bytes"].as_u64(), Some(len));
     old.client(2).await.put("k/00", "after the backup").await.unwrap();
-    let heirs = Heirs::planned();
+    let heirs = RestoredCluster::planned();
     is_checked(&file, old, &heirs, revision);
     for ordinal in 0..3 {
         let made = json(&heirs.restore(&file, ordinal));

@@ -3,7 +3,7 @@
 //! The program itself lists its commands, so that none is missing. `tests/cluster_processes/client` covers their texts for people and their failures.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, succeeded};
-use crate::membership::Growing;
+use crate::membership::GrowingCluster;
 use almadia::commands::ClientCommand;
 use clap::Subcommand;
 use rustix::process::{Pid, Signal, kill_process};
@@ -99,9 +99,9 @@ impl<'a> Shell<'a> {
     }
 
     /// Starts a command that runs until it is interrupted.
-    fn runs(&mut self, words: &[&str]) -> Running {
+    fn runs(&mut self, words: &[&str]) -> RunningCommand {
         let mut child = self.command(words).stdout(Stdio::piped()).spawn().unwrap();
-        Running {
+        RunningCommand {
             lines: BufReader::new(child.stdout.take().unwrap()),
             child,
         }
@@ -109,12 +109,12 @@ impl<'a> Shell<'a> {
 }
 
 /// A running command; killed when the test ends.
-struct Running {
+struct RunningCommand {
     child: Child,
     lines: BufReader<ChildStdout>,
 }
 
-impl Running {
+impl RunningCommand {
     fn line(&mut self) -> Value {
         let mut line = String::new();
         self.lines.read_line(&mut line).unwrap();
@@ -130,7 +130,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         // After a successful test it has ended already.
         let _ = self.child.kill();
@@ -337,7 +337,7 @@ fn until_told(shell: &mut Shell<'_>, words: &str) {
 }
 
 /// A learner is added, started, promoted, given another address and removed.
-async fn members(growing: &mut Growing, done: &mut BTreeSet<String>) {
+async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
     let url = growing.peer_url(3);
     let mut shell = Shell::new(&growing.deployment);
     // Only three of the four run so far.
@@ -402,7 +402,7 @@ async fn members(growing: &mut Growing, done: &mut BTreeSet<String>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_command_produces_correct_json() {
-    let mut growing = Growing::with(3, 4, &[STABLE_LEADER]).await;
+    let mut growing = GrowingCluster::with(3, 4, &[STABLE_LEADER]).await;
     growing.deployment.urls.truncate(3);
     let mut shell = Shell::new(&growing.deployment);
     keys(&mut shell);

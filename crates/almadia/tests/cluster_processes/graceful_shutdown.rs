@@ -3,9 +3,9 @@
 //! Its clients see only a closed connection and fail over. They retry a call only if it was certainly not executed.
 
 use crate::deployment::PATIENCE;
-use crate::self_managed::Set;
-use almadia_client::cluster::{Cluster, Repeat, request};
-use almadia_client::global::{Global, Output};
+use crate::self_managed::StatefulSet;
+use almadia_client::cluster::{Cluster, RetryPolicy, request};
+use almadia_client::global::{GlobalOptions, Output};
 use almadia_client::tls::TlsArguments;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -34,7 +34,7 @@ impl Clients {
         let (stop, calls) = (watch::Sender::new(false), Arc::<AtomicU32>::default());
         let mut tasks = JoinSet::new();
         for number in 0..CLIENTS {
-            let global = Global {
+            let global = GlobalOptions {
                 etcdctl: Default::default(),
                 endpoints: urls.to_vec(),
                 timeout: PATIENCE,
@@ -95,14 +95,14 @@ async fn call_until_stopped(
                 let put = put.clone();
                 async move { KvClient::new(channel).put(request(put)).await }
             };
-            let answer = cluster.call(Repeat::OnlyIfNotCarriedOut, put).await;
+            let answer = cluster.call(RetryPolicy::OnlyIfNotCarriedOut, put).await;
             answer.map(drop)
         } else {
             let range = |channel| {
                 let range = range.clone();
                 async move { KvClient::new(channel).range(request(range)).await }
             };
-            let answer = cluster.call(Repeat::OnlyIfNotCarriedOut, range).await;
+            let answer = cluster.call(RetryPolicy::OnlyIfNotCarriedOut, range).await;
             answer.map(drop)
         };
         calls.fetch_add(1, Ordering::Relaxed);
@@ -113,7 +113,7 @@ async fn call_until_stopped(
 
 /// Starts three members, the last one with clients, and stops that one; also as the leader.
 async fn check(goes: &str, comes_back: &str) {
-    let mut set = Set::of(3, 3).await;
+    let mut set = StatefulSet::of(3, 3).await;
     let urls = [2, 0, 1].map(|ordinal: usize| set.deployment.urls[ordinal].clone());
     for leads in ["lead 2", "lead 0", "lead 2"] {
         set.does(leads).await;

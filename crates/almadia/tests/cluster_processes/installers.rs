@@ -5,9 +5,9 @@
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, succeeded};
 use crate::metrics::fetch_or_error;
-use crate::tls::{DAY, Office, put_once};
+use crate::tls::{CertificateDirectory, DAY, put_once};
 use almadia_client::tls::TlsArguments;
-use almadia_server::tls::issue::{self, Issued, Purpose};
+use almadia_server::tls::issue::{self, IssuedCertificate, Purpose};
 use almadia_testbed::local::free_ports;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
@@ -18,18 +18,18 @@ use std::time::{Duration, Instant};
 type Settings = Vec<(&'static str, String)>;
 
 /// Machines with certificates, for the members that an installer starts on them.
-struct Site {
-    office: Office,
+struct InstallFixture {
+    office: CertificateDirectory,
     deployment: Deployment,
-    authority: Issued,
+    authority: IssuedCertificate,
     metrics_ports: Vec<u16>,
     http_port: u16,
 }
 
-impl Site {
+impl InstallFixture {
     /// Certificates as kubeadm makes them: server and peer certificates work in both directions.
     fn new(machines: usize) -> Self {
-        let office = Office::new();
+        let office = CertificateDirectory::new();
         let authority = issue::authority("etcd-ca", DAY).unwrap();
         office.write("ca.crt", &authority.certificate);
         office.write("clients-believe.crt", &authority.certificate);
@@ -266,7 +266,7 @@ fn by_environment(settings: &Settings) -> Command {
 }
 
 /// Waits for status 200, as a probe does.
-async fn probe(site: &Site, machine: usize, path: &str) {
+async fn probe(site: &InstallFixture, machine: usize, path: &str) {
     let probe = || fetch_or_error(&site.metrics_url(machine), path);
     site.deployment.until_contains(&["HTTP/1.1 200"], probe).await;
 }
@@ -274,7 +274,7 @@ async fn probe(site: &Site, machine: usize, path: &str) {
 /// Simulates `kubeadm init`, then `kubeadm join --control-plane` on another machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubeadm_member_starts_and_second_member_joins() {
-    let mut site = Site::new(2);
+    let mut site = InstallFixture::new(2);
     let first = format!("{}={}", name(0), site.peer_url(0));
     let command = by_flags(&site.kubeadm(0, first.clone(), true));
     site.start(0, command);
@@ -327,7 +327,7 @@ fn learner(listed: &serde_json::Value) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubeadm_settings_work_as_environment_variables() {
-    let mut site = Site::new(1);
+    let mut site = InstallFixture::new(1);
     let all = format!("{}={}", name(0), site.peer_url(0));
     let command = by_environment(&site.kubeadm(0, all, true));
     site.start(0, command);
@@ -353,7 +353,7 @@ async fn systemd_is_notified_when_member_is_ready() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_starts_with_k3s_config_file() {
-    let mut site = Site::new(1);
+    let mut site = InstallFixture::new(1);
     site.office.write("config", &site.k3s(0));
     let mut command = etcd();
     command.arg("--config-file").arg(site.office.path("config"));
@@ -373,7 +373,7 @@ async fn member_starts_with_k3s_config_file() {
 /// The command line includes cipher suites and JWT settings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_starts_with_k0s_command_line() {
-    let mut site = Site::new(1);
+    let mut site = InstallFixture::new(1);
     let command = by_flags(&site.k0s(0));
     site.start(0, command);
     let files = site.office.client("apiserver-etcd-client");

@@ -1,7 +1,7 @@
 //! Follows docs/operating/disaster-recovery.md from a surviving member.
 
 use crate::deployment::{Deployment, PATIENCE, almadia_at, succeeded};
-use crate::self_managed::Set;
+use crate::self_managed::StatefulSet;
 
 fn start_with(deployment: &mut Deployment, ordinal: usize, flag: &str) {
     let mut command = deployment.cluster.command(ordinal);
@@ -52,7 +52,7 @@ async fn survivor_snapshots_last_write_and_recovers_alone() {
 /// As the chart does it: every pod gets the setting, and keeps it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn self_managed_cluster_recovers_from_designated_survivor() {
-    let mut set = Set::of(3, 3).await;
+    let mut set = StatefulSet::of(3, 3).await;
     set.deployment.client(1).await.put("last", "v").await.unwrap();
     set.deployment.caught_up().await;
     // Both at once: the cluster would replace a single lost disk by itself.

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 
 /// A cluster with additional members that are configured but not part of the bootstrap.
-pub struct Growing {
+pub struct GrowingCluster {
     /// The processes.
     pub deployment: Deployment,
 }
 
-impl Growing {
+impl GrowingCluster {
     /// Configures `planned` members, and bootstraps the cluster with the first `founders`.
     pub async fn new(founders: usize, planned: usize) -> Self {
         Self::with(founders, planned, &[]).await
@@ -138,7 +138,7 @@ fn named(members: &[pb::Member], id: u64) -> Option<&pb::Member> {
 /// machine rejoins as a new member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn membership_changes_survive_leader_kill() {
-    let mut growing = Growing::new(3, 4).await;
+    let mut growing = GrowingCluster::new(3, 4).await;
     growing.put(0, "before").await;
     let added = growing.add(1, 3, true).await;
     let id = added.member.unwrap().id;
@@ -193,7 +193,7 @@ async fn membership_changes_survive_leader_kill() {
     growing.comes_back_as_another(id, through).await;
 }
 
-impl Growing {
+impl GrowingCluster {
     /// Checks that a removed member exits if it has its old data, and joins as a new member without it.
     async fn comes_back_as_another(&mut self, removed: u64, through: usize) {
         self.start_joining(3, &[0, 1, 2]);
@@ -216,7 +216,7 @@ impl Growing {
 /// later can also join with different settings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bootstrap_settings_are_ignored_on_restart() {
-    let mut growing = Growing::new(3, 4).await;
+    let mut growing = GrowingCluster::new(3, 4).await;
     growing.put(0, "before").await;
     growing.deployment.cluster.kill(&[0]);
     let mut command = growing.founder(0, 3);
@@ -245,7 +245,7 @@ async fn bootstrap_settings_are_ignored_on_restart() {
 /// Follows kubeadm's steps for each control plane (list, add, start, list by peer URL, status), then reverses them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubeadm_adds_and_removes_control_planes() {
-    let mut growing = Growing::new(1, 3).await;
+    let mut growing = GrowingCluster::new(1, 3).await;
     for ordinal in 1..3 {
         let url = growing.peer_url(ordinal);
         let added = growing.add(0, ordinal, false).await;

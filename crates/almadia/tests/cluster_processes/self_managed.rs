@@ -15,12 +15,12 @@ const STOP_MAX: Duration = Duration::from_secs(8);
 const PROBE_MAX: Duration = Duration::from_secs(4);
 
 /// Pods and their volumes.
-pub struct Set {
+pub struct StatefulSet {
     /// The pods' processes.
     pub deployment: Deployment,
 }
 
-impl Set {
+impl StatefulSet {
     /// Bootstraps a self-managed cluster with this many members, and waits for a leader.
     pub async fn of(founders: usize, pods: usize) -> Self {
         Self::with(founders, pods, &[]).await
@@ -145,7 +145,7 @@ impl Set {
 /// and no acknowledged write is lost. A pod that returns with its old volume joins as a new member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_scales_up_and_down_under_load() {
-    let mut set = Set::of(1, 5).await;
+    let mut set = StatefulSet::of(1, 5).await;
     let writers = Writers::start(&set.deployment.urls[..1], "w/", 2).unwrap();
     let first = set.pids(1);
     for (from, to) in [(1, 3), (3, 5), (5, 3), (3, 1), (1, 3)] {
@@ -171,7 +171,7 @@ async fn cluster_scales_up_and_down_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_transfers_leadership_before_leaving() {
-    let mut set = Set::of(3, 3).await;
+    let mut set = StatefulSet::of(3, 3).await;
     set.does("lead 2").await;
     set.target(2);
     set.deployment
@@ -204,7 +204,7 @@ async fn leader_transfers_leadership_before_leaving() {
 /// Clients write meanwhile. The old member ID is never reused, and the status explains each step.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_lost_disk_is_replaced_automatically() {
-    let mut set = Set::of(3, 4).await;
+    let mut set = StatefulSet::of(3, 4).await;
     let writers = Writers::start(&set.deployment.urls[..1], "w/", 2).unwrap();
     let before = set.deployment.members(0).await.unwrap();
     let old = before
@@ -255,7 +255,7 @@ async fn member_with_lost_disk_is_replaced_automatically() {
 
 /// `almadia status` reports bootstrap, replacement, rejection and joining: also from a new leader, and without one. `replaced` has
 /// lost its disk.
-async fn people_are_told(mut set: Set, replaced: u64) {
+async fn people_are_told(mut set: StatefulSet, replaced: u64) {
     set.start(3);
     let rests = "in progress: idle: no membership change is needed\n";
     let refused = "recent event: rejected join request: almadia-3 cannot join: the target size is 3\n";
@@ -310,7 +310,7 @@ async fn tells(urls: &[String], lines: &[&str]) -> String {
 /// not bootstrap a new cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_member_waits_while_quorum_is_lost() {
-    let mut set = Set::of(3, 3).await;
+    let mut set = StatefulSet::of(3, 3).await;
     set.deployment.client(0).await.put("k", "v").await.unwrap();
     let cluster = set
         .deployment
@@ -359,7 +359,7 @@ async fn empty_member_waits_while_quorum_is_lost() {
 }
 
 /// Returns the status code of a probe, which must arrive within Kubernetes' time limit.
-fn probe(set: &Set, ordinal: usize, path: &str) -> u16 {
+fn probe(set: &StatefulSet, ordinal: usize, path: &str) -> u16 {
     let asked = Instant::now();
     let answer = fetch(&set.deployment.urls[ordinal], path);
     assert!(asked.elapsed() < PROBE_MAX, "{:?}", asked.elapsed());
@@ -373,7 +373,7 @@ fn probe(set: &Set, ordinal: usize, path: &str) -> u16 {
 async fn rolling_restart_does_not_disrupt_clients() {
     // With these timers, the gap after a leader that exits without a transfer: its lease.
     const GAP_WITHOUT_TRANSFER: Duration = Duration::from_secs(3);
-    let mut set = Set::with(5, 5, &[STABLE_LEADER]).await;
+    let mut set = StatefulSet::with(5, 5, &[STABLE_LEADER]).await;
     let before = set.deployment.leader_above(0).await;
     let writers = Writers::start(&set.deployment.urls, "w/", 3).unwrap();
     let began = Instant::now();

@@ -1,20 +1,20 @@
 //! Starts a cluster with a majority of the listed members; the others join later.
 
 use crate::deployment::{Deployment, PATIENCE, almadia_at, succeeded};
-use crate::membership::Growing;
+use crate::membership::GrowingCluster;
 use crate::metrics::fetch_or_error;
 use std::time::Instant;
 
 /// Creates the members of one list and starts these.
-fn started(ordinals: &[usize], listed: usize) -> Growing {
+fn started(ordinals: &[usize], listed: usize) -> GrowingCluster {
     let mut deployment = Deployment::planned(listed);
     for ordinal in ordinals {
         deployment.cluster.start(*ordinal).unwrap();
     }
-    Growing { deployment }
+    GrowingCluster { deployment }
 }
 
-impl Growing {
+impl GrowingCluster {
     /// Puts through one member until a write is acknowledged.
     async fn acknowledges(&self, ordinal: usize, key: &str) {
         let url = &self.deployment.urls[ordinal..=ordinal];

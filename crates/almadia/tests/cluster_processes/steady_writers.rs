@@ -18,20 +18,20 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
 /// Clients that write until they are stopped.
-pub struct Steady {
+pub struct SteadyWriters {
     stop: watch::Sender<bool>,
     tasks: Vec<JoinHandle<Vec<String>>>,
     dials: Vec<Arc<AtomicU32>>,
     writes: Arc<AtomicU32>,
 }
 
-impl Steady {
+impl SteadyWriters {
     /// Writes sequentially on one persistent connection per member.
     pub async fn on_kept_connections(urls: &[String], tls: &TlsArguments) -> Self {
         let mut steady = Self::idle();
         for url in urls {
             let (address, dials) = (of(url, tls), Arc::new(AtomicU32::new(0)));
-            let dialer = Counted {
+            let dialer = CountingConnector {
                 dialer: Dialer::new(&address).unwrap(),
                 dials: dials.clone(),
             };
@@ -117,12 +117,12 @@ async fn put(channel: &Channel, key: &str, writes: &AtomicU32) -> Result<(), Str
 
 /// Counts how often a channel connects: once, unless the connection breaks.
 #[derive(Clone)]
-struct Counted {
+struct CountingConnector {
     dialer: Dialer,
     dials: Arc<AtomicU32>,
 }
 
-impl Service<Uri> for Counted {
+impl Service<Uri> for CountingConnector {
     type Response = <Dialer as Service<Uri>>::Response;
     type Error = <Dialer as Service<Uri>>::Error;
     type Future = <Dialer as Service<Uri>>::Future;

@@ -4,14 +4,14 @@
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, succeeded};
 use crate::revocation::health;
-use crate::steady_writers::Steady;
-use almadia_client::cluster::{Cluster, Repeat, request};
-use almadia_client::global::{Global, Output as Format};
+use crate::steady_writers::SteadyWriters;
+use almadia_client::cluster::{Cluster, RetryPolicy, request};
+use almadia_client::global::{GlobalOptions, Output as Format};
 use almadia_client::tls::TlsArguments;
 use almadia_etcd::proto::etcdserverpb::PutRequest;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
-use almadia_server::tls::certificate::{Facts, read_chain};
-use almadia_server::tls::issue::{self, Issued, Purpose, Wish};
+use almadia_server::tls::certificate::{CertificateInfo, read_chain};
+use almadia_server::tls::issue::{self, CertificateParams, IssuedCertificate, Purpose};
 use almadia_server::tls::{ClientFiles, Connector, Trust};
 use almadia_test_support::skipped;
 use std::path::{Path, PathBuf};
@@ -23,11 +23,11 @@ use tokio::net::TcpStream;
 pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The directory where the test issues certificates and members read them.
-pub struct Office {
+pub struct CertificateDirectory {
     directory: TempDir,
 }
 
-impl Office {
+impl CertificateDirectory {
     pub fn new() -> Self {
         Self {
             directory: tempfile::tempdir().unwrap(),
@@ -47,7 +47,7 @@ impl Office {
     }
 
     /// Writes NAME.crt and NAME.key, the key first: a member that reads in between keeps the old pair.
-    fn issue(&self, name: &str, authority: &Issued, purpose: Purpose) {
+    fn issue(&self, name: &str, authority: &IssuedCertificate, purpose: Purpose) {
         let hosts: &[&str] = match purpose {
             Purpose::Client => &[],
             Purpose::Server | Purpose::Peer => &["127.0.0.1", "localhost"],
@@ -56,8 +56,8 @@ impl Office {
     }
 
     /// Like [`Self::issue`], for the given hosts.
-    pub fn issue_for(&self, name: &str, authority: &Issued, purpose: Purpose, hosts: &[&str]) {
-        let wish = Wish {
+    pub fn issue_for(&self, name: &str, authority: &IssuedCertificate, purpose: Purpose, hosts: &[&str]) {
+        let wish = CertificateParams {
             name: name.to_owned(),
             hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
             purpose,
@@ -102,14 +102,14 @@ impl Office {
 }
 
 /// Members with TLS for clients and peers.
-struct Secured {
+struct TlsCluster {
     deployment: Deployment,
     urls: Vec<String>,
     peers: Vec<String>,
     initial: String,
 }
 
-impl Secured {
+impl TlsCluster {
     fn start(count: usize, words: &[String]) -> Self {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let deployment = Deployment::planned_with(count, &words);
@@ -177,7 +177,7 @@ pub async fn put_once(
     key: &str,
     timeout: Duration,
 ) -> Result<(), String> {
-    let global = Global {
+    let global = GlobalOptions {
         etcdctl: Default::default(),
         endpoints: urls.to_vec(),
         timeout,
@@ -194,12 +194,12 @@ pub async fn put_once(
         let message = request(put.clone());
         async move { KvClient::new(channel).put(message).await }
     };
-    let done = cluster.call(Repeat::OnlyIfNotCarriedOut, call).await;
+    let done = cluster.call(RetryPolicy::OnlyIfNotCarriedOut, call).await;
     done.map(|_| ()).map_err(|error| error.to_string())
 }
 
 /// Returns the certificate that a member shows to a client with these files.
-async fn shown(url: &str, files: &TlsArguments) -> Result<Facts, String> {
+async fn shown(url: &str, files: &TlsArguments) -> Result<CertificateInfo, String> {
     let files = ClientFiles {
         trust: Trust::File(files.cacert.clone().unwrap()),
         certificate: files.cert.clone(),
@@ -213,11 +213,11 @@ async fn shown(url: &str, files: &TlsArguments) -> Result<Facts, String> {
     let connected = connector.connect("127.0.0.1", stream, &[b"h2"]).await;
     let stream = connected.map_err(|error| error.reason)?;
     let chain = stream.get_ref().1.peer_certificates().unwrap();
-    Facts::read(&chain[0])
+    CertificateInfo::read(&chain[0])
 }
 
 /// Waits until every member shows the certificate in this file.
-async fn shows(secured: &Secured, files: &TlsArguments, path: &Path) {
+async fn shows(secured: &TlsCluster, files: &TlsArguments, path: &Path) {
     let wanted = read_chain(path).unwrap().remove(0);
     for url in &secured.urls {
         let deadline = Instant::now() + PATIENCE;
@@ -233,7 +233,7 @@ async fn shows(secured: &Secured, files: &TlsArguments, path: &Path) {
 }
 
 /// Waits until every member rejects a client with these files, or accepts it again.
-async fn lets_in(secured: &Secured, files: &TlsArguments, wanted: bool) {
+async fn lets_in(secured: &TlsCluster, files: &TlsArguments, wanted: bool) {
     for url in &secured.urls {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -255,7 +255,7 @@ async fn lets_in(secured: &Secured, files: &TlsArguments, wanted: bool) {
 /// retries, on existing connections (which stay open) or on new ones. Finally the old CA must be rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_and_ca_are_rotated_under_load() {
-    let office = Office::new();
+    let office = CertificateDirectory::new();
     let old = issue::authority("the old office", DAY).unwrap();
     let new = issue::authority("the new office", DAY).unwrap();
     office.write("ca.crt", &old.certificate);
@@ -268,12 +268,12 @@ async fn certificates_and_ca_are_rotated_under_load() {
     office.issue("client-old", &old, Purpose::Client);
     office.issue("client-new", &new, Purpose::Client);
     let (old_client, new_client) = (office.client("client-old"), office.client("client-new"));
-    let mut secured = Secured::start(3, &[office.member(), vec![STABLE_LEADER.to_owned()]].concat());
+    let mut secured = TlsCluster::start(3, &[office.member(), vec![STABLE_LEADER.to_owned()]].concat());
     lets_in(&secured, &old_client, true).await;
 
-    let kept = Steady::on_kept_connections(&secured.urls, &old_client).await;
+    let kept = SteadyWriters::on_kept_connections(&secured.urls, &old_client).await;
     let urls = secured.urls.clone();
-    let newcomers = |tls: &TlsArguments| Steady::newcomers(&urls, tls);
+    let newcomers = |tls: &TlsArguments| SteadyWriters::newcomers(&urls, tls);
 
     let mut came = 0;
     // A new certificate from the same authority.
@@ -312,7 +312,7 @@ async fn certificates_and_ca_are_rotated_under_load() {
 }
 
 /// Checks that peers trust the new CA: a member reconnects, and serves quorum requests while another member is down.
-async fn peers_come_back(secured: &mut Secured, client: &TlsArguments) {
+async fn peers_come_back(secured: &mut TlsCluster, client: &TlsArguments) {
     secured.deployment.cluster.kill(&[2]);
     secured.start_one(2);
     lets_in(secured, client, true).await;
@@ -327,7 +327,7 @@ async fn peers_come_back(secured: &mut Secured, client: &TlsArguments) {
 /// A certificate from one CA is rejected at the other's port. gRPC and HTTP share the client CA.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_and_peers_use_separate_cas() {
-    let office = Office::new();
+    let office = CertificateDirectory::new();
     let for_clients = issue::authority("for clients", DAY).unwrap();
     let for_peers = issue::authority("for peers", DAY).unwrap();
     office.write("ca.crt", &for_clients.certificate);
@@ -341,7 +341,7 @@ async fn clients_and_peers_use_separate_cas() {
     let mut words = office.member();
     words.push(format!("--peer-trusted-ca-file={}", office.text("peers-ca.crt")));
     // With two members no write succeeds unless they can talk.
-    let secured = Secured::start(2, &words);
+    let secured = TlsCluster::start(2, &words);
     secured.serves(&client).await;
     let port = secured.urls[0].rsplit(':').next().unwrap().parse().unwrap();
     assert_eq!(health(port, &client).await, Ok("HTTP/1.1 200 OK".to_owned()));
@@ -356,7 +356,7 @@ async fn clients_and_peers_use_separate_cas() {
 /// The user's permissions apply, and a token takes precedence over the certificate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_name_authenticates_user() {
-    let office = Office::new();
+    let office = CertificateDirectory::new();
     let authority = issue::authority("the office", DAY).unwrap();
     office.write("ca.crt", &authority.certificate);
     office.write("clients-believe.crt", &authority.certificate);
@@ -366,7 +366,7 @@ async fn certificate_name_authenticates_user() {
         office.issue(user, &authority, Purpose::Client);
     }
     let (root, ann, eve) = (office.client("root"), office.client("ann"), office.client("eve"));
-    let secured = Secured::start(1, &office.member());
+    let secured = TlsCluster::start(1, &office.member());
     secured.serves(&root).await;
     for words in [
         "user add root --no-password",
@@ -396,7 +396,7 @@ async fn certificate_name_authenticates_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn common_tls_mistakes_give_actionable_errors() {
-    let (office, stranger) = (Office::new(), Office::new());
+    let (office, stranger) = (CertificateDirectory::new(), CertificateDirectory::new());
     let authority = issue::authority("the office", DAY).unwrap();
     let other = issue::authority("somebody else", DAY).unwrap();
     office.write("ca.crt", &authority.certificate);
@@ -407,7 +407,7 @@ async fn common_tls_mistakes_give_actionable_errors() {
     office.issue("ann", &authority, Purpose::Client);
     stranger.issue("ann", &other, Purpose::Client);
     let good = office.client("ann");
-    let secured = Secured::start(1, &office.member());
+    let secured = TlsCluster::start(1, &office.member());
     secured.serves(&good).await;
     let says = |tls: &TlsArguments, part: &str| {
         let output = secured.almadia(tls, &["get", "a", "--timeout", "3s"]);
@@ -451,7 +451,7 @@ async fn common_tls_mistakes_give_actionable_errors() {
 /// Both directions give a one-line error, and the member logs the mismatch too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http_https_mismatch_is_reported() {
-    let secured = Secured::start(1, &["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()]);
+    let secured = TlsCluster::start(1, &["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()]);
     let anybody = TlsArguments {
         insecure_skip_tls_verify: Some(true),
         ..TlsArguments::default()
@@ -489,7 +489,7 @@ async fn http_https_mismatch_is_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_starts_with_self_signed_certificates() {
     let words = ["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()];
-    let secured = Secured::start(3, &words);
+    let secured = TlsCluster::start(3, &words);
     let anybody = TlsArguments {
         insecure_skip_tls_verify: Some(true),
         ..TlsArguments::default()
@@ -517,14 +517,14 @@ async fn cluster_starts_with_self_signed_certificates() {
 /// etcdctl works with --cacert --cert --key, where ALMADIA_ETCDCTL_BIN is set; so does `openssl s_client`, where it is installed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcdctl_and_openssl_complete_handshake() {
-    let office = Office::new();
+    let office = CertificateDirectory::new();
     let authority = issue::authority("the office", DAY).unwrap();
     office.write("ca.crt", &authority.certificate);
     office.write("clients-believe.crt", &authority.certificate);
     office.issue("server", &authority, Purpose::Server);
     office.issue("peer", &authority, Purpose::Peer);
     office.issue("ann", &authority, Purpose::Client);
-    let secured = Secured::start(1, &office.member());
+    let secured = TlsCluster::start(1, &office.member());
     secured.serves(&office.client("ann")).await;
     if let Ok(program) = std::env::var("ALMADIA_ETCDCTL_BIN") {
         let run = |words: &[&str]| {
@@ -584,7 +584,7 @@ async fn etcdctl_and_openssl_complete_handshake() {
 /// The member must serve, and report which file has expired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_starts_with_expired_certificate() {
-    let (office, key) = (Office::new(), rcgen::KeyPair::generate().unwrap());
+    let (office, key) = (CertificateDirectory::new(), rcgen::KeyPair::generate().unwrap());
     let mut params = rcgen::CertificateParams::default();
     params.not_after = rcgen::date_time_ymd(2000, 1, 1);
     office.write("old.crt", &params.self_signed(&key).unwrap().pem());

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use std::process::{Child, Command, Output, Stdio};
 
 /// A cluster of one member, whose commands keep their saved plans in the test's directory.
-struct Site(Deployment);
+struct UndoFixture(Deployment);
 
-impl Site {
+impl UndoFixture {
     async fn start(flags: &[&str]) -> Self {
         let mut deployment = Deployment::planned_with(1, &[&[STABLE_LEADER], flags].concat());
         deployment.cluster.start_all().unwrap();
@@ -95,7 +95,7 @@ fn summary(lines: &[Value], fields: &[&str]) -> Value {
 /// `--yes` must not overwrite changes that were made after the plan.
 #[tokio::test]
 async fn undo_applies_shown_plan_and_can_be_undone() {
-    let site = Site::start(&["--max-txn-ops=3"]).await;
+    let site = UndoFixture::start(&["--max-txn-ops=3"]).await;
     site.run_all(&["lease grant 1h --id 5b", "put /app/lock me --lease 5b"]);
     for key in ["a", "b", "c", "d", "e"] {
         site.put(&format!("/app/{key}"), "old").await;
@@ -143,7 +143,7 @@ async fn undo_applies_shown_plan_and_can_be_undone() {
 /// Rerunning the command completes an interrupted undo. Without permission for every key, it writes none.
 #[tokio::test]
 async fn undo_is_resumed_and_needs_permission_for_every_key() {
-    let site = Site::start(&["--max-txn-ops=3", "--bcrypt-cost=4"]).await;
+    let site = UndoFixture::start(&["--max-txn-ops=3", "--bcrypt-cost=4"]).await;
     let mut revision = 0;
     for key in ["a", "b", "c", "d"] {
         revision = site.put(&format!("/app/{key}"), "1").await;
@@ -183,7 +183,7 @@ async fn undo_is_resumed_and_needs_permission_for_every_key() {
 /// An earlier state that fits the quota must be reachable. A selection without keys is an error.
 #[tokio::test]
 async fn undo_frees_quota_before_restoring_keys() {
-    let site = Site::start(&["--max-txn-ops=3"]).await;
+    let site = UndoFixture::start(&["--max-txn-ops=3"]).await;
     site.put("/app/y", "1").await;
     site.put("/app/a", "large").await;
     let revision = site.put("/app/b", "1").await;
@@ -213,7 +213,7 @@ impl Drop for Follower {
 /// This does not apply to excluded keys or to another cluster.
 #[tokio::test]
 async fn archive_serves_history_and_undo_after_compaction() {
-    let site = Site::start(&[]).await;
+    let site = UndoFixture::start(&[]).await;
     site.put("/app/config", "first").await;
     let follower = site.follow("/app/beat").await;
     let history = "history /app/config --from archive --values";
@@ -245,7 +245,7 @@ async fn archive_serves_history_and_undo_after_compaction() {
     site.run_all(&[&format!("{undo} --from archive")]);
     assert_eq!(site.contents().await, "beat=2 config=second");
 
-    let other = Site::start(&[]).await;
+    let other = UndoFixture::start(&[]).await;
     let archive = site.0.directory().join("archive");
     let error = failed(&other.command(&undo).arg("--from").arg(archive).output().unwrap());
     assert!(error.contains("cluster"), "{error}");

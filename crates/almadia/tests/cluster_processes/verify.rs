@@ -3,7 +3,7 @@
 //! Both commands must also detect failures.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, almadia_at, succeeded};
-use crate::self_managed::Set;
+use crate::self_managed::StatefulSet;
 use almadia_test_support::skipped;
 use serde_json::Value;
 use std::process::{Command, Stdio};
@@ -205,7 +205,7 @@ async fn verify_skips_unconfigured_faults_and_repairs_injected_ones() {
 /// test plays the platform that these commands call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disruptive_verify_uses_operator_commands() {
-    let mut set = Set::of(3, 5).await;
+    let mut set = StatefulSet::of(3, 5).await;
     let place = tempfile::tempdir().unwrap();
     let errand = place.path().join("errand");
     let asks = |what: &str| {

@@ -9,7 +9,7 @@ use almadia_command::{
     LeaseRemaining, LeaseRevoke, LogIndex, Put, Revision, Term,
 };
 use almadia_disk::{MemDisk, RealDisk};
-use almadia_store::disk::{ArchiveSource, Keeper, Options};
+use almadia_store::disk::{ArchiveSource, DiskStore, Options};
 use almadia_store::{Store, View};
 use aws_lc_rs::digest::{SHA256, digest};
 use clap::Parser;
@@ -19,7 +19,7 @@ use super::*;
 
 /// A store, and the steps of its history.
 struct Recorder {
-    keeper: Keeper,
+    keeper: DiskStore,
     store: Store,
     index: u64,
     steps: Vec<Step>,
@@ -27,7 +27,7 @@ struct Recorder {
 
 impl Recorder {
     fn new() -> Self {
-        let (keeper, store) = Keeper::open(Arc::new(MemDisk::new()), Options::default()).unwrap();
+        let (keeper, store) = DiskStore::open(Arc::new(MemDisk::new()), Options::default()).unwrap();
         let mut recorder = Self {
             keeper,
             store,
@@ -132,7 +132,7 @@ async fn restore(location: &Location, target: Target) -> (String, Arc<View>) {
     let disk = Arc::new(RealDisk::open(&arguments.data_dir).unwrap());
     (
         json["cluster_id"].to_string(),
-        Keeper::open(disk, Options::default()).unwrap().1.publish(),
+        DiskStore::open(disk, Options::default()).unwrap().1.publish(),
     )
 }
 

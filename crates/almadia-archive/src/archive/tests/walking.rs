@@ -28,11 +28,11 @@ async fn walked(location: &Location, window: Window) -> String {
     let mut walk = archive.walk(|_| true, window, &query).await.unwrap();
     while let Some(next) = walk.next().await.transpose() {
         words.push(match next {
-            Ok(Walked::Start(point)) => format!("t{}", point.timeline.number),
-            Ok(Walked::Item(Item::Revision(one))) => one.revision.to_string(),
-            Ok(Walked::Item(Item::Event(_))) => "event".to_owned(),
-            Ok(Walked::Branch(_)) => "branch".to_owned(),
-            Ok(Walked::Missing(_)) => "missing".to_owned(),
+            Ok(WalkItem::Start(point)) => format!("t{}", point.timeline.number),
+            Ok(WalkItem::Item(Item::Revision(one))) => one.revision.to_string(),
+            Ok(WalkItem::Item(Item::Event(_))) => "event".to_owned(),
+            Ok(WalkItem::Branch(_)) => "branch".to_owned(),
+            Ok(WalkItem::Missing(_)) => "missing".to_owned(),
             Err(_) => "error".to_owned(),
         });
     }

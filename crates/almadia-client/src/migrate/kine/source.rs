@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use tonic::Code;
 
 use super::listing::Listing;
-use crate::cluster::{Cluster, Repeat};
+use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 use crate::migrate::{Stop, between, patient, range};
 use crate::progress::Progress;
@@ -39,7 +39,7 @@ pub(super) struct Kine {
 pub(in crate::migrate) async fn is_kine(source: &Cluster) -> Result<bool, CommandError> {
     match source
         .ask(
-            Repeat::Freely,
+            RetryPolicy::Freely,
             MemberListRequest::default(),
             ClusterClient::member_list,
         )
@@ -161,7 +161,7 @@ mod tests {
 
     /// The pagination behavior of different kine releases.
     #[derive(Clone, Copy, Debug)]
-    enum Paging {
+    enum PaginationStyle {
         /// v0.10: one prefix in the order of revisions, after the revision of the start key.
         ByRevision,
         /// v0.13: one prefix, after the start key.
@@ -172,7 +172,7 @@ mod tests {
         Range,
     }
 
-    fn serve(paging: Paging, request: &RangeRequest) -> RangeResponse {
+    fn serve(paging: PaginationStyle, request: &RangeRequest) -> RangeResponse {
         let mut kvs: Vec<KeyValue> = (2..)
             .zip(KEYS)
             .map(|(revision, key)| pair(key, revision, 0))
@@ -184,15 +184,15 @@ mod tests {
         kvs.retain(|pair| {
             let has_prefix = request.range_end == "0" && pair.key.starts_with(b"/");
             match paging {
-                Paging::ByRevision => {
+                PaginationStyle::ByRevision => {
                     has_prefix && (request.key == "/" || start.is_some_and(|start| pair.mod_revision > start))
                 }
-                Paging::AfterKey => has_prefix && pair.key > request.key,
-                Paging::FromKey => has_prefix && pair.key >= request.key,
-                Paging::Range => (&request.key..&request.range_end).contains(&&pair.key),
+                PaginationStyle::AfterKey => has_prefix && pair.key > request.key,
+                PaginationStyle::FromKey => has_prefix && pair.key >= request.key,
+                PaginationStyle::Range => (&request.key..&request.range_end).contains(&&pair.key),
             }
         });
-        if !matches!(paging, Paging::ByRevision) {
+        if !matches!(paging, PaginationStyle::ByRevision) {
             kvs.sort_by(|one, other| one.key.cmp(&other.key));
         }
         let count = i64::try_from(kvs.len()).unwrap();
@@ -225,10 +225,10 @@ mod tests {
     fn every_pagination_mode_returns_all_keys() {
         for limit in 2..10 {
             for (paging, count) in [
-                (Paging::ByRevision, 6),
-                (Paging::AfterKey, 6),
-                (Paging::FromKey, 6),
-                (Paging::Range, 8),
+                (PaginationStyle::ByRevision, 6),
+                (PaginationStyle::AfterKey, 6),
+                (PaginationStyle::FromKey, 6),
+                (PaginationStyle::Range, 8),
             ] {
                 let read = keys_read(limit, |request| serve(paging, request));
                 assert_eq!(read, Ok(count), "{paging:?}, {limit} keys a page");
@@ -240,7 +240,7 @@ mod tests {
     fn truncated_or_endless_list_is_rejected() {
         let ends_early = |request: &RangeRequest| match request.key.starts_with(b"/registry") {
             true => RangeResponse::default(),
-            false => serve(Paging::Range, request),
+            false => serve(PaginationStyle::Range, request),
         };
         assert!(keys_read(2, ends_early).unwrap_err().contains("fewer keys"));
         let never_ends = |_: &RangeRequest| RangeResponse {

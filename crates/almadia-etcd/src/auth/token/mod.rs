@@ -17,7 +17,7 @@ pub(crate) use secret::SECRET_USER;
 use crate::error::ApiError;
 use almadia_command::Actor;
 use almadia_store::{AuthRefusal, AuthTable};
-use seen::Seen;
+use seen::TokenCache;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -53,14 +53,14 @@ impl Claims {
 #[derive(Debug)]
 pub(crate) struct Tokens {
     kind: TokenKind,
-    seen: Seen,
+    seen: TokenCache,
 }
 
 impl Tokens {
     pub(crate) fn new(kind: TokenKind) -> Self {
         Self {
             kind,
-            seen: Seen::default(),
+            seen: TokenCache::default(),
         }
     }
 

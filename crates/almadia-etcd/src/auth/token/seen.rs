@@ -16,26 +16,26 @@ pub(super) const SEEN_MAX: usize = 16 * 1024;
 const SWEEP_PAUSE_MS: u64 = 1000;
 
 #[derive(Debug)]
-struct Use {
+struct CachedToken {
     claims: Arc<Claims>,
     until_ms: AtomicU64,
 }
 
 /// Cache of verified tokens that are in use.
 #[derive(Default)]
-pub(super) struct Seen {
-    by_token: RwLock<BTreeMap<Box<str>, Use>>,
+pub(super) struct TokenCache {
+    by_token: RwLock<BTreeMap<Box<str>, CachedToken>>,
     swept_ms: AtomicU64,
 }
 
 /// Implemented manually to keep tokens out of logs.
-impl fmt::Debug for Seen {
+impl fmt::Debug for TokenCache {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Seen").finish_non_exhaustive()
+        formatter.debug_struct("TokenCache").finish_non_exhaustive()
     }
 }
 
-impl Seen {
+impl TokenCache {
     /// Extends the lifetime of a cached, unexpired token and returns its claims.
     pub(super) fn renew(&self, token: &str, now_ms: u64, ttl_ms: u64) -> Option<Arc<Claims>> {
         let by_token = self.by_token.read().expect("no panic holds it");
@@ -59,7 +59,7 @@ impl Seen {
         }
         if by_token.len() < SEEN_MAX {
             let until_ms = AtomicU64::new(until_ms);
-            by_token.insert(token.into(), Use { claims, until_ms });
+            by_token.insert(token.into(), CachedToken { claims, until_ms });
         }
     }
 }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn token_is_renewed_on_use_and_expires_otherwise() {
-        let seen = Seen::default();
+        let seen = TokenCache::default();
         seen.remember("t", claims(), 0, 10);
         for now in [9, 18, 27] {
             assert_eq!(seen.renew("t", now, 10), Some(claims()), "at {now}");
@@ -90,7 +90,7 @@ mod tests {
     /// A full cache evicts expired tokens. If there are none, new tokens are not cached.
     #[test]
     fn cache_is_bounded() {
-        let seen = Seen::default();
+        let seen = TokenCache::default();
         for number in 0..SEEN_MAX + 10 {
             seen.remember(&number.to_string(), claims(), 0, 10);
         }

@@ -1,7 +1,7 @@
 //! Adds this member's requests and resources to the reports that all consoles collect.
 
 use super::frame;
-use super::latency::Recent;
+use super::latency::LatencyWindow;
 use crate::backend::{Backend, Health};
 use crate::context::Shared;
 use crate::proto::etcdserverpb::AlarmType;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Registers the statistics source, which is idle while no console is open.
 pub(crate) fn offer<B: Backend>(shared: &Arc<Shared<B>>) {
-    let (edge, recent) = (Arc::downgrade(shared), Mutex::new(Recent::default()));
+    let (edge, recent) = (Arc::downgrade(shared), Mutex::new(LatencyWindow::default()));
     shared.backend.add_to_reports(Box::new(move || {
         let recent = &mut recent.lock().unwrap_or_else(PoisonError::into_inner);
         edge.upgrade()
@@ -20,7 +20,7 @@ pub(crate) fn offer<B: Backend>(shared: &Arc<Shared<B>>) {
     }));
 }
 
-fn figures<B: Backend>(shared: &Shared<B>, recent: &mut Recent) -> Value {
+fn figures<B: Backend>(shared: &Shared<B>, recent: &mut LatencyWindow) -> Value {
     let mut metrics = MetricsWriter::default();
     shared.backend.write_metrics(&mut metrics);
     for source in &shared.config.sources.0 {

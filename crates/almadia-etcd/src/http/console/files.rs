@@ -111,7 +111,7 @@ impl File {
         } else {
             &self.plain
         };
-        *response.body_mut() = Body::new(super::super::Whole::new(bytes.clone()));
+        *response.body_mut() = Body::new(super::super::FullBody::new(bytes.clone()));
         response
     }
 

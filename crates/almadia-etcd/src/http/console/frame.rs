@@ -23,7 +23,7 @@ const LEASES: [&str; 2] = [
 
 /// The timestamp and measurements that accompany the members' states in a message.
 #[derive(Clone, Copy)]
-pub(super) struct Moment {
+pub(super) struct FrameContext {
     pub(super) now_ms: u64,
     pub(super) read_took: Option<Duration>,
     pub(super) latencies: Latencies,
@@ -52,7 +52,7 @@ pub(super) fn look<B: Backend>(
     shared: &Shared<B>,
     seen: &[MemberObservation],
     events: &[Value],
-    moment: Moment,
+    moment: FrameContext,
 ) -> Value {
     let members: Vec<Value> = seen.iter().map(member).collect();
     json!({

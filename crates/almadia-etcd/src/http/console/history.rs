@@ -10,7 +10,7 @@ use crate::context::{Caller, Shared};
 use crate::error::ApiError;
 use almadia_command::{Author, Cause, Revision};
 use almadia_member::access::Freshness;
-use almadia_store::{Need, Record, View};
+use almadia_store::{Record, RequiredPermission, View};
 use prost::Message;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -23,12 +23,12 @@ const VALUE_BYTES_MAX: usize = 4096;
 
 /// The query parameters: a key and an exclusive upper revision.
 #[derive(Debug, PartialEq, Eq)]
-struct Asked {
+struct HistoryQuery {
     key: Vec<u8>,
     below: Option<Revision>,
 }
 
-impl Asked {
+impl HistoryQuery {
     /// Parses `key` (URL-safe base64) and `below` (a revision).
     fn of(query: &str) -> Result<Self, Status> {
         let key = parameter(query, "key")
@@ -52,8 +52,8 @@ pub(super) async fn json<B: Backend>(
     caller: &Caller,
     query: &str,
 ) -> Result<String, Status> {
-    let asked = Asked::of(query)?;
-    let need = Need::Read {
+    let asked = HistoryQuery::of(query)?;
+    let need = RequiredPermission::Read {
         key: &asked.key,
         range_end: b"",
     };
@@ -61,7 +61,7 @@ pub(super) async fn json<B: Backend>(
     Ok(page(&view, &asked)?.to_string())
 }
 
-fn page(view: &View, asked: &Asked) -> Result<Value, ApiError> {
+fn page(view: &View, asked: &HistoryQuery) -> Result<Value, ApiError> {
     let mut versions = view.history(&asked.key, asked.below).peekable();
     let mut changes = Vec::new();
     let (mut last, mut next) = (None, None);
@@ -157,15 +157,15 @@ mod tests {
 
     #[test]
     fn parses_key_and_revision_from_query() {
-        let asked = |key: &[u8], below: Option<i64>| Asked {
+        let asked = |key: &[u8], below: Option<i64>| HistoryQuery {
             key: key.to_vec(),
             below: below.map(Revision),
         };
-        let of = |query| Asked::of(query).expect("it can be read");
+        let of = |query| HistoryQuery::of(query).expect("it can be read");
         assert_eq!(of("key=Zm9v"), asked(b"foo", None));
         assert_eq!(of("below=7&key=__8"), asked(b"\xff\xff", Some(7)));
         for wrong in ["", "key=", "key=*", "key=Zm9v&below=x", "below=3"] {
-            assert!(Asked::of(wrong).is_err(), "{wrong}");
+            assert!(HistoryQuery::of(wrong).is_err(), "{wrong}");
         }
     }
 }

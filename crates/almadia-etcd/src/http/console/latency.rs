@@ -2,7 +2,7 @@
 //!
 //! It compares readings of the member's own histograms and keeps a few of them.
 
-use crate::metrics::Spread;
+use crate::metrics::BucketCounts;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ const WINDOW_LOOKS: usize = 10;
 
 /// The readings of the window, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Recent(VecDeque<[Spread; 2]>);
+pub(super) struct LatencyWindow(VecDeque<[BucketCounts; 2]>);
 
 /// Latency quantiles of reads and of writes.
 pub(super) type Latencies = [Option<Quantiles>; 2];
@@ -24,9 +24,9 @@ pub(super) struct Quantiles {
     pub(super) count: u64,
 }
 
-impl Recent {
+impl LatencyWindow {
     /// Adds a reading and returns the quantiles of the window; `None` for a kind without requests.
-    pub(super) fn note(&mut self, now: [Spread; 2]) -> Latencies {
+    pub(super) fn note(&mut self, now: [BucketCounts; 2]) -> Latencies {
         let before = self.0.front().unwrap_or(&now);
         let latencies = std::array::from_fn(|kind| quantiles(&before[kind], &now[kind]));
         if self.0.len() == WINDOW_LOOKS {
@@ -47,7 +47,7 @@ pub(super) fn json(latencies: &Latencies) -> Value {
     json!({ "read": of(&latencies[0]), "write": of(&latencies[1]) })
 }
 
-fn quantiles(before: &Spread, now: &Spread) -> Option<Quantiles> {
+fn quantiles(before: &BucketCounts, now: &BucketCounts) -> Option<Quantiles> {
     let count = now.count.saturating_sub(before.count);
     let since = |at: usize| before.up_to.get(at).map_or(0, |(_, count)| *count);
     let counts = now.up_to.iter().enumerate();
@@ -90,9 +90,9 @@ mod tests {
     use super::*;
 
     /// Builds a histogram with cumulative counts for the bounds 1, 2 and 4 ms.
-    fn spread(counts: [u64; 3], count: u64) -> Spread {
+    fn spread(counts: [u64; 3], count: u64) -> BucketCounts {
         let bounds = [0.001, 0.002, 0.004];
-        Spread {
+        BucketCounts {
             up_to: bounds.into_iter().zip(counts).collect(),
             count,
         }
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn old_readings_leave_the_window() {
-        let mut recent = Recent::default();
+        let mut recent = LatencyWindow::default();
         assert_eq!(recent.note([spread([5; 3], 5), spread([0; 3], 0)]), [None, None]);
         let slow = recent.note([spread([5, 5, 6], 6), spread([0; 3], 0)]);
         assert_eq!(slow[0].map(|one| one.count), Some(1));

@@ -3,14 +3,14 @@
 //! A subscriber holds a few messages at most. One that does not read for a while is dropped, and so is one that has lost its permission.
 
 use super::broadcaster::{SUBSCRIBERS_MAX, Subscriber};
-use super::frame::{self, Moment};
-use super::latency::{Latencies, Recent};
+use super::frame::{self, FrameContext};
+use super::latency::{Latencies, LatencyWindow};
 use crate::auth::now_ms;
 use crate::backend::Backend;
 use crate::context::{Caller, RootPermit, Shared};
 use crate::http::refusal;
 use crate::transport::activity::under_way;
-use crate::transport::activity::{Open, UnderWay};
+use crate::transport::activity::{InFlightRequests, StreamGuard};
 use almadia_member::access::Freshness;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame};
@@ -62,7 +62,7 @@ pub(super) fn respond<B: Backend>(
             () = stop => {}
         }
     });
-    let open = under_way(&parts.extensions).map(UnderWay::open);
+    let open = under_way(&parts.extensions).map(InFlightRequests::open);
     let mut response = Response::new(Body::new(Messages {
         messages,
         _open: open,
@@ -95,14 +95,14 @@ async fn broadcast_state<B: Backend>(
     sender: broadcast::Sender<Bytes>,
 ) {
     let mut cluster_monitor = shared.backend.cluster_monitor(root);
-    let mut recent = Recent::default();
+    let mut recent = LatencyWindow::default();
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let (seen, read_took) = tokio::join!(cluster_monitor.look(), confirm_a_read(shared));
         let latencies: Latencies = recent.note(shared.metrics.latency());
-        let moment = Moment {
+        let moment = FrameContext {
             now_ms: now_ms(),
             read_took,
             latencies,
@@ -168,7 +168,7 @@ async fn give(ready: &mpsc::Sender<Bytes>, message: Bytes) -> bool {
 struct Messages {
     messages: mpsc::Receiver<Bytes>,
     /// Keeps the connection from counting as idle.
-    _open: Option<Open>,
+    _open: Option<StreamGuard>,
 }
 
 impl HttpBody for Messages {

@@ -6,10 +6,10 @@ mod users;
 
 use crate::auth::draw_secret;
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{AuthChange, AuthChangeKind, AuthDisable, Kind};
 use std::sync::Arc;
 use tonic::Status;
@@ -65,7 +65,7 @@ async fn enable<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::AuthEnableRequest,
-) -> Result<Replied<Plain<pb::AuthEnableResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthEnableResponse>>, Status> {
     let kind = AuthChangeKind::Enable(draw_secret()?);
     let answer = |header| pb::AuthEnableResponse { header };
     Ok(shared.change(&caller, kind, 0, answer).await?)
@@ -75,7 +75,7 @@ async fn disable<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::AuthDisableRequest,
-) -> Result<Replied<Plain<pb::AuthDisableResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthDisableResponse>>, Status> {
     let kind = AuthChangeKind::Disable(AuthDisable {});
     let answer = |header| pb::AuthDisableResponse { header };
     Ok(shared.change(&caller, kind, 0, answer).await?)
@@ -85,8 +85,10 @@ async fn status<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::AuthStatusRequest,
-) -> Result<Replied<Plain<pb::AuthStatusResponse>>, Status> {
-    Ok(Replied::unlogged(Plain(shared.auth_status(&caller).await?)))
+) -> Result<MethodResponse<ProstResponse<pb::AuthStatusResponse>>, Status> {
+    Ok(MethodResponse::unlogged(ProstResponse(
+        shared.auth_status(&caller).await?,
+    )))
 }
 
 impl<B: Backend> Shared<B> {
@@ -97,11 +99,11 @@ impl<B: Backend> Shared<B> {
         kind: AuthChangeKind,
         request_bytes: usize,
         answer: impl FnOnce(Option<pb::ResponseHeader>) -> A,
-    ) -> Result<Replied<Plain<A>>, ApiError> {
+    ) -> Result<MethodResponse<ProstResponse<A>>, ApiError> {
         let kind = Kind::Auth(AuthChange { kind: Some(kind) });
         let written = self.write(caller, kind, request_bytes).await?;
-        Ok(Replied {
-            answer: Plain(answer(Some(written.header))),
+        Ok(MethodResponse {
+            answer: ProstResponse(answer(Some(written.header))),
             position: Some(written.position),
         })
     }
@@ -111,10 +113,12 @@ async fn authenticate<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthenticateRequest,
-) -> Result<Replied<Plain<pb::AuthenticateResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthenticateResponse>>, Status> {
     let token = shared.log_in(&caller, &request.name, request.password).await?;
-    Ok(Replied::unlogged(Plain(pb::AuthenticateResponse {
-        header: Some(shared.current_header()),
-        token,
-    })))
+    Ok(MethodResponse::unlogged(ProstResponse(
+        pb::AuthenticateResponse {
+            header: Some(shared.current_header()),
+            token,
+        },
+    )))
 }

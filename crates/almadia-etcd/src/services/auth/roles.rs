@@ -1,14 +1,14 @@
 //! Adds, lists and deletes roles and their permissions.
 
 use crate::backend::Backend;
-use crate::context::{Caller, Replied, Shared};
+use crate::context::{Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::authpb;
 use crate::proto::etcdserverpb as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{AuthChangeKind, Permission, RoleGrantPermission, RoleName, RoleRevokePermission};
 use almadia_member::access::{Freshness, Requirement};
-use almadia_store::{AuthRefusal, Need};
+use almadia_store::{AuthRefusal, RequiredPermission};
 use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
@@ -21,7 +21,7 @@ pub(super) async fn add<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthRoleAddRequest,
-) -> Result<Replied<Plain<pb::AuthRoleAddResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthRoleAddResponse>>, Status> {
     let len = request.encoded_len();
     let kind = AuthChangeKind::RoleAdd(RoleName { name: request.name });
     let answer = |header| pb::AuthRoleAddResponse { header };
@@ -33,7 +33,7 @@ pub(super) async fn get<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthRoleGetRequest,
-) -> Result<Replied<Plain<pb::AuthRoleGetResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthRoleGetResponse>>, Status> {
     let requirement = Requirement::RoleOrRoot(&request.role);
     let view = shared
         .authorize(&caller, Freshness::Linearizable, requirement)
@@ -45,7 +45,7 @@ pub(super) async fn get<B: Backend>(
         ROOT => vec![everything()],
         _ => role.permissions().iter().map(permission).collect(),
     };
-    Ok(Replied::unlogged(Plain(pb::AuthRoleGetResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::AuthRoleGetResponse {
         header: Some(shared.read_header(&view)),
         perm,
     })))
@@ -73,14 +73,16 @@ pub(super) async fn list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::AuthRoleListRequest,
-) -> Result<Replied<Plain<pb::AuthRoleListResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthRoleListResponse>>, Status> {
     let view = shared
-        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .authorize(&caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;
-    Ok(Replied::unlogged(Plain(pb::AuthRoleListResponse {
-        header: Some(shared.read_header(&view)),
-        roles: view.auth().roles().map(|(name, _)| name.to_owned()).collect(),
-    })))
+    Ok(MethodResponse::unlogged(ProstResponse(
+        pb::AuthRoleListResponse {
+            header: Some(shared.read_header(&view)),
+            roles: view.auth().roles().map(|(name, _)| name.to_owned()).collect(),
+        },
+    )))
 }
 
 /// Deletes a role and revokes it from all users.
@@ -88,7 +90,7 @@ pub(super) async fn delete<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthRoleDeleteRequest,
-) -> Result<Replied<Plain<pb::AuthRoleDeleteResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthRoleDeleteResponse>>, Status> {
     let len = request.encoded_len();
     let kind = AuthChangeKind::RoleDelete(RoleName { name: request.role });
     let answer = |header| pb::AuthRoleDeleteResponse { header };
@@ -100,7 +102,7 @@ pub(super) async fn grant_permission<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthRoleGrantPermissionRequest,
-) -> Result<Replied<Plain<pb::AuthRoleGrantPermissionResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthRoleGrantPermissionResponse>>, Status> {
     let len = request.encoded_len();
     let permission = request.perm.map(|permission| Permission {
         kind: permission.perm_type,
@@ -120,7 +122,7 @@ pub(super) async fn revoke_permission<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthRoleRevokePermissionRequest,
-) -> Result<Replied<Plain<pb::AuthRoleRevokePermissionResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthRoleRevokePermissionResponse>>, Status> {
     let len = request.encoded_len();
     let kind = AuthChangeKind::RoleRevokePermission(RoleRevokePermission {
         role: request.role,

@@ -2,12 +2,12 @@
 
 use crate::auth::{SECRET_USER, draw_secret};
 use crate::backend::Backend;
-use crate::context::{Caller, Replied, Shared};
+use crate::context::{Caller, MethodResponse, Shared};
 use crate::proto::etcdserverpb as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{AuthChangeKind, UserAdd, UserChangePassword, UserName};
 use almadia_member::access::Freshness;
-use almadia_store::Need;
+use almadia_store::RequiredPermission;
 use tonic::Status;
 
 /// Stores new random bytes as the password hash of [`SECRET_USER`], which invalidates all simple tokens.
@@ -15,9 +15,9 @@ pub(super) async fn replace<B: Backend, A>(
     shared: &Shared<B>,
     caller: &Caller,
     answer: impl FnOnce(Option<pb::ResponseHeader>) -> A,
-) -> Result<Replied<Plain<A>>, Status> {
+) -> Result<MethodResponse<ProstResponse<A>>, Status> {
     let view = shared
-        .authorize(caller, Freshness::Linearizable, Need::Root)
+        .authorize(caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;
     let has_password = view.auth().user(SECRET_USER).map(|user| !user.has_no_password());
     drop(view);
@@ -43,7 +43,7 @@ pub(super) async fn replace<B: Backend, A>(
 /// Deleting [`SECRET_USER`] would make the first secret valid again. Enabling authentication draws a new one.
 pub(super) async fn check_deletion<B: Backend>(shared: &Shared<B>, caller: &Caller) -> Result<(), Status> {
     let view = shared
-        .authorize(caller, Freshness::Linearizable, Need::Root)
+        .authorize(caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;
     if view.auth().is_enabled() {
         return Err(Status::failed_precondition(format!(

@@ -3,13 +3,13 @@
 use super::token_secret;
 use crate::auth::{SECRET_USER, base64};
 use crate::backend::Backend;
-use crate::context::{Caller, Replied, Shared};
+use crate::context::{Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{AuthChangeKind, UserAdd, UserChangePassword, UserName, UserRole};
 use almadia_member::access::{Freshness, Requirement};
-use almadia_store::{AuthRefusal, Need};
+use almadia_store::{AuthRefusal, RequiredPermission};
 use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
@@ -19,7 +19,7 @@ pub(super) async fn add<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthUserAddRequest,
-) -> Result<Replied<Plain<pb::AuthUserAddResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthUserAddResponse>>, Status> {
     let answer = |header| pb::AuthUserAddResponse { header };
     if request.name == SECRET_USER {
         return token_secret::replace(shared, &caller, answer).await;
@@ -55,7 +55,7 @@ pub(super) async fn change_password<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthUserChangePasswordRequest,
-) -> Result<Replied<Plain<pb::AuthUserChangePasswordResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthUserChangePasswordResponse>>, Status> {
     let answer = |header| pb::AuthUserChangePasswordResponse { header };
     if request.name == SECRET_USER {
         return token_secret::replace(shared, &caller, answer).await;
@@ -94,7 +94,7 @@ pub(super) async fn get<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthUserGetRequest,
-) -> Result<Replied<Plain<pb::AuthUserGetResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthUserGetResponse>>, Status> {
     let requirement = Requirement::UserOrRoot(&request.name);
     let view = shared
         .authorize(&caller, Freshness::Linearizable, requirement)
@@ -108,7 +108,7 @@ pub(super) async fn get<B: Backend>(
     })?;
     let user = view.auth().user(&request.name);
     let user = user.ok_or(ApiError::Auth(AuthRefusal::UserNotFound))?;
-    Ok(Replied::unlogged(Plain(pb::AuthUserGetResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::AuthUserGetResponse {
         header: Some(shared.read_header(&view)),
         roles: user.roles().map(str::to_owned).collect(),
     })))
@@ -119,14 +119,16 @@ pub(super) async fn list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::AuthUserListRequest,
-) -> Result<Replied<Plain<pb::AuthUserListResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthUserListResponse>>, Status> {
     let view = shared
-        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .authorize(&caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;
-    Ok(Replied::unlogged(Plain(pb::AuthUserListResponse {
-        header: Some(shared.read_header(&view)),
-        users: view.auth().users().map(|(name, _)| name.to_owned()).collect(),
-    })))
+    Ok(MethodResponse::unlogged(ProstResponse(
+        pb::AuthUserListResponse {
+            header: Some(shared.read_header(&view)),
+            users: view.auth().users().map(|(name, _)| name.to_owned()).collect(),
+        },
+    )))
 }
 
 /// Deletes a user, which invalidates the user's tokens.
@@ -134,7 +136,7 @@ pub(super) async fn delete<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthUserDeleteRequest,
-) -> Result<Replied<Plain<pb::AuthUserDeleteResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthUserDeleteResponse>>, Status> {
     if request.name == SECRET_USER {
         token_secret::check_deletion(shared, &caller).await?;
     }
@@ -149,7 +151,7 @@ pub(super) async fn grant_role<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthUserGrantRoleRequest,
-) -> Result<Replied<Plain<pb::AuthUserGrantRoleResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthUserGrantRoleResponse>>, Status> {
     let len = request.encoded_len();
     let kind = AuthChangeKind::UserGrantRole(UserRole {
         user: request.user,
@@ -164,7 +166,7 @@ pub(super) async fn revoke_role<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AuthUserRevokeRoleRequest,
-) -> Result<Replied<Plain<pb::AuthUserRevokeRoleResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AuthUserRevokeRoleResponse>>, Status> {
     let len = request.encoded_len();
     let kind = AuthChangeKind::UserRevokeRole(UserRole {
         user: request.name,

@@ -5,15 +5,15 @@
 mod urls;
 
 use crate::backend::{Backend, ClusterMember};
-use crate::context::{Call, Caller, Replied, RootPermit, Shared};
+use crate::context::{Call, Caller, MethodResponse, RootPermit, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{MemberId, Revision};
 use almadia_member::access::Freshness;
-use almadia_member::{Changed, MemberChangeError};
-use almadia_store::Need;
+use almadia_member::{ChangeResult, MemberChangeError};
+use almadia_store::RequiredPermission;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
@@ -47,7 +47,7 @@ pub(crate) async fn member_list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::MemberListRequest,
-) -> Result<Replied<Plain<pb::MemberListResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::MemberListResponse>>, Status> {
     let freshness = if request.linearizable {
         Freshness::Linearizable
     } else {
@@ -55,13 +55,15 @@ pub(crate) async fn member_list<B: Backend>(
         shared.catches_up_within(RECOVERY_MAX).await;
         Freshness::Local
     };
-    let permit = shared.permit(&caller, freshness, Need::User).await?;
+    let permit = shared
+        .permit(&caller, freshness, RequiredPermission::User)
+        .await?;
     let status = shared.backend.status(&permit);
     let response = pb::MemberListResponse {
         header: Some(shared.header(Revision(0), status.term)),
         members: by_id(status.members),
     };
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 /// Adds a member; its name stays empty until it has started.
@@ -69,11 +71,11 @@ async fn member_add<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::MemberAddRequest,
-) -> Result<Replied<Plain<pb::MemberAddResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::MemberAddResponse>>, Status> {
     let peer_urls = urls::check(&request.peer_ur_ls)?;
     let root = shared.membership_permit(&caller).await?;
     let changed = shared.backend.add_member(&root, peer_urls, request.is_learner);
-    let Changed { member, members } = shared.await_change(&caller, changed).await?;
+    let ChangeResult { member, members } = shared.await_change(&caller, changed).await?;
     let members = by_id(members);
     let added = members.iter().find(|added| added.id == member.get()).cloned();
     let response = pb::MemberAddResponse {
@@ -81,7 +83,7 @@ async fn member_add<B: Backend>(
         member: added,
         members,
     };
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 /// Removes a member permanently.
@@ -89,7 +91,7 @@ async fn member_remove<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::MemberRemoveRequest,
-) -> Result<Replied<Plain<pb::MemberRemoveResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::MemberRemoveResponse>>, Status> {
     let root = shared.membership_permit(&caller).await?;
     let changed = shared.backend.remove_member(&root, MemberId(request.id));
     let changed = shared.await_change(&caller, changed).await?;
@@ -97,7 +99,7 @@ async fn member_remove<B: Backend>(
         header: Some(shared.change_header()),
         members: by_id(changed.members),
     };
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 /// Sets the URLs at which peers reach a member.
@@ -105,7 +107,7 @@ async fn member_update<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::MemberUpdateRequest,
-) -> Result<Replied<Plain<pb::MemberUpdateResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::MemberUpdateResponse>>, Status> {
     let peer_urls = urls::check(&request.peer_ur_ls)?;
     let root = shared.membership_permit(&caller).await?;
     let changed = shared
@@ -116,7 +118,7 @@ async fn member_update<B: Backend>(
         header: Some(shared.change_header()),
         members: by_id(changed.members),
     };
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 /// Promotes a learner to a voter.
@@ -124,7 +126,7 @@ async fn member_promote<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::MemberPromoteRequest,
-) -> Result<Replied<Plain<pb::MemberPromoteResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::MemberPromoteResponse>>, Status> {
     let root = shared.membership_permit(&caller).await?;
     let changed = shared.backend.promote_member(&root, MemberId(request.id));
     let changed = shared.await_change(&caller, changed).await?;
@@ -132,7 +134,7 @@ async fn member_promote<B: Backend>(
         header: Some(shared.change_header()),
         members: by_id(changed.members),
     };
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 impl<B: Backend> Shared<B> {
@@ -144,8 +146,8 @@ impl<B: Backend> Shared<B> {
     async fn await_change(
         &self,
         caller: &Caller,
-        change: impl Future<Output = Result<Changed, MemberChangeError>>,
-    ) -> Result<Changed, ApiError> {
+        change: impl Future<Output = Result<ChangeResult, MemberChangeError>>,
+    ) -> Result<ChangeResult, ApiError> {
         let changed = request_trace::on_change(change).await;
         // The member also reports a timeout if the leader has denied the permission.
         if changed == Err(MemberChangeError::TimedOut)

@@ -4,7 +4,7 @@
 
 use super::session::Session;
 use crate::backend::Backend;
-use crate::transport::chunked_body::{self, Rest};
+use crate::transport::chunked_body::{self, UnsentData};
 use crate::transport::wire;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -16,7 +16,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 
-struct Concatenated {
+struct HistoryBody {
     /// `None` once the trailers are sent.
     responses: Option<BoxStream<'static, Result<Body, Status>>>,
     current: Option<Body>,
@@ -26,19 +26,19 @@ struct Concatenated {
 pub(super) fn respond<B: Backend>(session: Session<B>, body_timeout: Duration) -> Response<Body> {
     let responses = stream::try_unfold(session, move |mut session| async move {
         let next = session.next().await?.map(|(response, permit)| {
-            let mut rest = Rest::default();
+            let mut rest = UnsentData::default();
             rest.add(response);
             (chunked_body::body(rest, permit, None, body_timeout), session)
         });
         Ok(next)
     });
-    wire::grpc_response(Body::new(Concatenated {
+    wire::grpc_response(Body::new(HistoryBody {
         responses: Some(Box::pin(responses)),
         current: None,
     }))
 }
 
-impl http_body::Body for Concatenated {
+impl http_body::Body for HistoryBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -4,7 +4,7 @@ use crate::messages::encode::{
     bool_len, message_len, number_len, put_bool, put_message, put_number, put_record, record_len,
 };
 use crate::proto::almadia_v1 as pb;
-use crate::transport::wire::{Answer, Segment};
+use crate::transport::wire::{EncodeResponse, Segment};
 use almadia_command::Revision;
 use almadia_proto::message;
 use almadia_store::{Change, JournalEvent, Provenance};
@@ -45,7 +45,7 @@ impl EncodedResponse {
     }
 }
 
-impl Answer for EncodedResponse {
+impl EncodeResponse for EncodedResponse {
     fn encoded_len(&self) -> usize {
         self.0.len()
     }

@@ -9,14 +9,14 @@ mod selection;
 mod session;
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::Revision;
 use almadia_member::access::Freshness;
 use almadia_proto::message;
-use almadia_store::Need;
+use almadia_store::RequiredPermission;
 use session::Session;
 use std::sync::Arc;
 use tonic::Status;
@@ -48,9 +48,9 @@ async fn revision_at<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::RevisionAtRequest,
-) -> Result<Replied<Plain<pb::RevisionAtResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::RevisionAtResponse>>, Status> {
     let view = shared
-        .authorize(&caller, Freshness::Linearizable, Need::User)
+        .authorize(&caller, Freshness::Linearizable, RequiredPermission::User)
         .await?;
     let now_ms = shared.backend.cluster_time_ms();
     let now_ms = now_ms.unwrap_or_else(crate::auth::now_ms).max(view.time_ms());
@@ -60,15 +60,17 @@ async fn revision_at<B: Backend>(
     };
     let revision = view.revision_at(time_ms).map_err(ApiError::from)?;
     let oldest_time_ms = view.earliest_time_ms().map_err(ApiError::from)?;
-    Ok(Replied::unlogged(Plain(message!(pb::RevisionAtResponse {
-        cluster_id: shared.backend.identity().cluster.get(),
-        revision: revision.map_or(0, Revision::get),
-        time_ms,
-        now_ms,
-        oldest_revision: view.compacted().get().max(1),
-        oldest_time_ms: oldest_time_ms.unwrap_or(0),
-        current_revision: view.revision().get(),
-        cluster_version: view.cluster_version().0,
-        lineage: view.lineage(),
-    }))))
+    Ok(MethodResponse::unlogged(ProstResponse(message!(
+        pb::RevisionAtResponse {
+            cluster_id: shared.backend.identity().cluster.get(),
+            revision: revision.map_or(0, Revision::get),
+            time_ms,
+            now_ms,
+            oldest_revision: view.compacted().get().max(1),
+            oldest_time_ms: oldest_time_ms.unwrap_or(0),
+            current_revision: view.revision().get(),
+            cluster_version: view.cluster_version().0,
+            lineage: view.lineage(),
+        }
+    ))))
 }

@@ -4,7 +4,7 @@ use crate::error::ApiError;
 use crate::proto::almadia_v1::ChangesRequest;
 use crate::proto::authpb::permission::Type;
 use almadia_command::Actor;
-use almadia_store::{AuthRefusal, Need, View};
+use almadia_store::{AuthRefusal, RequiredPermission, View};
 
 /// The keys that a request asks for.
 #[derive(Debug)]
@@ -86,8 +86,8 @@ impl<'a> ReadAccess<'a> {
         if let Some(actor) = &mut actor {
             actor.auth_revision = view.auth().revision();
         }
-        view.permits(actor.as_ref(), Need::User)?;
-        let is_root = view.permits(actor.as_ref(), Need::Root).is_ok();
+        view.permits(actor.as_ref(), RequiredPermission::User)?;
+        let is_root = view.permits(actor.as_ref(), RequiredPermission::Root).is_ok();
         let access = Self { view, actor, is_root };
         if !is_root && (needs_root || !access.may_read_some(&selection.range)) {
             return Err(ApiError::Auth(AuthRefusal::PermissionDenied));
@@ -101,7 +101,7 @@ impl<'a> ReadAccess<'a> {
     }
 
     pub(super) fn may_read(&self, key: &[u8]) -> bool {
-        let need = Need::Read { key, range_end: &[] };
+        let need = RequiredPermission::Read { key, range_end: &[] };
         self.is_root || self.view.permits(self.actor.as_ref(), need).is_ok()
     }
 

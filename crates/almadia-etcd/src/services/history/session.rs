@@ -8,10 +8,10 @@ use crate::error::ApiError;
 use crate::limits::Slot;
 use crate::proto::almadia_v1 as pb;
 use crate::transport::response_budget::ResponsePermit;
-use crate::transport::wire::Answer;
+use crate::transport::wire::EncodeResponse;
 use almadia_member::ClientId;
 use almadia_member::access::{Freshness, Permit};
-use almadia_store::Need;
+use almadia_store::RequiredPermission;
 use almadia_store::watch::Retention;
 use futures_util::FutureExt;
 use std::pin::Pin;
@@ -33,7 +33,7 @@ const IDLE_MIN: Duration = Duration::from_millis(500);
 const RETENTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A response and the memory that is reserved for it.
-type Reserved = (EncodedResponse, Option<ResponsePermit>);
+type ReservedResponse = (EncodedResponse, Option<ResponsePermit>);
 
 /// One `Changes` call.
 pub(super) struct Session<B> {
@@ -72,7 +72,7 @@ impl<B: Backend> Session<B> {
         }
         let follows = request.follow;
         let view = shared
-            .authorize(&caller, Freshness::Linearizable, Need::User)
+            .authorize(&caller, Freshness::Linearizable, RequiredPermission::User)
             .await?;
         let actor = view.permit().actor().cloned();
         let client = caller.principal(actor.as_ref()).client;
@@ -106,7 +106,7 @@ impl<B: Backend> Session<B> {
     }
 
     /// Returns the next response; `None` after the last one.
-    pub(super) async fn next(&mut self) -> Result<Option<Reserved>, Status> {
+    pub(super) async fn next(&mut self) -> Result<Option<ReservedResponse>, Status> {
         if self.stream.is_over {
             return Ok(None);
         }
@@ -119,7 +119,7 @@ impl<B: Backend> Session<B> {
 }
 
 impl<B: Backend> ChangeStream<B> {
-    async fn next(&mut self) -> Result<Reserved, Status> {
+    async fn next(&mut self) -> Result<ReservedResponse, Status> {
         loop {
             if self.is_caught_up {
                 sleep(POLL_INTERVAL).await;
@@ -167,7 +167,9 @@ impl<B: Backend> ChangeStream<B> {
     }
 
     fn read(&mut self) -> Result<Batch, Status> {
-        let view = self.shared.reauthorize(&self.caller, &self.permit, Need::User)?;
+        let view = self
+            .shared
+            .reauthorize(&self.caller, &self.permit, RequiredPermission::User)?;
         if view.time_ms() != self.log_time.0 {
             self.log_time = (view.time_ms(), Instant::now());
         }

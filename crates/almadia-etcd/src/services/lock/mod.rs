@@ -7,11 +7,11 @@
 pub(crate) mod queue;
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared, WriteError};
+use crate::context::{Call, Caller, MethodResponse, Shared, WriteError};
 use crate::error::ApiError;
 use crate::proto::v3lockpb as pb;
 use crate::slow::request_trace;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{DeleteRange, Kind};
 use prost::Message;
 use queue::{Queue, uncoded};
@@ -40,7 +40,7 @@ async fn lock<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
     request: pb::LockRequest,
-) -> Result<Replied<Plain<pb::LockResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::LockResponse>>, Status> {
     request_trace::waits();
     let queue = Queue::new(shared, caller, &request.name);
     let (give, take) = oneshot::channel();
@@ -50,7 +50,7 @@ async fn lock<B: Backend>(
         .await
         .unwrap_or(Err(ApiError::Stopped.into()))
         .map_err(uncoded)?;
-    Ok(Replied::unlogged(Plain(locked)))
+    Ok(MethodResponse::unlogged(ProstResponse(locked)))
 }
 
 async fn acquire<B: Backend>(
@@ -89,7 +89,7 @@ async fn unlock<B: Backend>(
     shared: &Arc<Shared<B>>,
     caller: Caller,
     request: pb::UnlockRequest,
-) -> Result<Replied<Plain<pb::UnlockResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::UnlockResponse>>, Status> {
     let len = request.encoded_len();
     let delete = DeleteRange {
         key: request.key,
@@ -97,10 +97,10 @@ async fn unlock<B: Backend>(
     };
     let written = shared.write_keys(&caller, Kind::DeleteRange(delete), len).await;
     let written = written.map_err(uncoded)?;
-    let answer = Plain(pb::UnlockResponse {
+    let answer = ProstResponse(pb::UnlockResponse {
         header: Some(written.header),
     });
-    Ok(Replied {
+    Ok(MethodResponse {
         answer,
         position: Some(written.position),
     })

@@ -3,7 +3,7 @@
 //! So its users and ours share the same queues. The lease id is hexadecimal; the oldest key is first.
 
 use crate::backend::Backend;
-use crate::context::Written;
+use crate::context::WriteResult;
 use crate::context::{Caller, GuardedWatches, Shared, WriteError};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -12,8 +12,8 @@ use almadia_command::{
     SortOrder, SortTarget, Txn,
 };
 use almadia_member::access::{AuthorizedView, Freshness, Permit};
-use almadia_store::watch::{KeyRange, Told, Watch};
-use almadia_store::{Answer, Need, Record};
+use almadia_store::watch::{KeyRange, Watch, WatchNotification};
+use almadia_store::{CommandResponse, Record, RequiredPermission};
 use bytes::{Bytes, BytesMut};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(crate) struct Queue<B> {
 }
 
 /// A position in a queue, identified by a key and its create revision.
-pub(crate) struct Place {
+pub(crate) struct QueuePosition {
     pub(crate) key: Bytes,
     pub(crate) lease: i64,
     /// The key's create revision.
@@ -91,7 +91,7 @@ impl<B: Backend> Queue<B> {
     }
 
     /// Enqueues a lease, or returns its existing position. A `lease` of 0 creates a new one.
-    pub(crate) async fn enter(&self, lease: i64, value: &[u8]) -> Result<Place, WriteError> {
+    pub(crate) async fn enter(&self, lease: i64, value: &[u8]) -> Result<QueuePosition, WriteError> {
         let has_own_session = lease == 0;
         let lease = self.session(lease).await?;
         let key = self.key(lease);
@@ -117,18 +117,18 @@ impl<B: Backend> Queue<B> {
             ],
         };
         let written = self.write(txn, value.len()).await?;
-        let Answer::Txn(mut answer) = written.answer else {
+        let CommandResponse::Txn(mut answer) = written.answer else {
             unreachable!("a transaction was answered with {:?}", written.answer);
         };
         let mut shown = || match answer.responses.pop().map(|response| response.answer) {
-            Some(Answer::Range(mut range)) => range.records.pop(),
+            Some(CommandResponse::Range(mut range)) => range.records.pop(),
             _ => None,
         };
         let (owner, own) = (shown(), shown());
         let created = own
             .as_ref()
             .map_or(written.header.revision, |own| own.create_revision().0);
-        Ok(Place {
+        Ok(QueuePosition {
             key,
             lease,
             created,
@@ -142,7 +142,7 @@ impl<B: Backend> Queue<B> {
 
     /// Renews the lease that was made for this call, as long as it is polled; callers renew their own. After the
     /// response it expires within its time to live, as in etcd.
-    pub(crate) async fn keep_session(&self, place: &Place) -> Infallible {
+    pub(crate) async fn keep_session(&self, place: &QueuePosition) -> Infallible {
         if !place.has_own_session {
             return std::future::pending().await;
         }
@@ -170,7 +170,7 @@ impl<B: Backend> Queue<B> {
         };
         let granted = crate::services::lease::write_grant(&self.shared, &self.caller, grant).await?;
         match granted.answer {
-            Answer::LeaseGrant { id, .. } => Ok(id.get()),
+            CommandResponse::LeaseGrant { id, .. } => Ok(id.get()),
             other => unreachable!("a grant was answered with {other:?}"),
         }
     }
@@ -194,7 +194,7 @@ impl<B: Backend> Queue<B> {
     /// Confirms with a linearizable read that the key still has its create revision, and returns the header.
     pub(crate) async fn confirm(
         &self,
-        place: &Place,
+        place: &QueuePosition,
         lost: ApiError,
     ) -> Result<pb::ResponseHeader, ApiError> {
         let get = Range {
@@ -213,7 +213,7 @@ impl<B: Backend> Queue<B> {
     }
 
     /// Leaves the queue if this call entered it. On failure, the key is deleted when the lease expires.
-    pub(crate) async fn give_up(&self, place: &Place) {
+    pub(crate) async fn give_up(&self, place: &QueuePosition) {
         if place.made {
             let mut left = self.leave(&place.key, place.created).await;
             // The client may keep its lease alive, so a rate limit or an overload must not leave the key in the queue.
@@ -247,7 +247,7 @@ impl<B: Backend> Queue<B> {
         Ok(self.write(txn, key.len()).await?.header)
     }
 
-    pub(crate) async fn write(&self, txn: Txn, value_bytes: usize) -> Result<Written, WriteError> {
+    pub(crate) async fn write(&self, txn: Txn, value_bytes: usize) -> Result<WriteResult, WriteError> {
         let bytes = 4 * (self.prefix.len() + PARTS_BYTES) + value_bytes;
         self.shared.write_keys(&self.caller, Kind::Txn(txn), bytes).await
     }
@@ -286,7 +286,7 @@ impl<B: Backend> Queue<B> {
     }
 
     async fn view(&self, freshness: Freshness) -> Result<AuthorizedView, ApiError> {
-        let need = Need::Read {
+        let need = RequiredPermission::Read {
             key: &self.prefix,
             range_end: &self.prefix_end(),
         };
@@ -310,8 +310,8 @@ impl<B: Backend> Queue<B> {
                 error = &mut cut => return Err(error),
             };
             match told {
-                Told::Reached { .. } => {}
-                Told::Events { .. } | Told::Compacted { .. } => return Ok(()),
+                WatchNotification::Reached { .. } => {}
+                WatchNotification::Events { .. } | WatchNotification::Compacted { .. } => return Ok(()),
             }
         }
     }

@@ -1,13 +1,13 @@
 //! Lists, raises and clears alarms.
 
 use crate::backend::{self, Backend, active_alarms, own_alarms};
-use crate::context::{Caller, Replied, Shared};
+use crate::context::{Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{AlarmChange, AlarmKind, Kind, MemberId};
 use almadia_member::access::Freshness;
-use almadia_store::{Alarm, Answer, Need};
+use almadia_store::{Alarm, CommandResponse, RequiredPermission};
 use pb::alarm_request::AlarmAction;
 use prost::Message;
 use tonic::Status;
@@ -17,12 +17,12 @@ pub(crate) async fn alarm<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::AlarmRequest,
-) -> Result<Replied<Plain<pb::AlarmResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::AlarmResponse>>, Status> {
     let raise = match AlarmAction::try_from(request.action) {
         Ok(AlarmAction::Activate) => true,
         Ok(AlarmAction::Deactivate) => false,
-        Ok(AlarmAction::Get) => return Ok(Replied::unlogged(list(shared, &caller, &request).await?)),
-        Err(_) => return Ok(Replied::unlogged(answer(shared, std::iter::empty()))),
+        Ok(AlarmAction::Get) => return Ok(MethodResponse::unlogged(list(shared, &caller, &request).await?)),
+        Err(_) => return Ok(MethodResponse::unlogged(answer(shared, std::iter::empty()))),
     };
     // An unknown type would fail /health until it is cleared; in etcd it ends every member that applies it.
     let is_known = pb::AlarmType::try_from(request.alarm).is_ok();
@@ -39,7 +39,7 @@ pub(crate) async fn alarm<B: Backend>(
     let written = shared
         .write(&caller, Kind::Alarm(change.clone()), request.encoded_len())
         .await?;
-    let Answer::Alarm(changed) = written.answer else {
+    let CommandResponse::Alarm(changed) = written.answer else {
         unreachable!("an alarm was answered with {:?}", written.answer);
     };
     let cleared = own_cleared(&shared.backend.status(root.permit()), &change).filter(|_| changed.is_empty());
@@ -47,8 +47,8 @@ pub(crate) async fn alarm<B: Backend>(
         header: Some(written.header),
         alarms: changed.into_iter().chain(cleared).map(member).collect(),
     };
-    Ok(Replied {
-        answer: Plain(response),
+    Ok(MethodResponse {
+        answer: ProstResponse(response),
         position: Some(written.position),
     })
 }
@@ -71,9 +71,9 @@ async fn list<B: Backend>(
     shared: &Shared<B>,
     caller: &Caller,
     request: &pb::AlarmRequest,
-) -> Result<Plain<pb::AlarmResponse>, ApiError> {
+) -> Result<ProstResponse<pb::AlarmResponse>, ApiError> {
     let view = shared
-        .authorize(caller, Freshness::Linearizable, Need::User)
+        .authorize(caller, Freshness::Linearizable, RequiredPermission::User)
         .await?;
     let every = request.alarm == pb::AlarmType::None as i32;
     let active = active_alarms(&shared.backend.status(view.permit()), &view);
@@ -83,8 +83,11 @@ async fn list<B: Backend>(
     Ok(answer(shared, wanted))
 }
 
-fn answer<B: Backend>(shared: &Shared<B>, alarms: impl Iterator<Item = Alarm>) -> Plain<pb::AlarmResponse> {
-    Plain(pb::AlarmResponse {
+fn answer<B: Backend>(
+    shared: &Shared<B>,
+    alarms: impl Iterator<Item = Alarm>,
+) -> ProstResponse<pb::AlarmResponse> {
+    ProstResponse(pb::AlarmResponse {
         header: Some(shared.current_header()),
         alarms: alarms.map(member).collect(),
     })

@@ -5,13 +5,13 @@
 
 use crate::backend::Backend;
 use crate::config::Config;
-use crate::context::{Caller, Replied, Shared};
+use crate::context::{Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{DowngradeChange, Kind};
 use almadia_member::access::Freshness;
-use almadia_store::{Need, View};
+use almadia_store::{RequiredPermission, View};
 use pb::downgrade_request::DowngradeAction;
 use prost::Message;
 use tonic::Status;
@@ -21,13 +21,13 @@ pub(crate) async fn downgrade<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::DowngradeRequest,
-) -> Result<Replied<Plain<pb::DowngradeResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::DowngradeResponse>>, Status> {
     let view = shared
-        .authorize(&caller, Freshness::Linearizable, Need::Root)
+        .authorize(&caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;
     let undone = || {
         let header = shared.read_header(&view);
-        Ok(Replied::unlogged(answer(shared, &view, header)))
+        Ok(MethodResponse::unlogged(answer(shared, &view, header)))
     };
     let target = match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
@@ -46,7 +46,7 @@ pub(crate) async fn downgrade<B: Backend>(
         Err(ApiError::NoDowngrade) => return undone(),
         written => written?,
     };
-    Ok(Replied {
+    Ok(MethodResponse {
         answer: answer(shared, &view, written.header),
         position: Some(written.position),
     })
@@ -57,10 +57,10 @@ fn answer<B: Backend>(
     shared: &Shared<B>,
     view: &View,
     header: pb::ResponseHeader,
-) -> Plain<pb::DowngradeResponse> {
+) -> ProstResponse<pb::DowngradeResponse> {
     let version = cluster_version(view.downgrade().target(), &shared.config);
     let version = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
-    Plain(pb::DowngradeResponse {
+    ProstResponse(pb::DowngradeResponse {
         header: Some(header),
         version: version.to_owned(),
     })

@@ -10,15 +10,15 @@ mod status;
 pub(crate) use downgrade::cluster_version;
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, Replied, Shared};
+use crate::context::{Call, Caller, MethodResponse, Shared};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::{MemberId, Revision};
 use almadia_member::DefragmentError;
 use almadia_member::access::Freshness;
-use almadia_store::{HistoryHash, Need, View};
+use almadia_store::{HistoryHash, RequiredPermission, View};
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
@@ -52,12 +52,14 @@ async fn move_leader<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::MoveLeaderRequest,
-) -> Result<Replied<Plain<pb::MoveLeaderResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::MoveLeaderResponse>>, Status> {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     let moved = shared.backend.move_leader(&root, MemberId(request.target_id));
     request_trace::on_change(moved).await.map_err(ApiError::from)?;
     // etcd sends no header.
-    Ok(Replied::unlogged(Plain(pb::MoveLeaderResponse::default())))
+    Ok(MethodResponse::unlogged(ProstResponse(
+        pb::MoveLeaderResponse::default(),
+    )))
 }
 
 /// Returns when the space of all compacted revisions is free. The member serves meanwhile.
@@ -65,11 +67,13 @@ async fn defragment<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::DefragmentRequest,
-) -> Result<Replied<Plain<pb::DefragmentResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::DefragmentResponse>>, Status> {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     request_trace::waits();
     match shared.backend.defragment(&root).await {
-        Ok(()) => Ok(Replied::unlogged(Plain(pb::DefragmentResponse::default()))),
+        Ok(()) => Ok(MethodResponse::unlogged(ProstResponse(
+            pb::DefragmentResponse::default(),
+        ))),
         Err(DefragmentError::Stopped(_)) => Err(ApiError::Stopped.into()),
         Err(error) => Err(Status::unknown(format!(
             "etcdserver: failed to defragment: {error}"
@@ -82,9 +86,9 @@ async fn hash_kv<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     request: pb::HashKvRequest,
-) -> Result<Replied<Plain<pb::HashKvResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::HashKvResponse>>, Status> {
     let view = shared
-        .authorize(&caller, Freshness::CurrentAuth, Need::Root)
+        .authorize(&caller, Freshness::CurrentAuth, RequiredPermission::Root)
         .await?;
     let revision = match request.revision {
         0 => view.revision(),
@@ -96,7 +100,7 @@ async fn hash_kv<B: Backend>(
         view.hash_at(revision).map_err(ApiError::from)?
     };
     let compacted = compacted_at(&view, request.revision).0;
-    Ok(Replied::unlogged(Plain(pb::HashKvResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::HashKvResponse {
         header: Some(shared.read_header(&view)),
         hash: hash.folded(),
         compact_revision: if compacted == 0 { -1 } else { compacted },
@@ -119,12 +123,12 @@ async fn hash<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::HashRequest,
-) -> Result<Replied<Plain<pb::HashResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::HashResponse>>, Status> {
     let view = shared
-        .authorize(&caller, Freshness::CurrentAuth, Need::Root)
+        .authorize(&caller, Freshness::CurrentAuth, RequiredPermission::Root)
         .await?;
     let hash = view.hash_at(view.revision()).map_err(ApiError::from)?.folded();
-    Ok(Replied::unlogged(Plain(pb::HashResponse {
+    Ok(MethodResponse::unlogged(ProstResponse(pb::HashResponse {
         header: Some(shared.read_header(&view)),
         hash,
     })))

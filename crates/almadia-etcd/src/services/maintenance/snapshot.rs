@@ -5,12 +5,12 @@ use crate::context::{Call, Caller, RootPermit, Shared};
 use crate::error::ApiError;
 use crate::proto::{SNAPSHOT_WARNING, etcdserverpb as pb};
 use crate::transport::stream;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_member::access::Freshness;
 use almadia_member::backup::UnconfirmedSnapshot;
 use almadia_member::{BackgroundJob, BackgroundScheduler, Urgency};
 use almadia_snapshot::etcd::Export;
-use almadia_store::{ImportRefusal, Need, View};
+use almadia_store::{ImportRefusal, RequiredPermission, View};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -45,7 +45,7 @@ const BACKUP_STALL_MAX: Duration = Duration::from_secs(3600);
 /// Interval of the empty keep-alive chunks that are sent while the size of an export is computed.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
-type Pieces = mpsc::Sender<Result<Plain<pb::SnapshotResponse>, Status>>;
+type ChunkSender = mpsc::Sender<Result<ProstResponse<pb::SnapshotResponse>, Status>>;
 
 /// The next bytes of a file, and how many follow them.
 type Chunk = Result<(Bytes, u64), String>;
@@ -69,7 +69,11 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
     let begun = Instant::now();
     let shared = shared.clone();
     tokio::spawn(async move {
-        let check_access = || shared.reauthorize(&caller, root.permit(), Need::Root).map(drop);
+        let check_access = || {
+            shared
+                .reauthorize(&caller, root.permit(), RequiredPermission::Root)
+                .map(drop)
+        };
         match send(source, &version, &pieces, check_access).await {
             Ok(()) => probes.note_backup(begun.elapsed(), is_for_job),
             Err(status) => drop(pieces.send(Err(status)).await),
@@ -115,7 +119,7 @@ async fn open_source<B: Backend>(
         });
     }
     let permit = shared.exports.clone().acquire_owned().await;
-    let view = shared.reauthorize(caller, root.permit(), Need::Root)?;
+    let view = shared.reauthorize(caller, root.permit(), RequiredPermission::Root)?;
     if view.is_importing() {
         return Err(ApiError::Import(ImportRefusal::InProgress).into());
     }
@@ -179,7 +183,7 @@ fn export(view: &View, chunks: &mpsc::Sender<Chunk>, scheduler: &BackgroundSched
 async fn send(
     mut source: Source,
     version: &str,
-    pieces: &Pieces,
+    pieces: &ChunkSender,
     check_access: impl Fn() -> Result<(), ApiError>,
 ) -> Result<(), Status> {
     let is_export = matches!(source, Source::Export(_));
@@ -209,7 +213,7 @@ async fn send(
 
 /// Sends chunks, and aborts if the client is too slow.
 struct PieceSender<'a> {
-    pieces: &'a Pieces,
+    pieces: &'a ChunkSender,
     version: &'a str,
     /// The time that an export may still wait for its client; `None` for a backup.
     export_allowance: Option<Duration>,
@@ -228,7 +232,10 @@ impl PieceSender<'_> {
             .export_allowance
             .map_or(BACKUP_STALL_MAX, |left| left.min(EXPORT_STALL_MAX));
         let started_at = tokio::time::Instant::now();
-        let sent = self.pieces.send_timeout(Ok(Plain(response)), wait_max).await;
+        let sent = self
+            .pieces
+            .send_timeout(Ok(ProstResponse(response)), wait_max)
+            .await;
         if let Some(left) = &mut self.export_allowance {
             *left = left.saturating_sub(started_at.elapsed()) + earned;
         }

@@ -1,15 +1,15 @@
 //! Serves the Status method.
 
 use super::cluster_version;
-use crate::backend::{self, Backend, CutOff, active_alarms};
-use crate::context::{Caller, Replied, Shared};
+use crate::backend::{self, Backend, IsolatedPeers, active_alarms};
+use crate::context::{Caller, MethodResponse, Shared};
 use crate::error::{ApiError, NO_LEADER};
 use crate::proto::etcdserverpb as pb;
 use crate::services::faults;
-use crate::transport::wire::Plain;
+use crate::transport::wire::ProstResponse;
 use almadia_command::Revision;
 use almadia_member::access::Freshness;
-use almadia_store::{Need, View};
+use almadia_store::{RequiredPermission, View};
 use std::time::Duration;
 use tonic::Status;
 
@@ -30,11 +30,14 @@ pub(crate) async fn status<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
     _request: pb::StatusRequest,
-) -> Result<Replied<Plain<pb::StatusResponse>>, Status> {
+) -> Result<MethodResponse<ProstResponse<pb::StatusResponse>>, Status> {
     let is_behind = !shared.catches_up_within(CATCH_UP_WAIT).await;
     // Open to any user, like the alarm list, because a non-root kube-apiserver needs the version and size. Only etcd
     // 3.5.28 to 3.5.30 required the role root.
-    let view = match shared.authorize(&caller, Freshness::Local, Need::User).await {
+    let view = match shared
+        .authorize(&caller, Freshness::Local, RequiredPermission::User)
+        .await
+    {
         Err(ApiError::TimedOut) if is_behind => return Err(Status::unavailable(CATCHING_UP)),
         view => view?,
     };
@@ -73,14 +76,14 @@ pub(crate) async fn status<B: Backend>(
             target_version: view.downgrade().target().to_owned(),
         }),
     };
-    Ok(Replied::unlogged(Plain(response)))
+    Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
 fn errors<B: Backend>(shared: &Shared<B>, member: &backend::Status, view: &View) -> Vec<String> {
     let mut errors = Vec::new();
     if let Some(cut_off) = shared.cut_off() {
         errors.push(faults::ENABLED.to_owned());
-        if cut_off != CutOff::Nobody {
+        if cut_off != IsolatedPeers::Nobody {
             errors.push(faults::CUT_OFF.to_owned());
         }
     }

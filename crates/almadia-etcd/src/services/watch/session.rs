@@ -9,13 +9,13 @@ use crate::context::{Caller, CheckedDelivery, GuardedWatches, Shared, need_to_wa
 use crate::error::ApiError;
 use crate::limits::Slot;
 use crate::proto::etcdserverpb as pb;
-use crate::transport::activity::Working;
+use crate::transport::activity::WorkGuard;
 use crate::transport::message_reader::Messages;
 use crate::transport::wake_flag::WakeFlag;
 use crate::usage::RequestKind;
 use almadia_command::{Revision, Term};
 use almadia_member::access::{Freshness, Permit};
-use almadia_store::watch::{Delivery, Event, Told, WatchSlot};
+use almadia_store::watch::{Delivery, Event, WatchNotification, WatchSlot};
 use pb::watch_request::RequestUnion;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -47,17 +47,17 @@ pub(super) struct Session<B> {
     /// `None` once the client has closed its side.
     requests: Option<Messages<pb::WatchRequest>>,
     watches: GuardedWatches<B>,
-    by_id: BTreeMap<i64, Named>,
+    by_id: BTreeMap<i64, ClientWatch>,
     ids: BTreeMap<WatchSlot, i64>,
     next_id: i64,
     replies: VecDeque<Outgoing>,
     ticker: Option<Ticker>,
     /// A request for a watch while it is being authorized; no other request is read meanwhile.
-    knowing: Option<Knowing>,
+    knowing: Option<PendingPermit>,
     /// Resolves when the server must terminate the stream.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
     /// Marks the stream as busy, so that events for several streams of a connection are sent together.
-    working: Option<Working>,
+    working: Option<WorkGuard>,
     wake: WakeFlags,
 }
 
@@ -70,15 +70,15 @@ struct WakeFlags {
     events: WakeFlag,
 }
 
-type Known = Result<Permit, ApiError>;
+type PermitResult = Result<Permit, ApiError>;
 
-struct Knowing {
+struct PendingPermit {
     request: pb::WatchCreateRequest,
-    known: Pin<Box<dyn Future<Output = Known> + Send>>,
+    known: Pin<Box<dyn Future<Output = PermitResult> + Send>>,
 }
 
 /// The client-visible state of a watch.
-struct Named {
+struct ClientWatch {
     slot: WatchSlot,
     prev: bool,
     fragment: bool,
@@ -98,7 +98,7 @@ impl<B: Backend> Session<B> {
         caller: Caller,
         requests: Messages<pb::WatchRequest>,
         wants_leader: bool,
-        working: Option<Working>,
+        working: Option<WorkGuard>,
     ) -> Self {
         Self {
             watches: GuardedWatches::new(shared.clone(), caller.clone()),
@@ -248,7 +248,7 @@ impl<B: Backend> Session<B> {
                 .permit(&caller, Freshness::Local, need_to_watch(&range))
                 .await
         });
-        self.knowing = Some(Knowing { request, known });
+        self.knowing = Some(PendingPermit { request, known });
     }
 
     fn create_as(&mut self, request: &pb::WatchCreateRequest, permit: Permit) {
@@ -269,7 +269,7 @@ impl<B: Backend> Session<B> {
             Ok(added) => added,
             Err(error) => return self.refuse(refusal_text(error)),
         };
-        let named = Named {
+        let named = ClientWatch {
             slot,
             prev: request.prev_kv,
             fragment: request.fragment,
@@ -413,10 +413,10 @@ impl<B: Backend> Session<B> {
         Some((head, named.fragment))
     }
 
-    fn tell(&mut self, term: Term, told: Told) {
+    fn tell(&mut self, term: Term, told: WatchNotification) {
         match told {
             // Far below the size of a fragment.
-            Told::Events {
+            WatchNotification::Events {
                 slot,
                 events,
                 revision,
@@ -429,7 +429,7 @@ impl<B: Backend> Session<B> {
                 }
             }
             // The watch stays, as in etcd: its id is in use until the client cancels it.
-            Told::Compacted { slot, compacted } => {
+            WatchNotification::Compacted { slot, compacted } => {
                 let Some((id, named)) = named(&self.ids, &mut self.by_id, slot) else {
                     return;
                 };
@@ -442,7 +442,7 @@ impl<B: Backend> Session<B> {
                     ..WatchReply::default()
                 });
             }
-            Told::Reached { slot, revision } => {
+            WatchNotification::Reached { slot, revision } => {
                 let id = slot.map_or(Some(NO_WATCH), |slot| self.ids.get(&slot).copied());
                 let Some(watch_id) = id else { return };
                 self.reply(WatchReply {
@@ -457,9 +457,9 @@ impl<B: Backend> Session<B> {
 
 fn named<'a>(
     ids: &BTreeMap<WatchSlot, i64>,
-    by_id: &'a mut BTreeMap<i64, Named>,
+    by_id: &'a mut BTreeMap<i64, ClientWatch>,
     slot: WatchSlot,
-) -> Option<(i64, &'a mut Named)> {
+) -> Option<(i64, &'a mut ClientWatch)> {
     let id = *ids.get(&slot)?;
     Some((id, by_id.get_mut(&id)?))
 }

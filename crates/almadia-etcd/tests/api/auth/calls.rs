@@ -3,13 +3,13 @@
 //! Every served method ([`methods`]) is called without a token, with an invalid one, by an ordinary user, and by root.
 //! Other calls use keys that the user may not access.
 
-use super::methods::{self, Case, Open, Words};
+use super::methods::{self, AllowedUsers, Case, ErrorStyle};
 use super::*;
 use std::collections::BTreeSet;
 
 #[tokio::test]
 async fn method_table_matches_served_methods() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let served = crate::services::served_methods(&guarded.server).await;
     let asked: BTreeSet<String> = methods::all().iter().map(|case| case.method.to_owned()).collect();
     let watches = BTreeSet::from([methods::WATCH.to_owned()]);
@@ -20,39 +20,39 @@ async fn method_table_matches_served_methods() {
 /// Calls each method as root, as an ordinary user, anonymously and with an invalid token.
 #[tokio::test]
 async fn every_method_enforces_permissions() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     for case in methods::all() {
         let Case { method, open, .. } = case;
         let call = async |client: &Client| client.first(method, &case.request).await.map(|_| ());
-        let refused = |found: Found<()>, (code, text): (Code, &str)| {
+        let refused = |found: CallResult<()>, (code, text): (Code, &str)| {
             let found = found.expect_err(method);
             let expected = match case.words {
-                Words::Clients => (code, text.to_owned()),
-                Words::Uncoded => (Code::Unknown, text.to_owned()),
+                ErrorStyle::Clients => (code, text.to_owned()),
+                ErrorStyle::Uncoded => (Code::Unknown, text.to_owned()),
             };
             assert_eq!(found, expected, "{method} ({open:?})");
         };
-        let allowed = |found: Found<()>| match (found, case.comes_to) {
+        let allowed = |found: CallResult<()>| match (found, case.comes_to) {
             (Ok(()), None) => {}
             (Err((_, text)), Some(expected)) => assert_eq!(text, expected, "{method}"),
             (found, expected) => panic!("{method}: {found:?} instead of {expected:?}"),
         };
         let with_nonsense = call(&guarded.nobody.with("nonsense")).await;
         match open {
-            Open::Anything => allowed(with_nonsense),
+            AllowedUsers::Anything => allowed(with_nonsense),
             // A token must be valid even where none is needed.
             _ => refused(with_nonsense, BAD_TOKEN),
         }
         match open {
-            Open::Anything | Open::Everybody => allowed(call(&guarded.nobody).await),
-            Open::Users | Open::Root => refused(call(&guarded.nobody).await, NO_USER),
+            AllowedUsers::Anything | AllowedUsers::Everybody => allowed(call(&guarded.nobody).await),
+            AllowedUsers::Users | AllowedUsers::Root => refused(call(&guarded.nobody).await, NO_USER),
         }
         match open {
-            Open::Root => refused(call(&guarded.ann).await, DENIED),
+            AllowedUsers::Root => refused(call(&guarded.ann).await, DENIED),
             _ => allowed(call(&guarded.ann).await),
         }
         match (open, call(&guarded.root).await) {
-            (Open::Root, found) => allowed(found),
+            (AllowedUsers::Root, found) => allowed(found),
             // An earlier call by ann may already have made the change that root requests.
             (_, Err((_, text))) => assert!(
                 ![DENIED, NO_USER, BAD_TOKEN]
@@ -68,7 +68,7 @@ async fn every_method_enforces_permissions() {
 /// These methods check permissions themselves, and use the error text of their service.
 #[tokio::test]
 async fn range_stream_lock_and_election_check_key_permissions() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 5 };
     let _: pb::LeaseGrantResponse = guarded.ann.call("Lease/LeaseGrant", &grant).await.unwrap();
     // Root joins each queue, so that there are keys that ann may not access.
@@ -83,8 +83,8 @@ async fn range_stream_lock_and_election_check_key_permissions() {
     {
         let found = guarded.ann.first(case.method, &case.request).await;
         let code = match case.words {
-            Words::Clients => Code::PermissionDenied,
-            Words::Uncoded => Code::Unknown,
+            ErrorStyle::Clients => Code::PermissionDenied,
+            ErrorStyle::Uncoded => Code::Unknown,
         };
         let (found_code, text) = found.expect_err(case.method);
         assert_eq!((found_code, text.as_str()), (code, DENIED.1), "{}", case.method);
@@ -105,7 +105,7 @@ async fn range_stream_lock_and_election_check_key_permissions() {
 }
 
 /// Renews a lease once, on a new stream.
-async fn renew(client: &Client, id: i64) -> Found<pb::LeaseKeepAliveResponse> {
+async fn renew(client: &Client, id: i64) -> CallResult<pb::LeaseKeepAliveResponse> {
     let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
     let answer = client
         .first("etcdserverpb.Lease/LeaseKeepAlive", &request)
@@ -115,7 +115,7 @@ async fn renew(client: &Client, id: i64) -> Found<pb::LeaseKeepAliveResponse> {
 
 #[tokio::test]
 async fn lease_requires_permission_for_attached_keys() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let (root, ann) = (&guarded.root, &guarded.ann);
     for id in [5, 6, 7] {
         let grant = pb::LeaseGrantRequest { ttl: 600, id };
@@ -187,7 +187,7 @@ async fn lease_requires_permission_for_attached_keys() {
 async fn watch_requires_permission_for_whole_range() {
     use pb::watch_client::WatchClient;
     use pb::watch_request::RequestUnion;
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let create = |key: &'static str, range_end: &'static str| pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: key.into(),
@@ -271,7 +271,7 @@ async fn two_answers(answers: &mut tonic::Streaming<pb::WatchResponse>) -> Vec<(
 /// stream continue. etcd 3.5.30 keeps sending events until the client recreates the watch.
 #[tokio::test]
 async fn watch_is_cancelled_when_permission_is_revoked() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let root = &guarded.root;
     root.role_add("only-b").await;
     root.role_grant("only-b", authpb::permission::Type::Read, "b", "")

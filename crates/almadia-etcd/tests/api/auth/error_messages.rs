@@ -4,7 +4,7 @@ use super::*;
 
 /// Returns the result of a call by root, while auth is enabled.
 async fn refused<M: Message + Default>(
-    guarded: &Guarded,
+    guarded: &AuthFixture,
     method: &str,
     request: impl Message,
 ) -> (Code, String) {
@@ -21,7 +21,7 @@ fn user_role(user: &str, role: &str) -> pb::AuthUserRevokeRoleRequest {
 
 #[tokio::test]
 async fn duplicates_and_missing_grants_return_failed_precondition() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let user = pb::AuthUserAddRequest {
         name: "ann".to_owned(),
         password: "a".to_owned(),
@@ -55,7 +55,7 @@ async fn duplicates_and_missing_grants_return_failed_precondition() {
 
 #[tokio::test]
 async fn malformed_admin_requests_return_invalid_argument() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let nameless = pb::AuthRoleAddRequest::default();
     let without = pb::AuthRoleGrantPermissionRequest {
         name: "r".to_owned(),

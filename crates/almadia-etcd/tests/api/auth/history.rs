@@ -39,9 +39,9 @@ async fn next_changes(stream: &mut Streaming<ChangesResponse>) -> Result<Vec<Str
 
 #[tokio::test]
 async fn history_hides_unreadable_keys() {
-    let Guarded {
+    let AuthFixture {
         server, root, ann, ..
-    } = Guarded::new().await;
+    } = AuthFixture::new().await;
     server.backend.begin_history(1000);
     root.put("0").await.unwrap();
     ann.put("b").await.unwrap();
@@ -77,9 +77,9 @@ async fn history_hides_unreadable_keys() {
 
 #[tokio::test]
 async fn permissions_are_checked_again_during_stream() {
-    let Guarded {
+    let AuthFixture {
         server, root, ann, ..
-    } = Guarded::new().await;
+    } = AuthFixture::new().await;
     server.backend.begin_history(1000);
     let mut stream = ann
         .changes(message!(ChangesRequest { follow: true }))
@@ -106,12 +106,12 @@ async fn permissions_are_checked_again_during_stream() {
 
 #[tokio::test]
 async fn other_users_cannot_take_streams_of_root() {
-    let Guarded {
+    let AuthFixture {
         server: _scene,
         root,
         ann,
         ..
-    } = Guarded::new().await;
+    } = AuthFixture::new().await;
     let follow = message!(ChangesRequest { follow: true });
     let mut streams = Vec::new();
     for _ in 0..128 {
@@ -124,7 +124,7 @@ async fn other_users_cannot_take_streams_of_root() {
 
 #[tokio::test]
 async fn membership_change_records_author() {
-    let Guarded { server, root, .. } = Guarded::new().await;
+    let AuthFixture { server, root, .. } = AuthFixture::new().await;
     let request = pb::MemberRemoveRequest { id: 7 };
     let _: pb::MemberRemoveResponse = root.call("Cluster/MemberRemove", &request).await.unwrap();
     let author = almadia_command::Author::decode(server.backend.cluster.removal_author()).unwrap();

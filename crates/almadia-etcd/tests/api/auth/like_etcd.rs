@@ -9,7 +9,7 @@
 
 use super::*;
 use crate::random::Request as Ask;
-use crate::reference_etcd::{Otherwise, does, number_from_environment};
+use crate::reference_etcd::{KnownDifference, does, number_from_environment};
 use almadia_test_support::TestRng;
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
@@ -159,7 +159,7 @@ impl Side {
             }
             // All responses to changes begin with a header, and so do the lists.
             Call::Manage(method, request) => {
-                cleaned::<Headed>(client.call(method, &Encoded(request.clone())).await, |m| {
+                cleaned::<GenericResponse>(client.call(method, &Encoded(request.clone())).await, |m| {
                     &mut m.header
                 })
             }
@@ -169,7 +169,7 @@ impl Side {
 
 /// Any response with a header. Users, roles and permissions are always in field 2.
 #[derive(Clone, PartialEq, Message)]
-struct Headed {
+struct GenericResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<pb::ResponseHeader>,
     #[prost(bytes = "vec", repeated, tag = "2")]
@@ -177,9 +177,9 @@ struct Headed {
 }
 
 fn cleaned<M: Message>(
-    found: Found<M>,
+    found: CallResult<M>,
     header: impl Fn(&mut M) -> &mut Option<pb::ResponseHeader>,
-) -> Found<Vec<u8>> {
+) -> CallResult<Vec<u8>> {
     found.map(|mut message| {
         if let Some(header) = header(&mut message) {
             (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
@@ -313,16 +313,16 @@ async fn random_auth_requests_match_etcd() {
         Side::new(Client::of(&server).await),
     );
     let first = pb::CompactionRequest::default();
-    let _: Found<pb::CompactionResponse> = theirs.nobody.call("KV/Compact", &first).await;
+    let _: CallResult<pb::CompactionResponse> = theirs.nobody.call("KV/Compact", &first).await;
     for side in [&mut theirs, &mut ours] {
         for user in USERS {
             side.nobody.user_add(user, &password(user)).await;
         }
         side.nobody.user_grant("root", "root").await;
     }
-    let known_orders = does(&program, Otherwise::UnknownOrders);
-    let puts_first = does(&program, Otherwise::PutsFirst);
-    let shows_roots = does(&program, Otherwise::RootRole);
+    let known_orders = does(&program, KnownDifference::UnknownOrders);
+    let puts_first = does(&program, KnownDifference::PutsFirst);
+    let shows_roots = does(&program, KnownDifference::RootRole);
     let mut random = TestRng::new(seed);
     let (mut answered, mut refused) = (0, BTreeMap::<String, u64>::new());
     for step in 0..number_from_environment("ALMADIA_ETCD_STEPS", STEPS) {

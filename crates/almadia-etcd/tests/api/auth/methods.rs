@@ -10,7 +10,7 @@ pub const WATCH: &str = "etcdserverpb.Watch/Watch";
 
 /// The users that may call a method.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Open {
+pub enum AllowedUsers {
     /// Any client, even with an invalid token.
     Anything,
     /// Any client without a token.
@@ -23,7 +23,7 @@ pub enum Open {
 
 /// The form of a method's errors.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Words {
+pub enum ErrorStyle {
     /// With a code, as in etcd's client.
     Clients,
     /// The client's text without a code, as from locks and elections.
@@ -36,8 +36,8 @@ pub struct Case {
     /// `package.Service/Method`.
     pub method: &'static str,
     pub request: Vec<u8>,
-    pub open: Open,
-    pub words: Words,
+    pub open: AllowedUsers,
+    pub words: ErrorStyle,
     /// The expected error for users that may call it, when it is not a success.
     pub comes_to: Option<&'static str>,
 }
@@ -51,10 +51,10 @@ impl Case {
     }
 }
 
-fn case(method: &'static str, request: &impl Message, open: Open) -> Case {
+fn case(method: &'static str, request: &impl Message, open: AllowedUsers) -> Case {
     let words = match method.starts_with("v3") {
-        true => Words::Uncoded,
-        false => Words::Clients,
+        true => ErrorStyle::Uncoded,
+        false => ErrorStyle::Clients,
     };
     Case {
         method,
@@ -107,14 +107,15 @@ pub fn of_names(name: &'static str, lease: i64) -> Vec<Case> {
     let resign = v3electionpb::ResignRequest { leader: leader() };
     vec![
         range_stream(name, ""),
-        case("v3lockpb.Lock/Lock", &lock, Open::Users),
-        case("v3lockpb.Lock/Unlock", &unlock, Open::Users),
+        case("v3lockpb.Lock/Lock", &lock, AllowedUsers::Users),
+        case("v3lockpb.Lock/Unlock", &unlock, AllowedUsers::Users),
         campaign(name, lease),
         // The key was created at another revision.
-        case("v3electionpb.Election/Proclaim", &proclaim, Open::Users).comes_to("election: not leader"),
-        case("v3electionpb.Election/Leader", &asked, Open::Users),
-        case("v3electionpb.Election/Observe", &asked, Open::Users),
-        case("v3electionpb.Election/Resign", &resign, Open::Users),
+        case("v3electionpb.Election/Proclaim", &proclaim, AllowedUsers::Users)
+            .comes_to("election: not leader"),
+        case("v3electionpb.Election/Leader", &asked, AllowedUsers::Users),
+        case("v3electionpb.Election/Observe", &asked, AllowedUsers::Users),
+        case("v3electionpb.Election/Resign", &resign, AllowedUsers::Users),
     ]
 }
 
@@ -125,7 +126,7 @@ pub fn campaign(name: &'static str, lease: i64) -> Case {
         lease,
         value: "v".into(),
     };
-    case("v3electionpb.Election/Campaign", &campaign, Open::Users)
+    case("v3electionpb.Election/Campaign", &campaign, AllowedUsers::Users)
 }
 
 /// Builds a RangeStream case.
@@ -135,7 +136,7 @@ pub fn range_stream(key: &'static str, range_end: &'static str) -> Case {
         range_end: range_end.into(),
         ..Default::default()
     };
-    case("etcdserverpb.KV/RangeStream", &range, Open::Users)
+    case("etcdserverpb.KV/RangeStream", &range, AllowedUsers::Users)
 }
 
 fn kv() -> Vec<Case> {
@@ -156,11 +157,15 @@ fn kv() -> Vec<Case> {
         physical: false,
     };
     vec![
-        case("etcdserverpb.KV/Range", &range, Open::Users),
-        case("etcdserverpb.KV/Put", &put, Open::Users),
-        case("etcdserverpb.KV/DeleteRange", &delete, Open::Users),
-        case("etcdserverpb.KV/Txn", &pb::TxnRequest::default(), Open::Users),
-        case("etcdserverpb.KV/Compact", &compact, Open::Root),
+        case("etcdserverpb.KV/Range", &range, AllowedUsers::Users),
+        case("etcdserverpb.KV/Put", &put, AllowedUsers::Users),
+        case("etcdserverpb.KV/DeleteRange", &delete, AllowedUsers::Users),
+        case(
+            "etcdserverpb.KV/Txn",
+            &pb::TxnRequest::default(),
+            AllowedUsers::Users,
+        ),
+        case("etcdserverpb.KV/Compact", &compact, AllowedUsers::Root),
     ]
 }
 
@@ -172,14 +177,14 @@ fn leases() -> Vec<Case> {
     let list = pb::LeaseLeasesRequest {};
     let revoke = pb::LeaseRevokeRequest { id: 5 };
     let mut cases = vec![
-        case("etcdserverpb.Lease/LeaseGrant", &grant, Open::Users),
-        case("etcdserverpb.Lease/LeaseKeepAlive", &keep, Open::Users),
+        case("etcdserverpb.Lease/LeaseGrant", &grant, AllowedUsers::Users),
+        case("etcdserverpb.Lease/LeaseKeepAlive", &keep, AllowedUsers::Users),
     ];
     cases.extend(of_names("b", 5));
     cases.extend([
-        case("etcdserverpb.Lease/LeaseTimeToLive", &left, Open::Users),
-        case("etcdserverpb.Lease/LeaseLeases", &list, Open::Users),
-        case("etcdserverpb.Lease/LeaseRevoke", &revoke, Open::Users),
+        case("etcdserverpb.Lease/LeaseTimeToLive", &left, AllowedUsers::Users),
+        case("etcdserverpb.Lease/LeaseLeases", &list, AllowedUsers::Users),
+        case("etcdserverpb.Lease/LeaseRevoke", &revoke, AllowedUsers::Users),
     ]);
     cases
 }
@@ -198,11 +203,11 @@ fn members() -> Vec<Case> {
     let promote = pb::MemberPromoteRequest { id: 7 };
     let remove = pb::MemberRemoveRequest { id: 7 };
     vec![
-        case("etcdserverpb.Cluster/MemberList", &list, Open::Users),
-        case("etcdserverpb.Cluster/MemberAdd", &add, Open::Root),
-        case("etcdserverpb.Cluster/MemberUpdate", &update, Open::Root),
-        case("etcdserverpb.Cluster/MemberPromote", &promote, Open::Root),
-        case("etcdserverpb.Cluster/MemberRemove", &remove, Open::Root),
+        case("etcdserverpb.Cluster/MemberList", &list, AllowedUsers::Users),
+        case("etcdserverpb.Cluster/MemberAdd", &add, AllowedUsers::Root),
+        case("etcdserverpb.Cluster/MemberUpdate", &update, AllowedUsers::Root),
+        case("etcdserverpb.Cluster/MemberPromote", &promote, AllowedUsers::Root),
+        case("etcdserverpb.Cluster/MemberRemove", &remove, AllowedUsers::Root),
     ]
 }
 
@@ -220,17 +225,25 @@ fn maintenance() -> Vec<Case> {
     let to_another = pb::MoveLeaderRequest { target_id: 7 };
     let empty = |method, open| case(method, &pb::StatusRequest {}, open);
     vec![
-        empty("etcdserverpb.Maintenance/Status", Open::Users),
-        empty("etcdserverpb.Maintenance/Alarm", Open::Users),
-        case("etcdserverpb.Maintenance/Alarm", &alarm(1), Open::Root),
-        case("etcdserverpb.Maintenance/Alarm", &alarm(2), Open::Root),
-        empty("etcdserverpb.Maintenance/Defragment", Open::Root),
-        empty("etcdserverpb.Maintenance/Hash", Open::Root),
-        case("etcdserverpb.Maintenance/HashKV", &hash_kv, Open::Root),
-        empty("etcdserverpb.Maintenance/Snapshot", Open::Root),
-        case("etcdserverpb.Maintenance/Downgrade", &downgrade, Open::Root),
-        case("etcdserverpb.Maintenance/MoveLeader", &to_another, Open::Root)
-            .comes_to("etcdserver: bad leader transferee"),
+        empty("etcdserverpb.Maintenance/Status", AllowedUsers::Users),
+        empty("etcdserverpb.Maintenance/Alarm", AllowedUsers::Users),
+        case("etcdserverpb.Maintenance/Alarm", &alarm(1), AllowedUsers::Root),
+        case("etcdserverpb.Maintenance/Alarm", &alarm(2), AllowedUsers::Root),
+        empty("etcdserverpb.Maintenance/Defragment", AllowedUsers::Root),
+        empty("etcdserverpb.Maintenance/Hash", AllowedUsers::Root),
+        case("etcdserverpb.Maintenance/HashKV", &hash_kv, AllowedUsers::Root),
+        empty("etcdserverpb.Maintenance/Snapshot", AllowedUsers::Root),
+        case(
+            "etcdserverpb.Maintenance/Downgrade",
+            &downgrade,
+            AllowedUsers::Root,
+        ),
+        case(
+            "etcdserverpb.Maintenance/MoveLeader",
+            &to_another,
+            AllowedUsers::Root,
+        )
+        .comes_to("etcdserver: bad leader transferee"),
     ]
 }
 
@@ -239,23 +252,24 @@ fn own() -> Vec<Case> {
     let admin = |method, open| case(method, &pb::StatusRequest {}, open);
     let disabled = "fault injection is not enabled on this member; start it with --enable-fault-injection (do not use it in production)";
     vec![
-        admin("almadia.v1.Admin/Log", Open::Root).comes_to("a double has no log"),
-        admin("almadia.v1.Admin/Cluster", Open::Users).comes_to("there is no leader"),
-        admin("almadia.v1.Admin/Slow", Open::Root),
-        admin("almadia.v1.Admin/ReportBackup", Open::Root),
-        admin("almadia.v1.Admin/Import", Open::Root).comes_to(almadia_store::ImportRefusal::NotEmpty.text()),
-        admin("almadia.v1.Admin/Faults", Open::Root),
-        admin("almadia.v1.Admin/Isolate", Open::Root).comes_to(disabled),
-        admin("almadia.v1.Admin/Heal", Open::Root).comes_to(disabled),
-        admin("almadia.v1.Admin/Crash", Open::Root).comes_to(disabled),
-        admin("almadia.v1.MemberHealth/Get", Open::Users),
-        admin("almadia.v1.History/Changes", Open::Users),
-        admin("almadia.v1.History/RevisionAt", Open::Users),
-        admin("almadia.v1.Usage/DiskUsage", Open::Root),
-        admin("almadia.v1.Usage/Top", Open::Root),
-        admin("almadia.v1.Quotas/Set", Open::Root).comes_to("the quota is missing"),
-        admin("almadia.v1.Quotas/Delete", Open::Root).comes_to("no quota is set for prefix \"\""),
-        admin("almadia.v1.Quotas/List", Open::Root),
+        admin("almadia.v1.Admin/Log", AllowedUsers::Root).comes_to("a double has no log"),
+        admin("almadia.v1.Admin/Cluster", AllowedUsers::Users).comes_to("there is no leader"),
+        admin("almadia.v1.Admin/Slow", AllowedUsers::Root),
+        admin("almadia.v1.Admin/ReportBackup", AllowedUsers::Root),
+        admin("almadia.v1.Admin/Import", AllowedUsers::Root)
+            .comes_to(almadia_store::ImportRefusal::NotEmpty.text()),
+        admin("almadia.v1.Admin/Faults", AllowedUsers::Root),
+        admin("almadia.v1.Admin/Isolate", AllowedUsers::Root).comes_to(disabled),
+        admin("almadia.v1.Admin/Heal", AllowedUsers::Root).comes_to(disabled),
+        admin("almadia.v1.Admin/Crash", AllowedUsers::Root).comes_to(disabled),
+        admin("almadia.v1.MemberHealth/Get", AllowedUsers::Users),
+        admin("almadia.v1.History/Changes", AllowedUsers::Users),
+        admin("almadia.v1.History/RevisionAt", AllowedUsers::Users),
+        admin("almadia.v1.Usage/DiskUsage", AllowedUsers::Root),
+        admin("almadia.v1.Usage/Top", AllowedUsers::Root),
+        admin("almadia.v1.Quotas/Set", AllowedUsers::Root).comes_to("the quota is missing"),
+        admin("almadia.v1.Quotas/Delete", AllowedUsers::Root).comes_to("no quota is set for prefix \"\""),
+        admin("almadia.v1.Quotas/List", AllowedUsers::Root),
     ]
 }
 
@@ -273,15 +287,15 @@ fn open() -> Vec<Case> {
     };
     let status = pb::AuthStatusRequest {};
     vec![
-        case("grpc.health.v1.Health/Check", &health, Open::Anything),
-        case("grpc.health.v1.Health/Watch", &health, Open::Anything),
+        case("grpc.health.v1.Health/Check", &health, AllowedUsers::Anything),
+        case("grpc.health.v1.Health/Watch", &health, AllowedUsers::Anything),
         case(
             "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
             &reflection,
-            Open::Anything,
+            AllowedUsers::Anything,
         ),
-        case("etcdserverpb.Auth/Authenticate", &login, Open::Anything),
-        case("etcdserverpb.Auth/AuthStatus", &status, Open::Everybody),
+        case("etcdserverpb.Auth/Authenticate", &login, AllowedUsers::Anything),
+        case("etcdserverpb.Auth/AuthStatus", &status, AllowedUsers::Everybody),
     ]
 }
 
@@ -300,16 +314,20 @@ fn users() -> Vec<Case> {
         case(
             "etcdserverpb.Auth/AuthEnable",
             &pb::AuthEnableRequest {},
-            Open::Root,
+            AllowedUsers::Root,
         ),
-        case("etcdserverpb.Auth/UserAdd", &add, Open::Root),
+        case("etcdserverpb.Auth/UserAdd", &add, AllowedUsers::Root),
         case(
             "etcdserverpb.Auth/UserList",
             &pb::AuthUserListRequest {},
-            Open::Root,
+            AllowedUsers::Root,
         ),
-        case("etcdserverpb.Auth/UserGet", &get, Open::Root),
-        case("etcdserverpb.Auth/UserChangePassword", &change, Open::Root),
+        case("etcdserverpb.Auth/UserGet", &get, AllowedUsers::Root),
+        case(
+            "etcdserverpb.Auth/UserChangePassword",
+            &change,
+            AllowedUsers::Root,
+        ),
     ]
 }
 
@@ -341,36 +359,44 @@ fn roles() -> Vec<Case> {
         case(
             "etcdserverpb.Auth/RoleAdd",
             &pb::AuthRoleAddRequest { name: name() },
-            Open::Root,
+            AllowedUsers::Root,
         ),
         case(
             "etcdserverpb.Auth/RoleList",
             &pb::AuthRoleListRequest {},
-            Open::Root,
+            AllowedUsers::Root,
         ),
         case(
             "etcdserverpb.Auth/RoleGet",
             &pb::AuthRoleGetRequest { role: name() },
-            Open::Root,
+            AllowedUsers::Root,
         ),
-        case("etcdserverpb.Auth/UserGrantRole", &give, Open::Root),
-        case("etcdserverpb.Auth/UserRevokeRole", &take, Open::Root),
-        case("etcdserverpb.Auth/RoleGrantPermission", &grant, Open::Root),
-        case("etcdserverpb.Auth/RoleRevokePermission", &revoke, Open::Root),
+        case("etcdserverpb.Auth/UserGrantRole", &give, AllowedUsers::Root),
+        case("etcdserverpb.Auth/UserRevokeRole", &take, AllowedUsers::Root),
+        case(
+            "etcdserverpb.Auth/RoleGrantPermission",
+            &grant,
+            AllowedUsers::Root,
+        ),
+        case(
+            "etcdserverpb.Auth/RoleRevokePermission",
+            &revoke,
+            AllowedUsers::Root,
+        ),
         case(
             "etcdserverpb.Auth/RoleDelete",
             &pb::AuthRoleDeleteRequest { role: name() },
-            Open::Root,
+            AllowedUsers::Root,
         ),
         case(
             "etcdserverpb.Auth/UserDelete",
             &pb::AuthUserDeleteRequest { name: name() },
-            Open::Root,
+            AllowedUsers::Root,
         ),
         case(
             "etcdserverpb.Auth/AuthDisable",
             &pb::AuthDisableRequest {},
-            Open::Root,
+            AllowedUsers::Root,
         ),
     ]
 }

@@ -36,7 +36,7 @@ fn config() -> Config {
 }
 
 /// The result of a call: the message, or code and text.
-type Found<M> = Result<M, (Code, String)>;
+type CallResult<M> = Result<M, (Code, String)>;
 
 /// A connection, and the token that it sends.
 #[derive(Clone)]
@@ -62,7 +62,7 @@ impl Client {
     }
 
     /// Calls a method, given as `Service/Method` of etcd.
-    async fn call<M: Message + Default>(&self, method: &str, request: &impl Message) -> Found<M> {
+    async fn call<M: Message + Default>(&self, method: &str, request: &impl Message) -> CallResult<M> {
         let mut client = Grpc::new(self.channel.clone());
         client.ready().await.expect("the server takes connections");
         let path = PathAndQuery::try_from(format!("/etcdserverpb.{method}")).expect("it is a path");
@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// Calls `package.Service/Method` and returns the first response message.
-    async fn first(&self, method: &str, request: &[u8]) -> Found<Bytes> {
+    async fn first(&self, method: &str, request: &[u8]) -> CallResult<Bytes> {
         let mut client = Grpc::new(self.channel.clone());
         client.ready().await.expect("the server takes connections");
         let path = PathAndQuery::try_from(format!("/{method}")).expect("it is a path");
@@ -110,7 +110,7 @@ impl Client {
         found.unwrap_or_else(|refusal| panic!("{method}: {refusal:?}"))
     }
 
-    async fn login(&self, name: &str, password: &str) -> Found<Self> {
+    async fn login(&self, name: &str, password: &str) -> CallResult<Self> {
         let request = pb::AuthenticateRequest {
             name: name.to_owned(),
             password: password.to_owned(),
@@ -119,7 +119,7 @@ impl Client {
         Ok(self.with(&answer.token))
     }
 
-    async fn put(&self, key: &str) -> Found<pb::PutResponse> {
+    async fn put(&self, key: &str) -> CallResult<pb::PutResponse> {
         let request = pb::PutRequest {
             key: key.to_owned().into(),
             ..Default::default()
@@ -127,7 +127,7 @@ impl Client {
         self.call("KV/Put", &request).await
     }
 
-    async fn get(&self, key: &str) -> Found<pb::RangeResponse> {
+    async fn get(&self, key: &str) -> CallResult<pb::RangeResponse> {
         let request = pb::RangeRequest {
             key: key.to_owned().into(),
             ..Default::default()
@@ -173,7 +173,7 @@ impl Client {
 }
 
 /// A served store with root and `ann`, which may read and write [a, c); auth is enabled.
-struct Guarded {
+struct AuthFixture {
     server: TestServer,
     /// A client without a token.
     nobody: Client,
@@ -181,7 +181,7 @@ struct Guarded {
     ann: Client,
 }
 
-impl Guarded {
+impl AuthFixture {
     async fn new() -> Self {
         Self::with(config()).await
     }
@@ -209,7 +209,7 @@ impl Guarded {
     }
 }
 
-fn refusal<M>(code: Code, text: &str) -> Found<M> {
+fn refusal<M>(code: Code, text: &str) -> CallResult<M> {
     Err((code, text.to_owned()))
 }
 
@@ -218,7 +218,7 @@ const NO_USER: (Code, &str) = (Code::InvalidArgument, "etcdserver: user name is 
 const BAD_TOKEN: (Code, &str) = (Code::Unauthenticated, "etcdserver: invalid auth token");
 
 #[track_caller]
-fn is_refused<M: std::fmt::Debug>(found: Found<M>, (code, text): (Code, &str)) {
+fn is_refused<M: std::fmt::Debug>(found: CallResult<M>, (code, text): (Code, &str)) {
     let (found_code, found_text) = found.expect_err(text);
     assert_eq!((found_code, found_text.as_str()), (code, text));
 }

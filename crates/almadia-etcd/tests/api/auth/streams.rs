@@ -21,7 +21,7 @@ async fn one_user_cannot_exhaust_streams() {
     for is_logged_in in [true, false] {
         let mut config = config();
         config.limits.requests_max = REQUESTS_MAX;
-        let guarded = Guarded::with(config).await;
+        let guarded = AuthFixture::with(config).await;
         let (greedy, other) = match is_logged_in {
             true => (&guarded.ann, &guarded.nobody),
             false => (&guarded.nobody, &guarded.ann),

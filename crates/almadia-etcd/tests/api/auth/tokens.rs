@@ -5,7 +5,7 @@ use almadia_test_server::{listen, serve};
 use std::sync::Arc;
 
 /// Simulates a second member with another API service over the same log.
-async fn another_edge(guarded: &Guarded) -> Client {
+async fn another_edge(guarded: &AuthFixture) -> Client {
     let (address, incoming) = listen().await;
     let backend = Arc::clone(&guarded.server.backend);
     tokio::spawn(serve(
@@ -23,7 +23,7 @@ async fn another_edge(guarded: &Guarded) -> Client {
 /// Invalidating a token must also take effect on every member.
 #[tokio::test]
 async fn token_is_valid_on_every_member() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let elsewhere = another_edge(&guarded).await;
     let ann = elsewhere.with(guarded.ann.token.as_ref().unwrap());
     ann.put("a").await.unwrap();
@@ -42,7 +42,7 @@ async fn token_is_valid_on_every_member() {
 /// Each token must fail with Unauthenticated "invalid auth token".
 #[tokio::test]
 async fn tampered_token_is_rejected() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let token = guarded.ann.token.clone().unwrap();
     let root = guarded.root.token.clone().unwrap();
     for at in 0..token.len() {
@@ -61,7 +61,7 @@ async fn tampered_token_is_rejected() {
             BAD_TOKEN,
         );
     }
-    let cluster = Guarded::new().await;
+    let cluster = AuthFixture::new().await;
     is_refused(cluster.nobody.with(&root).put("a").await, BAD_TOKEN);
     for garbage in ["", ".", "a.1", "Bearer x", "ab.18446744073709551616"] {
         is_refused(guarded.nobody.with(garbage).put("a").await, BAD_TOKEN);
@@ -70,7 +70,7 @@ async fn tampered_token_is_rejected() {
 
 #[tokio::test]
 async fn password_change_and_user_deletion_invalidate_token() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let root = &guarded.root;
     let change = pb::AuthUserChangePasswordRequest {
         name: "ann".to_owned(),
@@ -107,9 +107,9 @@ async fn password_change_and_user_deletion_invalidate_token() {
 
 #[tokio::test]
 async fn unused_token_expires() {
-    let guarded = Guarded::with(with_ttl(Duration::ZERO)).await;
+    let guarded = AuthFixture::with(with_ttl(Duration::ZERO)).await;
     is_refused(guarded.ann.put("a").await, BAD_TOKEN);
-    let login: Found<pb::AuthStatusResponse> = guarded
+    let login: CallResult<pb::AuthStatusResponse> = guarded
         .ann
         .call("Auth/AuthStatus", &pb::AuthStatusRequest {})
         .await;
@@ -119,7 +119,7 @@ async fn unused_token_expires() {
 /// While users and roles change, an authorized user is never denied and an unauthorized one never succeeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permissions_hold_during_concurrent_auth_changes() {
-    let guarded = Guarded::new().await;
+    let guarded = AuthFixture::new().await;
     let root = guarded.root.clone();
     let changes = tokio::spawn(async move {
         for _ in 0..60 {
@@ -177,7 +177,7 @@ async fn permissions_hold_during_concurrent_auth_changes() {
 async fn logins_do_not_block_other_requests() {
     let mut costly = config();
     costly.auth.bcrypt_cost = 9;
-    let guarded = Guarded::with(costly).await;
+    let guarded = AuthFixture::with(costly).await;
     let logins: Vec<_> = (0..8)
         .map(|number| {
             let nobody = guarded.nobody.clone();
@@ -201,12 +201,12 @@ async fn logins_do_not_block_other_requests() {
 
 #[tokio::test]
 async fn secret_rotation_invalidates_tokens_and_keeps_auth_enabled() {
-    let Guarded {
+    let AuthFixture {
         server: _scene,
         nobody,
         mut root,
         mut ann,
-    } = Guarded::new().await;
+    } = AuthFixture::new().await;
     let name = "almadia-token-secret";
     let add = pb::AuthUserAddRequest {
         name: name.into(),
@@ -232,12 +232,12 @@ async fn secret_rotation_invalidates_tokens_and_keeps_auth_enabled() {
 async fn repeated_wrong_password_does_not_lock_out_its_address() {
     let mut config = config();
     config.auth.failed_logins_max = 3;
-    let Guarded {
+    let AuthFixture {
         server: _scene,
         nobody,
         root,
         ..
-    } = Guarded::with(config).await;
+    } = AuthFixture::with(config).await;
     let stale = futures_util::future::join_all((0..50).map(|_| nobody.login("ann", "stale"))).await;
     assert!(stale.iter().all(Result::is_err));
     nobody.login("ann", "a").await.unwrap();

@@ -10,7 +10,7 @@ mod gateway;
 mod generate;
 
 use crate::raw::Raw;
-use almadia_etcd::{Config, Edge};
+use almadia_etcd::{ApiService, Config};
 use almadia_test_cluster::TestCluster;
 use almadia_test_server::{FakeApi, FakeBackend};
 use almadia_test_support::TestRng;
@@ -67,7 +67,7 @@ fn number_from(variable: &str) -> Option<u64> {
 
 /// The backend under test.
 #[derive(Clone, Copy, Debug)]
-enum Behind {
+enum FuzzBackend {
     /// A bare store, which responds immediately.
     FakeBackend,
     /// A member that is a cluster of its own; requests may add peers that do not exist, or remove it.
@@ -107,7 +107,7 @@ impl Attack {
     }
 }
 
-fn fuzz(service: &str, behind: Behind) {
+fn fuzz(service: &str, behind: FuzzBackend) {
     listen_for_panics();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64);
@@ -131,18 +131,18 @@ fn fuzz(service: &str, behind: Behind) {
             .unwrap();
         runtime.block_on(async {
             match behind {
-                Behind::FakeBackend => {
+                FuzzBackend::FakeBackend => {
                     attack
                         .on(FakeApi::new(FakeBackend::new(), Config::default()))
                         .await
                 }
-                Behind::Member => {
+                FuzzBackend::Member => {
                     let world = TestCluster::new(1);
                     world.start_all().await;
                     world.leader().await;
                     let id = world.ids()[0];
                     let member = Arc::new(world.member(id));
-                    attack.on(Edge::new(member, Config::default())).await;
+                    attack.on(ApiService::new(member, Config::default())).await;
                     world.crash(id).await;
                 }
             }
@@ -195,7 +195,7 @@ macro_rules! targets {
     ($($name:ident: $service:literal, $behind:ident;)*) => {$(
         #[test]
         fn $name() {
-            fuzz($service, Behind::$behind);
+            fuzz($service, FuzzBackend::$behind);
         }
     )*};
 }

@@ -7,14 +7,14 @@ use tokio::net::TcpStream;
 
 /// A complete response.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     /// The headers, with lowercase names.
     pub headers: Vec<(String, String)>,
     pub body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(given, _)| given == name);
         found.map(|(_, value)| value.as_str())
@@ -32,29 +32,29 @@ pub async fn ask(
     path: &str,
     headers: &[(&str, &str)],
     body: &str,
-) -> Answer {
-    let mut talk = Talk::begin(address, method, path, headers, body).await;
+) -> HttpResponse {
+    let mut talk = StreamingResponse::begin(address, method, path, headers, body).await;
     let mut body = Vec::new();
     while let Some(piece) = talk.piece().await {
         body.extend(piece);
     }
-    Answer {
+    HttpResponse {
         status: talk.status,
         headers: talk.headers,
         body: String::from_utf8(body).expect("the body is text"),
     }
 }
 
-pub async fn post(address: SocketAddr, path: &str, json: &str) -> Answer {
+pub async fn post(address: SocketAddr, path: &str, json: &str) -> HttpResponse {
     ask(address, "POST", path, &[], json).await
 }
 
-pub async fn get(address: SocketAddr, path: &str) -> Answer {
+pub async fn get(address: SocketAddr, path: &str) -> HttpResponse {
     ask(address, "GET", path, &[], "").await
 }
 
 /// A response that is read incrementally.
-pub struct Talk {
+pub struct StreamingResponse {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     stream: BufReader<TcpStream>,
@@ -63,7 +63,7 @@ pub struct Talk {
     is_over: bool,
 }
 
-impl Talk {
+impl StreamingResponse {
     pub async fn begin(
         address: SocketAddr,
         method: &str,
@@ -88,7 +88,7 @@ impl Talk {
         talk
     }
 
-    /// Starts a request with a streaming body, whose chunks the caller sends with [`Talk::say`].
+    /// Starts a request with a streaming body, whose chunks the caller sends with [`StreamingResponse::say`].
     pub async fn open(address: SocketAddr, path: &str, first: &str) -> Self {
         let mut stream = TcpStream::connect(address).await.expect("the server listens");
         let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");

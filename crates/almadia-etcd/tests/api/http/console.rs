@@ -1,6 +1,6 @@
 //! Tests the console's static files and data endpoints.
 
-use super::client::{Answer, Talk, ask, get, post};
+use super::client::{HttpResponse, StreamingResponse, ask, get, post};
 use crate::server::TestServer;
 use almadia_etcd::Config;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ async fn files(at: SocketAddr) -> Vec<String> {
 
 /// Asserts that the response forbids browsers to load external resources.
 #[track_caller]
-pub fn assert_guarded(answer: &Answer) {
+pub fn assert_guarded(answer: &HttpResponse) {
     let policy = answer.header("content-security-policy").expect("a policy");
     for part in [
         "default-src 'none'",
@@ -136,7 +136,8 @@ async fn files_are_gzipped_if_accepted() {
     let path = "/console/line-chart.js";
     let plain = get(server.address, path).await;
     assert_eq!(plain.header("content-encoding"), None);
-    let mut talk = Talk::begin(server.address, "GET", path, &[("Accept-Encoding", "gzip")], "").await;
+    let mut talk =
+        StreamingResponse::begin(server.address, "GET", path, &[("Accept-Encoding", "gzip")], "").await;
     let encoding = talk.headers.iter().find(|(name, _)| name == "content-encoding");
     assert_eq!(encoding.map(|(_, value)| value.as_str()), Some("gzip"));
     let mut packed = Vec::new();
@@ -175,13 +176,13 @@ async fn console_can_be_disabled() {
 
 /// Server-sent events, read as they come.
 struct Events {
-    talk: Talk,
+    talk: StreamingResponse,
     text: String,
 }
 
 impl Events {
     async fn begin(at: SocketAddr, headers: &[(&str, &str)]) -> Self {
-        let talk = Talk::begin(at, "GET", "/console/stream", headers, "").await;
+        let talk = StreamingResponse::begin(at, "GET", "/console/stream", headers, "").await;
         Self {
             talk,
             text: String::new(),
@@ -499,7 +500,7 @@ async fn watchers_are_grouped_by_range() {
         r#"{"create_request":{"key":"YQ==","range_end":"Yg=="}}"#,
         r#"{"create_request":{"key":"PHNjcmlwdD4=","range_end":"AA=="}}"#,
     ] {
-        let mut watch = Talk::begin(at, "POST", "/v3/watch", &[], create).await;
+        let mut watch = StreamingResponse::begin(at, "POST", "/v3/watch", &[], create).await;
         assert_eq!(watch.next().await["result"]["created"], true);
         watches.push(watch);
     }

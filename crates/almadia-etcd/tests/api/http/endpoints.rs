@@ -1,8 +1,8 @@
 //! Tests the health, version, metrics and debug endpoints.
 
-use super::client::{Talk, ask, get, post};
+use super::client::{StreamingResponse, ask, get, post};
 use crate::server::TestServer;
-use almadia_etcd::{Config, ReadError, Served};
+use almadia_etcd::{Config, ReadError, ServedProtocols};
 use almadia_test_server::{BackendFaults, FakeApi, FakeBackend};
 use serde_json::json;
 use tonic::body::Body;
@@ -30,7 +30,7 @@ async fn health_endpoint_reports_failure_reason() {
         (healthy.status, healthy.body.as_str()),
         (200, r#"{"health":"true","reason":""}"#)
     );
-    let reason = |answer: super::client::Answer| {
+    let reason = |answer: super::client::HttpResponse| {
         let json = answer.json();
         assert_eq!(json["health"], (answer.status == 200).to_string(), "{answer:?}");
         (answer.status, json["reason"].as_str().expect("a text").to_owned())
@@ -187,7 +187,7 @@ async fn metrics_count_lease_renewals_and_watch_events() {
     post(at, "/v3/lease/grant", r#"{"ID":"7","TTL":"60"}"#).await;
     post(at, "/v3/lease/keepalive", r#"{"ID":"7"}{"ID":"7"}{"ID":"9"}"#).await;
     let create = r#"{"create_request":{"key":"Zm9v"}}"#;
-    let mut watch = Talk::begin(at, "POST", "/v3/watch", &[], create).await;
+    let mut watch = StreamingResponse::begin(at, "POST", "/v3/watch", &[], create).await;
     assert_eq!(watch.next().await["result"]["created"], true);
     for _ in 0..3 {
         post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#).await;
@@ -293,7 +293,7 @@ async fn debug_vars_reports_raft_status() {
 }
 
 /// Sends an HTTP or gRPC request to a listener that serves the given protocols.
-async fn at_entrance(served: Served, method: &str, path: &str, is_grpc: bool) -> u16 {
+async fn at_entrance(served: ServedProtocols, method: &str, path: &str, is_grpc: bool) -> u16 {
     let mut edge = FakeApi::new(FakeBackend::new(), Config::default()).serving(served);
     let mut request = http::Request::new(Body::new(String::new()));
     *request.method_mut() = method.parse().expect("a method");
@@ -313,10 +313,10 @@ async fn at_entrance(served: Served, method: &str, path: &str, is_grpc: bool) ->
 #[tokio::test]
 async fn separate_listeners_serve_only_their_protocols() {
     for (served, grpc, gateway, health, version) in [
-        (Served::Everything, 200, 400, 200, 200),
-        (Served::Grpc, 200, 404, 404, 404),
-        (Served::Http, 404, 400, 200, 200),
-        (Served::Metrics, 404, 404, 200, 404),
+        (ServedProtocols::Everything, 200, 400, 200, 200),
+        (ServedProtocols::Grpc, 200, 404, 404, 404),
+        (ServedProtocols::Http, 404, 400, 200, 200),
+        (ServedProtocols::Metrics, 404, 404, 200, 404),
     ] {
         let put = "/etcdserverpb.KV/Put";
         assert_eq!(at_entrance(served, "POST", put, true).await, grpc, "{served:?}");
@@ -338,7 +338,7 @@ async fn separate_listeners_serve_only_their_protocols() {
             "{served:?}"
         );
         let options = at_entrance(served, "OPTIONS", "/v3/kv/put", false).await;
-        let allowed = matches!(served, Served::Everything | Served::Http);
+        let allowed = matches!(served, ServedProtocols::Everything | ServedProtocols::Http);
         assert_eq!(options, if allowed { 200 } else { 404 }, "{served:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the console's key history, including deletions and deleted keys.
 
-use super::client::{Answer, ask, get, post};
+use super::client::{HttpResponse, ask, get, post};
 use super::console::{assert_guarded, enable_auth};
 use crate::server::TestServer;
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ async fn delete(at: SocketAddr) {
 }
 
 /// Each change as its revision, and its version or `-` for a deletion.
-fn changes(answer: &Answer) -> Vec<String> {
+fn changes(answer: &HttpResponse) -> Vec<String> {
     assert_eq!(answer.status, 200, "{answer:?}");
     let json = answer.json();
     let shown = |change: &Value| match change["deleted"].as_bool() {

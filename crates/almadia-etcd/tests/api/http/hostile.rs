@@ -1,6 +1,6 @@
 //! Tests requests that try to bypass a check.
 
-use super::client::{Answer, ask, post};
+use super::client::{HttpResponse, ask, post};
 use crate::server::TestServer;
 use almadia_etcd::Config;
 use std::net::SocketAddr;
@@ -69,7 +69,7 @@ async fn form_post_is_not_treated_as_grpc() {
         "application/grpc",
     ] {
         let headers = [("Content-Type", kind)];
-        let answer: Answer = ask(server.address, "POST", "/etcdserverpb.KV/Put", &headers, frame).await;
+        let answer: HttpResponse = ask(server.address, "POST", "/etcdserverpb.KV/Put", &headers, frame).await;
         assert_eq!(answer.status, 404, "{kind} over HTTP/1");
     }
     let proposals = server

@@ -1,6 +1,6 @@
 //! Tests the identity of the gateway's clients.
 
-use super::client::{Answer, ask, post};
+use super::client::{HttpResponse, ask, post};
 use crate::server::TestServer;
 use almadia_etcd::{CertificateName, Config};
 use almadia_test_server::{FakeApi, FakeBackend};
@@ -42,7 +42,7 @@ async fn token_is_accepted_in_headers() {
     with_users(at).await;
     let token = login(at, "ann", "a").await;
     let bearer = format!("Bearer {token}");
-    let read = async |headers: &[(&str, &str)], key: &str| -> Answer {
+    let read = async |headers: &[(&str, &str)], key: &str| -> HttpResponse {
         ask(
             at,
             "POST",

@@ -3,10 +3,10 @@
 //! Status and JSON must be the same, except for ids, terms and what differs between etcd's gateways. Runs when `ALMADIA_ETCD_BIN` names an
 //! etcd program.
 
-use super::client::{Answer, get, post};
+use super::client::{HttpResponse, get, post};
 use crate::server::TestServer;
 
-use crate::reference_etcd::{Etcd, Otherwise, does, etcd_or_skip};
+use crate::reference_etcd::{Etcd, KnownDifference, does, etcd_or_skip};
 use serde_json::Value;
 use std::net::SocketAddr;
 
@@ -180,7 +180,7 @@ fn strip(value: &mut Value) {
     }
 }
 
-fn lines(answer: &Answer) -> Vec<Value> {
+fn lines(answer: &HttpResponse) -> Vec<Value> {
     answer
         .body
         .lines()
@@ -201,7 +201,7 @@ async fn gateway_responses_match_etcd() {
     let etcd = Etcd::start(&program).await;
     drop(etcd.connect().await);
     let (theirs, server) = (address(&etcd.url), TestServer::new().await);
-    let maintenance = match does(&program, Otherwise::Maintenance) {
+    let maintenance = match does(&program, KnownDifference::Maintenance) {
         true => &[],
         false => MAINTENANCE,
     };
@@ -225,7 +225,7 @@ async fn gateway_responses_match_etcd() {
         "/nothing",
     ] {
         let (expected, found) = (get(theirs, path).await, get(server.address, path).await);
-        let kind = |answer: &Answer| answer.header("content-type").map(str::to_owned);
+        let kind = |answer: &HttpResponse| answer.header("content-type").map(str::to_owned);
         assert_eq!(
             (found.status, kind(&found), found.body),
             (expected.status, kind(&expected), expected.body),

@@ -1,6 +1,6 @@
 //! Tests the JSON gateway's streams: one line for each message, as it arrives.
 
-use super::client::{Talk, ask, post};
+use super::client::{StreamingResponse, ask, post};
 use super::identity::{login, with_users};
 use crate::server::TestServer;
 use serde_json::json;
@@ -11,7 +11,7 @@ async fn watch_streams_events_as_json_lines() {
     let at = server.address;
     post(at, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
     let create = r#"{"create_request":{"key":"Zm9v","start_revision":"2"}}"#;
-    let mut watch = Talk::begin(at, "POST", "/v3/watch", &[], create).await;
+    let mut watch = StreamingResponse::begin(at, "POST", "/v3/watch", &[], create).await;
     assert_eq!(watch.status, 200);
     assert_eq!(watch.next().await["result"]["created"], true);
     let history = watch.next().await;
@@ -35,7 +35,7 @@ async fn watch_streams_events_as_json_lines() {
 async fn watch_accepts_multiple_requests_in_one_body() {
     let server = TestServer::new().await;
     let two = r#"{"create_request":{"key":"YQ=="}} {"request_union":{"CreateRequest":{"key":"Yg=="}}}"#;
-    let mut watch = Talk::open(server.address, "/v3/watch", two).await;
+    let mut watch = StreamingResponse::open(server.address, "/v3/watch", two).await;
     assert_eq!(watch.next().await["result"]["created"], true);
     let second = watch.next().await;
     assert_eq!(
@@ -186,7 +186,8 @@ async fn observe_stream_ends_with_error_on_shutdown() {
     let campaign = r#"{"name":"ZQ==","lease":"7","value":"bWU="}"#;
     let leader = post(at, "/v3/election/campaign", campaign).await.json();
     assert_eq!(leader["leader"]["lease"], "7");
-    let mut observe = Talk::begin(at, "POST", "/v3/election/observe", &[], r#"{"name":"ZQ=="}"#).await;
+    let mut observe =
+        StreamingResponse::begin(at, "POST", "/v3/election/observe", &[], r#"{"name":"ZQ=="}"#).await;
     assert_eq!(observe.next().await["result"]["kv"]["value"], "bWU=");
     // A server that stops ends the stream with a line.
     let stopping = tokio::spawn(server.stop());

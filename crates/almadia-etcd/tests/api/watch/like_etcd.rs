@@ -151,9 +151,9 @@ fn filtered(filters: &[i32], request: pb::WatchCreateRequest) -> pb::WatchCreate
 }
 
 /// A named scenario.
-type Course = (&'static str, Vec<Step>);
+type WatchScenario = (&'static str, Vec<Step>);
 
-fn live() -> Course {
+fn live() -> WatchScenario {
     (
         "live",
         vec![
@@ -175,7 +175,7 @@ fn live() -> Course {
     )
 }
 
-fn history() -> Course {
+fn history() -> WatchScenario {
     (
         "history",
         vec![
@@ -198,7 +198,7 @@ fn history() -> Course {
     )
 }
 
-fn ids() -> Course {
+fn ids() -> WatchScenario {
     (
         "ids",
         vec![
@@ -226,7 +226,7 @@ fn ids() -> Course {
     )
 }
 
-fn refusals() -> Course {
+fn refusals() -> WatchScenario {
     (
         "refusals",
         vec![
@@ -254,7 +254,7 @@ fn refusals() -> Course {
     )
 }
 
-fn filters() -> Course {
+fn filters() -> WatchScenario {
     (
         "filters",
         vec![
@@ -273,7 +273,7 @@ fn filters() -> Course {
     )
 }
 
-fn future() -> Course {
+fn future() -> WatchScenario {
     (
         "future",
         vec![
@@ -290,7 +290,7 @@ fn future() -> Course {
     )
 }
 
-fn notices() -> Course {
+fn notices() -> WatchScenario {
     (
         "progress",
         vec![
@@ -311,7 +311,7 @@ fn notices() -> Course {
     )
 }
 
-fn compacted() -> Course {
+fn compacted() -> WatchScenario {
     (
         "compacted",
         vec![
@@ -335,7 +335,7 @@ fn compacted() -> Course {
     )
 }
 
-fn compacted_deletion() -> Course {
+fn compacted_deletion() -> WatchScenario {
     (
         "compacted deletion",
         vec![
@@ -352,7 +352,7 @@ fn compacted_deletion() -> Course {
     )
 }
 
-fn up_to_date_while_compacted() -> Course {
+fn up_to_date_while_compacted() -> WatchScenario {
     (
         "up to date while compacted",
         vec![
@@ -370,7 +370,7 @@ fn up_to_date_while_compacted() -> Course {
     )
 }
 
-fn fragments() -> Course {
+fn fragments() -> WatchScenario {
     let large = "v".repeat(600 * 1024);
     let cut = pb::WatchCreateRequest {
         fragment: true,
@@ -392,7 +392,7 @@ fn fragments() -> Course {
 }
 
 /// Returns the scenarios; each starts with a store of its own, at revision 1.
-fn courses() -> Vec<Course> {
+fn courses() -> Vec<WatchScenario> {
     vec![
         live(),
         history(),

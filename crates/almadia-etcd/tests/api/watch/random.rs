@@ -26,14 +26,14 @@ const RANGES: [(&str, &str); 7] = [
 
 /// The events of one watch in one round. How they are spread over messages is undefined.
 #[derive(Debug, Default, PartialEq)]
-struct Heard {
+struct ReceivedEvents {
     events: Vec<String>,
     /// All other messages.
     others: Vec<pb::WatchResponse>,
 }
 
-fn by_watch(answers: Vec<pb::WatchResponse>) -> BTreeMap<i64, Heard> {
-    let mut heard = BTreeMap::<i64, Heard>::new();
+fn by_watch(answers: Vec<pb::WatchResponse>) -> BTreeMap<i64, ReceivedEvents> {
+    let mut heard = BTreeMap::<i64, ReceivedEvents>::new();
     for answer in answers {
         let told = heard.entry(answer.watch_id).or_default();
         if answer.events.is_empty() {

@@ -4,7 +4,7 @@
 use super::*;
 use almadia_command::MemberId;
 use almadia_etcd::proto::almadia_v1 as own;
-use almadia_etcd::{Config, CutOff, FaultSwitch};
+use almadia_etcd::{Config, FaultSwitch, IsolatedPeers};
 use almadia_test_server::MEMBER;
 use own::admin_client::AdminClient;
 use std::sync::{Arc, Mutex};
@@ -17,19 +17,19 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// A fault injector that only records its calls.
 #[derive(Debug, Default)]
-struct Noted {
-    cut: Mutex<Vec<(CutOff, Option<Duration>)>>,
+struct RecordingInjector {
+    cut: Mutex<Vec<(IsolatedPeers, Option<Duration>)>>,
     crashes: Mutex<usize>,
 }
 
-impl FaultSwitch for Noted {
-    fn cut(&self, from: CutOff, heal_after: Option<Duration>) {
+impl FaultSwitch for RecordingInjector {
+    fn cut(&self, from: IsolatedPeers, heal_after: Option<Duration>) {
         self.cut.lock().unwrap().push((from, heal_after));
     }
 
-    fn cut_off(&self) -> CutOff {
+    fn cut_off(&self) -> IsolatedPeers {
         let cut = self.cut.lock().unwrap();
-        cut.last().map_or(CutOff::Nobody, |(from, _)| from.clone())
+        cut.last().map_or(IsolatedPeers::Nobody, |(from, _)| from.clone())
     }
 
     fn crash(&self) {
@@ -56,7 +56,7 @@ fn isolate(peers: &[u64], heal_after_ms: u64) -> own::IsolateRequest {
 
 #[tokio::test]
 async fn fault_requests_reach_injector() {
-    let noted = Arc::new(Noted::default());
+    let noted = Arc::new(RecordingInjector::default());
     let (mut server, mut admin) = server(Some(noted.clone())).await;
     let answer = admin.isolate(isolate(&[OTHER], 1500)).await.unwrap().into_inner();
     assert_eq!(
@@ -77,11 +77,11 @@ async fn fault_requests_reach_injector() {
     admin.crash(own::CrashRequest {}).await.unwrap();
     let expected = [
         (
-            CutOff::Some([MemberId(OTHER)].into()),
+            IsolatedPeers::Some([MemberId(OTHER)].into()),
             Some(Duration::from_millis(1500)),
         ),
-        (CutOff::All, None),
-        (CutOff::Nobody, None),
+        (IsolatedPeers::All, None),
+        (IsolatedPeers::Nobody, None),
     ];
     assert_eq!(*noted.cut.lock().unwrap(), expected);
     assert_eq!(*noted.crashes.lock().unwrap(), 1);
@@ -89,7 +89,7 @@ async fn fault_requests_reach_injector() {
 
 #[tokio::test]
 async fn invalid_fault_requests_are_rejected() {
-    let noted = Arc::new(Noted::default());
+    let noted = Arc::new(RecordingInjector::default());
     let (_scene, mut admin) = server(Some(noted.clone())).await;
     let many: Vec<u64> = (1..=65).collect();
     for (request, code, words) in [

@@ -1,13 +1,13 @@
 //! Tests HTTP/1 clients that close their sending side after the request.
 
 use super::memory_server::{MemoryServer, assert_ok, get, post};
-use almadia_etcd::{Limits, Served};
+use almadia_etcd::{Limits, ServedProtocols};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
 async fn half_closed_client_gets_complete_response() {
     let edge = MemoryServer::new(Limits::default());
-    let exchange = async |request: &str| edge.exchange(Served::Everything, request).await;
+    let exchange = async |request: &str| edge.exchange(ServedProtocols::Everything, request).await;
     for path in ["/livez", "/readyz", "/version", "/metrics"] {
         assert_ok(&exchange(&get(path)).await);
         assert_ok(&exchange(&format!("GET {path} HTTP/1.0\r\n\r\n")).await);
@@ -28,14 +28,14 @@ async fn disconnected_client_leaves_lock_queue() {
     let keys_after_a_pause = async || {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let range = post("kv/range", r#"{"key":"YQ==","range_end":"Yg=="}"#);
-        edge.exchange(Served::Everything, &range)
+        edge.exchange(ServedProtocols::Everything, &range)
             .await
             .matches("create_revision")
             .count()
     };
-    let _holder = edge.send(Served::Everything, &lock).await;
+    let _holder = edge.send(ServedProtocols::Everything, &lock).await;
     assert_eq!(keys_after_a_pause().await, 1);
-    let waiter = edge.send(Served::Everything, &lock).await;
+    let waiter = edge.send(ServedProtocols::Everything, &lock).await;
     assert_eq!(keys_after_a_pause().await, 2);
     drop(waiter);
     assert_eq!(keys_after_a_pause().await, 1);

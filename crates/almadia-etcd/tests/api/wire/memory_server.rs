@@ -1,6 +1,6 @@
 //! Serves the API over in-memory connections, so that tests control time and buffer sizes.
 
-use almadia_etcd::{Config, Connection, Limits, Served};
+use almadia_etcd::{Config, Connection, Limits, ServedProtocols};
 use almadia_test_server::{FakeBackend, serve};
 use std::convert::Infallible;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
@@ -30,7 +30,7 @@ impl MemoryServer {
         Self(tx)
     }
 
-    pub async fn send(&self, served: Served, request: impl AsRef<[u8]>) -> Client {
+    pub async fn send(&self, served: ServedProtocols, request: impl AsRef<[u8]>) -> Client {
         let (mut client, server) = duplex(16 * 1024);
         let connection = Connection::new(Box::new(server), None, None).serving(served);
         assert!(self.0.send(Ok(connection)).is_ok());
@@ -39,7 +39,7 @@ impl MemoryServer {
     }
 
     /// Sends a request, half-closes the connection, and returns the whole response.
-    pub async fn exchange(&self, served: Served, request: &str) -> String {
+    pub async fn exchange(&self, served: ServedProtocols, request: &str) -> String {
         let (mut client, mut response) = (self.send(served, request).await, String::new());
         client.shutdown().await.unwrap();
         client.read_to_string(&mut response).await.unwrap();
@@ -49,12 +49,16 @@ impl MemoryServer {
     /// Sets the key `a` to a value with this length in base64.
     pub async fn put(&self, len: usize) {
         let body = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "A".repeat(len));
-        assert_ok(&self.exchange(Served::Everything, &post("kv/put", &body)).await);
+        assert_ok(
+            &self
+                .exchange(ServedProtocols::Everything, &post("kv/put", &body))
+                .await,
+        );
     }
 
     /// Returns a client whose watch of the key `a` has been created.
     pub async fn watch(&self) -> Client {
-        let mut client = self.send(Served::Everything, post("watch", WATCH)).await;
+        let mut client = self.send(ServedProtocols::Everything, post("watch", WATCH)).await;
         while !line(&mut client).await.is_empty() {}
         assert_eq!(chunk(&mut client).await.unwrap()["result"]["created"], true);
         client

@@ -1,7 +1,7 @@
 //! Tests that probes are answered when clients have exhausted a limit.
 
 use super::memory_server::{MemoryServer, assert_ok, chunk, get, post};
-use almadia_etcd::{Limits, Served};
+use almadia_etcd::{Limits, ServedProtocols};
 use almadia_test_server::http2::{DATA, END_HEADERS, END_STREAM, HEADERS, frame, greeting, hear, post_block};
 use tokio::io::AsyncRead;
 
@@ -36,7 +36,7 @@ async fn only_probes_are_served_at_connection_limit() {
     });
     let _watcher = edge.watch().await;
     let mut silent = Vec::new();
-    for served in [Served::Metrics, Served::Everything] {
+    for served in [ServedProtocols::Metrics, ServedProtocols::Everything] {
         for _ in 0..300 {
             silent.push(edge.send(served, "").await);
         }
@@ -45,13 +45,13 @@ async fn only_probes_are_served_at_connection_limit() {
         }
         assert_http2_ok(edge.send(served, http2_probe()).await).await;
     }
-    assert_ok(&edge.exchange(Served::Everything, &get("/version")).await);
+    assert_ok(&edge.exchange(ServedProtocols::Everything, &get("/version")).await);
     assert_eq!(
-        edge.exchange(Served::Everything, &post("kv/put", r#"{"key":"YQ=="}"#))
+        edge.exchange(ServedProtocols::Everything, &post("kv/put", r#"{"key":"YQ=="}"#))
             .await,
         ""
     );
-    let mut grpc = edge.send(Served::Everything, greeting()).await;
+    let mut grpc = edge.send(ServedProtocols::Everything, greeting()).await;
     assert!(
         hear(&mut grpc).await.is_none(),
         "a gRPC client must try another member"
@@ -65,8 +65,8 @@ async fn metrics_connections_do_not_count_towards_client_limit() {
         ..Limits::default()
     });
     let mut watcher = edge.watch().await;
-    let mut idle = edge.send(Served::Everything, "").await;
-    assert_ok(&edge.exchange(Served::Metrics, &get("/livez")).await);
+    let mut idle = edge.send(ServedProtocols::Everything, "").await;
+    assert_ok(&edge.exchange(ServedProtocols::Metrics, &get("/livez")).await);
     let put = post("kv/put", r#"{"key":"YQ=="}"#);
     tokio::io::AsyncWriteExt::write_all(&mut idle, put.as_bytes())
         .await
@@ -80,5 +80,5 @@ async fn probe_is_served_at_request_limit() {
         requests_max: 0,
         ..Limits::default()
     });
-    assert_http2_ok(edge.send(Served::Everything, http2_probe()).await).await;
+    assert_http2_ok(edge.send(ServedProtocols::Everything, http2_probe()).await).await;
 }

@@ -3,7 +3,7 @@
 //! Each limit has a clear error, and requests below it succeed.
 
 use super::*;
-use crate::http::client::Talk;
+use crate::http::client::StreamingResponse;
 use crate::wire::connections::metric;
 use almadia_etcd::proto::etcdserverpb::auth_client::AuthClient;
 use almadia_etcd::proto::etcdserverpb::lease_client::LeaseClient;
@@ -428,7 +428,7 @@ async fn unread_response_is_dropped() {
 }
 
 /// Returns the next line of a stream, in however many chunks it arrives.
-async fn line(talk: &mut Talk) -> serde_json::Value {
+async fn line(talk: &mut StreamingResponse) -> serde_json::Value {
     let mut line = Vec::new();
     while !line.ends_with(b"\n") {
         line.extend(talk.piece().await.expect("the stream goes on"));
@@ -459,8 +459,8 @@ async fn large_json_lines_wait_for_memory() {
     reaches(&server, "almadia_large_answers_waiting", 1.0..).await;
     assert_eq!(metric(&server, "almadia_large_answers").await, 1.0);
 
-    let mut short = Talk::begin(server.address, "POST", "/v3/watch", &[], &short).await;
-    let mut long = Talk::begin(server.address, "POST", "/v3/watch", &[], &long).await;
+    let mut short = StreamingResponse::begin(server.address, "POST", "/v3/watch", &[], &short).await;
+    let mut long = StreamingResponse::begin(server.address, "POST", "/v3/watch", &[], &long).await;
     for _ in 0..2 {
         line(&mut short).await;
     }

@@ -23,12 +23,12 @@ pub(super) fn accept(mut rx: mpsc::UnboundedReceiver<DuplexStream>) -> Connectio
 }
 
 /// A server whose member starts when the test decides.
-struct Starting {
+struct StartingServer {
     connections: mpsc::UnboundedSender<DuplexStream>,
     start: oneshot::Sender<()>,
 }
 
-impl Starting {
+impl StartingServer {
     fn new() -> Self {
         let (connections, incoming) = mpsc::unbounded_channel();
         let (start, started) = oneshot::channel::<()>();
@@ -76,7 +76,7 @@ impl Starting {
 /// A supervisor must neither restart a waiting member nor send clients to it.
 #[tokio::test(start_paused = true)]
 async fn starting_member_is_live_but_not_ready() {
-    let (edge, began) = (Starting::new(), Instant::now());
+    let (edge, began) = (StartingServer::new(), Instant::now());
     for (path, status) in [
         ("/livez", 200),
         ("/livez?verbose", 200),
@@ -113,7 +113,7 @@ async fn starting_member_is_live_but_not_ready() {
 
 #[tokio::test]
 async fn starting_member_reports_phase_in_metrics() {
-    let told = Starting::new().get("/metrics").await;
+    let told = StartingServer::new().get("/metrics").await;
     assert!(told.contains("content-type: text/plain; version=0.0.4"), "{told}");
     assert!(told.contains(&format!("# HELP {} {}\n", Phase::METRIC, Phase::METRIC_HELP)));
     let states: Vec<&str> = told
@@ -127,7 +127,7 @@ const READ: &str = "POST /v3/kv/range HTTP/1.1\r\nhost: a\r\ncontent-length: 14\
 
 #[tokio::test(start_paused = true)]
 async fn request_waits_until_member_has_started() {
-    let edge = Starting::new();
+    let edge = StartingServer::new();
     let mut waiting = edge.connect(READ.as_bytes()).await;
     assert!(
         edge.get("/readyz").await.contains(REASON),
@@ -141,7 +141,7 @@ async fn request_waits_until_member_has_started() {
 
 #[tokio::test(start_paused = true)]
 async fn request_times_out_waiting_for_startup() {
-    let (edge, began) = (Starting::new(), Instant::now());
+    let (edge, began) = (StartingServer::new(), Instant::now());
     let response = edge.ask(READ).await;
     assert!(
         response.starts_with("HTTP/1.1 503 ") && response.contains(REASON),
@@ -153,7 +153,7 @@ async fn request_times_out_waiting_for_startup() {
 /// A gRPC client sends its share of requests to every server that answers the preface, so this one must not answer yet.
 #[tokio::test(start_paused = true)]
 async fn http2_handshake_is_delayed_until_startup() {
-    let (edge, greeting) = (Starting::new(), greeting());
+    let (edge, greeting) = (StartingServer::new(), greeting());
     let mut streams = Vec::new();
     // The whole preface, a part of it, and nothing.
     for len in [greeting.len(), 9, 0] {
@@ -174,7 +174,7 @@ async fn http2_handshake_is_delayed_until_startup() {
 /// After the timeout, the client can try another member.
 #[tokio::test(start_paused = true)]
 async fn delayed_http2_connection_times_out() {
-    let (edge, began) = (Starting::new(), Instant::now());
+    let (edge, began) = (StartingServer::new(), Instant::now());
     let mut stream = edge.connect(&greeting()).await;
     assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "closed");
     assert_eq!(began.elapsed().as_secs(), WAIT_MAX.as_secs());

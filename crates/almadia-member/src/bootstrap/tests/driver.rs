@@ -2,19 +2,19 @@
 
 use super::*;
 use crate::bootstrap::{BootstrapError, BootstrapOptions, BootstrapService, FOUNDING_FILE};
-use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_disk::{Disk, Failure, Fault, Loss, MemDisk, Operation};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// The running services by name. A name that is missing here is unreachable.
 #[derive(Clone, Default)]
-struct Town {
+struct TestNetwork {
     listeners: Arc<Mutex<BTreeMap<String, BootstrapService>>>,
 }
 
-impl PeerNetwork for Town {
-    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing {
+impl PeerNetwork for TestNetwork {
+    fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture {
         assert_eq!(lane, Lane::Founding);
         let listener = self.listeners.lock().unwrap().get(&to.name).cloned();
         Box::pin(async move {
@@ -32,7 +32,7 @@ impl PeerNetwork for Town {
     }
 }
 
-impl Town {
+impl TestNetwork {
     fn context(&self, member: usize, count: usize, disk: &MemDisk, seed: u64) -> BootstrapOptions {
         let mut next = seed;
         let mut random = move || {
@@ -63,7 +63,7 @@ impl Town {
 
 #[tokio::test(start_paused = true)]
 async fn three_members_bootstrap_one_cluster() {
-    let town = Town::default();
+    let town = TestNetwork::default();
     let disks: Vec<MemDisk> = (0..3).map(|_| MemDisk::new()).collect();
     let mut tasks = Vec::new();
     for (member, disk) in disks.iter().enumerate() {
@@ -99,7 +99,7 @@ async fn three_members_bootstrap_one_cluster() {
         );
     }
     // After a full restart, each member knows its cluster without querying a peer.
-    let town = Town::default();
+    let town = TestNetwork::default();
     let again = town.start(2, 3, &disks[2], 900).establish().await.unwrap();
     assert_eq!(again, identities[2]);
 }
@@ -107,7 +107,7 @@ async fn three_members_bootstrap_one_cluster() {
 /// The first member crashes right after persisting the configuration, and sends it to the others after its restart.
 #[tokio::test(start_paused = true)]
 async fn crashed_proposer_sends_configuration_after_restart() {
-    let town = Town::default();
+    let town = TestNetwork::default();
     let disks: Vec<MemDisk> = (0..2).map(|_| MemDisk::new()).collect();
     let founder = town.start(0, 2, &disks[0], 100);
     let second = town.start(1, 2, &disks[1], 200);
@@ -128,7 +128,7 @@ async fn crashed_proposer_sends_configuration_after_restart() {
 /// A member with a new disk finds its old cluster and waits for admission.
 #[tokio::test(start_paused = true)]
 async fn wiped_member_does_not_regain_its_old_id() {
-    let town = Town::default();
+    let town = TestNetwork::default();
     let disks: Vec<MemDisk> = (0..2).map(|_| MemDisk::new()).collect();
     let services: Vec<_> = (0..2)
         .map(|member| town.start(member, 2, &disks[member], 100 * member as u64))
@@ -144,7 +144,7 @@ async fn wiped_member_does_not_regain_its_old_id() {
 /// A disk failure aborts the bootstrap with an error, and no unpersisted state is exposed.
 #[tokio::test(start_paused = true)]
 async fn disk_failure_aborts_bootstrap() {
-    let town = Town::default();
+    let town = TestNetwork::default();
     let disk = MemDisk::new();
     let alone = town.start(0, 1, &disk, 100);
     disk.inject(Fault::once(Operation::Sync, 0, Failure::Io));
@@ -159,7 +159,7 @@ async fn disk_failure_aborts_bootstrap() {
 
 #[tokio::test(start_paused = true)]
 async fn initial_cluster_must_include_the_member() {
-    let town = Town::default();
+    let town = TestNetwork::default();
     let context = town.context(4, 2, &MemDisk::new(), 1);
     assert!(matches!(
         crate::bootstrap::establish(context).await,
@@ -169,7 +169,7 @@ async fn initial_cluster_must_include_the_member() {
 
 #[tokio::test(start_paused = true)]
 async fn malformed_message_aborts_only_its_exchange() {
-    let town = Town::default();
+    let town = TestNetwork::default();
     let service = town.start(0, 1, &MemDisk::new(), 100);
     let (ours, theirs) = Pipe::pair();
     ours.send
@@ -187,7 +187,7 @@ async fn malformed_message_aborts_only_its_exchange() {
 /// Two of three members bootstrap without the third, and reserve an ID for it.
 #[tokio::test(start_paused = true)]
 async fn two_of_three_members_bootstrap_a_cluster() {
-    let town = Town::default();
+    let town = TestNetwork::default();
     let disks: Vec<MemDisk> = (0..3).map(|_| MemDisk::new()).collect();
     let services = [1, 2].map(|member| {
         let service = town.start(member, 3, &disks[member], 100 * (member as u64 + 1));
@@ -219,7 +219,7 @@ async fn two_of_three_members_bootstrap_a_cluster() {
 async fn bootstrap_survives_proposer_crash_at_every_step() {
     let mut died_count = 0;
     for step in 0..12 {
-        let town = Town::default();
+        let town = TestNetwork::default();
         let disks: Vec<MemDisk> = (0..3).map(|_| MemDisk::new()).collect();
         let services: Vec<BootstrapService> = (0..3)
             .map(|member| town.start(member, 3, &disks[member], 1000 * (member as u64 + 1)))

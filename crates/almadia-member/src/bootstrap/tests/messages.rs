@@ -1,11 +1,13 @@
 //! Tests the encoding of the bootstrap messages.
 
 use super::*;
-use crate::bootstrap::{Accepted, Admitted, Ballot, FoundAck, Frame, FrameError, Prepare, Promise};
+use crate::bootstrap::{
+    Accepted, Ballot, Frame, FrameError, InitialConfigAck, JoinAccepted, Prepare, Promise,
+};
 use almadia_identity::InitialMember;
 use proptest::prelude::*;
 
-fn found(is_awaited: bool) -> Found {
+fn found(is_awaited: bool) -> InitialConfig {
     let member = InitialMember {
         id: MemberId(3),
         name: "n".into(),
@@ -13,7 +15,7 @@ fn found(is_awaited: bool) -> Found {
         client_urls: vec!["c".into()],
         is_awaited,
     };
-    Found {
+    InitialConfig {
         cluster: ClusterId(4),
         initial: vec![member],
     }
@@ -29,12 +31,12 @@ fn samples() -> [Frame; 9] {
         found: found(true),
     };
     [
-        Frame::Ask(Ask {
+        Frame::Ask(MembershipQuery {
             member: MemberId(1),
             name: "a".into(),
             peer_urls: Vec::new(),
         }),
-        Frame::Answer(Answer {
+        Frame::Answer(MembershipReply {
             member: MemberId(2),
             name: "b".into(),
             cluster: ClusterId(4),
@@ -49,16 +51,16 @@ fn samples() -> [Frame; 9] {
             vouches: MemberId(0),
         }),
         Frame::Found(found(false)),
-        Frame::FoundAck(FoundAck {
+        Frame::FoundAck(InitialConfigAck {
             cluster: ClusterId(4),
             member: MemberId(1),
         }),
-        Frame::Ask(Ask {
+        Frame::Ask(MembershipQuery {
             member: MemberId(1),
             name: "a".into(),
             peer_urls: vec!["p".into()],
         }),
-        Frame::Admitted(Admitted {
+        Frame::Admitted(JoinAccepted {
             cluster: ClusterId(4),
             member: MemberId(1),
         }),
@@ -106,7 +108,7 @@ fn golden_bytes() {
     let [_, Frame::Answer(answer), ..] = samples() else {
         panic!("the second is an answer");
     };
-    let says = Frame::Answer(Answer {
+    let says = Frame::Answer(MembershipReply {
         says: "later".into(),
         ..answer
     });

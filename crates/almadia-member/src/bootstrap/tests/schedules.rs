@@ -1,6 +1,6 @@
 //! Tests the bootstrap model with random schedules and known rare ones.
 
-use super::world::{Event, Manner, Mistake, World};
+use super::world::{Event, ModelConfig, PlantedBug, World};
 use almadia_identity::Identity;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
@@ -30,7 +30,7 @@ fn any_schedule() -> impl Strategy<Value = (usize, Vec<Event>)> {
 }
 
 /// Starts the first `begins_with` members, applies `events`, and returns the resulting model.
-fn after(manner: Manner, count: usize, events: &[Event], begins_with: usize) -> World {
+fn after(manner: ModelConfig, count: usize, events: &[Event], begins_with: usize) -> World {
     let mut world = World::new(count, manner);
     for member in 0..begins_with.min(count) {
         world.start(member);
@@ -55,7 +55,7 @@ fn some(count: usize, from: usize) -> Vec<usize> {
 #[test]
 fn delayed_offer_does_not_create_second_cluster() {
     use Event::{Ask, Converse, ConverseAll, Deliver, Found, Renew, Start};
-    let mut world = World::new(3, Manner::default());
+    let mut world = World::new(3, ModelConfig::default());
     let found = [Start(0), Start(1), Start(2), ConverseAll, ConverseAll, Found(0)];
     let offer_underway = [Renew(1), Ask(1, 2), Deliver(0)];
     let wiped = [Renew(0), Renew(2), Converse(0, 1), Converse(0, 2), Found(0)];
@@ -82,9 +82,9 @@ fn abandoned_proposal_is_not_announced() {
         Deliver(0),
     ];
     let late = [Found(0), Deliver(0)];
-    let manner = Manner {
+    let manner = ModelConfig {
         by_majority: true,
-        ..Manner::default()
+        ..ModelConfig::default()
     };
     let events: Vec<Event> = accepted.into_iter().chain(late).collect();
     after(manner, 2, &events, 2).heal(&all(2));
@@ -107,9 +107,9 @@ fn earlier_proposal_may_be_revived_after_disk_loss() {
     ];
     let other = [Renew(0), Renew(2), ConverseAll, Found(0)];
     let again = [Renew(0), Start(1), Crash(2), ConverseAll, Found(0)];
-    let manner = Manner {
+    let manner = ModelConfig {
         by_majority: true,
-        ..Manner::default()
+        ..ModelConfig::default()
     };
     let mut world = after(manner, 3, &[&accepted[..], &other, &again].concat(), 3);
     let earlier = world.machines[1]
@@ -130,7 +130,7 @@ proptest! {
     /// If all members must respond, they never create two clusters, regardless of disk losses.
     #[test]
     fn unanimous_bootstrap_creates_exactly_one_cluster((count, events) in any_schedule()) {
-        let mut world = after(Manner::default(), count, &events, count);
+        let mut world = after(ModelConfig::default(), count, &events, count);
         world.heal(&all(count));
         prop_assert_eq!(world.clusters().len(), 1);
     }
@@ -138,7 +138,7 @@ proptest! {
     /// Any majority can create a cluster, and no second cluster is created unless a disk is lost.
     #[test]
     fn majority_bootstrap_creates_exactly_one_cluster((count, events) in any_schedule(), up in 0usize..5, first in 1usize..=5) {
-        let manner = Manner { by_majority: true, keeps_disks: true, ..Manner::default() };
+        let manner = ModelConfig { by_majority: true, keeps_disks: true, ..ModelConfig::default() };
         let mut world = after(manner, count, &events, first);
         world.heal(&some(count, up));
         world.heal(&all(count));
@@ -148,14 +148,14 @@ proptest! {
     /// Once a cluster has served, a second one requires all members of the first to be unreachable or wiped.
     #[test]
     fn second_cluster_requires_disk_loss((count, events) in any_schedule(), first in 1usize..=5) {
-        let manner = Manner { by_majority: true, ..Manner::default() };
+        let manner = ModelConfig { by_majority: true, ..ModelConfig::default() };
         after(manner, count, &events, first).heal(&all(count));
     }
 
     /// Members of an earlier release bootstrap without ballots, and never in addition to a successful ballot.
     #[test]
     fn mixed_version_bootstrap_is_safe((count, events) in any_schedule(), old in 0usize..32) {
-        let manner = Manner { by_majority: true, keeps_disks: true, old, ..Manner::default() };
+        let manner = ModelConfig { by_majority: true, keeps_disks: true, old, ..ModelConfig::default() };
         after(manner, count, &events, count);
     }
 }
@@ -164,13 +164,13 @@ proptest! {
 #[test]
 fn random_schedules_find_planted_bugs() {
     for (mistake, old) in [
-        (Mistake::PromisesForgotten, 0),
-        (Mistake::AcceptedUntold, 0),
-        (Mistake::AcceptsLate, 0),
-        (Mistake::NotAwaited, 0),
-        (Mistake::Unbound, 1),
+        (PlantedBug::PromisesForgotten, 0),
+        (PlantedBug::AcceptedUntold, 0),
+        (PlantedBug::AcceptsLate, 0),
+        (PlantedBug::NotAwaited, 0),
+        (PlantedBug::Unbound, 1),
     ] {
-        let manner = Manner {
+        let manner = ModelConfig {
             by_majority: true,
             keeps_disks: true,
             old,

@@ -3,7 +3,9 @@
 //! Connections break at any time, and frames arrive even after their sender has died and lost its disk.
 
 use super::*;
-use crate::bootstrap::{Accepted, Acceptor, Asking, Ballot, Choice, Learned, Prepare, Promise, Proposer};
+use crate::bootstrap::{
+    Accepted, Acceptor, Ballot, Choice, ChosenCluster, PendingQuery, Prepare, Promise, Proposer,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An event in a schedule. Indexes are taken modulo the number of members or frames.
@@ -34,7 +36,7 @@ pub(super) enum Event {
 
 /// The configuration of the model.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Manner {
+pub(super) struct ModelConfig {
     /// Whether a majority may bootstrap without the unreachable members.
     pub by_majority: bool,
     /// Whether disk losses are replaced by plain crashes.
@@ -42,12 +44,12 @@ pub(super) struct Manner {
     /// Bitmask of the members that run an earlier release.
     pub old: usize,
     /// The planted bug, if any.
-    pub mistake: Option<Mistake>,
+    pub mistake: Option<PlantedBug>,
 }
 
 /// Planted bugs that random schedules must find.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Mistake {
+pub(super) enum PlantedBug {
     /// Promises are forgotten at a restart.
     PromisesForgotten,
     /// A promise does not report the cluster that was accepted before.
@@ -61,20 +63,20 @@ pub(super) enum Mistake {
 }
 
 /// An in-flight frame. Frames to a dead process are lost, but frames *from* one are still delivered.
-enum Underway {
+enum InFlightFrame {
     Question {
-        ask: Ask,
-        asking: Asking,
+        ask: MembershipQuery,
+        asking: PendingQuery,
         from: Process,
         to: Process,
     },
     Reply {
-        answer: Answer,
-        offer: Option<Found>,
-        asking: Asking,
+        answer: MembershipReply,
+        offer: Option<InitialConfig>,
+        asking: PendingQuery,
         to: Process,
     },
-    Ballot(Message, Way),
+    Ballot(Message, ProposerLink),
 }
 
 /// A message in a ballot.
@@ -89,11 +91,11 @@ enum Message {
 
 /// The connection between a proposer and an acceptor.
 #[derive(Clone)]
-struct Way {
+struct ProposerLink {
     proposer: Process,
     acceptor: Process,
     /// The acceptor's state when it received the prepare request.
-    asking: Option<Asking>,
+    asking: Option<PendingQuery>,
 }
 
 /// One incarnation of a member.
@@ -114,14 +116,14 @@ pub(super) struct Machine {
 
 struct Attempt {
     proposer: Proposer,
-    promised_by: Vec<(String, Way)>,
+    promised_by: Vec<(String, ProposerLink)>,
     has_accepted: bool,
 }
 
 pub(super) struct World {
     pub machines: Vec<Machine>,
-    manner: Manner,
-    underway: Vec<Underway>,
+    manner: ModelConfig,
+    underway: Vec<InFlightFrame>,
     /// Maps every assigned ID to its owner's member number and wipe count.
     owners: BTreeMap<u64, (usize, u64)>,
     wipes: Vec<u64>,
@@ -135,7 +137,7 @@ pub(super) struct World {
 }
 
 impl World {
-    pub fn new(count: usize, manner: Manner) -> Self {
+    pub fn new(count: usize, manner: ModelConfig) -> Self {
         Self {
             machines: (0..count).map(|_| Machine::default()).collect(),
             manner,
@@ -188,7 +190,7 @@ impl World {
             self.owners.insert(self.next_id, (member, self.wipes[member]));
             machine.disk = Some(empty_identity(member, self.next_id));
         }
-        if self.manner.mistake == Some(Mistake::PromisesForgotten) {
+        if self.manner.mistake == Some(PlantedBug::PromisesForgotten) {
             machine.promises = Acceptor::default();
         }
         machine.run += 1;
@@ -262,7 +264,7 @@ impl World {
             return;
         }
         let (asking, ask) = asker.ask(&name(to.member));
-        self.underway.push(Underway::Question {
+        self.underway.push(InFlightFrame::Question {
             ask,
             asking,
             from,
@@ -275,23 +277,23 @@ impl World {
             return;
         }
         match self.underway.swap_remove(which % self.underway.len()) {
-            Underway::Question {
+            InFlightFrame::Question {
                 ask,
                 asking,
                 from,
                 to,
             } => self.answer(&ask, asking, from, to),
-            Underway::Reply {
+            InFlightFrame::Reply {
                 answer,
                 offer,
                 asking,
                 to,
             } => self.hear(answer, offer, &asking, to),
-            Underway::Ballot(message, way) => self.vote(message, way),
+            InFlightFrame::Ballot(message, way) => self.vote(message, way),
         }
     }
 
-    fn answer(&mut self, ask: &Ask, asking: Asking, from: Process, to: Process) {
+    fn answer(&mut self, ask: &MembershipQuery, asking: PendingQuery, from: Process, to: Process) {
         let mistake = self.manner.mistake;
         let Some(answerer) = self.running(to) else { return };
         if let Some(bound) = answerer.bind(ask) {
@@ -299,10 +301,10 @@ impl World {
         }
         let (mut answer, offer) = self.bootstrap_state(to.member).answer(ask);
         answer.ballots = !self.is_old(to.member);
-        if mistake == Some(Mistake::Unbound) {
+        if mistake == Some(PlantedBug::Unbound) {
             self.keep(to.member, |promises| promises.is_bound = false);
         }
-        self.underway.push(Underway::Reply {
+        self.underway.push(InFlightFrame::Reply {
             answer,
             offer,
             asking,
@@ -310,7 +312,13 @@ impl World {
         });
     }
 
-    fn hear(&mut self, mut answer: Answer, offer: Option<Found>, asking: &Asking, to: Process) {
+    fn hear(
+        &mut self,
+        mut answer: MembershipReply,
+        offer: Option<InitialConfig>,
+        asking: &PendingQuery,
+        to: Process,
+    ) {
         answer.ballots &= !self.is_old(to.member);
         let Some(asker) = self.running(to) else { return };
         let Some(found) = offer else {
@@ -393,19 +401,19 @@ impl World {
                 });
                 let present = members.iter().enumerate().filter(|(_, (_, id))| id.is_some());
                 for (other, _) in present.filter(|(other, _)| *other != member) {
-                    let way = Way {
+                    let way = ProposerLink {
                         proposer: process,
                         acceptor: self.process(other),
                         asking: None,
                     };
                     let prepare = Message::Prepare(prepare.clone());
-                    self.underway.push(Underway::Ballot(prepare, way));
+                    self.underway.push(InFlightFrame::Ballot(prepare, way));
                 }
             }
         }
     }
 
-    fn vote(&mut self, message: Message, way: Way) {
+    fn vote(&mut self, message: Message, way: ProposerLink) {
         match message {
             Message::Prepare(prepare) => self.promise(&prepare, way),
             Message::Promise(promise) => self.hear_promise(promise, way),
@@ -424,7 +432,7 @@ impl World {
         }
     }
 
-    fn promise(&mut self, prepare: &Prepare, mut way: Way) {
+    fn promise(&mut self, prepare: &Prepare, mut way: ProposerLink) {
         let member = way.acceptor.member;
         if self.is_old(member) || self.running(way.acceptor).is_none() {
             return;
@@ -435,14 +443,14 @@ impl World {
         if let Some(promises) = promises {
             self.keep(member, |kept| *kept = promises);
         }
-        if self.manner.mistake == Some(Mistake::AcceptedUntold) {
+        if self.manner.mistake == Some(PlantedBug::AcceptedUntold) {
             promise.accepted = None;
         }
         self.underway
-            .push(Underway::Ballot(Message::Promise(promise), way));
+            .push(InFlightFrame::Ballot(Message::Promise(promise), way));
     }
 
-    fn hear_promise(&mut self, promise: Promise, way: Way) {
+    fn hear_promise(&mut self, promise: Promise, way: ProposerLink) {
         let Some(bootstrap_state) = self.running(way.proposer) else {
             return;
         };
@@ -450,7 +458,7 @@ impl World {
         bootstrap_state.hear_promise(&name, &promise);
         let member = way.proposer.member;
         let is_last = self.underway.iter().all(|frame| {
-            !matches!(frame, Underway::Ballot(Message::Prepare(_) | Message::Promise(_), other) if other.proposer == way.proposer)
+            !matches!(frame, InFlightFrame::Ballot(Message::Prepare(_) | Message::Promise(_), other) if other.proposer == way.proposer)
         });
         let Some(attempt) = &mut self.machines[member].attempt else {
             return;
@@ -484,10 +492,10 @@ impl World {
             attempt.proposer.count(&name(member));
             for (_, way) in &attempt.promised_by {
                 let accept = Message::Accept(accepted.clone());
-                self.underway.push(Underway::Ballot(accept, way.clone()));
+                self.underway.push(InFlightFrame::Ballot(accept, way.clone()));
             }
             self.machines[member].attempt = Some(attempt);
-            if self.manner.mistake == Some(Mistake::NotAwaited) {
+            if self.manner.mistake == Some(PlantedBug::NotAwaited) {
                 self.learn(member, &accepted);
             }
         } else {
@@ -496,7 +504,7 @@ impl World {
     }
 
     /// Asserts that later ballots propose only the chosen cluster, unless disks can be lost.
-    fn compare(&self, found: &Found, ballot: Ballot) {
+    fn compare(&self, found: &InitialConfig, ballot: Ballot) {
         let other = self
             .fact
             .filter(|(before, cluster)| ballot > *before && *cluster != found.cluster);
@@ -524,7 +532,7 @@ impl World {
 
     fn note_accepted(&mut self, member: usize, accepted: &Accepted) -> bool {
         let promises = match self.manner.mistake {
-            Some(Mistake::AcceptsLate) => Some(Acceptor {
+            Some(PlantedBug::AcceptsLate) => Some(Acceptor {
                 accepted: Some(accepted.clone()),
                 ..self.machines[member].promises.clone()
             }),
@@ -538,18 +546,18 @@ impl World {
         true
     }
 
-    fn accept(&mut self, accepted: Accepted, way: Way) {
+    fn accept(&mut self, accepted: Accepted, way: ProposerLink) {
         let member = way.acceptor.member;
         let is_there = self
             .running(way.acceptor)
             .is_some_and(|one| !one.identity().is_founded());
         if is_there && self.note_accepted(member, &accepted) {
             let answer = Message::Accepted(accepted);
-            self.underway.push(Underway::Ballot(answer, way));
+            self.underway.push(InFlightFrame::Ballot(answer, way));
         }
     }
 
-    fn count(&mut self, accepted: &Accepted, way: &Way) {
+    fn count(&mut self, accepted: &Accepted, way: &ProposerLink) {
         let member = way.proposer.member;
         if self.running(way.proposer).is_none() {
             return;
@@ -561,13 +569,13 @@ impl World {
         {
             return;
         }
-        let ways: Vec<Way> = attempt.promised_by.iter().map(|(_, way)| way.clone()).collect();
+        let ways: Vec<ProposerLink> = attempt.promised_by.iter().map(|(_, way)| way.clone()).collect();
         if !self.learn(member, accepted) {
             return;
         }
         for way in ways {
             let fact = Message::Fact(accepted.clone());
-            self.underway.push(Underway::Ballot(fact, way));
+            self.underway.push(InFlightFrame::Ballot(fact, way));
         }
     }
 
@@ -583,8 +591,8 @@ impl World {
         };
         self.excuse(accepted);
         match learned {
-            Learned::Belongs(identity) => self.belong(member, identity),
-            Learned::Knows(promises) => self.keep(member, |kept| *kept = promises),
+            ChosenCluster::Belongs(identity) => self.belong(member, identity),
+            ChosenCluster::Knows(promises) => self.keep(member, |kept| *kept = promises),
         }
         true
     }

@@ -1,7 +1,7 @@
 //! Tests the descriptions, retention and merging of the membership history.
 
 use super::*;
-use crate::naming::Naming;
+use crate::naming::MemberNamePattern;
 use almadia_consensus::MemberInfo;
 use tokio::sync::watch;
 
@@ -35,9 +35,9 @@ fn at(index: u64, members: &[ClusterMember]) -> AppliedMembership {
     }
 }
 
-fn reconciling(target_size: u32) -> Reconciling {
-    Reconciling {
-        roll: EligibleMembers::Set(Naming::new("m-0", "http://m-%d:2380").unwrap()),
+fn reconciling(target_size: u32) -> ReconcileOptions {
+    ReconcileOptions {
+        roll: EligibleMembers::Set(MemberNamePattern::new("m-0", "http://m-%d:2380").unwrap()),
         wished: watch::channel(Some(target_size)).1,
     }
 }

@@ -3,13 +3,13 @@
 //! A scale-down removes the highest ranks first.
 
 use crate::bootstrap::InitialPeer;
-use crate::naming::Naming;
+use crate::naming::MemberNamePattern;
 use almadia_consensus::ClusterMember;
 use tokio::sync::watch;
 
 /// The desired membership.
 #[derive(Debug)]
-pub struct Reconciling {
+pub struct ReconcileOptions {
     /// The members that are eligible to join.
     pub roll: EligibleMembers,
     /// The target size, filled from the lowest rank up, or `None` while it is unknown.
@@ -20,7 +20,7 @@ pub struct Reconciling {
 #[derive(Clone, Debug)]
 pub enum EligibleMembers {
     /// Every member whose name matches the ordinal pattern.
-    Set(Naming),
+    Set(MemberNamePattern),
     /// An explicit list of members.
     List(Vec<InitialPeer>),
 }

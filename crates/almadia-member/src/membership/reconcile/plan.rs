@@ -11,11 +11,11 @@ use std::fmt;
 
 /// The cluster state as observed by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedCluster {
     /// The leader's member ID.
     pub own: MemberId,
     /// All members in the latest membership.
-    pub members: Vec<Seen>,
+    pub members: Vec<ObservedMember>,
     /// Whether the latest membership is committed. If not, a change is in progress.
     pub is_committed: bool,
     /// Whether the cluster is in joint consensus because a replacement is unfinished.
@@ -31,7 +31,7 @@ pub struct Observed {
 
 /// A member, as the leader observes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedMember {
     /// The member ID.
     pub id: MemberId,
     /// The member name, which is set even before the member has started.
@@ -91,14 +91,14 @@ pub enum Step {
         dead: MemberId,
     },
     /// Remove this member.
-    Remove(MemberId, Why),
+    Remove(MemberId, RemovalReason),
     /// Transfer leadership to this member, because the leader must be removed.
     HandOver(MemberId),
 }
 
 /// Why a member is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum RemovalReason {
     /// The member is beyond the given target size.
     Surplus(u32),
     /// The member is a learner that was superseded by a pending or existing member with the same name.
@@ -136,7 +136,7 @@ pub enum Reason {
 
 /// Chooses the next step, in order of priority: finish a replacement, promote, remove superseded members, shrink,
 /// admit.
-pub fn next(observed: &Observed) -> Step {
+pub fn next(observed: &ObservedCluster) -> Step {
     if !observed.is_committed {
         return Step::Wait(Reason::UnderWay);
     }
@@ -160,21 +160,23 @@ pub fn next(observed: &Observed) -> Step {
 }
 
 /// Returns the reason why a pending member cannot join yet, or `None` if it has joined or is about to.
-pub fn obstacle(observed: &Observed, pending_member: &PendingMember) -> Option<Reason> {
+pub fn obstacle(observed: &ObservedCluster, pending_member: &PendingMember) -> Option<Reason> {
     observed.refusal(pending_member)
 }
 
 /// Returns true if the member's removal is only waiting for its clients to drain.
-pub fn awaits_clients_of(observed: &Observed, member: MemberId) -> bool {
+pub fn awaits_clients_of(observed: &ObservedCluster, member: MemberId) -> bool {
     let is_free = observed.is_committed && !observed.is_joint;
     is_free && matches!(observed.shrink(), Some(Step::Wait(Reason::Serves(_, id))) if id == member)
 }
 
-impl Observed {
+impl ObservedCluster {
     /// Promotes a learner that has caught up, replacing its dead predecessor if there is one.
     fn give_vote(&self) -> Option<Step> {
-        let ripe = |one: &&Seen| one.is_started && one.is_heard && one.is_caught_up && !self.is_surplus(one);
-        let mut ripe: Vec<&Seen> = self.learners().filter(ripe).collect();
+        let ripe = |one: &&ObservedMember| {
+            one.is_started && one.is_heard && one.is_caught_up && !self.is_surplus(one)
+        };
+        let mut ripe: Vec<&ObservedMember> = self.learners().filter(ripe).collect();
         ripe.sort_by_key(|one| (one.rank, one.id));
         let new = ripe.first()?;
         let predecessor = self.members.iter().find(|one| one.votes && one.rank == new.rank);
@@ -204,20 +206,21 @@ impl Observed {
     /// A request from a lost data directory may arrive after its successor was admitted. Such requests are ignored, or
     /// the two would keep replacing each other. A recently admitted member is given time to connect.
     fn supersede(&self) -> Option<Step> {
-        let replaced = |one: &&Seen| {
+        let replaced = |one: &&ObservedMember| {
             let asks_instead = |pending_member: &PendingMember| {
                 pending_member.rank.is_some()
                     && pending_member.rank == one.rank
                     && pending_member.has_asked_since
                     && !self.is_let_in(pending_member)
             };
-            let has_come_back = |other: &Seen| other.votes && other.is_heard && other.rank == one.rank;
+            let has_come_back =
+                |other: &ObservedMember| other.votes && other.is_heard && other.rank == one.rank;
             !one.is_heard
                 && (self.pending_members.iter().any(asks_instead)
                     || !self.is_fresh && self.members.iter().any(has_come_back))
         };
         let replaced = self.learners().find(replaced)?;
-        Some(Step::Remove(replaced.id, Why::Superseded))
+        Some(Step::Remove(replaced.id, RemovalReason::Superseded))
     }
 
     /// Removes members beyond the target size: dead members first, then by descending rank. The leader never removes
@@ -225,11 +228,14 @@ impl Observed {
     /// times and a removed member deletes its data. A member drains its client requests before it is removed.
     fn shrink(&self) -> Option<Step> {
         let target_size = self.target_size?;
-        let mut surplus: Vec<&Seen> = self.members.iter().filter(|one| self.is_surplus(one)).collect();
+        let mut surplus: Vec<&ObservedMember> =
+            self.members.iter().filter(|one| self.is_surplus(one)).collect();
         surplus.sort_by_key(|one| (one.votes, one.is_heard, std::cmp::Reverse(one.rank), one.id));
         let first = surplus.first()?;
         if surplus.iter().any(|one| one.id == self.own) {
-            let heir = |one: &&Seen| one.votes && one.is_heard && one.is_caught_up && !self.is_surplus(one);
+            let heir = |one: &&ObservedMember| {
+                one.votes && one.is_heard && one.is_caught_up && !self.is_surplus(one)
+            };
             let heir = self
                 .members
                 .iter()
@@ -239,14 +245,15 @@ impl Observed {
                 return Some(Step::HandOver(heir.id));
             }
         }
-        let agrees = |one: &Seen| !one.is_heard || one.is_leaving;
+        let agrees = |one: &ObservedMember| !one.is_heard || one.is_leaving;
         let mut others = surplus.iter().filter(|one| one.id != self.own);
-        let serves = |one: &Seen| one.is_heard && one.serves_clients && !planted(Bug::ClientsCutOff);
+        let serves =
+            |one: &ObservedMember| one.is_heard && one.serves_clients && !planted(Bug::ClientsCutOff);
         let mut safe = others.clone().filter(|one| agrees(one) && self.may_go(one));
         let next = safe.clone().find(|one| !serves(one)).or_else(|| safe.next());
         Some(match (next, others.find(|one| !agrees(one))) {
             (Some(one), _) if serves(one) => Step::Wait(Reason::Serves(one.name.clone(), one.id)),
-            (Some(one), _) => Step::Remove(one.id, Why::Surplus(target_size)),
+            (Some(one), _) => Step::Remove(one.id, RemovalReason::Surplus(target_size)),
             (None, Some(unaware)) => Step::Wait(Reason::Unaware(unaware.name.clone())),
             (None, None) => Step::Wait(Reason::Unhealthy(first.name.clone())),
         })
@@ -315,7 +322,7 @@ impl Observed {
 
     pub(super) fn is_let_in(&self, pending_member: &PendingMember) -> bool {
         // A member that has just received its ID may send one more request with that ID.
-        let same = |one: &Seen| {
+        let same = |one: &ObservedMember| {
             (one.instance != 0 && one.instance == pending_member.instance)
                 || one.id.0 == pending_member.instance
         };
@@ -323,18 +330,18 @@ impl Observed {
     }
 
     fn is_replacement(&self, pending_member: &PendingMember) -> bool {
-        let is_predecessor = |one: &Seen| one.rank.is_some() && one.rank == pending_member.rank;
+        let is_predecessor = |one: &ObservedMember| one.rank.is_some() && one.rank == pending_member.rank;
         self.members.iter().any(is_predecessor)
     }
 
     /// Returns the automatically admitted members that have not been promoted yet.
-    fn learners(&self) -> impl Iterator<Item = &Seen> {
+    fn learners(&self) -> impl Iterator<Item = &ObservedMember> {
         self.members
             .iter()
             .filter(|one| one.is_unattended && !one.votes && one.rank.is_some())
     }
 
-    fn is_surplus(&self, one: &Seen) -> bool {
+    fn is_surplus(&self, one: &ObservedMember) -> bool {
         match (one.rank, self.target_size) {
             (Some(rank), Some(target_size)) => target_size > 0 && rank >= target_size,
             _ => false,
@@ -343,12 +350,13 @@ impl Observed {
 
     /// Returns true if the member can be removed safely. A running voter is removed before a higher rank only if a
     /// majority remains without that rank, which may have just failed and would not be restarted.
-    fn may_go(&self, one: &Seen) -> bool {
+    fn may_go(&self, one: &ObservedMember) -> bool {
         let staying = self
             .members
             .iter()
             .filter(|other| other.votes && other.id != one.id);
-        let is_reliable = |other: &&Seen| other.id == self.own || other.is_heard && other.rank <= one.rank;
+        let is_reliable =
+            |other: &&ObservedMember| other.id == self.own || other.is_heard && other.rank <= one.rank;
         let keeps_majority = staying.clone().filter(is_reliable).count() > staying.count() / 2;
         !one.votes || self.is_healthy_with(None, Some(one.id)) && (!one.is_heard || keeps_majority)
     }

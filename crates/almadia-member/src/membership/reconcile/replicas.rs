@@ -3,7 +3,7 @@
 //! A replica is an automatically admitted learner named `SET-replica-N`. That name has no rank, so the plan for the voters neither
 //! promotes it nor waits for it, also on a leader whose release has no read replicas.
 
-use super::plan::{Observed, PendingMember, Reason, Seen, Step, Why};
+use super::plan::{ObservedCluster, ObservedMember, PendingMember, Reason, RemovalReason, Step};
 use almadia_command::MemberId;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub(super) const UNREACHABLE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The leader's observations of the replicas.
 pub(super) struct ObservedReplicas<'a> {
-    pub(super) observed: &'a Observed,
+    pub(super) observed: &'a ObservedCluster,
     /// Each replica, with the time for which it has not responded.
     pub(super) replicas: Vec<(MemberId, Duration)>,
 }
@@ -34,7 +34,7 @@ impl ObservedReplicas<'_> {
             .replicas
             .iter()
             .find(|(_, silent_for)| *silent_for >= UNREACHABLE_MAX)?;
-        Some(Step::Remove(*id, Why::Unreachable))
+        Some(Step::Remove(*id, RemovalReason::Unreachable))
     }
 
     fn admit(&self) -> Option<Step> {
@@ -46,14 +46,14 @@ impl ObservedReplicas<'_> {
             Some(old) => {
                 let is_replica = self.replicas.iter().any(|(id, _)| *id == old.id);
                 (is_replica && !old.is_heard && new.has_asked_since)
-                    .then_some(Step::Remove(old.id, Why::Superseded))
+                    .then_some(Step::Remove(old.id, RemovalReason::Superseded))
             }
         })
     }
 }
 
 /// Returns the reason why a replica cannot join yet, or `None` if it has joined or is about to.
-pub(super) fn obstacle(observed: &Observed, new: &PendingMember) -> Option<Reason> {
+pub(super) fn obstacle(observed: &ObservedCluster, new: &PendingMember) -> Option<Reason> {
     let old = predecessor(observed, new).filter(|_| !observed.is_let_in(new))?;
     if old.votes || !old.is_unattended {
         return Some(Reason::Conflict(new.name.clone(), old.id));
@@ -62,7 +62,7 @@ pub(super) fn obstacle(observed: &Observed, new: &PendingMember) -> Option<Reaso
         .then(|| Reason::PredecessorReachable(new.name.clone()))
 }
 
-fn predecessor<'a>(observed: &'a Observed, new: &PendingMember) -> Option<&'a Seen> {
+fn predecessor<'a>(observed: &'a ObservedCluster, new: &PendingMember) -> Option<&'a ObservedMember> {
     observed.members.iter().find(|one| one.name == new.name)
 }
 
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn voter_changes_take_priority() {
         let observed = ObservedReplicas {
-            observed: &Observed::default(),
+            observed: &ObservedCluster::default(),
             replicas: vec![(MemberId(7), UNREACHABLE_MAX)],
         };
         for busy in [
@@ -86,7 +86,7 @@ mod tests {
         for idle in [Step::Rest, Step::Wait(Reason::CatchingUp(String::new()))] {
             assert_eq!(
                 observed.next(&idle),
-                Some(Step::Remove(MemberId(7), Why::Unreachable))
+                Some(Step::Remove(MemberId(7), RemovalReason::Unreachable))
             );
         }
     }
@@ -96,22 +96,22 @@ mod tests {
         for (votes, has_asked_since, is_replaced) in
             [(false, true, true), (true, true, false), (false, false, false)]
         {
-            let old = Seen {
+            let old = ObservedMember {
                 id: MemberId(7),
                 votes,
-                ..Seen::default()
+                ..ObservedMember::default()
             };
             let replicas = Vec::from_iter((!votes).then_some((old.id, Duration::ZERO)));
-            let observed = &Observed {
+            let observed = &ObservedCluster {
                 members: vec![old],
                 pending_members: vec![PendingMember {
                     instance: 8,
                     has_asked_since,
                     ..PendingMember::default()
                 }],
-                ..Observed::default()
+                ..ObservedCluster::default()
             };
-            let expected = is_replaced.then_some(Step::Remove(MemberId(7), Why::Superseded));
+            let expected = is_replaced.then_some(Step::Remove(MemberId(7), RemovalReason::Superseded));
             assert_eq!(
                 ObservedReplicas { observed, replicas }.next(&Step::Rest),
                 expected

@@ -2,8 +2,8 @@
 //!
 //! This state is kept only in memory. Everything that must be durable is in the log.
 
-use super::plan::{Observed, PendingMember, Step};
-use super::{Reconciling, Since, is_worth_telling};
+use super::plan::{ObservedCluster, PendingMember, Step};
+use super::{ReconcileOptions, Timestamped, is_worth_telling};
 use crate::membership::history::History;
 use crate::membership::request::Leave;
 use almadia_command::{LogIndex, MemberId, Term};
@@ -49,47 +49,47 @@ pub struct ReconcileCounters {
 /// The reconciler state that is shared between tasks.
 #[derive(Debug, Default)]
 pub(crate) struct ReconcilerState {
-    reconciling: OnceLock<Reconciling>,
-    notes: Mutex<Notes>,
+    reconciling: OnceLock<ReconcileOptions>,
+    notes: Mutex<PendingChanges>,
     history: History,
 }
 
 #[derive(Debug, Default)]
-struct Notes {
-    asking: BTreeMap<String, Asking>,
+struct PendingChanges {
+    asking: BTreeMap<String, PendingJoin>,
     /// The members that have reported that they are beyond the target size.
-    leaving: BTreeMap<MemberId, Leaving>,
+    leaving: BTreeMap<MemberId, PendingLeave>,
     /// The index of the latest membership entry, and the time at which it was first seen.
-    membership: Since<LogIndex>,
-    leads: Since<Term>,
-    logged: Since<String>,
+    membership: Timestamped<LogIndex>,
+    leads: Timestamped<Term>,
+    logged: Timestamped<String>,
     doing: Option<String>,
     is_waiting: Option<bool>,
     changes: u64,
-    remembered: Since<MembershipView>,
+    remembered: Timestamped<MembershipView>,
 }
 
 #[derive(Debug)]
-struct Asking {
+struct PendingJoin {
     pending_member: PendingMember,
     peer_urls: Vec<String>,
     at: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Leaving {
+struct PendingLeave {
     serves_clients: bool,
     at: Instant,
 }
 
 impl ReconcilerState {
     /// Enables reconciliation whenever this member is the leader. Must be called at most once.
-    pub(crate) fn open(&self, reconciling: Reconciling) {
+    pub(crate) fn open(&self, reconciling: ReconcileOptions) {
         let is_new = self.reconciling.set(reconciling).is_ok();
         assert!(is_new, "a member gets the target of its membership once");
     }
 
-    pub(crate) fn reconciling(&self) -> Option<&Reconciling> {
+    pub(crate) fn reconciling(&self) -> Option<&ReconcileOptions> {
         self.reconciling.get()
     }
 
@@ -109,7 +109,7 @@ impl ReconcilerState {
         if notes.asking.len() >= PENDING_MEMBERS_MAX && !notes.asking.contains_key(&pending_member.name) {
             return;
         }
-        let asking = Asking {
+        let asking = PendingJoin {
             pending_member: pending_member.clone(),
             peer_urls: peer_urls.to_vec(),
             at: Instant::now(),
@@ -132,7 +132,7 @@ impl ReconcilerState {
     }
 
     /// Drops the requests that were granted. Otherwise, a member that leaves right after it joined would be admitted again.
-    pub(super) fn forget_admitted(&self, observed: &Observed) {
+    pub(super) fn forget_admitted(&self, observed: &ObservedCluster) {
         self.notes()
             .asking
             .retain(|_, asking| !observed.is_let_in(&asking.pending_member));
@@ -142,7 +142,7 @@ impl ReconcilerState {
     pub(super) fn leaves(&self, leave: &Leave) {
         let mut notes = self.notes();
         notes.leaving.retain(|_, said| said.at.elapsed() < LEAVING_FRESH);
-        let said = Leaving {
+        let said = PendingLeave {
             serves_clients: leave.serves_clients,
             at: Instant::now(),
         };
@@ -235,12 +235,12 @@ impl ReconcilerState {
         }
     }
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
+    fn notes(&self) -> MutexGuard<'_, PendingChanges> {
         self.notes.lock().expect("no task panics while taking a note")
     }
 }
 
-impl Notes {
+impl PendingChanges {
     fn drop_the_gone(&mut self) {
         self.asking
             .retain(|_, asking| asking.at.elapsed() < JOIN_REQUEST_FRESH);
@@ -248,7 +248,7 @@ impl Notes {
 }
 
 /// Returns how long the value has been unchanged.
-fn since<T: PartialEq>(noted: &mut Since<T>, now: T) -> Duration {
+fn since<T: PartialEq>(noted: &mut Timestamped<T>, now: T) -> Duration {
     match noted {
         Some((before, at)) if *before == now => at.elapsed(),
         _ => {

@@ -41,15 +41,15 @@ fn check(marks: &[&str], change: &Change, expected: &Decision) {
 #[track_caller]
 fn check_with(rules: ChangeRules, marks: &[&str], change: &Change, expected: &Decision) {
     let members: Vec<MemberProgress> = (1..).zip(marks).map(|(id, marks)| one(id, marks)).collect();
-    let situation = Situation {
+    let situation = ValidationContext {
         rules,
         ..situation(&members)
     };
     assert_eq!(situation.decide(change), *expected, "{marks:?} {change:?}");
 }
 
-fn situation(members: &[MemberProgress]) -> Situation<'_> {
-    Situation {
+fn situation(members: &[MemberProgress]) -> ValidationContext<'_> {
+    ValidationContext {
         own: MemberId(1),
         members,
         last: LogIndex(10_000),

@@ -6,7 +6,7 @@ mod replicas;
 
 use almadia_disk::MemDisk;
 use almadia_identity::Identity;
-use almadia_member::node::Ending;
+use almadia_member::node::StopReason;
 use almadia_test_cluster::{Pods, get, put};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +54,7 @@ async fn cluster_scales_to_target_size() {
             assert_eq!(get(&member, "k").await.as_deref(), Some(value.as_bytes()));
         }
         for (ordinal, run) in runs.split_off(&target_size) {
-            assert_eq!(pods.end_of(run).await, Ending::ScaledDown);
+            assert_eq!(pods.end_of(run).await, StopReason::ScaledDown);
             assert_eq!(
                 Identity::load(&pods.disks[&ordinal]).unwrap(),
                 None,
@@ -103,7 +103,7 @@ async fn manual_changes_coexist_with_reconciler() {
     let old = pods.member(removed).unwrap().id();
     leader.remove_member(old).await.unwrap();
     // Runs are counted from 1.
-    assert_eq!(pods.end_of(u64::from(removed) + 1).await, Ending::Removed);
+    assert_eq!(pods.end_of(u64::from(removed) + 1).await, StopReason::Removed);
     pods.start(removed);
     pods.size_is(3).await;
     assert_ne!(pods.member(removed).unwrap().id(), old);
@@ -201,7 +201,7 @@ async fn partitioned_pod_is_replaced_and_learns_of_removal() {
     pods.size_is(3).await;
     assert!(pods.leader().unwrap().is_removed(old.id()));
     pods.isolate(run, false);
-    assert_eq!(pods.end_of(run).await, Ending::Removed);
+    assert_eq!(pods.end_of(run).await, StopReason::Removed);
     pods.size_is(3).await;
     pods.put("k", "after").await;
     assert_eq!(pods.clusters().len(), 1);
@@ -225,7 +225,7 @@ async fn reachable_member_is_not_replaced() {
     pods.end(new).await;
     // A pod that starts on the old volume reports that its member was removed, and does not rejoin.
     let run = pods.start_on(1, kept).unwrap();
-    assert_eq!(pods.end_of(run).await, Ending::Removed);
+    assert_eq!(pods.end_of(run).await, StopReason::Removed);
 }
 
 /// A member without data waits for the quorum to return and then joins. It never bootstraps a second cluster.
@@ -393,7 +393,7 @@ async fn scale_down_can_be_cancelled_during_drain() {
     closing.wait_for(|closes| *closes).await.unwrap();
     pods.set_target_size(3);
     pods.have_clients(false);
-    assert_eq!(pods.end_of(3).await, Ending::ScaleDownCancelled);
+    assert_eq!(pods.end_of(3).await, StopReason::ScaleDownCancelled);
     pods.start(2);
     pods.size_is(3).await;
     assert_eq!(pods.member(2).unwrap().id(), member.id(), "it is the same member");
@@ -414,7 +414,7 @@ async fn member_with_empty_log_learns_of_its_removal() {
     pods.set_target_size(1);
     pods.size_is(1).await;
     let run = pods.start(1);
-    assert_eq!(pods.end_of(run).await, Ending::ScaledDown);
+    assert_eq!(pods.end_of(run).await, StopReason::ScaledDown);
 }
 
 fn has_cluster(disk: &MemDisk) -> bool {

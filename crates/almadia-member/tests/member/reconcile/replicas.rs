@@ -4,9 +4,9 @@ use super::A_WHILE;
 use almadia_command::MemberId;
 use almadia_identity::Identity;
 use almadia_member::Member;
-use almadia_member::bootstrap::{Admission, Admittance, Ask};
+use almadia_member::bootstrap::{Admission, AdmissionResult, MembershipQuery};
 use almadia_member::membership::MembershipRefusal;
-use almadia_member::node::Ending;
+use almadia_member::node::StopReason;
 use almadia_test_cluster::{Pods, ProcessId, REPLICA, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -78,7 +78,7 @@ async fn replicas_drain_and_leave_when_scaled_down_and_return_when_scaled_up() {
             "requests are in flight"
         );
         pods.have_clients(false);
-        assert_eq!(pods.end_of(runs[count as usize]).await, Ending::ScaledDown);
+        assert_eq!(pods.end_of(runs[count as usize]).await, StopReason::ScaledDown);
         assert_eq!(learners(&pods).len(), count as usize);
         assert_eq!(Identity::load(&pods.disks[&(REPLICA + count)]).unwrap(), None);
     }
@@ -105,7 +105,7 @@ async fn dead_replica_is_removed_after_ten_minutes_and_can_join_again() {
         sleep(A_WHILE).await;
         assert_eq!(learners(&pods), [alive.id()]);
         let run = pods.start(REPLICA);
-        assert_eq!(pods.end_of(run).await, Ending::Removed);
+        assert_eq!(pods.end_of(run).await, StopReason::Removed);
         start(&mut pods, REPLICA).await;
     }
 }
@@ -137,14 +137,14 @@ async fn replica_with_invalid_name_or_duplicate_url_is_rejected() {
         ("other-replica-0", "http://free:2380", "not a valid member name"),
         ("m-replica-0", "http://m-0.pods:2380", "same name or peer URL"),
     ] {
-        let ask = Ask {
+        let ask = MembershipQuery {
             member: MemberId(7),
             name: name.to_owned(),
             peer_urls: vec![url.to_owned()],
         };
         let response = pods.leader().unwrap().admit(ask).await;
         assert!(
-            matches!(&response, Admittance::Waits(why) if why.contains(words)),
+            matches!(&response, AdmissionResult::Waits(why) if why.contains(words)),
             "{response:?}"
         );
         sleep(A_WHILE).await;

@@ -6,7 +6,7 @@
 
 use super::{PeerDialer, lane_of};
 use crate::peers::handshake::{self, Purpose};
-use crate::peers::{Accept, Accepted, CONNECT_MAX};
+use crate::peers::{Accept, AcceptedPipe, CONNECT_MAX};
 use almadia_command::MemberId;
 use almadia_consensus::{DialError, Lane, Pipe};
 use almadia_member::hello::Hello;
@@ -102,7 +102,7 @@ impl PeerDialer {
     }
 
     /// Opens one connection and waits until the peer uses it. Keepalive probes end the wait if its machine is gone.
-    async fn offer(&self, peer: MemberId) -> Option<Accepted> {
+    async fn offer(&self, peer: MemberId) -> Option<AcceptedPipe> {
         let route = self.who.reverse.route(peer)?;
         let hello = self.who.hello(peer, "", Lane::Forward as u8);
         let (mut stream, _) = self.open(&route, &hello, Purpose::Offer).await.ok()?;
@@ -111,7 +111,7 @@ impl PeerDialer {
             return None;
         }
         let lane = theirs.hello.known_lane()?;
-        Some(Accepted {
+        Some(AcceptedPipe {
             lane,
             from: peer,
             name: theirs.hello.from_name,

@@ -2,19 +2,19 @@
 //!
 //! Each write must be at the revision that its client received.
 
-use super::commit::Committed;
+use super::commit::CommittedTerms;
 use super::log_matching::Slots;
 use super::state::{Reference, content_of};
 use crate::clients::authentication::as_if_disabled;
-use crate::clients::recorder::{Acknowledged, Recorded};
+use crate::clients::recorder::{AcknowledgedCall, RunRecording};
 use almadia_command::{Kind, MemberId, Proposal};
 use almadia_wal::EntryKind;
 use std::collections::BTreeMap;
 
 /// Checks all acknowledged writes against the committed log.
 pub fn check(
-    recorded: &Recorded,
-    committed: &Committed,
+    recorded: &RunRecording,
+    committed: &CommittedTerms,
     slots: &Slots,
     reference: &Reference,
 ) -> Result<(), String> {
@@ -25,8 +25,8 @@ pub fn check(
 }
 
 fn is_there(
-    one: &Acknowledged,
-    committed: &Committed,
+    one: &AcknowledgedCall,
+    committed: &CommittedTerms,
     slots: &Slots,
     reference: &Reference,
 ) -> Result<(), String> {
@@ -59,8 +59,8 @@ fn is_there(
 }
 
 /// Checks that a request sent after another was acknowledged has a higher log index.
-fn are_in_order(acknowledged: &[Acknowledged]) -> Result<(), String> {
-    let mut by_return: Vec<&Acknowledged> = acknowledged.iter().collect();
+fn are_in_order(acknowledged: &[AcknowledgedCall]) -> Result<(), String> {
+    let mut by_return: Vec<&AcknowledgedCall> = acknowledged.iter().collect();
     by_return.sort_by_key(|one| one.returned_us);
     let mut by_invocation = by_return.clone();
     by_invocation.sort_by_key(|one| one.invoked_us);
@@ -81,7 +81,7 @@ fn are_in_order(acknowledged: &[Acknowledged]) -> Result<(), String> {
 }
 
 /// Checks that no proposal is committed twice, and that no request is committed through two proposals.
-pub fn once(recorded: &Recorded, committed: &Committed, slots: &Slots) -> Result<(), String> {
+pub fn once(recorded: &RunRecording, committed: &CommittedTerms, slots: &Slots) -> Result<(), String> {
     let (mut tickets, mut commands) = (BTreeMap::new(), BTreeMap::new());
     for index in 1..=committed.len() {
         let term = committed.term_at(index).unwrap_or_default();

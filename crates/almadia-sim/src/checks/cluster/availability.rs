@@ -23,7 +23,7 @@ const SETTLED_MS: u64 = 4_000;
 
 /// An interval in which a machine's member was required to serve writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Duty {
+struct RequiredInterval {
     machine: usize,
     from_ms: u64,
     until_ms: u64,
@@ -36,7 +36,7 @@ pub struct Availability {
     leaderless_since_ms: Option<u64>,
     /// Leader, incarnation and start time of each serving machine.
     serving: BTreeMap<usize, (MemberId, u64, u64)>,
-    duties: Vec<Duty>,
+    duties: Vec<RequiredInterval>,
     /// The network's count of resets at the last step.
     resets: u64,
     /// Times at which connections were reset while a prefix had a rate limit.
@@ -185,7 +185,7 @@ impl Availability {
             // The conditions last held at the previous sample.
             let until_ms = now_ms - LOOK_MS;
             if !keeps && *since_ms + SETTLED_MS < until_ms {
-                duties.push(Duty {
+                duties.push(RequiredInterval {
                     machine: *machine,
                     from_ms: *since_ms + SETTLED_MS,
                     until_ms,
@@ -201,7 +201,7 @@ impl Availability {
     /// Reports the first write that failed.
     pub fn finish(&mut self, calls: &[Call], now_ms: u64) -> Result<(), String> {
         self.serve_no_more(|_| false, now_ms);
-        let mut by_machine: BTreeMap<usize, Vec<Duty>> = BTreeMap::new();
+        let mut by_machine: BTreeMap<usize, Vec<RequiredInterval>> = BTreeMap::new();
         for duty in &self.duties {
             by_machine.entry(duty.machine).or_default().push(*duty);
         }

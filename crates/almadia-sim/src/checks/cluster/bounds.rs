@@ -27,10 +27,10 @@ const QUEUED_MAX: usize = 500;
 
 /// Resource samples for the current process of each machine.
 #[derive(Default)]
-pub(super) struct Bounds(BTreeMap<usize, Observed>);
+pub(super) struct Bounds(BTreeMap<usize, ObservedUsage>);
 
 #[derive(Default)]
-struct Observed {
+struct ObservedUsage {
     life: u64,
     views: ViewAges,
     /// Clock for view ages. It advances only while the machine is healthy.
@@ -57,9 +57,9 @@ impl Bounds {
             let Some(member) = host.member() else { continue };
             let (observed, life) = (self.0.entry(host.index).or_default(), host.life_number());
             if observed.life != life {
-                *observed = Observed {
+                *observed = ObservedUsage {
                     life,
-                    ..Observed::default()
+                    ..ObservedUsage::default()
                 };
             }
             // Sample at every step, so that views between two of the member's own samples are not missed.
@@ -82,7 +82,7 @@ impl Bounds {
     }
 }
 
-impl Observed {
+impl ObservedUsage {
     fn check(
         &mut self,
         world: &World,

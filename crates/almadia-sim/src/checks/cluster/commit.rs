@@ -1,15 +1,15 @@
 //! Checks that all members commit the same entries and that commit indexes never decrease.
 
-use super::Glimpse;
-use super::log_matching::{Followed, Slots};
+use super::Observation;
+use super::log_matching::{ObservedLog, Slots};
 
 /// The terms of all committed entries, in order.
 #[derive(Default)]
-pub struct Committed {
+pub struct CommittedTerms {
     terms: Vec<u64>,
 }
 
-impl Committed {
+impl CommittedTerms {
     /// The number of committed entries.
     pub fn len(&self) -> u64 {
         self.terms.len() as u64
@@ -24,8 +24,8 @@ impl Committed {
     pub fn check(
         &mut self,
         checked: &mut u64,
-        glimpse: &Glimpse,
-        log: &Followed,
+        glimpse: &Observation,
+        log: &ObservedLog,
         slots: &Slots,
     ) -> Result<(), String> {
         let until = glimpse.committed;

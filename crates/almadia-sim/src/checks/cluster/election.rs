@@ -3,9 +3,9 @@
 //! Each term has at most one leader, which has all previously committed entries. A member that has persisted a vote
 //! never votes for another candidate in that term, regardless of disk faults.
 
-use super::Glimpse;
-use super::commit::Committed;
-use super::log_matching::Followed;
+use super::Observation;
+use super::commit::CommittedTerms;
+use super::log_matching::ObservedLog;
 use almadia_command::MemberId;
 use std::collections::BTreeMap;
 
@@ -27,7 +27,12 @@ impl Leaders {
     }
 
     /// Checks a member after its role or term has changed.
-    pub fn check(&mut self, glimpse: &Glimpse, log: &Followed, committed: &Committed) -> Result<(), String> {
+    pub fn check(
+        &mut self,
+        glimpse: &Observation,
+        log: &ObservedLog,
+        committed: &CommittedTerms,
+    ) -> Result<(), String> {
         if !glimpse.standing.leading {
             return Ok(());
         }
@@ -43,7 +48,7 @@ impl Leaders {
     }
 }
 
-fn is_complete(term: u64, applied: u64, log: &Followed, committed: &Committed) -> Result<(), String> {
+fn is_complete(term: u64, applied: u64, log: &ObservedLog, committed: &CommittedTerms) -> Result<(), String> {
     let newest = committed.len();
     if committed.term_at(newest).is_none_or(|newest| newest > term) {
         // An old leader that does not know of the new one yet.
@@ -80,7 +85,7 @@ pub struct Votes {
 
 impl Votes {
     /// Checks the vote of a member whose log is fully synced. Returns the term and candidate if the vote is new.
-    pub fn check(&mut self, glimpse: &Glimpse) -> Result<Option<(u64, MemberId)>, String> {
+    pub fn check(&mut self, glimpse: &Observation) -> Result<Option<(u64, MemberId)>, String> {
         let Some(vote) = glimpse.wal.vote() else {
             return Ok(None);
         };

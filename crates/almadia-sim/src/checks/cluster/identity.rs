@@ -2,7 +2,7 @@
 //!
 //! This ensures that a wiped member never votes under its old ID.
 
-use super::Glimpse;
+use super::Observation;
 use almadia_command::{ClusterId, MemberId};
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct Identities {
 
 impl Identities {
     /// Checks a member that has started.
-    pub fn check(&mut self, glimpse: &Glimpse) -> Result<(), String> {
+    pub fn check(&mut self, glimpse: &Observation) -> Result<(), String> {
         let cluster = *self.cluster.get_or_insert(glimpse.cluster);
         if cluster != glimpse.cluster {
             return Err(format!("two clusters: {cluster} and {}", glimpse.cluster));

@@ -13,11 +13,11 @@ const READ_BYTES: usize = 1024 * 1024;
 
 /// The observed part of one log, as the term at each index.
 #[derive(Default)]
-pub struct Followed {
+pub struct ObservedLog {
     terms: BTreeMap<u64, u64>,
 }
 
-impl Followed {
+impl ObservedLog {
     /// The term at an index.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         self.terms.get(&index).copied()
@@ -60,7 +60,7 @@ impl Slots {
 
     /// Returns the voters in a log's latest membership entry, committed or not, which the member uses to count votes.
     /// Returns `None` if that entry is only in a snapshot.
-    pub fn voters_of(&self, followed: &Followed) -> Option<&[BTreeSet<MemberId>]> {
+    pub fn voters_of(&self, followed: &ObservedLog) -> Option<&[BTreeSet<MemberId>]> {
         let is_there = |name: &(u64, u64)| followed.term_at(name.0) == Some(name.1);
         let newest = self.voters.iter().rev().find(|(name, _)| is_there(name));
         newest.map(|(_, voters)| &**voters)
@@ -68,7 +68,7 @@ impl Slots {
 
     /// Updates `followed` from the log. Returns the index and term of each truncated entry, in descending order. Purged
     /// entries are kept until `forget_purged`, because an entry may be committed and purged in one step.
-    pub fn follow(&mut self, followed: &mut Followed, wal: &Wal) -> Result<Vec<(u64, u64)>, String> {
+    pub fn follow(&mut self, followed: &mut ObservedLog, wal: &Wal) -> Result<Vec<(u64, u64)>, String> {
         let purged = wal.purged().map_or(0, |purged| purged.index.0);
         let was_there = wal
             .purged()
@@ -140,7 +140,7 @@ impl Slots {
 
 /// Formats truncated entries for the timeline, grouped by term and by the number of machines that had them, including
 /// this one.
-pub fn tell_truncated(truncated: &[(u64, u64)], others: &[&Followed]) -> Vec<String> {
+pub fn tell_truncated(truncated: &[(u64, u64)], others: &[&ObservedLog]) -> Vec<String> {
     let machines = others.len() + 1;
     let had = |(index, term): (u64, u64)| {
         let others = others.iter().filter(|log| log.term_at(index) == Some(term));
@@ -169,12 +169,12 @@ mod tests {
     use std::sync::Arc;
 
     /// Observes a log with three entries of term 1, and then purges it up to index 3 with the given term.
-    fn purged(term: u64) -> (Followed, Wal) {
+    fn purged(term: u64) -> (ObservedLog, Wal) {
         let options = Options::new(Box::new(|| 7), Box::new(|_| {}));
         let (wal, _writer, _) = Wal::open(Arc::new(MemDisk::new()), options).unwrap();
         let entry = |index| Entry::new(LogIndex(index), Term(1), EntryKind::Blank, bytes::Bytes::new());
         wal.append((1..=3).map(entry).collect(), Box::new(|_| {}));
-        let (mut slots, mut followed) = (Slots::default(), Followed::default());
+        let (mut slots, mut followed) = (Slots::default(), ObservedLog::default());
         slots.follow(&mut followed, &wal).unwrap();
         assert_eq!(followed.bounds(), Some((1, 3)));
         wal.purge_to(LogId {
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn truncated_entries_are_grouped_by_replica_count() {
-        let log = |terms: &[(u64, u64)]| Followed {
+        let log = |terms: &[(u64, u64)]| ObservedLog {
             terms: terms.iter().copied().collect(),
         };
         let (one, other) = (log(&[(4, 2), (5, 2), (6, 3)]), log(&[(4, 2), (5, 1)]));

@@ -5,7 +5,7 @@
 
 use super::availability::Voters;
 use super::state::Reference;
-use crate::clients::recorder::Acknowledged;
+use crate::clients::recorder::AcknowledgedCall;
 use crate::world::host::Host;
 use crate::world::wall_clock::true_time_ms;
 use almadia_command::{ClusterVersion, Entry, MemberId, Term};
@@ -73,10 +73,14 @@ impl LogTime {
     /// Checks that no write is timestamped long before it was sent. A log's first timestamp may be too early, because
     /// the earliest clock wins when there is no reference. A write must have a timestamp if its leader obtained one
     /// promptly, and so must the last write, which runs without faults.
-    pub(super) fn finish(&self, acknowledged: &[Acknowledged], reference: &Reference) -> Result<(), String> {
-        let mut writes: Vec<&Acknowledged> = acknowledged.iter().collect();
+    pub(super) fn finish(
+        &self,
+        acknowledged: &[AcknowledgedCall],
+        reference: &Reference,
+    ) -> Result<(), String> {
+        let mut writes: Vec<&AcknowledgedCall> = acknowledged.iter().collect();
         writes.sort_by_key(|write| write.applied.index);
-        let time_of = |write: &Acknowledged| reference.time_of(write.applied.index.0);
+        let time_of = |write: &AcknowledgedCall| reference.time_of(write.applied.index.0);
         if writes.last().is_some_and(|last| time_of(last) == Some(0)) {
             return Err("the last write has no time".to_owned());
         }

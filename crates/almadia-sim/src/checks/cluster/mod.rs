@@ -23,17 +23,20 @@ mod survivor;
 
 pub use state::Reference;
 
-use crate::clients::recorder::Recorded;
+use crate::clients::recorder::RunRecording;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::host::Host;
 use almadia_command::{ClusterId, ClusterVersion, MemberId};
-use almadia_consensus::Standing;
+use almadia_consensus::LeaderState;
 use almadia_member::Member;
 use almadia_store::View;
 use almadia_wal::Wal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use self::Observation as Glimpse;
 
 /// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +50,7 @@ pub struct Failure {
 }
 
 /// A point-in-time observation of one member.
-pub struct Glimpse {
+pub struct Observation {
     /// Index of the member's machine.
     pub host: usize,
     /// Incarnation number of the process.
@@ -59,7 +62,7 @@ pub struct Glimpse {
     /// Cluster ID.
     pub cluster: ClusterId,
     /// Leader and term, as known to the member.
-    pub standing: Standing,
+    pub standing: LeaderState,
     /// The member's write-ahead log.
     pub wal: Wal,
     /// Whether everything appended to its log is durable, as far as the member knows.
@@ -72,7 +75,7 @@ pub struct Glimpse {
     pub is_fenced: bool,
 }
 
-impl Glimpse {
+impl Observation {
     /// Returns `None` if no member is running on the host.
     fn of(host: &Host) -> Option<Self> {
         let member: Member = host.member()?;
@@ -97,9 +100,9 @@ impl Glimpse {
 
 /// Results of earlier observations of a machine.
 #[derive(Default)]
-struct Seen {
+struct ObservationHistory {
     life: u64,
-    log: log_matching::Followed,
+    log: log_matching::ObservedLog,
     /// Highest commit index checked so far.
     committed: u64,
     applied: u64,
@@ -109,15 +112,15 @@ struct Seen {
     is_compared: bool,
     /// Whether this incarnation has been observed before.
     is_known: bool,
-    standing: Standing,
+    standing: LeaderState,
 }
 
 /// Runs all cluster checks after every step.
 #[derive(Default)]
 pub struct Observer {
-    seen: BTreeMap<usize, Seen>,
+    seen: BTreeMap<usize, ObservationHistory>,
     slots: log_matching::Slots,
-    committed: commit::Committed,
+    committed: commit::CommittedTerms,
     leaders: election::Leaders,
     votes: election::Votes,
     identities: identity::Identities,
@@ -154,7 +157,7 @@ impl Observer {
     }
 
     /// Returns whether the member belongs to the observed cluster.
-    fn is_of_cluster(&mut self, glimpse: &Glimpse, now_ms: u64) -> bool {
+    fn is_of_cluster(&mut self, glimpse: &Observation, now_ms: u64) -> bool {
         if !self.awaits_cluster {
             return true;
         }
@@ -176,11 +179,11 @@ impl Observer {
     /// Runs the checks on the current state of the simulation.
     pub fn observe(&mut self, world: &World) {
         let now_ms = world.now_ms();
-        let glimpses: Vec<Glimpse> = world
+        let glimpses: Vec<Observation> = world
             .hosts
             .iter()
             .filter(|host| host.is_awake(now_ms) && host.has_acted())
-            .filter_map(Glimpse::of)
+            .filter_map(Observation::of)
             .filter(|glimpse| self.is_of_cluster(glimpse, now_ms))
             .collect();
         for glimpse in &glimpses {
@@ -230,7 +233,7 @@ impl Observer {
         }
     }
 
-    fn look_at_time_and_version(&mut self, world: &World, glimpses: &[Glimpse]) {
+    fn look_at_time_and_version(&mut self, world: &World, glimpses: &[Observation]) {
         let now_ms = world.now_ms();
         if world.hosts.iter().any(|host| host.has_leapt(now_ms)) {
             self.log_time.excuse(now_ms);
@@ -288,13 +291,13 @@ impl Observer {
         }
     }
 
-    fn look(&mut self, glimpse: &Glimpse, now_ms: u64, trace: &Trace) {
+    fn look(&mut self, glimpse: &Observation, now_ms: u64, trace: &Trace) {
         let host = glimpse.host;
         let mut seen = self.seen.remove(&host).unwrap_or_default();
         if seen.life != glimpse.life {
-            seen = Seen {
+            seen = ObservationHistory {
                 life: glimpse.life,
-                ..Seen::default()
+                ..ObservationHistory::default()
             };
             let result = self.identities.check(glimpse);
             self.note("identity", now_ms, host, result);
@@ -336,7 +339,7 @@ impl Observer {
         self.seen.insert(host, seen);
     }
 
-    fn look_at_state(&mut self, glimpse: &Glimpse, now_ms: u64, trace: &Trace) {
+    fn look_at_state(&mut self, glimpse: &Observation, now_ms: u64, trace: &Trace) {
         let (reference, committed, slots) = (&mut self.reference, &self.committed, &self.slots);
         let result = almadia_command::planted::without_bugs(|| reference.catch_up(committed, slots));
         self.note("state machine", now_ms, glimpse.host, result);
@@ -456,7 +459,7 @@ impl Observer {
     }
 
     /// Runs the end-of-run checks against the recorded client calls.
-    pub fn finish(&mut self, recorded: &Recorded, now_ms: u64) {
+    pub fn finish(&mut self, recorded: &RunRecording, now_ms: u64) {
         let result = acknowledged::check(recorded, &self.committed, &self.slots, &self.reference);
         if let Err(text) = result {
             self.fail("acknowledged", now_ms, text);
@@ -482,7 +485,13 @@ impl Observer {
     }
 }
 
-fn tell_standing(glimpse: &Glimpse, before: &Standing, now_ms: u64, trace: &Trace, committed_len: u64) {
+fn tell_standing(
+    glimpse: &Observation,
+    before: &LeaderState,
+    now_ms: u64,
+    trace: &Trace,
+    committed_len: u64,
+) {
     let (host, now) = (glimpse.host, glimpse.standing);
     let text = match (before.leading, now.leading) {
         (false, true) => format!(

@@ -3,9 +3,9 @@
 //! The leader repairs a follower that lacks such an entry, so clients would notice only if the other copies were lost
 //! as well.
 
-use super::Glimpse;
-use super::commit::Committed;
-use super::log_matching::Followed;
+use super::Observation;
+use super::commit::CommittedTerms;
+use super::log_matching::ObservedLog;
 use crate::world::World;
 use almadia_command::MemberId;
 use std::collections::BTreeMap;
@@ -34,9 +34,9 @@ impl Replicated {
 
     pub(super) fn check(
         &self,
-        glimpse: &Glimpse,
-        log: &Followed,
-        committed: &Committed,
+        glimpse: &Observation,
+        log: &ObservedLog,
+        committed: &CommittedTerms,
     ) -> Result<(), String> {
         let index = self.0.get(&glimpse.id).copied().unwrap_or(0);
         let is_applied = index <= glimpse.view.applied().0.0;

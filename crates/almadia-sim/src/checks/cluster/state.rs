@@ -2,8 +2,8 @@
 //!
 //! That state must be the one that results from applying all committed entries one by one, without a restart.
 
-use super::Glimpse;
-use super::commit::Committed;
+use super::Observation;
+use super::commit::CommittedTerms;
 use super::log_matching::Slots;
 use super::{log_time, quotas};
 use crate::chance::mix;
@@ -38,7 +38,7 @@ struct Sum {
 
 /// Digest of the state that members have but the reference store lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct MemberSum {
+struct MemberDigest {
     membership: u32,
     cluster_table: u32,
     last_event: u64,
@@ -49,7 +49,7 @@ pub struct Reference {
     store: Store,
     sums: Vec<Sum>,
     /// Digest of the first member observed at each index.
-    member_sums: BTreeMap<u64, MemberSum>,
+    member_sums: BTreeMap<u64, MemberDigest>,
     /// Timestamp of each command by log index, once the cluster records timestamps.
     times_ms: BTreeMap<u64, u64>,
     changes: Vec<Change>,
@@ -74,7 +74,7 @@ impl Default for Reference {
 
 impl Reference {
     /// Applies the entries committed since the last call.
-    pub fn catch_up(&mut self, committed: &Committed, slots: &Slots) -> Result<(), String> {
+    pub fn catch_up(&mut self, committed: &CommittedTerms, slots: &Slots) -> Result<(), String> {
         while (self.sums.len() as u64) <= committed.len() {
             let index = self.sums.len() as u64;
             let term = committed.term_at(index).unwrap_or_default();
@@ -154,7 +154,7 @@ impl Reference {
     }
 
     /// Compares a member's state with the reference at the same index.
-    pub fn check(&mut self, glimpse: &Glimpse) -> Result<(), String> {
+    pub fn check(&mut self, glimpse: &Observation) -> Result<(), String> {
         let index = glimpse.view.applied().0.0;
         let Some(wanted) = self.sums.get(index as usize) else {
             return Err(format!(
@@ -181,7 +181,7 @@ impl Reference {
             return Ok(());
         }
         let oldest = own.compacted().max(view.compacted());
-        let content = |view: &View| -> Result<[Vec<Stored>; 3], Refusal> {
+        let content = |view: &View| -> Result<[Vec<StoredRecord>; 3], Refusal> {
             let changes = view.changes_after(oldest).collect::<Result<Vec<_>, _>>()?;
             let changes = changes
                 .iter()
@@ -255,9 +255,9 @@ impl Reference {
 }
 
 /// A record, with the time and author of its revision if it is the revision's first change.
-type Stored = (KeyValue, Option<Provenance>);
+type StoredRecord = (KeyValue, Option<Provenance>);
 
-fn same(what: &str, found: Vec<Stored>, wanted: Vec<Stored>) -> Result<(), String> {
+fn same(what: &str, found: Vec<StoredRecord>, wanted: Vec<StoredRecord>) -> Result<(), String> {
     let both = found.iter().zip(&wanted);
     if let Some((found, wanted)) = both.clone().find(|(found, wanted)| found != wanted) {
         return Err(format!("of its {what}, {found:?} should be {wanted:?}"));
@@ -314,7 +314,7 @@ fn event(record: &Record) -> Event {
     }
 }
 
-fn sums_of(view: &View) -> (Sum, MemberSum) {
+fn sums_of(view: &View) -> (Sum, MemberDigest) {
     let mut sections = view.sections_without_journal();
     let cluster_table = sections.remove(CLUSTER_TABLE).unwrap_or_default();
     let tables = sections.iter().fold(0, |sum, (name, bytes)| {
@@ -336,7 +336,7 @@ fn sums_of(view: &View) -> (Sum, MemberSum) {
         time_ms: view.time_ms(),
         quota_usage: counters.fold(0, |sum, counter| mix(sum ^ counter)),
     };
-    let own = MemberSum {
+    let own = MemberDigest {
         membership: crc32c::crc32c(view.membership()),
         cluster_table: crc32c::crc32c(&cluster_table),
         last_event: view.journal().last_sequence(),

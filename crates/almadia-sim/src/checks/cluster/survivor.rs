@@ -3,17 +3,17 @@
 //! The disk of a running member is copied twice in each run. At the end a member starts alone on each copy, first
 //! normally and then with `--force-new-cluster`. The run itself is not affected.
 
-use super::Glimpse;
-use super::commit::Committed;
+use super::Observation;
+use super::commit::CommittedTerms;
 use super::state::Reference;
-use crate::chance::{Chance, mix};
+use crate::chance::{SeededRng, mix};
 use crate::world::host::{Host, seeded_runtime};
 use almadia_command::{ClusterId, GroupId};
-use almadia_consensus::{DialError, Dialing, KeeperHandle, Lane, PeerAddress, PeerNetwork};
+use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, StorageHandle};
 use almadia_disk::{Loss, MemDisk};
 use almadia_member::node::{ForceNewCluster, LogEnd, Node, NodeOptions, Random, StorageDriver};
 use almadia_store::View;
-use almadia_store::disk::Keeper;
+use almadia_store::disk::DiskStore;
 use almadia_wal::{LogId, Options, Wal, Writer};
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -53,7 +53,7 @@ pub struct Survivors {
 
 impl Survivors {
     /// Copies the member's disk if a copy is due and the member is in a suitable state.
-    pub fn look(&mut self, glimpse: &Glimpse, host: &Host, committed: &Committed, now_ms: u64) {
+    pub fn look(&mut self, glimpse: &Observation, host: &Host, committed: &CommittedTerms, now_ms: u64) {
         let Some(last) = glimpse.wal.last() else { return };
         let applied = glimpse.view.applied().0.0;
         let has_tail = last.index.0 > glimpse.committed;
@@ -96,7 +96,7 @@ impl Survivors {
     }
 
     /// Starts a member on each copy.
-    pub fn check(&self, committed: &Committed, reference: &Reference) -> Result<(), String> {
+    pub fn check(&self, committed: &CommittedTerms, reference: &Reference) -> Result<(), String> {
         self.killed.iter().chain(&self.powerless).try_for_each(|image| {
             let checked = seeded_runtime(image.at_ms).block_on(image.check(committed, reference));
             checked.map_err(|text| {
@@ -110,7 +110,7 @@ impl Survivors {
 }
 
 impl Image {
-    async fn check(&self, committed: &Committed, reference: &Reference) -> Result<(), String> {
+    async fn check(&self, committed: &CommittedTerms, reference: &Reference) -> Result<(), String> {
         // A fault may have silently corrupted the disk. Other checks verify that members start.
         let Ok(restarted) = self.start(false).await else {
             return Ok(());
@@ -132,7 +132,7 @@ impl Image {
             .map_err(|text| format!("forced, {text}"))
     }
 
-    async fn check_forced(&self, committed: &Committed, reference: &Reference) -> Result<(), String> {
+    async fn check_forced(&self, committed: &CommittedTerms, reference: &Reference) -> Result<(), String> {
         let forced = self.start(true).await?;
         let (member, last) = (forced.member(), self.last);
         let view = member.view();
@@ -165,15 +165,15 @@ impl Image {
     async fn start(&self, is_forced: bool) -> Result<Node, String> {
         let mut force = ForceNewCluster::default();
         force.is_set = is_forced;
-        let chance = Mutex::new(Chance::new(self.at_ms, "survivor"));
+        let chance = Mutex::new(SeededRng::new(self.at_ms, "survivor"));
         let random: Random = Arc::new(move || chance.lock().expect("drawing a number does not panic").draw());
         let options = NodeOptions::new(self.group, self.name.clone());
         let start = async {
             let opened = Node::open_with(options, Arc::new(self.disk.copy()), random, &force)?;
             let target_size = Box::new(watch::channel(None).1);
             opened
-                .connect(Arc::new(Alone))?
-                .start(target_size, Box::new(Alone))
+                .connect(Arc::new(IsolatedHost))?
+                .start(target_size, Box::new(IsolatedHost))
                 .await
         };
         let started = timeout(START_MAX, start)
@@ -196,10 +196,10 @@ fn is_state_after(index: u64, view: &View, reference: &Reference) -> Result<(), 
 }
 
 /// A machine without peers and without faults.
-struct Alone;
+struct IsolatedHost;
 
-impl PeerNetwork for Alone {
-    fn dial(&self, to: PeerAddress, _: Lane) -> Dialing {
+impl PeerNetwork for IsolatedHost {
+    fn dial(&self, to: PeerAddress, _: Lane) -> DialFuture {
         Box::pin(std::future::ready(Err(DialError::Unreachable {
             name: to.name,
             url: to.urls.join(","),
@@ -208,7 +208,7 @@ impl PeerNetwork for Alone {
     }
 }
 
-impl StorageDriver for Alone {
+impl StorageDriver for IsolatedHost {
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> Options {
         crate::world::life::log_options(life)
     }
@@ -222,8 +222,8 @@ impl StorageDriver for Alone {
         Ok(())
     }
 
-    fn drive_store(&mut self, keeper: Keeper) -> io::Result<KeeperHandle> {
-        Ok(KeeperHandle::spawn_inline(keeper))
+    fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
+        Ok(StorageHandle::spawn_inline(keeper))
     }
 
     fn log_end(&mut self) -> LogEnd {

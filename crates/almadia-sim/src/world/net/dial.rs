@@ -2,9 +2,9 @@
 //!
 //! The transport itself needs sockets. `docs/internals/peers.md` describes the rules that are repeated here.
 
-use super::{Asked, Door, HostIndex, LOOK, Net, Road, State};
+use super::{DirectedLink, HostIndex, LOOK, Net, PendingVoteRequests, SimListener, State};
 use almadia_command::MemberId;
-use almadia_consensus::{DialError, Dialing, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::node::PeerIdentity;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -28,7 +28,7 @@ pub struct Wire {
 }
 
 impl PeerNetwork for Wire {
-    fn dial(&self, to: PeerAddress, lane: Lane) -> Dialing {
+    fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture {
         let (give, take) = oneshot::channel();
         let (wire, name) = (self.clone(), to.name.clone());
         self.net.handle.spawn(async move {
@@ -86,7 +86,12 @@ impl Wire {
         Some(self.open(target, &door, lane))
     }
 
-    async fn shake_hands(&self, target: HostIndex, to: &PeerAddress, lane: Lane) -> Result<Door, DialError> {
+    async fn shake_hands(
+        &self,
+        target: HostIndex,
+        to: &PeerAddress,
+        lane: Lane,
+    ) -> Result<SimListener, DialError> {
         let (net, began) = (&self.net, Instant::now());
         let there_and_back = net.draw().unwrap_or_default() + net.draw().unwrap_or_default();
         sleep(there_and_back).await;
@@ -106,7 +111,7 @@ impl Wire {
         Ok(door)
     }
 
-    fn open(&self, target: HostIndex, door: &Door, lane: Lane) -> Pipe {
+    fn open(&self, target: HostIndex, door: &SimListener, lane: Lane) -> Pipe {
         let (near, near_end) = Pipe::pair();
         let (far, far_end) = Pipe::pair();
         let own = (self.host, self.identity.member());
@@ -115,9 +120,9 @@ impl Wire {
             (own, peer, near_end.receive, far.send),
             (peer, own, far.receive, near_end.send),
         ];
-        let asked = Asked::default();
+        let asked = PendingVoteRequests::default();
         for ((from, from_member), (to, to_member), receive, send) in directions {
-            let road = Road {
+            let road = DirectedLink {
                 from,
                 to,
                 from_member,
@@ -137,7 +142,7 @@ impl Wire {
 impl Net {
     /// Waits until the other end notices that a connection has closed. During a partition, this takes a timeout or the
     /// discovery of the member on another machine.
-    pub(super) async fn wait_for_close(&self, road: &Road) {
+    pub(super) async fn wait_for_close(&self, road: &DirectedLink) {
         let (from, to, began) = (road.from, road.to, Instant::now());
         while (self.is_silent(from) || self.is_silent(to) || self.is_cut(from, to))
             && began.elapsed() < UNCONFIRMED_MAX

@@ -2,7 +2,7 @@
 //!
 //! The program's tests have directories that etcd wrote.
 
-use super::wal::{ConfigurationChange, Entry, Numbers, Record};
+use super::wal::{ConfigurationChange, Entry, LeadingFields, Record};
 use super::*;
 use crate::etcd::bbolt::{Tree, Writer};
 use proptest::prelude::*;
@@ -83,7 +83,7 @@ impl Wal {
     }
 
     fn numbers(self, kind: i64, first: u64, second: u64) -> Self {
-        self.record(kind, Numbers { first, second }.encode_to_vec())
+        self.record(kind, LeadingFields { first, second }.encode_to_vec())
     }
 
     fn record(mut self, kind: i64, data: Vec<u8>) -> Self {

@@ -54,7 +54,7 @@ pub(super) struct Record {
 
 /// The first two fields of the metadata (member id, cluster id), the Raft state (term, vote) and a snapshot (index, term).
 #[derive(Message)]
-pub(super) struct Numbers {
+pub(super) struct LeadingFields {
     #[prost(uint64, tag = "1")]
     pub(super) first: u64,
     #[prost(uint64, tag = "2")]
@@ -115,11 +115,11 @@ impl WalTail {
     fn add(&mut self, record: Record) -> Result<(), Box<dyn std::error::Error>> {
         match record.kind {
             METADATA_RECORD => {
-                let ids = Numbers::decode(record.data)?;
+                let ids = LeadingFields::decode(record.data)?;
                 (self.member_id, self.cluster_id) = (ids.first, ids.second);
             }
-            STATE_RECORD => self.term = self.term.max(Numbers::decode(record.data)?.first),
-            SNAPSHOT_RECORD => self.snapshot_index = Numbers::decode(record.data)?.first,
+            STATE_RECORD => self.term = self.term.max(LeadingFields::decode(record.data)?.first),
+            SNAPSHOT_RECORD => self.snapshot_index = LeadingFields::decode(record.data)?.first,
             ENTRY_RECORD => {
                 let entry = Entry::decode(record.data)?;
                 // An entry replaces those at and after its index.

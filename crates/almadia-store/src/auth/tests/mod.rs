@@ -5,7 +5,7 @@ mod passing;
 mod rights;
 
 use crate::apply;
-use crate::outcome::{Answer, AuthRefusal, Refusal};
+use crate::outcome::{AuthRefusal, CommandResponse, Refusal};
 use crate::view::View;
 use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthDisable, AuthEnable, Command, DeleteRange, Kind, LeaseGrant,
@@ -19,12 +19,12 @@ pub(super) const WRITE: i32 = 1;
 pub(super) const READ_WRITE: i32 = 2;
 
 /// Applies a command as the cluster itself.
-fn force(state: &mut View, kind: impl Into<Kind>) -> Result<Answer, Refusal> {
+fn force(state: &mut View, kind: impl Into<Kind>) -> Result<CommandResponse, Refusal> {
     let command = Command {
         kind: Some(kind.into()),
         actor: Some(Actor::internal()),
     };
-    apply::apply(state, Term(1), &command, apply::Heard::Yes)
+    apply::apply(state, Term(1), &command, apply::ResponseMode::Yes)
 }
 
 /// Applies a command as a user that was authenticated at a revision.
@@ -33,7 +33,7 @@ fn apply_as(
     user: &str,
     auth_revision: u64,
     kind: impl Into<Kind>,
-) -> Result<Answer, Refusal> {
+) -> Result<CommandResponse, Refusal> {
     let actor = Actor {
         user: user.to_owned(),
         auth_revision,
@@ -43,11 +43,11 @@ fn apply_as(
         kind: Some(kind.into()),
         actor: Some(actor),
     };
-    apply::apply(state, Term(1), &command, apply::Heard::Yes)
+    apply::apply(state, Term(1), &command, apply::ResponseMode::Yes)
 }
 
 /// Applies a command as a user that is authenticated now.
-fn apply_now(state: &mut View, user: &str, kind: impl Into<Kind>) -> Result<Answer, Refusal> {
+fn apply_now(state: &mut View, user: &str, kind: impl Into<Kind>) -> Result<CommandResponse, Refusal> {
     let revision = state.auth.revision();
     apply_as(state, user, revision, kind)
 }
@@ -55,7 +55,7 @@ fn apply_now(state: &mut View, user: &str, kind: impl Into<Kind>) -> Result<Answ
 /// Changes users and roles; returns the new auth revision.
 fn change(state: &mut View, kind: AuthChangeKind) -> Result<u64, AuthRefusal> {
     match force(state, Kind::Auth(AuthChange { kind: Some(kind) })) {
-        Ok(Answer::Auth { auth_revision }) => {
+        Ok(CommandResponse::Auth { auth_revision }) => {
             assert_eq!(auth_revision, state.auth.revision());
             Ok(auth_revision)
         }

@@ -71,7 +71,7 @@ fn authorization_uses_user_state_at_apply_time() {
     assert_eq!(apply_now(&mut state, "ann", compact), unknown);
     change(&mut state, disable()).unwrap();
     apply_now(&mut state, "ann", put("a", 0)).unwrap();
-    apply::apply(&mut state, Term(1), &put("a", 0).into(), apply::Heard::Yes).unwrap();
+    apply::apply(&mut state, Term(1), &put("a", 0).into(), apply::ResponseMode::Yes).unwrap();
     change(&mut state, enable()).unwrap();
     for kind in [
         put("a", 0),
@@ -80,7 +80,12 @@ fn authorization_uses_user_state_at_apply_time() {
         Kind::Txn(Txn::default()),
         Kind::Compact(Compact::default()),
     ] {
-        let nobody = apply::apply(&mut state, Term(1), &kind.clone().into(), apply::Heard::Yes);
+        let nobody = apply::apply(
+            &mut state,
+            Term(1),
+            &kind.clone().into(),
+            apply::ResponseMode::Yes,
+        );
         assert_eq!(nobody, Err(AuthRefusal::UserEmpty.into()), "{kind:?}");
         let nameless = apply_now(&mut state, "", kind.clone());
         assert_eq!(nameless, Err(AuthRefusal::UserEmpty.into()), "{kind:?}");
@@ -193,8 +198,8 @@ proptest! {
                 internal: false,
             });
             let command = Command { kind: Some(kind), actor };
-            let one = apply::apply(&mut through, Term(1), &command, apply::Heard::Yes);
-            let other = apply::apply(&mut restarted, Term(1), &command, apply::Heard::Yes);
+            let one = apply::apply(&mut through, Term(1), &command, apply::ResponseMode::Yes);
+            let other = apply::apply(&mut restarted, Term(1), &command, apply::ResponseMode::Yes);
             prop_assert_eq!(one, other);
             prop_assert_eq!(&through.auth, &restarted.auth);
             prop_assert_eq!(through.revision, restarted.revision);

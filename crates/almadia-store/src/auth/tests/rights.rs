@@ -4,7 +4,7 @@
 //! transaction.
 
 use super::*;
-use crate::auth::Need;
+use crate::auth::RequiredPermission;
 use crate::bounds::Bounds;
 use almadia_command::{Compare, CompareTarget, LeaseId, LeaseRevoke, Operation, OperationKind, Range, Txn};
 
@@ -40,10 +40,10 @@ const WORLD: [&str; 12] = [
 const LEASES: [(i64, &[&str]); 3] = [(5, &[]), (6, &["b"]), (7, &["a", "x"])];
 
 /// Kind, key and range end of each permission; `None` is the role root.
-type Granted = Option<Vec<(i32, &'static str, &'static str)>>;
+type GrantedPermissions = Option<Vec<(i32, &'static str, &'static str)>>;
 
 /// Returns the permissions of each test role.
-fn roles() -> Vec<Granted> {
+fn roles() -> Vec<GrantedPermissions> {
     let mut roles = vec![
         None,
         Some(vec![]),
@@ -66,7 +66,7 @@ fn roles() -> Vec<Granted> {
 
 /// A reference model that checks a user's permissions key by key.
 struct Model {
-    granted: Granted,
+    granted: GrantedPermissions,
 }
 
 impl Model {
@@ -233,7 +233,7 @@ fn compares() -> Vec<Kind> {
 }
 
 /// Builds a store with keys of every kind, the leases, and a numbered user for each role.
-fn scene(roles: &[Granted]) -> View {
+fn scene(roles: &[GrantedPermissions]) -> View {
     let mut state = View::empty();
     for key in ["A", "a", "b", "c", "x"] {
         force(&mut state, put(key, 0)).unwrap();
@@ -265,7 +265,7 @@ fn scene(roles: &[Granted]) -> View {
     state
 }
 
-fn is_auth(result: &Result<Answer, Refusal>) -> bool {
+fn is_auth(result: &Result<CommandResponse, Refusal>) -> bool {
     matches!(result, Err(Refusal::Auth(_)))
 }
 
@@ -349,13 +349,13 @@ fn read_permissions_match_model() {
         let permits = |need| state.permits(Some(&actor), need).is_ok();
         for (key, range_end) in SPANS {
             let (key, range_end) = (key.as_bytes(), range_end.as_bytes());
-            let read = permits(Need::Read { key, range_end });
+            let read = permits(RequiredPermission::Read { key, range_end });
             assert_eq!(
                 read,
                 model.span(READ, key, range_end),
                 "{actor:?} reads {key:?} {range_end:?}"
             );
-            let write = permits(Need::Write { key, range_end });
+            let write = permits(RequiredPermission::Write { key, range_end });
             assert_eq!(
                 write,
                 model.span(WRITE, key, range_end),
@@ -366,19 +366,19 @@ fn read_permissions_match_model() {
         for (lease, keys) in LEASES {
             let read = keys.iter().all(|key| model.key(READ, key.as_bytes()));
             assert_eq!(
-                permits(Need::ReadLease(LeaseId(lease))),
+                permits(RequiredPermission::ReadLease(LeaseId(lease))),
                 read,
                 "{actor:?} reads lease {lease}"
             );
             assert_eq!(
-                permits(Need::WriteLease(LeaseId(lease))),
+                permits(RequiredPermission::WriteLease(LeaseId(lease))),
                 model.lease(lease),
                 "{actor:?} lease {lease}"
             );
             cases += 2;
         }
-        assert!(permits(Need::User));
-        assert_eq!(permits(Need::Root), granted.is_none());
+        assert!(permits(RequiredPermission::User));
+        assert_eq!(permits(RequiredPermission::Root), granted.is_none());
     }
     println!("{cases} reads");
 }

@@ -3,7 +3,7 @@
 use crate::disk::common::{Member, compact, delete, noise, open, put, small, state_of};
 use almadia_command::{LogIndex, Revision, Term};
 use almadia_disk::MemDisk;
-use almadia_store::disk::{Archive, ArchiveSource, Beginning, KeeperError};
+use almadia_store::disk::{Archive, ArchiveSource, RestoreOverrides, StorageError};
 use almadia_store::{Store, View};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn written() -> (Member, Vec<u8>) {
     (member, bytes)
 }
 
-fn unpack(bytes: &[u8], beginning: Option<Beginning>) -> Result<(MemDisk, Store), KeeperError> {
+fn unpack(bytes: &[u8], beginning: Option<RestoreOverrides>) -> Result<(MemDisk, Store), StorageError> {
     let disk = MemDisk::new();
     let store = Archive::open(bytes)?.unpack(Arc::new(disk.clone()), small(), beginning, |_| {})?;
     Ok((disk, store))
@@ -63,7 +63,7 @@ fn backup_round_trips() {
 fn restore_applies_new_cluster_overrides() {
     let (mut member, bytes) = written();
     let before = member.store.publish();
-    let beginning = Beginning {
+    let beginning = RestoreOverrides {
         applied: (LogIndex(1), Term(1)),
         membership: Bytes::from_static(b"new members"),
         revisions_more: 1000,
@@ -90,7 +90,7 @@ fn restore_rejects_directory_with_existing_store() {
     let refused = Archive::open(&bytes[..])
         .unwrap()
         .unpack(disk, small(), None, |_| {});
-    assert!(matches!(refused, Err(KeeperError::Transfer(_))), "{refused:?}");
+    assert!(matches!(refused, Err(StorageError::Transfer(_))), "{refused:?}");
 }
 
 /// A flipped bit in any byte, or truncation at any length, causes an error.

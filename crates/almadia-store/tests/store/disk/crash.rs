@@ -10,7 +10,7 @@ use almadia_store::disk::SnapshotSink;
 use proptest::prelude::*;
 
 /// The state that was acknowledged after a given number of disk operations.
-struct Acknowledged {
+struct AcknowledgedState {
     at_step: usize,
     /// Index in the list of states.
     state: usize,
@@ -20,7 +20,7 @@ struct Acknowledged {
 struct Work {
     member: Member,
     states: Vec<State>,
-    acknowledged: Vec<Acknowledged>,
+    acknowledged: Vec<AcknowledgedState>,
 }
 
 impl Work {
@@ -31,7 +31,7 @@ impl Work {
         Self {
             member,
             states,
-            acknowledged: vec![Acknowledged { at_step: 0, state: 0 }],
+            acknowledged: vec![AcknowledgedState { at_step: 0, state: 0 }],
         }
     }
 
@@ -40,7 +40,7 @@ impl Work {
             self.states.push(state);
         }
         let at_step = self.member.disk.recording().unwrap().steps();
-        self.acknowledged.push(Acknowledged {
+        self.acknowledged.push(AcknowledgedState {
             at_step,
             state: self.states.len() - 1,
         });
@@ -200,6 +200,6 @@ proptest! {
 fn interrupted_first_start_can_be_retried() {
     let disk: Arc<dyn almadia_disk::Disk> = Arc::new(MemDisk::new());
     drop(disk.create("MANIFEST-1.tmp").unwrap());
-    almadia_store::disk::Keeper::open(disk.clone(), Default::default()).unwrap();
+    almadia_store::disk::DiskStore::open(disk.clone(), Default::default()).unwrap();
     assert!(disk.list("").unwrap().contains(&"MANIFEST-1".to_owned()));
 }

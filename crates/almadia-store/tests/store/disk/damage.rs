@@ -4,7 +4,7 @@
 
 use crate::disk::common::{Member, State, compact, delete, open, put, small, state_of};
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::disk::{KeeperError, Scrubbed};
+use almadia_store::disk::{ScrubResult, StorageError};
 
 /// A small store with two different manifests, and their states: (older, newest).
 fn two_checkpoints() -> (Member, State, State) {
@@ -51,7 +51,7 @@ fn check_open(disk: &MemDisk, older: &State, newest: &State, what: &str) {
                 assert_eq!(keeper.damages().len(), 1, "{what}");
             }
         }
-        Err(KeeperError::NothingValid(damages)) => assert_eq!(damages.len(), 2, "{what}"),
+        Err(StorageError::NothingValid(damages)) => assert_eq!(damages.len(), 2, "{what}"),
         Err(error) => panic!("{what}: {error}"),
     }
 }
@@ -157,7 +157,7 @@ fn open_fails_without_manifest() {
         member.disk.remove(&name).unwrap();
     }
     let error = open(&member.disk, small()).unwrap_err();
-    assert!(matches!(error, KeeperError::ManifestMissing(_)), "{error}");
+    assert!(matches!(error, StorageError::ManifestMissing(_)), "{error}");
 }
 
 /// A file of a newer release gives an error with its name, even where an older manifest would be usable: the older one would undo
@@ -199,7 +199,7 @@ fn scrub_repairs_any_corrupt_segment() {
         let view = member.view();
         let mut repaired = 0;
         for _ in 0..10 {
-            if let Scrubbed::Repaired(damage) = member.keeper.scrub(&view).unwrap() {
+            if let ScrubResult::Repaired(damage) = member.keeper.scrub(&view).unwrap() {
                 assert_eq!(damage.name, name);
                 repaired += 1;
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::disk::common::{Member, State, delete, delete_all, noise, open, put, small, state_of};
 use almadia_disk::{Disk, Failure, Fault, Loss, MemDisk, Operation};
-use almadia_store::disk::{KeeperError, Options, SnapshotSink};
+use almadia_store::disk::{Options, SnapshotSink, StorageError};
 
 const OPERATIONS: [Operation; 11] = [
     Operation::Create,
@@ -48,7 +48,7 @@ impl Work {
         }
     }
 
-    fn note(&mut self, state: State, result: Result<(), KeeperError>) {
+    fn note(&mut self, state: State, result: Result<(), StorageError>) {
         match result {
             Ok(()) => self.possible = vec![state],
             Err(_) => {
@@ -114,7 +114,7 @@ impl Work {
         self.note(state_of(&view), received);
     }
 
-    fn receive(&mut self, source: &almadia_store::disk::SnapshotSource) -> Result<(), KeeperError> {
+    fn receive(&mut self, source: &almadia_store::disk::SnapshotSource) -> Result<(), StorageError> {
         let mut sink = SnapshotSink::begin(Arc::new(self.member.disk.clone()), source.header())?;
         while let Some((file, offset)) = sink.next() {
             let bytes = source.read(file, offset, 500)?;

@@ -7,23 +7,24 @@ use almadia_command::{
     Permission, Put, Quota, Revision, RoleGrantPermission, RoleName, UserAdd, UserRole,
 };
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::disk::{ArchiveSource, Keeper, Options};
-use almadia_store::{AuthRefusal, ChangeQuery, EventKind, Paging, Provenance, Refusal, Store, View};
+use almadia_store::disk::{ArchiveSource, DiskStore, Options};
+use almadia_store::{AuthRefusal, ChangeQuery, EventKind, PagingBudget, Provenance, Refusal, Store, View};
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 
 /// A persistent store whose entries are timestamped one millisecond apart.
-pub struct Dated {
+pub struct TimestampedStore {
     pub disk: MemDisk,
-    pub keeper: Keeper,
+    pub keeper: DiskStore,
     pub store: Store,
     index: u64,
 }
 
-impl Dated {
-    fn open(disk: MemDisk, options: Options, paging: &Arc<Paging>) -> Self {
-        let (keeper, mut store) = Keeper::open_paged(Arc::new(disk.clone()), options, Some(paging)).unwrap();
+impl TimestampedStore {
+    fn open(disk: MemDisk, options: Options, paging: &Arc<PagingBudget>) -> Self {
+        let (keeper, mut store) =
+            DiskStore::open_paged(Arc::new(disk.clone()), options, Some(paging)).unwrap();
         Self {
             index: store.publish().applied().0.0,
             disk,
@@ -34,7 +35,7 @@ impl Dated {
 
     /// Creates a store at cluster version 2.
     fn initial() -> Self {
-        Self::open(MemDisk::new(), small(), &Paging::eager(1))
+        Self::open(MemDisk::new(), small(), &PagingBudget::eager(1))
     }
 
     /// Creates a store at cluster version 3.
@@ -94,7 +95,7 @@ impl Dated {
     }
 }
 
-/// The author of [`Dated::apply`].
+/// The author of [`TimestampedStore::apply`].
 pub fn al() -> Bytes {
     Author::client("al", "", "192.0.2.1:50000").encode_bytes()
 }
@@ -144,7 +145,7 @@ fn cause(provenance: &Provenance) -> Cause {
 
 #[test]
 fn files_and_hash_match_earlier_releases_below_version_3() {
-    let (mut dated, mut plain) = (Dated::initial(), Dated::initial());
+    let (mut dated, mut plain) = (TimestampedStore::initial(), TimestampedStore::initial());
     for (command, index) in [put("k", b"v"), grant(1), add_user("u"), compact(2)]
         .into_iter()
         .zip(1..)
@@ -173,7 +174,7 @@ fn files_and_hash_match_earlier_releases_below_version_3() {
 #[test]
 fn corruption_check_covers_version_3_tables() {
     let hash = |user: &str| {
-        let mut dated = Dated::raised();
+        let mut dated = TimestampedStore::raised();
         let author = Author::client(user, "", "").encode_bytes();
         dated.enter(Entry::from(grant(1)).with_author(author)).unwrap();
         dated.apply(compact(1));
@@ -185,7 +186,7 @@ fn corruption_check_covers_version_3_tables() {
 
 #[test]
 fn control_commands_require_root_or_internal_sender() {
-    let mut dated = Dated::raised();
+    let mut dated = TimestampedStore::raised();
     dated.apply(add_user("root"));
     dated.apply(add_user("al"));
     let (user, role) = ("root".to_owned(), "root".to_owned());
@@ -208,7 +209,7 @@ fn control_commands_require_root_or_internal_sender() {
 
 #[test]
 fn events_are_described_without_secrets() {
-    let mut dated = Dated::raised();
+    let mut dated = TimestampedStore::raised();
     dated.apply(raise());
     dated.apply(add_user("a\nb"));
     assert!(dated.enter(add_user("a\nb")).is_err());
@@ -239,7 +240,7 @@ fn events_are_described_without_secrets() {
 
 #[test]
 fn lease_expiry_is_recorded_as_revision_cause() {
-    let mut dated = Dated::raised();
+    let mut dated = TimestampedStore::raised();
     dated.apply(grant(1));
     dated.apply(put_leased("k", 1));
     let expiry = LeaseRevoke {
@@ -257,13 +258,13 @@ fn lease_expiry_is_recorded_as_revision_cause() {
 
 #[test]
 fn announcement_is_consumed_once_across_restart() {
-    let mut dated = Dated::raised();
+    let mut dated = TimestampedStore::raised();
     dated.apply(Control::from(ControlKind::AnnounceMembership(
         MembershipAnnouncement::default(),
     )));
     dated.apply(put("k", b"v"));
     dated.settle();
-    let mut dated = Dated::open(dated.disk.copy(), small(), &Paging::eager(1));
+    let mut dated = TimestampedStore::open(dated.disk.copy(), small(), &PagingBudget::eager(1));
     dated.change_membership("add member");
     dated.change_membership("promote member");
     let events: Vec<_> = dated.store.publish().journal().events_from(2).collect();
@@ -276,7 +277,7 @@ fn announcement_is_consumed_once_across_restart() {
 
 #[test]
 fn leases_do_not_displace_audit_events() {
-    let mut dated = Dated::raised();
+    let mut dated = TimestampedStore::raised();
     dated.apply(add_user("u"));
     let author = Author::client(&"n".repeat(100_000), "", "").encode_bytes();
     for id in 1..=2500 {
@@ -302,8 +303,8 @@ fn leases_do_not_displace_audit_events() {
 
 #[test]
 fn single_key_history_avoids_scan() {
-    let (paging, options) = (Paging::eager(1), Options::deterministic());
-    let mut dated = Dated::open(MemDisk::new(), options, &paging);
+    let (paging, options) = (PagingBudget::eager(1), Options::deterministic());
+    let mut dated = TimestampedStore::open(MemDisk::new(), options, &paging);
     dated.apply(raise());
     for number in 0..5000 {
         dated.apply(put(
@@ -334,8 +335,8 @@ fn single_key_history_avoids_scan() {
 
 #[test]
 fn loading_from_key_files_preserves_provenance() {
-    let paging = Paging::new(20_000, |work| work());
-    let mut dated = Dated::open(MemDisk::new(), small(), &paging);
+    let paging = PagingBudget::new(20_000, |work| work());
+    let mut dated = TimestampedStore::open(MemDisk::new(), small(), &paging);
     dated.apply(raise());
     dated.apply(put_together(&[
         ("a".to_owned(), vec![1]),
@@ -352,7 +353,9 @@ fn loading_from_key_files_preserves_provenance() {
             .iter()
             .any(|name| name.ends_with(".keys"))
     );
-    let view = Dated::open(dated.disk.copy(), small(), &paging).store.publish();
+    let view = TimestampedStore::open(dated.disk.copy(), small(), &paging)
+        .store
+        .publish();
     for revision in 2..=63 {
         let expected = Provenance::new(1000 + revision as u64, al());
         assert_eq!(view.provenance(Revision(revision)), expected);
@@ -362,7 +365,7 @@ fn loading_from_key_files_preserves_provenance() {
 /// The index knows the size of a record, but not that of its provenance.
 #[test]
 fn provenance_does_not_count_as_garbage() {
-    let mut dated = Dated::raised();
+    let mut dated = TimestampedStore::raised();
     let author = Author::client(&"n".repeat(200), "", "").encode_bytes();
     for number in 0..20 {
         let entry = Entry::from(put(&format!("k{number}"), b"v"));
@@ -379,10 +382,10 @@ fn provenance_does_not_count_as_garbage() {
 }
 
 /// Returns a store whose segments with the deletes at revisions 6 to 9 are corrupt, and a healthy peer's view.
-fn damaged_deletions() -> (Dated, Arc<View>) {
+fn damaged_deletions() -> (TimestampedStore, Arc<View>) {
     let mut options = small();
     options.small_segments_max = 100;
-    let mut peer = Dated::open(MemDisk::new(), options, &Paging::eager(1));
+    let mut peer = TimestampedStore::open(MemDisk::new(), options, &PagingBudget::eager(1));
     peer.enter(raise()).unwrap();
     let keys = ["a", "b", "c", "d"];
     for key in keys {
@@ -395,7 +398,7 @@ fn damaged_deletions() -> (Dated, Arc<View>) {
         let names = peer.disk.list("seg").unwrap().into_iter();
         names.filter(|name| name.ends_with(".seg")).max().unwrap()
     });
-    let mut dated = Dated::open(peer.disk.copy(), small(), &Paging::eager(1));
+    let mut dated = TimestampedStore::open(peer.disk.copy(), small(), &PagingBudget::eager(1));
     for name in names {
         let file = dated.disk.open(&format!("seg/{name}"));
         file.unwrap().write_at(30, b"rot").unwrap();
@@ -409,14 +412,14 @@ fn dated_deletions(view: &View) -> [bool; 4] {
 }
 
 /// Repairs with all records that the peer has, and returns the state after a restart.
-fn repair_from(mut dated: Dated, peer: &View) -> Arc<View> {
+fn repair_from(mut dated: TimestampedStore, peer: &View) -> Arc<View> {
     let (view, mut missing) = (dated.store.publish(), Vec::new());
     for _ in 0..5 {
         let supplied = peer.records_at(missing).collect();
         missing = dated.keeper.repair_damaged(&view, supplied).unwrap();
     }
     assert!(!view.has_damage());
-    Dated::open(dated.disk.copy(), small(), &Paging::eager(1)).settle()
+    TimestampedStore::open(dated.disk.copy(), small(), &PagingBudget::eager(1)).settle()
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::disk::common::{
 };
 use almadia_disk::Disk;
 use almadia_store::View;
-use almadia_store::disk::{Keeper, KeeperError, Options, Scrubbed, SnapshotSink};
+use almadia_store::disk::{DiskStore, Options, ScrubResult, SnapshotSink, StorageError};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ fn value(size: u8) -> Vec<u8> {
     (0..size).map(|at| at.wrapping_mul(size)).collect()
 }
 
-fn defragment(keeper: &mut Keeper, view: &View) -> Result<bool, KeeperError> {
+fn defragment(keeper: &mut DiskStore, view: &View) -> Result<bool, StorageError> {
     let has_more = keeper.defragment(view, view.compacted())?;
     assert!(has_more || keeper.reclaimable_bytes(view) == 0);
     Ok(has_more)
@@ -107,19 +107,19 @@ impl Run {
             Step::Blank => member.apply(compact(i64::MAX)),
             Step::Membership(byte) => member.enter(Entry::Membership(vec![byte].into())),
             Step::Checkpoint => self.checkpointed = member.checkpoint().unwrap(),
-            Step::Garbage(pieces) => self.rewrite(pieces, Keeper::collect_garbage),
+            Step::Garbage(pieces) => self.rewrite(pieces, DiskStore::collect_garbage),
             Step::Defragment(pieces) => self.rewrite(pieces, defragment),
             Step::Scrub => {
                 let view = member.view();
                 let scrubbed = member.keeper.scrub(&view).unwrap();
-                assert!(!matches!(scrubbed, Scrubbed::Repaired(_)), "{scrubbed:?}");
+                assert!(!matches!(scrubbed, ScrubResult::Repaired(_)), "{scrubbed:?}");
             }
             Step::Restart => self.restart(),
             Step::Transfer => self.transfer(),
         }
     }
 
-    fn rewrite(&mut self, pieces: usize, piece: fn(&mut Keeper, &View) -> Result<bool, KeeperError>) {
+    fn rewrite(&mut self, pieces: usize, piece: fn(&mut DiskStore, &View) -> Result<bool, StorageError>) {
         for _ in 0..pieces {
             let view = self.member.view();
             let more = piece(&mut self.member.keeper, &view).unwrap();

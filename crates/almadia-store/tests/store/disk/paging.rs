@@ -3,29 +3,29 @@
 use crate::disk::common::{TERM, compact, delete, delete_all, noise, put};
 use almadia_command::{Command, Kind, LeaseGrant, LeaseRevoke, LogIndex, Put, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::disk::{Keeper, Options};
-use almadia_store::watch::{Delivery, EventCursor, KeyRange, Told, Watch, Watches};
-use almadia_store::{Memory, Paging, Refusal, Store, View};
+use almadia_store::disk::{DiskStore, Options};
+use almadia_store::watch::{Delivery, EventCursor, KeyRange, Watch, WatchNotification, Watches};
+use almadia_store::{Memory, PagingBudget, Refusal, Store, View};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 const BUDGET_BYTES: u64 = 1 << 20;
 
-struct Paged {
+struct PagedStore {
     disk: MemDisk,
-    paging: Arc<Paging>,
-    keeper: Keeper,
+    paging: Arc<PagingBudget>,
+    keeper: DiskStore,
     store: Store,
 }
 
-impl Paged {
+impl PagedStore {
     fn open(disk: MemDisk, budget_bytes: u64) -> Self {
-        let paging = Paging::new(budget_bytes, |work| work());
+        let paging = PagingBudget::new(budget_bytes, |work| work());
         let options = Options {
             segment_bytes: 256 << 10,
             ..Options::deterministic()
         };
-        let (keeper, store) = Keeper::open_paged(Arc::new(disk.clone()), options, Some(&paging)).unwrap();
+        let (keeper, store) = DiskStore::open_paged(Arc::new(disk.clone()), options, Some(&paging)).unwrap();
         Self {
             disk,
             paging,
@@ -93,10 +93,10 @@ fn all() -> Range {
 
 #[test]
 fn large_dataset_stays_within_budget_across_restart() {
-    let mut paged = Paged::filled(10_000, 10_000);
+    let mut paged = PagedStore::filled(10_000, 10_000);
     let view = paged.view();
     paged.keeper.checkpoint(&view).unwrap();
-    let restarted = Paged::open(paged.disk.copy(), BUDGET_BYTES);
+    let restarted = PagedStore::open(paged.disk.copy(), BUDGET_BYTES);
     for mut paged in [paged, restarted] {
         let records = paged.view().range(&all()).unwrap().records;
         assert!(
@@ -117,7 +117,7 @@ fn large_dataset_stays_within_budget_across_restart() {
 #[test]
 fn frequently_written_key_stays_resident_after_list() {
     const LEASES: u64 = 40;
-    let mut paged = Paged::open(MemDisk::new(), 2 * BUDGET_BYTES);
+    let mut paged = PagedStore::open(MemDisk::new(), 2 * BUDGET_BYTES);
     (0..2000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
     paged.blocks_for(&all());
     for number in 0..40 * LEASES {
@@ -137,7 +137,7 @@ fn frequently_written_key_stays_resident_after_list() {
     );
 }
 
-impl Paged {
+impl PagedStore {
     /// A store of many times the budget, with deletions and overwrites, checkpointed and with its key files.
     fn with_key_files() -> Self {
         let mut paged = Self::filled(6000, 5000);
@@ -167,14 +167,14 @@ impl Paged {
 /// The flipped bit shows that the start has not read the segment.
 #[test]
 fn startup_skips_cold_segments_and_read_detects_corruption() {
-    let mut paged = Paged::with_key_files();
-    assert!(Paged::open(paged.disk.copy(), BUDGET_BYTES).contents() == paged.contents());
+    let mut paged = PagedStore::with_key_files();
+    assert!(PagedStore::open(paged.disk.copy(), BUDGET_BYTES).contents() == paged.contents());
     let bytes = |name: &String| paged.disk.contents(name).unwrap().len();
     let key_bytes: usize = paged.files(".keys").iter().map(bytes).sum();
     assert!(key_bytes < 7000 * 20, "{key_bytes}");
 
     paged.disk.flip_bit(&paged.files(".seg")[0], 100, 0);
-    let mut restarted = Paged::open(paged.disk.copy(), BUDGET_BYTES);
+    let mut restarted = PagedStore::open(paged.disk.copy(), BUDGET_BYTES);
     assert_eq!(restarted.keeper.damages(), []);
     let oldest = Range {
         revision: 2,
@@ -185,19 +185,19 @@ fn startup_skips_cold_segments_and_read_detects_corruption() {
 
     let (disk, newest) = (paged.disk.copy(), paged.files(".seg").pop().unwrap());
     disk.flip_bit(&newest, 100, 0);
-    let opened = Keeper::open_paged(Arc::new(disk), Options::deterministic(), Some(&paged.paging));
+    let opened = DiskStore::open_paged(Arc::new(disk), Options::deterministic(), Some(&paged.paging));
     let is_unnoticed = opened.is_ok_and(|(keeper, _)| keeper.damages().is_empty());
     assert!(!is_unnoticed, "a start reads the newest segments");
 }
 
 #[test]
 fn corrupt_truncated_or_mismatched_key_file_is_replaced() {
-    let mut paged = Paged::with_key_files();
+    let mut paged = PagedStore::with_key_files();
     let (names, disk) = (paged.files(".keys"), paged.disk.copy());
     disk.flip_bit(&names[0], 50, 3);
     disk.open(&names[1]).unwrap().set_len(0).unwrap();
     disk.rename(&names[2], &names[3]).unwrap();
-    let mut restarted = Paged::open(disk, BUDGET_BYTES);
+    let mut restarted = PagedStore::open(disk, BUDGET_BYTES);
     assert!(restarted.contents() == paged.contents());
     assert_eq!(restarted.files(".keys").len(), names.len() - 4);
     let view = restarted.view();
@@ -210,7 +210,7 @@ fn corrupt_truncated_or_mismatched_key_file_is_replaced() {
 /// Only a bug or faulty memory can produce such a file.
 #[test]
 fn invalid_key_file_with_valid_checksum_does_not_prevent_startup() {
-    let mut paged = Paged::with_key_files();
+    let mut paged = PagedStore::with_key_files();
     // Both manifests name the oldest segment.
     paged.apply(&put("more", b""));
     let view = paged.view();
@@ -232,15 +232,15 @@ fn invalid_key_file_with_valid_checksum_does_not_prevent_startup() {
     let checksum = crc32c::crc32c(&[&lengths[..], &raw].concat());
     let wrong = [&lengths[..], &checksum.to_le_bytes(), &raw].concat();
     disk.open(name).unwrap().write_at(0, &wrong).unwrap();
-    let mut restarted = Paged::open(disk, BUDGET_BYTES);
+    let mut restarted = PagedStore::open(disk, BUDGET_BYTES);
     assert!(restarted.contents() == paged.contents());
     assert_eq!(restarted.files(".keys"), [""; 0]);
 }
 
 #[test]
 fn key_files_are_removed_when_values_fit_or_volume_is_full() {
-    let mut paged = Paged::with_key_files();
-    let mut full = Paged::open(paged.disk.copy(), BUDGET_BYTES);
+    let mut paged = PagedStore::with_key_files();
+    let mut full = PagedStore::open(paged.disk.copy(), BUDGET_BYTES);
     let space = full.disk.space().unwrap();
     full.disk
         .set_capacity(space.total_bytes - space.free_bytes + 100_000);
@@ -256,7 +256,7 @@ fn key_files_are_removed_when_values_fit_or_volume_is_full() {
 
 #[test]
 fn key_files_are_removed_with_their_segments() {
-    let mut paged = Paged::with_key_files();
+    let mut paged = PagedStore::with_key_files();
     let old = paged.files(".keys");
     (0..7000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
     let revision = paged.view().revision().0;
@@ -270,18 +270,18 @@ fn key_files_are_removed_with_their_segments() {
 
 #[test]
 fn history_is_evicted_while_current_values_stay_resident() {
-    let mut paged = Paged::filled(10_000, 50);
+    let mut paged = PagedStore::filled(10_000, 50);
     assert!(paged.bytes() < 300_000, "{:?}", paged.view().memory());
     assert_eq!(paged.blocks_for(&all()), 0);
     assert_eq!(
         paged.view().hash_at(Revision(101)),
-        Paged::filled(100, 50).view().hash_at(Revision(101))
+        PagedStore::filled(100, 50).view().hash_at(Revision(101))
     );
 }
 
 #[test]
 fn evicted_value_is_read_once_and_keys_need_no_io() {
-    let mut paged = Paged::filled(3000, 3000);
+    let mut paged = PagedStore::filled(3000, 3000);
     assert_eq!(
         paged.blocks_for(&Range {
             keys_only: true,
@@ -303,7 +303,7 @@ fn evicted_value_is_read_once_and_keys_need_no_io() {
 
 #[test]
 fn store_shrinks_when_budget_is_lowered() {
-    let mut paged = Paged::filled(400, 400);
+    let mut paged = PagedStore::filled(400, 400);
     assert_eq!(paged.view().evicted_bytes(&all(), u64::MAX), 0);
     paged.paging.set_budget_bytes(BUDGET_BYTES / 4);
     assert!(paged.bytes() < BUDGET_BYTES / 4);
@@ -312,7 +312,7 @@ fn store_shrinks_when_budget_is_lowered() {
 
 #[test]
 fn watcher_receives_evicted_changes_and_previous_values() {
-    let mut paged = Paged::filled(4000, 2000);
+    let mut paged = PagedStore::filled(4000, 2000);
     let mut watches = paged.store.watches().watches();
     watches.add(Watch {
         from: Some(Revision(2)),
@@ -326,7 +326,8 @@ fn watcher_receives_evicted_changes_and_previous_values() {
             paged.apply(&put(&key(0), &value(4000)));
             watches.ask_progress(None);
         }
-        let Poll::Ready(Some(Told::Events { events, .. })) = watches.poll_next(&mut context) else {
+        let Poll::Ready(Some(WatchNotification::Events { events, .. })) = watches.poll_next(&mut context)
+        else {
             continue;
         };
         for event in events.iter() {
@@ -343,7 +344,7 @@ fn watcher_receives_evicted_changes_and_previous_values() {
 
 #[test]
 fn records_stay_in_memory_while_the_disk_is_full() {
-    let mut paged = Paged::filled(1000, 1000);
+    let mut paged = PagedStore::filled(1000, 1000);
     let space = paged.disk.space().unwrap();
     paged
         .disk
@@ -358,7 +359,7 @@ fn records_stay_in_memory_while_the_disk_is_full() {
 
 #[test]
 fn old_view_stays_readable_after_idle_store_removes_files() {
-    let mut paged = Paged::filled(5000, 10);
+    let mut paged = PagedStore::filled(5000, 10);
     let old = paged.view();
     paged.apply(&compact(5001));
     let view = paged.view();
@@ -383,7 +384,7 @@ fn old_view_stays_readable_after_idle_store_removes_files() {
 
 #[test]
 fn values_are_evicted_while_process_exceeds_budget() {
-    let mut paged = Paged::filled(400, 400);
+    let mut paged = PagedStore::filled(400, 400);
     paged.paging.note_process_bytes(3 * BUDGET_BYTES);
     assert!(paged.bytes() < BUDGET_BYTES / 4);
     (0..10).for_each(|_| paged.paging.note_process_bytes(BUDGET_BYTES / 2));
@@ -395,7 +396,7 @@ fn values_are_evicted_while_process_exceeds_budget() {
 }
 
 /// Watches all keys with previous values, on a stream of its own.
-fn watch_all(paged: &Paged, from: Option<Revision>) -> Watches {
+fn watch_all(paged: &PagedStore, from: Option<Revision>) -> Watches {
     let mut watches = paged.store.watches().watches();
     watches.add(Watch {
         from,
@@ -415,7 +416,7 @@ fn large_response(watches: &mut Watches) -> Box<EventCursor> {
 /// The previous values of one revision may be many times the budget.
 #[test]
 fn large_delete_is_streamed_to_watcher() {
-    let mut paged = Paged::filled(4000, 4000);
+    let mut paged = PagedStore::filled(4000, 4000);
     let mut watches = watch_all(&paged, None);
     paged.apply(&delete_all());
     // Distributes the events.
@@ -455,7 +456,7 @@ fn large_delete_is_streamed_to_watcher() {
 /// Watchers that do not read share a bounded amount of memory, and lose no events.
 #[test]
 fn idle_watchers_drop_and_reload_buffered_events() {
-    let paged = Paged::filled(2000, 2000);
+    let paged = PagedStore::filled(2000, 2000);
     let idle = |_| {
         let mut cursor = large_response(&mut watch_all(&paged, Some(Revision(2))));
         assert_eq!(cursor.current().unwrap().unwrap().record.value(), value(0));
@@ -503,7 +504,7 @@ fn revoking_a_large_lease_evicts_its_values() {
 /// Checks how much the index grows for each key. Returns the memory before and right after the revocation.
 fn revoke_large_lease(budget_bytes: u64, key_bytes_max: u64) -> (Memory, Memory) {
     const KEYS: u64 = 3000;
-    let mut paged = Paged::open(MemDisk::new(), budget_bytes);
+    let mut paged = PagedStore::open(MemDisk::new(), budget_bytes);
     paged.apply(&Kind::LeaseGrant(LeaseGrant { id: 1, ttl: 60 }).into());
     for number in 0..KEYS {
         let put = Put {
@@ -534,7 +535,7 @@ fn revoke_large_lease(budget_bytes: u64, key_bytes_max: u64) -> (Memory, Memory)
 /// Installing a snapshot holds two indexes in memory, but the values of only one state.
 #[test]
 fn store_evicts_values_before_installing_snapshot() {
-    let mut paged = Paged::filled(400, 400);
+    let mut paged = PagedStore::filled(400, 400);
     assert!(paged.view().memory().record_bytes > BUDGET_BYTES / 3);
     while paged.store.vacate_slice() {}
     let view = paged.store.views().load();
@@ -551,7 +552,7 @@ fn store_evicts_values_before_installing_snapshot() {
 /// Automatic compaction waits for this.
 #[test]
 fn reclaim_stays_pending_until_space_is_freed() {
-    let mut paged = Paged::filled(2000, 10);
+    let mut paged = PagedStore::filled(2000, 10);
     let used_bytes = |disk: &MemDisk| disk.space().map(|it| it.total_bytes - it.free_bytes).unwrap();
     let before = used_bytes(&paged.disk);
     paged.disk.set_capacity(before / 4 * 5);

@@ -1,18 +1,18 @@
 //! Tests restores of a backup with later changes, and that bad input is rejected.
 
 use crate::disk::common::{delete, noise, open, put, small};
-use crate::disk::history::{Dated, add_user, al, grant, put_leased, quota};
+use crate::disk::history::{TimestampedStore, add_user, al, grant, put_leased, quota};
 use almadia_command::{LeaseId, LogIndex, Revision, Term};
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::disk::{Archive, Beginning, KeeperError, ReplayTarget, Replayed};
+use almadia_store::disk::{Archive, ReplayTarget, ReplayedChange, RestoreOverrides, StorageError};
 use almadia_store::{JournalEvent, Provenance, Record, View};
 use bytes::Bytes;
 use proptest::prelude::*;
 use std::sync::Arc;
 
 /// A backup at revision 3 and event 1, all changes up to revision 6 and event 4, and the state there.
-fn archived() -> (Vec<u8>, Vec<Replayed>, Arc<View>) {
-    let mut dated = Dated::raised();
+fn archived() -> (Vec<u8>, Vec<ReplayedChange>, Arc<View>) {
+    let mut dated = TimestampedStore::raised();
     dated.apply(put("a", &noise(1, 400)));
     dated.apply(put("b", b"1"));
     let backup = dated.backup();
@@ -23,11 +23,12 @@ fn archived() -> (Vec<u8>, Vec<Replayed>, Arc<View>) {
     dated.apply(delete("a"));
     dated.apply(put("b", b"2"));
     let view = dated.store.publish();
-    let revision = |record: &Record| Replayed::Revision(record.provenance().unwrap(), vec![record.clone()]);
+    let revision =
+        |record: &Record| ReplayedChange::Revision(record.provenance().unwrap(), vec![record.clone()]);
     let events = view
         .journal()
         .events_from(0)
-        .map(|event| Replayed::Event(event.payload));
+        .map(|event| ReplayedChange::Event(event.payload));
     let changes = view
         .records_after(Revision(0))
         .map(revision)
@@ -38,10 +39,10 @@ fn archived() -> (Vec<u8>, Vec<Replayed>, Arc<View>) {
 
 fn replay(
     backup: &[u8],
-    changes: Vec<Replayed>,
+    changes: Vec<ReplayedChange>,
     revision: i64,
-    beginning: Option<Beginning>,
-) -> Result<MemDisk, KeeperError> {
+    beginning: Option<RestoreOverrides>,
+) -> Result<MemDisk, StorageError> {
     let disk = MemDisk::new();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let (target, changes) = (
@@ -52,8 +53,8 @@ fn replay(
     Ok(disk)
 }
 
-fn bump(mark_compacted: bool) -> Option<Beginning> {
-    Some(Beginning {
+fn bump(mark_compacted: bool) -> Option<RestoreOverrides> {
+    Some(RestoreOverrides {
         applied: (LogIndex(1), Term(0)),
         membership: Bytes::new(),
         revisions_more: 1000,
@@ -94,7 +95,7 @@ fn restore_with_revision_bump_preserves_provenance() {
 #[test]
 fn replay_rejects_discontinuous_changes() {
     let (backup, changes, _) = archived();
-    let check = |edit: &dyn Fn(&mut Vec<Replayed>), revision: i64, expected: &str| {
+    let check = |edit: &dyn Fn(&mut Vec<ReplayedChange>), revision: i64, expected: &str| {
         let mut changes = changes.clone();
         edit(&mut changes);
         let error = replay(&backup, changes, revision, None)
@@ -126,13 +127,13 @@ fn replay_rejects_discontinuous_changes() {
         "journal event 4 follows event 2",
     );
     check(
-        &|changes| changes.push(Replayed::Event("x".into())),
+        &|changes| changes.push(ReplayedChange::Event("x".into())),
         6,
         "after event 4 is malformed",
     );
     // Version 2 of a key that does not exist.
     let unconnected = Record::decode(0, b"\x0a\x01z\x10\x02\x18\x07\x20\x02").unwrap();
-    let unconnected = Replayed::Revision(Provenance::default(), vec![unconnected]);
+    let unconnected = ReplayedChange::Revision(Provenance::default(), vec![unconnected]);
     check(
         &|changes| changes.push(unconnected.clone()),
         7,
@@ -146,7 +147,7 @@ fn streaming_backup_detects_any_corruption() {
     let read = |bytes: &[u8]| {
         Archive::open(bytes)?
             .records()
-            .collect::<Result<Vec<Record>, KeeperError>>()
+            .collect::<Result<Vec<Record>, StorageError>>()
     };
     let records = read(&backup).unwrap();
     assert!(records.iter().eq(original.records_after(Revision(0)).take(2)));
@@ -171,7 +172,7 @@ proptest! {
     #[test]
     fn replay_does_not_panic_on_mutated_event(which in 6..9_usize, at: prop::sample::Index, byte: u8) {
         let (backup, mut changes, _) = archived();
-        let Replayed::Event(payload) = &mut changes[which] else { unreachable!() };
+        let ReplayedChange::Event(payload) = &mut changes[which] else { unreachable!() };
         let mut bytes = payload.to_vec();
         *at.get_mut(&mut bytes) = byte;
         *payload = bytes.into();

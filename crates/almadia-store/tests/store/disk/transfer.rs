@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::disk::common::{Member, State, noise, open, put, small, state_of};
 use almadia_disk::{Disk, Failure, Fault, Operation};
-use almadia_store::disk::{KeeperError, SnapshotSink, SnapshotSource};
+use almadia_store::disk::{SnapshotSink, SnapshotSource, StorageError};
 
 const CHUNK_BYTES: usize = 333;
 
@@ -99,7 +99,7 @@ fn aborted_transfer_preserves_old_state() {
         let mut sink = begin(&member, &source);
         assert!(!send(&source, &mut sink, chunks));
         let error = sink.finish(&mut member.keeper).unwrap_err();
-        assert!(matches!(error, KeeperError::Transfer(_)), "{error}");
+        assert!(matches!(error, StorageError::Transfer(_)), "{error}");
         assert!(member.disk.list("snap-in").unwrap().is_empty());
         assert_eq!(member.restart(), before);
     }
@@ -124,7 +124,7 @@ fn corrupt_transfer_is_rejected() {
         let ending = format!("-{:08x}.seg", source.files()[file.unwrap()].checksum);
         member.disk.flip_bit(&received_file(&member, &ending), left, 1);
         let error = sink.finish(&mut member.keeper).unwrap_err();
-        assert!(matches!(error, KeeperError::Damaged(_)), "byte {at}: {error}");
+        assert!(matches!(error, StorageError::Damaged(_)), "byte {at}: {error}");
         member.apply(put("still", b"works"));
         member.checkpoint().unwrap();
         member.log.truncate(1);
@@ -148,7 +148,7 @@ fn misplaced_chunks_are_rejected_without_effect() {
         (1, u64::MAX, 1),
     ] {
         let error = sink.write(file, offset, &vec![0; bytes]).unwrap_err();
-        assert!(matches!(error, KeeperError::Transfer(_)), "{error}");
+        assert!(matches!(error, StorageError::Transfer(_)), "{error}");
         assert_eq!(sink.received(0), Some(100));
     }
     assert!(source.read(0, u64::MAX, 1).is_err() && source.read(99, 0, 1).is_err());
@@ -190,7 +190,7 @@ fn older_snapshot_is_rejected() {
     let mut sink = begin(&member, &source);
     send(&source, &mut sink, usize::MAX);
     let error = sink.finish(&mut member.keeper).unwrap_err();
-    assert!(matches!(error, KeeperError::Transfer(_)), "{error}");
+    assert!(matches!(error, StorageError::Transfer(_)), "{error}");
     assert_eq!(member.restart(), newer);
 }
 
@@ -297,7 +297,7 @@ fn corrupt_partial_file_is_resent() {
     let mut sink = member.keeper.resume(source.header()).unwrap();
     let rest = source.read(0, CHUNK_BYTES as u64, usize::MAX).unwrap();
     let error = sink.write(0, CHUNK_BYTES as u64, &rest).unwrap_err();
-    assert!(matches!(error, KeeperError::Damaged(_)), "{error}");
+    assert!(matches!(error, StorageError::Damaged(_)), "{error}");
     drop(sink);
     let mut sink = member.keeper.resume(source.header()).unwrap();
     assert_eq!(sink.next(), Some((0, 0)));

@@ -1,19 +1,19 @@
 //! Compares times, authors, pages of changes and restores to a point with the model.
 
-use super::paged::{Chore, Member, chore};
+use super::paged::{MaintenanceAction, Member, chore};
 use super::*;
 use almadia_command::{Author, Cause, ClusterVersion, Control, ControlKind, Entry};
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::disk::{Archive, Options, ReplayTarget, Replayed};
-use almadia_store::{Change, ChangeQuery, Paging, Provenance};
+use almadia_store::disk::{Archive, Options, ReplayTarget, ReplayedChange};
+use almadia_store::{Change, ChangeQuery, PagingBudget, Provenance};
 use prop::sample::Index;
 
 const START_MS: u64 = 100;
 
 /// A command, a reading of a non-monotonic clock (0 for none), and the maintenance action that follows.
-type Dated = (Command, u64, Chore);
+type TimestampedCommand = (Command, u64, MaintenanceAction);
 
-fn history() -> impl Strategy<Value = Vec<Dated>> {
+fn history() -> impl Strategy<Value = Vec<TimestampedCommand>> {
     let reading = prop_oneof![1 => Just(0), 9 => 90..120_u64];
     vec((commands::command(), reading, chore()), 1..50)
 }
@@ -44,7 +44,7 @@ impl Run {
         }
     }
 
-    fn step(mut self, (command, reading, chore): &Dated) -> Self {
+    fn step(mut self, (command, reading, chore): &TimestampedCommand) -> Self {
         self.index += 1;
         let author = Author::client(&format!("user{}", self.index), "", "").encode_bytes();
         let mut entry = Entry::from(command.clone()).with_author(author.clone());
@@ -130,22 +130,22 @@ fn read_all(view: &View, mut query: ChangeQuery) -> Vec<Change> {
 }
 
 /// Returns the changes that a follower receives after it has seen `before`.
-fn changes_since(view: &View, before: &View) -> Vec<Replayed> {
+fn changes_since(view: &View, before: &View) -> Vec<ReplayedChange> {
     let from = (Revision(before.revision().0 + 1), 0);
     let changes = read_all(view, ChangeQuery::new(Bytes::new(), Bytes::new(), from));
     let events = view.journal().events_from(before.journal().last_sequence() + 1);
     let changes =
-        (changes.into_iter()).map(|change| Replayed::Revision(change.provenance, vec![change.record]));
+        (changes.into_iter()).map(|change| ReplayedChange::Revision(change.provenance, vec![change.record]));
     changes
-        .chain(events.map(|event| Replayed::Event(event.payload)))
+        .chain(events.map(|event| ReplayedChange::Event(event.payload)))
         .collect()
 }
 
-fn replay(backup: &[u8], changes: &[Replayed], target: &ReplayTarget) -> Arc<View> {
+fn replay(backup: &[u8], changes: &[ReplayedChange], target: &ReplayTarget) -> Arc<View> {
     let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
     let archive = Archive::open(backup)
         .expect("the backup is intact")
-        .paged(Paging::eager(1));
+        .paged(PagingBudget::eager(1));
     let changes = changes.iter().cloned().map(Ok::<_, String>);
     let store = archive.replay(&disk, Options::deterministic(), None, target, changes);
     store.expect("the changes continue the backup").publish()

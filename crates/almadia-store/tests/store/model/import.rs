@@ -1,13 +1,13 @@
 //! Imports history into a store that evicts and restarts, and compares it with the model.
 
-use super::paged::{Chore, Member, chore};
+use super::paged::{MaintenanceAction, Member, chore};
 use super::*;
 use almadia_command::{Import, ImportBatch, ImportedLease, ImportedRecord, Kind, Put};
 use almadia_disk::MemDisk;
 use almadia_store::{ImportRefusal, RecordParts, Refusal};
 use prost::Message;
 
-fn apply(store: &mut Store, kind: Kind) -> Result<Answer, Refusal> {
+fn apply(store: &mut Store, kind: Kind) -> Result<CommandResponse, Refusal> {
     let index = LogIndex(store.publish().applied().0.0 + 1);
     store.apply(index, TERM, &kind.into()).result
 }
@@ -57,7 +57,7 @@ proptest! {
         let last = ImportBatch { is_final: true, leases: leases.collect(), ..batch(&[], model.revision) };
 
         let (mut member, mut import) = (Member::open(MemDisk::new(), Vec::new()), Import::default());
-        let mut chores = chores.into_iter().filter(|chore| !matches!(chore, Chore::Rot(_))).cycle();
+        let mut chores = chores.into_iter().filter(|chore| !matches!(chore, MaintenanceAction::Rot(_))).cycle();
         apply(&mut member.store, Kind::Import(import.clone()))?;
         for batch in batches.chain([last]) {
             let mut rest = Bytes::from(ImportBatch { compacted: model.compacted, ..batch }.encode_to_vec());
@@ -94,7 +94,7 @@ fn only_the_newest_importer_can_finish() {
             ..batch(&[], 1)
         },
     );
-    let answer = |is_finished| Ok(Answer::Import { is_finished });
+    let answer = |is_finished| Ok(CommandResponse::Import { is_finished });
     let superseded = Err(ImportRefusal::Superseded.into());
     for (kind, expected) in [
         (step(1, 1, &last), superseded.clone()),

@@ -11,11 +11,11 @@ mod reference;
 
 use almadia_command::{Command, LeaseId, LogIndex, Range, Revision, Term, Txn};
 use almadia_model::KeyValue;
-use almadia_store::{Answer, Record, RestoredState, Sizes, Store, View};
+use almadia_store::{CommandResponse, Record, RestoredState, Sizes, Store, View};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use reference::{Reference, Said, key_value};
+use reference::{NormalizedResponse, Reference, key_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -60,8 +60,9 @@ fn reads() -> impl Strategy<Value = Reads> {
     (vec(commands::range(), 12), vec(commands::txn(1), 4)).prop_map(|(ranges, txns)| Reads { ranges, txns })
 }
 
-fn said_range(view: &View, range: &Range) -> Result<Said, almadia_store::Refusal> {
-    view.range(range).map(|answer| Said::from(&Answer::Range(answer)))
+fn said_range(view: &View, range: &Range) -> Result<NormalizedResponse, almadia_store::Refusal> {
+    view.range(range)
+        .map(|answer| NormalizedResponse::from(&CommandResponse::Range(answer)))
 }
 
 /// Compares all reads on a view with the corresponding state of the model.
@@ -82,7 +83,8 @@ fn check_reads(view: &View, model: &Reference, reads: &Reads) {
     }
     for txn in &reads.txns {
         assert_eq!(
-            view.read_txn(txn).map(|answer| Said::from(&Answer::Txn(answer))),
+            view.read_txn(txn)
+                .map(|answer| NormalizedResponse::from(&CommandResponse::Txn(answer))),
             model.read_txn(txn)
         );
     }
@@ -211,7 +213,7 @@ fn run(steps: &[Step], model: &mut Reference) -> Run {
             outcome
                 .result
                 .as_ref()
-                .map(Said::from)
+                .map(NormalizedResponse::from)
                 .map_err(|refusal| *refusal),
             expected,
             "{step:?}"

@@ -3,12 +3,12 @@
 use super::*;
 use almadia_command::Entry;
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::Paging;
-use almadia_store::disk::{ArchiveSource, Keeper, Options};
+use almadia_store::PagingBudget;
+use almadia_store::disk::{ArchiveSource, DiskStore, Options};
 
 /// A maintenance action that follows a command.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Chore {
+pub(super) enum MaintenanceAction {
     Nothing,
     Checkpoint,
     Garbage,
@@ -17,20 +17,20 @@ pub(super) enum Chore {
     Rot(usize),
 }
 
-pub(super) fn chore() -> impl Strategy<Value = Chore> {
+pub(super) fn chore() -> impl Strategy<Value = MaintenanceAction> {
     prop_oneof![
-        3 => Just(Chore::Nothing),
-        6 => Just(Chore::Checkpoint),
-        3 => Just(Chore::Garbage),
-        2 => Just(Chore::Defragment),
-        1 => Just(Chore::Restart),
-        2 => any::<usize>().prop_map(Chore::Rot),
+        3 => Just(MaintenanceAction::Nothing),
+        6 => Just(MaintenanceAction::Checkpoint),
+        3 => Just(MaintenanceAction::Garbage),
+        2 => Just(MaintenanceAction::Defragment),
+        1 => Just(MaintenanceAction::Restart),
+        2 => any::<usize>().prop_map(MaintenanceAction::Rot),
     ]
 }
 
 pub(super) struct Member {
     disk: MemDisk,
-    keeper: Keeper,
+    keeper: DiskStore,
     pub(super) store: Store,
     /// Every record ever written, standing in for the records that peers could supply.
     records: Vec<Record>,
@@ -44,8 +44,9 @@ impl Member {
             small_segments_max: 3,
             ..Options::deterministic()
         };
-        let (keeper, store) = Keeper::open_paged(Arc::new(disk.clone()), options, Some(&Paging::eager(1)))
-            .expect("the state opens");
+        let (keeper, store) =
+            DiskStore::open_paged(Arc::new(disk.clone()), options, Some(&PagingBudget::eager(1)))
+                .expect("the state opens");
         assert_eq!(keeper.damages(), []);
         Self {
             disk,
@@ -55,7 +56,11 @@ impl Member {
         }
     }
 
-    fn apply(&mut self, index: LogIndex, command: &Command) -> Result<Said, almadia_store::Refusal> {
+    fn apply(
+        &mut self,
+        index: LogIndex,
+        command: &Command,
+    ) -> Result<NormalizedResponse, almadia_store::Refusal> {
         self.apply_entry(index, &command.clone().into())
     }
 
@@ -64,7 +69,7 @@ impl Member {
         &mut self,
         index: LogIndex,
         entry: &Entry,
-    ) -> Result<Said, almadia_store::Refusal> {
+    ) -> Result<NormalizedResponse, almadia_store::Refusal> {
         let before = self.store.revision();
         let outcome = self
             .store
@@ -78,7 +83,7 @@ impl Member {
         self.repair();
         let mut answer = outcome.result?;
         self.store.publish().load_answer(&mut answer)?;
-        Ok(Said::from(&answer))
+        Ok(NormalizedResponse::from(&answer))
     }
 
     pub(super) fn backup(&mut self) -> Vec<u8> {
@@ -112,23 +117,25 @@ impl Member {
         self.store.compact_slice(0);
     }
 
-    pub(super) fn after(mut self, chore: Chore) -> Self {
+    pub(super) fn after(mut self, chore: MaintenanceAction) -> Self {
         let view = self.store.publish();
-        if !matches!(chore, Chore::Nothing) {
+        if !matches!(chore, MaintenanceAction::Nothing) {
             self.keeper.checkpoint(&view).expect("the disk works");
         }
         match chore {
-            Chore::Nothing | Chore::Checkpoint => {}
-            Chore::Garbage => while self.keeper.collect_garbage(&view).expect("the disk works") {},
-            Chore::Defragment => {
+            MaintenanceAction::Nothing | MaintenanceAction::Checkpoint => {}
+            MaintenanceAction::Garbage => {
+                while self.keeper.collect_garbage(&view).expect("the disk works") {}
+            }
+            MaintenanceAction::Defragment => {
                 while self
                     .keeper
                     .defragment(&view, view.compacted())
                     .expect("the disk works")
                 {}
             }
-            Chore::Restart => return Self::open(self.disk, self.records),
-            Chore::Rot(choice) => {
+            MaintenanceAction::Restart => return Self::open(self.disk, self.records),
+            MaintenanceAction::Rot(choice) => {
                 finish_compaction(&mut self.store);
                 let names = self.disk.list("seg").expect("the disk works");
                 if let Some(name) = names.get(choice % names.len().max(1)) {
@@ -153,7 +160,7 @@ proptest! {
             member = member.after(chore);
             member.store.compact_slice(step.slice);
             let view = member.store.publish();
-            if let Chore::Rot(_) = chore {
+            if let MaintenanceAction::Rot(_) = chore {
                 kept.clear();
                 for range in &reads.ranges {
                     let said = said_range(&view, range);
@@ -168,7 +175,7 @@ proptest! {
         for (view, model, made) in &kept {
             check_view(view, model, &member.records[..*made], &reads);
         }
-        let mut member = member.after(Chore::Restart);
+        let mut member = member.after(MaintenanceAction::Restart);
         let view = member.store.publish();
         prop_assert_eq!(view.memory().record_bytes, 0);
         check_view(&view, &model, &member.records, &reads);

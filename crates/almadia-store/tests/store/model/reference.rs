@@ -4,7 +4,7 @@
 
 use almadia_command::{Command, DeleteRange, Kind, LeaseId, LeaseRevoke, OperationKind, Put, Range, Txn};
 use almadia_model::{KeyValue, Model};
-use almadia_store::{Answer, Record, Refusal};
+use almadia_store::{CommandResponse, Record, Refusal};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -13,36 +13,36 @@ pub const MODEL_TERM: u64 = 1;
 
 /// A comparable response, with records in the model's representation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum NormalizedResponse {
     /// The response to a key-value operation.
-    Keys(almadia_model::Answer),
+    Keys(almadia_model::ModelResponse),
     /// Any other response.
-    Other(Answer),
+    Other(CommandResponse),
 }
 
-impl From<&Answer> for Said {
-    fn from(answer: &Answer) -> Self {
+impl From<&CommandResponse> for NormalizedResponse {
+    fn from(answer: &CommandResponse) -> Self {
         keys_answer(answer).map_or_else(|| Self::Other(answer.clone()), Self::Keys)
     }
 }
 
-fn keys_answer(answer: &Answer) -> Option<almadia_model::Answer> {
-    use almadia_model::Answer as Keys;
+fn keys_answer(answer: &CommandResponse) -> Option<almadia_model::ModelResponse> {
+    use almadia_model::ModelResponse as Keys;
     let key_values = |records: &[Record]| records.iter().map(key_value).collect();
     Some(match answer {
-        Answer::Put { prev } => Keys::Put {
+        CommandResponse::Put { prev } => Keys::Put {
             prev_kv: prev.as_ref().map(key_value),
         },
-        Answer::DeleteRange { deleted, prev } => Keys::DeleteRange {
+        CommandResponse::DeleteRange { deleted, prev } => Keys::DeleteRange {
             deleted: *deleted,
             prev_kvs: key_values(prev),
         },
-        Answer::Range(range) => Keys::Range {
+        CommandResponse::Range(range) => Keys::Range {
             kvs: key_values(&range.records),
             count: range.count,
             more: range.more,
         },
-        Answer::Txn(txn) => {
+        CommandResponse::Txn(txn) => {
             let responses = txn.responses.iter();
             let responses = responses.map(|one| Some((one.revision.0, keys_answer(&one.answer)?)));
             Keys::Txn {
@@ -103,7 +103,7 @@ impl Reference {
     }
 
     /// Applies a command. A rejected command has no effect.
-    pub fn apply(&mut self, command: &Command) -> Result<Said, Refusal> {
+    pub fn apply(&mut self, command: &Command) -> Result<NormalizedResponse, Refusal> {
         let answer = match command.kind.clone().ok_or(Refusal::EmptyOperation)? {
             Kind::Put(put) => return self.write(&OperationKind::Put(put)),
             Kind::DeleteRange(delete) => return self.write(&OperationKind::DeleteRange(delete)),
@@ -114,7 +114,7 @@ impl Reference {
             }
             Kind::Compact(compact) => {
                 self.compacted = compact.revision;
-                Answer::Compact
+                CommandResponse::Compact
             }
             Kind::LeaseGrant(grant) if grant.id == 0 => return Err(Refusal::LeaseNotFound),
             Kind::LeaseGrant(grant) if self.leases.contains_key(&grant.id) => {
@@ -122,7 +122,7 @@ impl Reference {
             }
             Kind::LeaseGrant(grant) => {
                 self.leases.insert(grant.id, (grant.ttl, 0));
-                Answer::LeaseGrant {
+                CommandResponse::LeaseGrant {
                     id: LeaseId(grant.id),
                     ttl: grant.ttl,
                 }
@@ -135,19 +135,19 @@ impl Reference {
                         lease.1 = noted.remaining_ms;
                     }
                 }
-                Answer::LeaseCheckpoint
+                CommandResponse::LeaseCheckpoint
             }
             other => unreachable!("this test makes no {other:?}"),
         };
-        Ok(Said::Other(answer))
+        Ok(NormalizedResponse::Other(answer))
     }
 
-    fn write(&mut self, operation: &OperationKind) -> Result<Said, Refusal> {
+    fn write(&mut self, operation: &OperationKind) -> Result<NormalizedResponse, Refusal> {
         self.check(operation)?;
         let effect = self.model.carry_out(operation, self.revision);
         let effect = effect.ok_or(Refusal::KeyNotFound)?;
         self.record(effect.changes);
-        Ok(Said::Keys(effect.answer))
+        Ok(NormalizedResponse::Keys(effect.answer))
     }
 
     fn record(&mut self, changes: Vec<KeyValue>) {
@@ -155,17 +155,17 @@ impl Reference {
         changes.into_iter().for_each(|change| self.model.record(change));
     }
 
-    fn revoke(&mut self, revoke: LeaseRevoke) -> Result<Answer, Refusal> {
+    fn revoke(&mut self, revoke: LeaseRevoke) -> Result<CommandResponse, Refusal> {
         if revoke.expired_in_term != 0 && revoke.expired_in_term != MODEL_TERM {
             return Err(Refusal::StaleTerm);
         }
         self.leases.remove(&revoke.id).ok_or(Refusal::LeaseNotFound)?;
         self.record(self.model.revoke(revoke.id, self.revision));
-        Ok(Answer::LeaseRevoke)
+        Ok(CommandResponse::LeaseRevoke)
     }
 
     /// Reads a range outside transactions.
-    pub fn read(&self, range: &Range) -> Result<Said, Refusal> {
+    pub fn read(&self, range: &Range) -> Result<NormalizedResponse, Refusal> {
         self.read_only(&OperationKind::Range(Range {
             // A negative revision means the current one only outside transactions.
             revision: range.revision.max(0),
@@ -174,11 +174,11 @@ impl Reference {
     }
 
     /// Executes a read-only transaction.
-    pub fn read_txn(&self, txn: &Txn) -> Result<Said, Refusal> {
+    pub fn read_txn(&self, txn: &Txn) -> Result<NormalizedResponse, Refusal> {
         self.read_only(&OperationKind::Txn(txn.clone()))
     }
 
-    fn read_only(&self, operation: &OperationKind) -> Result<Said, Refusal> {
+    fn read_only(&self, operation: &OperationKind) -> Result<NormalizedResponse, Refusal> {
         let steps = self.check(operation)?;
         if steps
             .iter()
@@ -187,7 +187,9 @@ impl Reference {
             return Err(Refusal::NotReadOnly);
         }
         let effect = self.model.carry_out(operation, self.revision);
-        Ok(Said::Keys(effect.expect("only puts are refused").answer))
+        Ok(NormalizedResponse::Keys(
+            effect.expect("only puts are refused").answer,
+        ))
     }
 
     /// Validates an operation as the store does, and returns the steps that will be executed, in order.

@@ -54,7 +54,7 @@ pub(super) struct NamedObject {
 
 /// The objects that an undo targets.
 #[derive(Clone)]
-pub(super) enum Goal {
+pub(super) enum UndoTarget {
     /// The objects in a range of keys.
     Keys(BTreeSet<Bytes>),
     Named(NamedObject),
@@ -83,7 +83,7 @@ pub(super) fn is_object(layout: &Layout, pair: &KeyValue) -> bool {
             || Metadata::parse(&pair.value).is_ok_and(|metadata| !metadata.uid.is_empty()))
 }
 
-impl Goal {
+impl UndoTarget {
     fn named_key(&self) -> Option<&Bytes> {
         match self {
             Self::Keys(_) => None,
@@ -108,7 +108,7 @@ impl ObjectPlan {
         cluster: &Cluster,
         request: &Request<'_>,
         point: Point,
-        goal: Goal,
+        goal: UndoTarget,
         rules: Rules,
     ) -> Result<Self, CommandError> {
         let layout = request.layout.clone();
@@ -122,8 +122,8 @@ impl ObjectPlan {
             namespaces: Some(BTreeSet::new()),
         };
         match &goal {
-            Goal::Keys(keys) => scope.widen(keys),
-            Goal::Named(named) => scope.widen([&named.key]),
+            UndoTarget::Keys(keys) => scope.widen(keys),
+            UndoTarget::Named(named) => scope.widen([&named.key]),
         };
         let (mut planner, mut revision) = loop {
             let earlier = Inventory::load(source, point, &scope).await?;

@@ -26,7 +26,7 @@ use crate::undo::single;
 const WRITES_MAX: usize = 100_000;
 
 /// The point to go back to.
-pub(in crate::undo) struct Moment {
+pub(in crate::undo) struct UndoPoint {
     pub revision: i64,
     pub timeline: Option<u32>,
     pub is_deletion: bool,
@@ -47,14 +47,14 @@ pub(in crate::undo) struct Search<'a> {
 
 impl Search<'_> {
     /// Fails if the history lacks the latest event, because an earlier one would bring outdated objects back.
-    pub async fn find(&self, named: &NamedObject) -> Result<Moment, CommandError> {
+    pub async fn find(&self, named: &NamedObject) -> Result<UndoPoint, CommandError> {
         self.try_find(named)
             .await?
             .map_err(|NotFound(current)| self.not_found(named, current.as_ref()))
     }
 
     /// The moment before the object's deletion, if that is its latest event in the history.
-    pub async fn find_deletion(&self, named: &NamedObject) -> Result<Option<Moment>, CommandError> {
+    pub async fn find_deletion(&self, named: &NamedObject) -> Result<Option<UndoPoint>, CommandError> {
         Ok(self
             .try_find(named)
             .await?
@@ -62,7 +62,7 @@ impl Search<'_> {
             .filter(|moment| moment.is_deletion))
     }
 
-    async fn try_find(&self, named: &NamedObject) -> Result<Result<Moment, NotFound>, CommandError> {
+    async fn try_find(&self, named: &NamedObject) -> Result<Result<UndoPoint, NotFound>, CommandError> {
         let current = Pager::new(self.cluster, &single(&named.key), self.revision, false)
             .next()
             .await?;
@@ -100,7 +100,7 @@ impl Search<'_> {
             true => format!("The deletion of {object} began at {origin}."),
             false => format!("The last change of {object} was at {origin}."),
         };
-        Ok(Ok(Moment {
+        Ok(Ok(UndoPoint {
             revision: start.revision - 1,
             timeline: start.timeline,
             is_deletion,

@@ -8,7 +8,7 @@ use almadia_client::error::CommandError;
 use almadia_kube::{DEFINITIONS, DecodeError, NAMESPACES};
 use bytes::Bytes;
 
-use super::Goal;
+use super::UndoTarget;
 use super::content::{self, field, is_finalized_by_controller};
 use super::graph::OwnerGraph;
 use super::inventory::{Entry, Inventory};
@@ -51,7 +51,7 @@ pub(super) type Verdicts<'a> = BTreeMap<&'a Bytes, Verdict<'a>>;
 
 /// The inputs from which a plan is computed.
 pub(super) struct Planner {
-    pub goal: Goal,
+    pub goal: UndoTarget,
     pub rules: Rules,
     /// The objects at the point, when the plan was first made, and now.
     pub earlier: Inventory,
@@ -70,11 +70,11 @@ pub(super) struct Planner {
 
 impl Planner {
     /// Selects the objects. The current state starts as the planned one.
-    pub fn new(goal: Goal, rules: Rules, earlier: Inventory, planned: Inventory) -> Self {
+    pub fn new(goal: UndoTarget, rules: Rules, earlier: Inventory, planned: Inventory) -> Self {
         let graph = OwnerGraph::new(&earlier);
         let selected = match &goal {
-            Goal::Keys(keys) => keys.clone(),
-            Goal::Named(named) => graph.select(&named.key, &planned, named.has_dependents),
+            UndoTarget::Keys(keys) => keys.clone(),
+            UndoTarget::Named(named) => graph.select(&named.key, &planned, named.has_dependents),
         };
         // An encrypted object does not show its deletion mark.
         let is_lost =
@@ -163,8 +163,8 @@ impl Planner {
         let key = &earlier.key;
         let leave = |action, reason| Ok(Verdict::Step(Step::new(key, action, reason)));
         let is_mark_unwanted = match &self.goal {
-            Goal::Keys(keys) => current.is_none() || keys.len() == 1,
-            Goal::Named(named) => !self.earlier.is_intact(&named.key),
+            UndoTarget::Keys(keys) => current.is_none() || keys.len() == 1,
+            UndoTarget::Named(named) => !self.earlier.is_intact(&named.key),
         };
         if let Some(step) = self.obstacle(earlier) {
             return Ok(Verdict::Step(step));
@@ -321,7 +321,7 @@ impl Planner {
 
     /// Lists the missing objects that may have gone with the named one, but whose owners cannot be read.
     fn possible_dependents(&self) -> impl Iterator<Item = (&Bytes, Verdict<'_>)> {
-        let has_dependents = matches!(&self.goal, Goal::Named(named) if named.has_dependents);
+        let has_dependents = matches!(&self.goal, UndoTarget::Named(named) if named.has_dependents);
         let is_missing = |key| !self.selected.contains(key) && self.current.get(key).is_none();
         let suspects = self
             .earlier

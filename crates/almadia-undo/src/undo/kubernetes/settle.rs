@@ -27,7 +27,7 @@ const OBJECT_WRITES_MAX: u32 = 5;
 const ROUNDS_MAX: usize = 30;
 
 /// For each object that this run has written: the reported action, and the number of writes.
-type Reported = HashMap<Bytes, (Action, u32)>;
+type ReportedActions = HashMap<Bytes, (Action, u32)>;
 
 impl ObjectPlan {
     /// Writes until the objects have stayed for `settle`, and reports each of them.
@@ -37,7 +37,7 @@ impl ObjectPlan {
         settle: Option<Duration>,
         reporter: &mut Reporter,
     ) -> Result<(), CommandError> {
-        let (mut reported, mut quiet) = (Reported::new(), QUIET);
+        let (mut reported, mut quiet) = (ReportedActions::new(), QUIET);
         // An interrupted run may have written everything, but not have watched it.
         let mut is_settled = !self.round.has_writes
             && self
@@ -76,7 +76,7 @@ impl ObjectPlan {
     async fn write(
         &mut self,
         cluster: &Cluster,
-        reported: &mut Reported,
+        reported: &mut ReportedActions,
         reporter: &mut Reporter,
     ) -> Result<bool, CommandError> {
         let (planner, purposes, mut is_complete) = (&mut self.planner, &self.round.purposes, true);

@@ -82,8 +82,8 @@ fn undo(root: &str, earlier: &[&str], current: &[&str]) -> Planner {
         state
     });
     let goal = match root {
-        "" => Goal::Keys(earlier.entries.keys().cloned().collect()),
-        _ => Goal::Named(NamedObject {
+        "" => UndoTarget::Keys(earlier.entries.keys().cloned().collect()),
+        _ => UndoTarget::Named(NamedObject {
             key: key(root),
             has_dependents: true,
             is_deletion_only: false,

@@ -27,7 +27,7 @@ const FILE_CHECKED: Duration = Duration::from_secs(1);
 
 /// An asynchronous writer for one log output. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Outlet(Arc<Shared>);
+pub struct LogWriter(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -48,7 +48,7 @@ struct Queue {
     is_stuck: bool,
 }
 
-impl Outlet {
+impl LogWriter {
     /// Starts a thread that writes to `sink`; reports about lost messages use `name`.
     ///
     /// # Errors
@@ -225,12 +225,12 @@ mod tests {
     use std::sync::mpsc::{Receiver, Sender, channel};
 
     /// A writer that blocks until the test supplies the result of each write.
-    struct Told {
+    struct ScriptedWriter {
         asked: Sender<Vec<u8>>,
         answers: Receiver<io::Result<usize>>,
     }
 
-    impl Write for Told {
+    impl Write for ScriptedWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let _ = self.asked.send(bytes.to_owned());
             self.answers.recv().unwrap_or(Ok(bytes.len()))
@@ -241,10 +241,10 @@ mod tests {
         }
     }
 
-    fn told() -> (Outlet, Receiver<Vec<u8>>, Sender<io::Result<usize>>) {
+    fn told() -> (LogWriter, Receiver<Vec<u8>>, Sender<io::Result<usize>>) {
         let (asked, asks) = channel();
         let (answer, answers) = channel();
-        let outlet = Outlet::start("test".to_owned(), Told { asked, answers }).unwrap();
+        let outlet = LogWriter::start("test".to_owned(), ScriptedWriter { asked, answers }).unwrap();
         (outlet, asks, answer)
     }
 

@@ -1,7 +1,7 @@
 //! Lists the supported settings, under the headings of `--help` and the flag reference.
 
 use super::Prefix::{Almadia, Etcd};
-use super::{Prefix, Setting, Treatment, Value};
+use super::{Prefix, Setting, SettingSupport, Value};
 
 /// Each heading with its settings.
 pub const SECTIONS: &[(&str, &[Setting])] = &[
@@ -36,7 +36,7 @@ impl Prefix {
         Setting {
             name,
             value: Value::Switch,
-            treatment: Treatment::Used,
+            treatment: SettingSupport::Used,
             prefix: self,
             help,
             default: "false",

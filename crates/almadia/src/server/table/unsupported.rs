@@ -1,6 +1,6 @@
 //! Lists the etcd settings that Almadia ignores or rejects, each with the reason.
 
-use super::{Prefix, Setting, Treatment, Value};
+use super::{Prefix, Setting, SettingSupport, Value};
 
 const NO_DISCOVERY: &str = "the discovery service is not supported; use --initial-cluster or --discovery-srv";
 const OTHER_STORE: &str = "specific to etcd's storage engine";
@@ -16,7 +16,7 @@ const fn ignored(name: &'static str, reason: &'static str) -> Setting {
     Setting {
         name,
         value: Value::Text("VALUE"),
-        treatment: Treatment::Ignored(reason),
+        treatment: SettingSupport::Ignored(reason),
         prefix: Prefix::Etcd,
         help: "",
         default: "",
@@ -27,7 +27,7 @@ const fn ignored_switch(name: &'static str, reason: &'static str) -> Setting {
     Setting {
         name,
         value: Value::Switch,
-        treatment: Treatment::Ignored(reason),
+        treatment: SettingSupport::Ignored(reason),
         prefix: Prefix::Etcd,
         help: "",
         default: "",
@@ -38,7 +38,7 @@ const fn refused(name: &'static str, reason: &'static str) -> Setting {
     Setting {
         name,
         value: Value::Text("VALUE"),
-        treatment: Treatment::Refused(reason),
+        treatment: SettingSupport::Refused(reason),
         prefix: Prefix::Etcd,
         help: "",
         default: "",

@@ -38,12 +38,12 @@ pub fn outcome(output: &Output) -> (String, i32) {
 }
 
 /// A running `almadia`; killed when the test ends.
-pub struct Running {
+pub struct RunningProcess {
     child: Child,
     lines: BufReader<ChildStdout>,
 }
 
-impl Running {
+impl RunningProcess {
     /// Starts it.
     pub fn start(endpoints: &[&str], words: &[&str]) -> Self {
         let mut child = command(endpoints, words)
@@ -67,7 +67,7 @@ impl Running {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Sends Ctrl-C; then like [`Running::end`].
+    /// Sends Ctrl-C; then like [`RunningProcess::end`].
     pub fn interrupt(self) -> (String, String, i32) {
         self.signal(Signal::INT);
         self.end()
@@ -83,7 +83,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningProcess {
     fn drop(&mut self) {
         // After a successful test it has ended already.
         let _ = self.child.kill();

@@ -154,7 +154,7 @@ impl Victim {
         attack_bytes: u64,
         begins: Instant,
         attack: impl Future<Output = T>,
-    ) -> (Seen, T) {
+    ) -> (AttackMeasurements, T) {
         let before = self.resident_bytes();
         let pid = self.pid;
         let quiet = Bystander::in_quiet(&self.bystander, begins, move || resident_bytes(pid)).p99();
@@ -169,7 +169,7 @@ impl Victim {
             before / MIB,
             most / MIB
         );
-        let seen = Seen {
+        let seen = AttackMeasurements {
             puts: puts.times.len(),
             grown_bytes: most.saturating_sub(before),
         };
@@ -188,7 +188,7 @@ impl Victim {
 }
 
 /// Measurements of the member during an attack.
-struct Seen {
+struct AttackMeasurements {
     /// Number of puts by the other client.
     puts: usize,
     /// Peak memory growth.

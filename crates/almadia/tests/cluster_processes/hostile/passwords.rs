@@ -18,7 +18,7 @@ const GUESSERS_BYTES: u64 = 32 * MIB;
 
 /// The results of one attacker's guesses.
 #[derive(Default)]
-struct Guessed {
+struct GuessResults {
     looked_at: usize,
     refused: usize,
 }
@@ -40,7 +40,7 @@ async fn password_guessing_is_throttled() {
             guessing.spawn(async move { guess_until_refused(guesser, channel, refusals).await });
         }
         let all = guessing.join_all().await;
-        all.iter().fold(Guessed::default(), |sum, one| Guessed {
+        all.iter().fold(GuessResults::default(), |sum, one| GuessResults {
             looked_at: sum.looked_at + one.looked_at,
             refused: sum.refused + one.refused,
         })
@@ -68,8 +68,8 @@ async fn password_guessing_is_throttled() {
 }
 
 /// Guesses until this many guesses were rejected.
-async fn guess_until_refused(guesser: usize, channel: Channel, refusals: usize) -> Guessed {
-    let (mut auth, mut guessed) = (AuthClient::new(channel), Guessed::default());
+async fn guess_until_refused(guesser: usize, channel: Channel, refusals: usize) -> GuessResults {
+    let (mut auth, mut guessed) = (AuthClient::new(channel), GuessResults::default());
     while guessed.refused < refusals {
         let login = AuthenticateRequest {
             name: "root".to_owned(),

@@ -18,13 +18,13 @@ const KEY_BYTES: usize = 16;
 const ANSWER_BYTES_MAX: u64 = 1536 * KIB;
 
 /// The size of the store, the number of concurrent readers, and the responses allowed at once.
-struct Crowd {
+struct ReaderLoad {
     keys: usize,
     readers: usize,
     at_once: usize,
 }
 
-impl Crowd {
+impl ReaderLoad {
     /// A full-size run allows as many concurrent responses as the default of `--max-answer-bytes`.
     fn new() -> Self {
         let (keys, readers, at_once) = sized((20_000, 8, 2), (1_000_000, 100, 16));
@@ -110,7 +110,7 @@ fn everything() -> RangeRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_full_scans_use_bounded_memory() {
-    let crowd = Crowd::new();
+    let crowd = ReaderLoad::new();
     let victim = crowd.victim().await;
     let what = format!("{} readers of {} keys of 1 kB", crowd.readers, crowd.keys);
     let request = |_| request("/etcdserverpb.KV/Range", 1, &everything());
@@ -120,7 +120,7 @@ async fn concurrent_full_scans_use_bounded_memory() {
 /// These transactions also write, so they pass through the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_scans_in_write_txns_use_bounded_memory() {
-    let crowd = Crowd::new();
+    let crowd = ReaderLoad::new();
     let victim = crowd.victim().await;
     let what = format!(
         "{} transactions that write, and read {} keys of 1 kB",

@@ -1,7 +1,7 @@
 //! Records the observations of clients and watchers, timestamped by a single clock.
 
 use almadia_sim::history::{
-    Call, Change, Disturbance, Event, EventExt, History, Outcome, Received, Request, Revision, Watch,
+    Call, Change, Disturbance, Event, EventExt, History, Outcome, Request, Revision, Watch, WatchMessage,
 };
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,11 +13,11 @@ pub struct Recorder {
     members: usize,
     begun: Instant,
     next: AtomicU64,
-    seen: Mutex<Seen>,
+    seen: Mutex<Observations>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct Observations {
     history: History,
     /// The revision up to which each member has reported, by ordinal.
     told: BTreeMap<usize, Revision>,
@@ -63,7 +63,7 @@ impl Recorder {
     }
 
     /// Records the changes that a member reports, by events or progress: whole revisions.
-    pub fn changes(&self, member: usize, received: &Received) {
+    pub fn changes(&self, member: usize, received: &WatchMessage) {
         let revision = |event: &Event| event.changed().mod_revision;
         let events = &received.response.events;
         let mut seen = self.seen.lock().unwrap();

@@ -5,7 +5,7 @@
 use super::recorder::Recorder;
 use super::workload::{channel, new_rng};
 use almadia_sim::clients::call::WatchStream;
-use almadia_sim::history::{FilterType, Received, Revision, Watch, WatchCreateRequest};
+use almadia_sim::history::{FilterType, Revision, Watch, WatchCreateRequest, WatchMessage};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -120,7 +120,7 @@ impl<'a> Watcher<'a> {
                 biased;
                 response = stream.next() => {
                     let Some(response) = response else { return };
-                    let received = Received::of(self.recorder.now_us(), response);
+                    let received = WatchMessage::of(self.recorder.now_us(), response);
                     let is_over = received.response.canceled;
                     if is_witness && !is_over && !received.response.created {
                         self.recorder.changes(self.member, &received);

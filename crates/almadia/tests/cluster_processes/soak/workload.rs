@@ -179,7 +179,7 @@ impl Client {
     async fn txn(&mut self) -> TxnRequest {
         let key = self.key();
         let revision = match self.ask(range_of(key.clone(), "")).await {
-            Outcome::Done(Answer {
+            Outcome::Done(NormalizedResponse {
                 response: Response::Range(range),
                 ..
             }) => range.kvs.first().map_or(0, |kv| kv.mod_revision),
@@ -230,7 +230,7 @@ impl Client {
             return;
         };
         let name = "lock".into();
-        if let Outcome::Done(Answer {
+        if let Outcome::Done(NormalizedResponse {
             response: Response::Lock(locked),
             ..
         }) = self.ask(LockRequest { name, lease }).await

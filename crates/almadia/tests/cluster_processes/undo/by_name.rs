@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use super::{Site, summary};
+use super::{UndoFixture, summary};
 use serde_json::{Value, json};
 
 const DEPLOYMENT: &str = "/registry/deployments/shop/web";
@@ -14,11 +14,11 @@ fn deployment(spec: u32, status: u32) -> String {
     json!({"metadata": {"uid": "d"}, "spec": spec, "status": status}).to_string()
 }
 
-async fn read(site: &Site, key: &str) -> Value {
+async fn read(site: &UndoFixture, key: &str) -> Value {
     serde_json::from_slice(&site.0.client(0).await.get(key).await.unwrap().unwrap().value).unwrap()
 }
 
-fn run_suggested(site: &Site, lines: &[Value], field: &str, flags: &str) -> Vec<Value> {
+fn run_suggested(site: &UndoFixture, lines: &[Value], field: &str, flags: &str) -> Vec<Value> {
     let command = lines.last().unwrap()[field].as_str().unwrap();
     site.json(
         &format!("{} --settle 1ms {flags}", &command["almadia ".len()..]),
@@ -29,7 +29,7 @@ fn run_suggested(site: &Site, lines: &[Value], field: &str, flags: &str) -> Vec<
 /// The last change and the deletion are found without a revision, even after the end of the archive.
 #[tokio::test]
 async fn undo_finds_revision_by_object_name() {
-    let site = Site::start(&[]).await;
+    let site = UndoFixture::start(&[]).await;
     site.put(SECRET, OWNED).await;
     site.put(DEPLOYMENT, &deployment(1, 1)).await;
     drop(site.follow("/registry/events/").await);
@@ -59,7 +59,7 @@ async fn undo_finds_revision_by_object_name() {
 /// An object that is deleted again while the command watches is restored again, and reported.
 #[tokio::test]
 async fn removed_object_is_restored_again() {
-    let site = Site::start(&[]).await;
+    let site = UndoFixture::start(&[]).await;
     site.put(SECRET, OWNED).await;
     let delete = || site.run_all(&[&format!("del {SECRET}")]);
     delete();
@@ -85,7 +85,7 @@ async fn removed_object_is_restored_again() {
 /// An object whose encryption key no stored object uses is written only on request.
 #[tokio::test]
 async fn retired_encryption_key_is_not_written() {
-    let site = Site::start(&[]).await;
+    let site = UndoFixture::start(&[]).await;
     site.put(SECRET, "k8s:enc:aesgcm:v1:old:data").await;
     site.run_all(&[&format!("del {SECRET}")]);
     let undo = "kube undo secret/password -n shop --settle 1ms --yes";

@@ -9,12 +9,12 @@ use std::process::Stdio;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use almadia_model::{KeyValue, Model};
-use almadia_sim::chance::Chance;
+use almadia_sim::chance::SeededRng;
 use bytes::Bytes;
 use serde_json::Value;
 use tonic::transport::Channel;
 
-use super::Site;
+use super::UndoFixture;
 
 const SEED_COUNT: u64 = 6;
 const KEY_COUNT: u64 = 24;
@@ -23,7 +23,7 @@ const LEASES: [i64; 8] = [0, 0, 0, 0, 0, 0, 1, 2];
 /// Makes random changes under a prefix.
 struct Writer {
     kv: KvClient<Channel>,
-    chance: Chance,
+    chance: SeededRng,
     prefix: String,
     revisions: BTreeSet<i64>,
 }
@@ -70,12 +70,12 @@ struct Run {
     is_success: bool,
 }
 
-async fn run(site: &Site, seed: u64) -> Run {
+async fn run(site: &UndoFixture, seed: u64) -> Run {
     let client = site.0.client(0).await;
     let prefix = format!("/{seed}/");
     let mut writer = Writer {
         kv: KvClient::new(client.channel()),
-        chance: Chance::new(seed, "undo"),
+        chance: SeededRng::new(seed, "undo"),
         prefix: prefix.clone(),
         revisions: BTreeSet::new(),
     };
@@ -136,7 +136,7 @@ async fn run(site: &Site, seed: u64) -> Run {
     }
 }
 
-fn read_model(site: &Site, prefix: &str) -> Model {
+fn read_model(site: &UndoFixture, prefix: &str) -> Model {
     let mut model = Model::default();
     for line in site.json(&format!("history --prefix {prefix} --values"), 0) {
         let text = |field: &str| Bytes::from(line[field].as_str().unwrap_or_default().to_owned());
@@ -242,7 +242,7 @@ impl Run {
 /// The report and the exit code must be accurate, no concurrent change may be lost, and the reversal must be exact.
 #[tokio::test]
 async fn random_histories_agree_with_model() {
-    let site = Site::start(&["--max-txn-ops=3"]).await;
+    let site = UndoFixture::start(&["--max-txn-ops=3"]).await;
     site.run_all(&["lease grant 1h --id 1", "lease grant 1h --id 2"]);
     for seed in 0..SEED_COUNT {
         let run = run(&site, seed).await;

@@ -1,6 +1,6 @@
 //! Undoes the deletion of a Kubernetes namespace, whose objects are written without an API server.
 
-use super::{Site, summary};
+use super::{UndoFixture, summary};
 use serde_json::json;
 
 const NAMESPACE: &str = "/registry/namespaces/shop";
@@ -11,8 +11,8 @@ const CHANGED_OBJECT: &str = r#"{"metadata":{},"data":{}}"#;
 const DELETE_ALL: &str = "del /registry/ --prefix";
 
 /// Returns a cluster with the namespace and its two objects, and its revision.
-async fn shop() -> (Site, i64) {
-    let site = Site::start(&[]).await;
+async fn shop() -> (UndoFixture, i64) {
+    let site = UndoFixture::start(&[]).await;
     site.put(NAMESPACE, OBJECT).await;
     site.put(CONFIG_MAP, OBJECT).await;
     let revision = site.put(SECRET, OBJECT).await;
@@ -23,7 +23,7 @@ fn undo_to(revision: i64) -> String {
     format!("undo --kubernetes-namespace shop --to-revision {revision} --settle 1ms --yes")
 }
 
-async fn keys(site: &Site) -> Vec<String> {
+async fn keys(site: &UndoFixture) -> Vec<String> {
     let contents = site.0.client(0).await.contents("/registry/").await.unwrap();
     contents
         .pairs

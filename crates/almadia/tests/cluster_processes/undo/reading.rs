@@ -1,6 +1,6 @@
 //! Reads Kubernetes objects by name, from the cluster and from an archive.
 
-use super::Site;
+use super::UndoFixture;
 use crate::deployment::{failed, succeeded};
 use serde_json::json;
 
@@ -10,7 +10,7 @@ const WIDGET: &str = "/registry/a.io/widgets/shop/w";
 /// This works even if the object's kind was deleted too. Unreadable values are reported.
 #[tokio::test]
 async fn deleted_objects_are_listed_compared_and_exported() {
-    let site = Site::start(&[]).await;
+    let site = UndoFixture::start(&[]).await;
     let names = json!({"plural": "widgets", "shortNames": ["wd"]});
     let definition = json!({"metadata": {}, "spec": {"group": "a.io", "names": names}});
     site.put(DEFINITION, &definition.to_string()).await;

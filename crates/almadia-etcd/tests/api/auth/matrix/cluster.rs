@@ -7,7 +7,7 @@ use almadia_command::{
     RoleGrantPermission, RoleName, UserAdd, UserChangePassword, UserRole,
 };
 use almadia_etcd::proto::etcdserverpb as pb;
-use almadia_etcd::{Edge, Member};
+use almadia_etcd::{ApiService, Member};
 use almadia_test_cluster::TestCluster;
 use bytes::Bytes;
 use prost::Message;
@@ -115,8 +115,8 @@ impl Cluster {
         almadia_test_cluster::drop_log(&self.leader).await;
     }
 
-    pub fn edge(&self, id: MemberId) -> Edge<Member> {
-        Edge::new(Arc::new(self.world.member(id)), crate::auth::config())
+    pub fn edge(&self, id: MemberId) -> ApiService<Member> {
+        ApiService::new(Arc::new(self.world.member(id)), crate::auth::config())
     }
 
     pub async fn put(&self, key: &str, value_bytes: usize) {

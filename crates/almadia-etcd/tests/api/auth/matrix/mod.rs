@@ -25,7 +25,7 @@ enum Expect {
 
 /// The change that a member has missed.
 #[derive(Clone, Copy, PartialEq)]
-enum Missed {
+enum MissedChange {
     Enabling,
     Revocation,
 }
@@ -104,9 +104,9 @@ async fn protected() -> (Cluster, Tokens) {
     (cluster, tokens)
 }
 
-async fn with_stopped_follower(missed: Missed) -> (Cluster, Tokens) {
+async fn with_stopped_follower(missed: MissedChange) -> (Cluster, Tokens) {
     let cluster = Cluster::start().await;
-    if missed == Missed::Enabling {
+    if missed == MissedChange::Enabling {
         cluster.world.crash(cluster.follower).await;
     }
     let tokens = cluster.enable().await;
@@ -155,7 +155,7 @@ async fn auth_is_enforced_during_leaderless_join_and_snapshot() {
 
 #[tokio::test(start_paused = true)]
 async fn auth_is_enforced_after_restart_with_stale_data() {
-    for missed in [Missed::Enabling, Missed::Revocation] {
+    for missed in [MissedChange::Enabling, MissedChange::Revocation] {
         let (cluster, tokens) = with_stopped_follower(missed).await;
         check_while_catching_up(&cluster, cluster.follower, &tokens).await;
     }
@@ -163,7 +163,7 @@ async fn auth_is_enforced_after_restart_with_stale_data() {
 
 #[tokio::test(start_paused = true)]
 async fn auth_is_enforced_during_snapshot_after_restart() {
-    for missed in [Missed::Enabling, Missed::Revocation] {
+    for missed in [MissedChange::Enabling, MissedChange::Revocation] {
         let (cluster, tokens) = with_stopped_follower(missed).await;
         cluster.stall_catching_up().await;
         let member = cluster.world.start(cluster.follower).await;

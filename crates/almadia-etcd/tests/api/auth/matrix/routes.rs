@@ -2,7 +2,7 @@
 //!
 //! The RPCs come from the protocol files and the HTTP paths from the source of the routers. One without an entry panics.
 
-use crate::auth::methods::{self, Open, WATCH};
+use crate::auth::methods::{self, AllowedUsers, WATCH};
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_proto::descriptors::METHODS;
 use prost::Message;
@@ -32,7 +32,7 @@ pub struct Route {
     pub level: Level,
 }
 
-/// The methods of [`Open::Users`] whose requests touch no key.
+/// The methods of [`AllowedUsers::Users`] whose requests touch no key.
 const WITHOUT_KEYS: [&str; 9] = [
     "Txn",
     "LeaseGrant",
@@ -107,10 +107,12 @@ fn rpcs() -> Vec<Route> {
     let mut routes = vec![watch()];
     for case in methods::all() {
         let level = match case.open {
-            Open::Anything | Open::Everybody => Level::Public,
-            Open::Users if WITHOUT_KEYS.contains(&case.method.split_once('/').unwrap().1) => Level::AnyUser,
-            Open::Users => Level::KeyOwner,
-            Open::Root => Level::Root,
+            AllowedUsers::Anything | AllowedUsers::Everybody => Level::Public,
+            AllowedUsers::Users if WITHOUT_KEYS.contains(&case.method.split_once('/').unwrap().1) => {
+                Level::AnyUser
+            }
+            AllowedUsers::Users => Level::KeyOwner,
+            AllowedUsers::Root => Level::Root,
         };
         routes.push(rpc(case.method, case.request, level));
     }

@@ -3,7 +3,7 @@
 use super::routes::{Payload, Route};
 use crate::auth::methods::WATCH;
 use almadia_etcd::proto::etcdserverpb as pb;
-use almadia_etcd::{Edge, Member};
+use almadia_etcd::{ApiService, Member};
 use bytes::Bytes;
 use http_body::Body as _;
 use prost::Message;
@@ -13,7 +13,7 @@ use tonic::codegen::{Service, http};
 use tonic::{Request, Status, Streaming};
 
 /// Returns the first part of the response, or the text of the error.
-pub async fn send(edge: &Edge<Member>, route: &Route, token: Option<&str>) -> Result<Bytes, String> {
+pub async fn send(edge: &ApiService<Member>, route: &Route, token: Option<&str>) -> Result<Bytes, String> {
     let (method, body) = match route.payload {
         Payload::Grpc(_) => return next(route, &mut open(edge, route, token).await?).await,
         Payload::Json(json) => ("POST", json),
@@ -35,7 +35,7 @@ pub async fn send(edge: &Edge<Member>, route: &Route, token: Option<&str>) -> Re
 
 /// Calls an RPC.
 pub async fn open(
-    edge: &Edge<Member>,
+    edge: &ApiService<Member>,
     route: &Route,
     token: Option<&str>,
 ) -> Result<Streaming<Bytes>, String> {

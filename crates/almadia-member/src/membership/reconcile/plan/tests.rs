@@ -5,9 +5,9 @@ use proptest::prelude::*;
 
 /// Builds a member from flag letters: `v`oter, admitted `l`earner, `u`nstarted, `d`own, `b`ehind, un`a`ware of the
 /// target size, `s`erves clients.
-fn seen(id: u64, rank: u32, marks: &str) -> Seen {
+fn seen(id: u64, rank: u32, marks: &str) -> ObservedMember {
     let has = |mark: char| marks.contains(mark);
-    Seen {
+    ObservedMember {
         id: MemberId(id),
         name: format!("m-{rank}"),
         rank: Some(rank),
@@ -32,11 +32,15 @@ fn pending_member(rank: u32, instance: u64) -> PendingMember {
 }
 
 /// Builds an observation with member IDs starting at 1. Member 1 is the leader.
-fn observed(members: &[(u32, &str)], target_size: Option<u32>, pending_members: &[(u32, u64)]) -> Observed {
+fn observed(
+    members: &[(u32, &str)],
+    target_size: Option<u32>,
+    pending_members: &[(u32, u64)],
+) -> ObservedCluster {
     let members = (1..)
         .zip(members)
         .map(|(id, (rank, marks))| seen(id, *rank, marks));
-    Observed {
+    ObservedCluster {
         own: MemberId(1),
         members: members.collect(),
         is_committed: true,
@@ -69,7 +73,7 @@ fn no_new_change_at_target_size_or_during_another_change() {
     let mut busy = observed(&THREE, Some(5), &[(3, 9)]);
     busy.is_committed = false;
     assert_eq!(next(&busy), Step::Wait(Reason::UnderWay));
-    let joint = Observed {
+    let joint = ObservedCluster {
         is_joint: true,
         ..observed(&THREE, Some(5), &[(3, 9)])
     };
@@ -88,7 +92,7 @@ fn scale_up_adds_one_learner_at_a_time() {
     );
     let coming = [(0, "v"), (1, "v"), (2, "v"), (3, "lud")];
     check(&coming, five, &[(4, 8)], &Step::Admit(pending_member(4, 8)));
-    let fresh = Observed {
+    let fresh = ObservedCluster {
         is_fresh: true,
         ..observed(&coming, five, &[(4, 8)])
     };
@@ -127,7 +131,7 @@ fn ineligible_member_is_not_admitted() {
         rank: None,
         ..pending_member(3, 9)
     };
-    let with = Observed {
+    let with = ObservedCluster {
         pending_members: vec![stranger.clone()],
         ..observed(&THREE, Some(5), &[])
     };
@@ -181,7 +185,7 @@ fn learner_that_lost_its_disk_is_superseded() {
         &lost,
         Some(4),
         &[(3, 9)],
-        &Step::Remove(MemberId(4), Why::Superseded),
+        &Step::Remove(MemberId(4), RemovalReason::Superseded),
     );
     let mut late = observed(&lost, Some(4), &[(3, 9)]);
     late.pending_members[0].has_asked_since = false;
@@ -190,7 +194,7 @@ fn learner_that_lost_its_disk_is_superseded() {
         Step::Wait(Reason::UnderWay),
         "a late question of one that is gone"
     );
-    let itself = Observed {
+    let itself = ObservedCluster {
         is_fresh: true,
         ..observed(&lost, Some(4), &[(3, 4)])
     };
@@ -211,10 +215,10 @@ fn learner_that_lost_its_disk_is_superseded() {
 #[test]
 fn replacement_is_removed_when_predecessor_returns() {
     let back = [(0, "v"), (1, "v"), (2, "v"), (1, "ld")];
-    let goes = Step::Remove(MemberId(4), Why::Superseded);
+    let goes = Step::Remove(MemberId(4), RemovalReason::Superseded);
     check(&back, Some(3), &[], &goes);
     check(&back, None, &[], &goes);
-    let may_come = Observed {
+    let may_come = ObservedCluster {
         is_fresh: true,
         ..observed(&back, Some(3), &[])
     };
@@ -234,7 +238,7 @@ fn replacement_is_removed_when_predecessor_returns() {
 #[test]
 fn scale_down_removes_highest_rank_first() {
     let five = [(0, "v"), (1, "v"), (2, "v"), (3, "v"), (4, "v")];
-    let goes = |id| Step::Remove(MemberId(id), Why::Surplus(3));
+    let goes = |id| Step::Remove(MemberId(id), RemovalReason::Surplus(3));
     check(&five, Some(3), &[], &goes(5));
     check(&five[..4], Some(3), &[], &goes(4));
     check(&five, Some(0), &[], &Step::Rest);
@@ -287,7 +291,7 @@ fn no_member_is_removed_while_it_serves_clients() {
         awaited(&[zero, one, two, (3, "vs"), (4, "vs")]),
         Some(MemberId(5))
     );
-    let goes = |id| Step::Remove(MemberId(id), Why::Surplus(3));
+    let goes = |id| Step::Remove(MemberId(id), RemovalReason::Surplus(3));
     for (members, expected) in [
         ([zero, one, two, (3, "vs"), (4, "v")], goes(5)),
         ([zero, one, two, (3, "v"), (4, "vs")], goes(4)),
@@ -309,7 +313,7 @@ fn quorum_never_depends_on_a_skipped_member() {
     for (last, expected) in [
         ("va", Step::Wait(Reason::Unaware("m-2".into()))),
         ("vs", Step::Wait(Reason::Serves("m-2".into(), MemberId(3)))),
-        ("vd", Step::Remove(MemberId(3), Why::Surplus(1))),
+        ("vd", Step::Remove(MemberId(3), RemovalReason::Surplus(1))),
     ] {
         check(&[(0, "v"), (1, "v"), (2, last)], Some(1), &[], &expected);
     }
@@ -325,7 +329,7 @@ fn unranked_members_are_ignored() {
     assert_eq!(next(&with), Step::Rest, "a learner that is to stay one");
 }
 
-fn situations() -> impl Strategy<Value = Observed> {
+fn situations() -> impl Strategy<Value = ObservedCluster> {
     let member = (0..6u32, any::<[bool; 7]>(), 0..4u64);
     let members = proptest::collection::vec(member, 1..7);
     let pending_members = proptest::collection::vec((proptest::option::of(0..6u32), 1..4u64), 0..4);
@@ -337,20 +341,22 @@ fn situations() -> impl Strategy<Value = Observed> {
     )
         .prop_map(
             |(members, pending_members, target_size, [is_committed, is_joint, is_fresh])| {
-                let members = (1..).zip(members).map(|(id, (rank, flags, instance))| Seen {
-                    id: MemberId(id),
-                    name: format!("m-{rank}"),
-                    rank: Some(rank).filter(|rank| *rank < 5),
-                    instance,
-                    votes: flags[0] || id == 1,
-                    is_unattended: flags[1],
-                    is_started: flags[2] || id == 1,
-                    is_heard: flags[3] || id == 1,
-                    is_leaving: flags[5],
-                    serves_clients: flags[6],
-                    is_caught_up: flags[4] || id == 1,
-                });
-                Observed {
+                let members = (1..)
+                    .zip(members)
+                    .map(|(id, (rank, flags, instance))| ObservedMember {
+                        id: MemberId(id),
+                        name: format!("m-{rank}"),
+                        rank: Some(rank).filter(|rank| *rank < 5),
+                        instance,
+                        votes: flags[0] || id == 1,
+                        is_unattended: flags[1],
+                        is_started: flags[2] || id == 1,
+                        is_heard: flags[3] || id == 1,
+                        is_leaving: flags[5],
+                        serves_clients: flags[6],
+                        is_caught_up: flags[4] || id == 1,
+                    });
+                ObservedCluster {
                     own: MemberId(1),
                     members: members.collect(),
                     is_committed,
@@ -372,9 +378,9 @@ fn situations() -> impl Strategy<Value = Observed> {
 }
 
 /// Returns true if the leader reaches a majority of the voters after this change.
-fn is_healthy(observed: &Observed, more: Option<MemberId>, less: Option<MemberId>) -> bool {
-    let counts = |one: &&Seen| (one.votes || Some(one.id) == more) && Some(one.id) != less;
-    let voters: Vec<&Seen> = observed.members.iter().filter(counts).collect();
+fn is_healthy(observed: &ObservedCluster, more: Option<MemberId>, less: Option<MemberId>) -> bool {
+    let counts = |one: &&ObservedMember| (one.votes || Some(one.id) == more) && Some(one.id) != less;
+    let voters: Vec<&ObservedMember> = observed.members.iter().filter(counts).collect();
     2 * voters.iter().filter(|one| one.is_heard).count() > voters.len()
 }
 
@@ -407,15 +413,15 @@ proptest! {
                 prop_assert!(id != observed.own);
                 prop_assert!(!one.votes || is_healthy(&observed, None, Some(id)));
                 match why {
-                    Why::Surplus(target_size) => {
+                    RemovalReason::Surplus(target_size) => {
                         prop_assert!(observed.target_size == Some(target_size) && target_size > 0 && one.rank >= Some(target_size));
                         prop_assert!(!one.is_heard || one.is_leaving && !one.serves_clients);
                     }
-                    Why::Unreachable => panic!("only read replicas expire"),
-                    Why::Superseded => {
+                    RemovalReason::Unreachable => panic!("only read replicas expire"),
+                    RemovalReason::Superseded => {
                         prop_assert!(!one.is_heard && !one.votes && one.is_unattended);
                         let asks = |other: &PendingMember| other.rank == one.rank && other.has_asked_since;
-                        let is_back = |other: &Seen| other.rank == one.rank && other.votes && other.is_heard;
+                        let is_back = |other: &ObservedMember| other.rank == one.rank && other.votes && other.is_heard;
                         prop_assert!(
                             observed.pending_members.iter().any(asks)
                                 || !observed.is_fresh && observed.members.iter().any(is_back)

@@ -7,7 +7,7 @@ use almadia_command::{
     Command, Compact, DeleteRange, Kind, LogIndex, Operation, OperationKind, Put, Range, Term, Txn,
 };
 use almadia_disk::{Disk, MemDisk};
-use almadia_store::disk::{Keeper, KeeperError, Options};
+use almadia_store::disk::{DiskStore, Options, StorageError};
 use almadia_store::{Record, Store, View};
 use almadia_test_support::TestRng;
 use bytes::Bytes;
@@ -132,16 +132,16 @@ pub fn state_of(view: &View) -> State {
 }
 
 /// Opens a disk store on an in-memory disk.
-pub fn open(disk: &MemDisk, options: Options) -> Result<(Keeper, Store), KeeperError> {
+pub fn open(disk: &MemDisk, options: Options) -> Result<(DiskStore, Store), StorageError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    Keeper::open(disk, options)
+    DiskStore::open(disk, options)
 }
 
 /// A store with its log and disk store, as in a member.
 pub struct Member {
     pub disk: MemDisk,
     pub options: Options,
-    pub keeper: Keeper,
+    pub keeper: DiskStore,
     pub store: Store,
     /// Entry `n` is at `n - 1`. Never purged, so that a test can continue from any state.
     pub log: Vec<Entry>,
@@ -209,7 +209,7 @@ impl Member {
     }
 
     /// Makes a checkpoint; returns its state.
-    pub fn checkpoint(&mut self) -> Result<State, KeeperError> {
+    pub fn checkpoint(&mut self) -> Result<State, StorageError> {
         let view = self.view();
         self.keeper.checkpoint(&view)?;
         Ok(state_of(&view))

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 
 use super::{done, json, refused};
-use crate::client::process::{Running, command};
+use crate::client::process::{RunningProcess, command};
 use almadia_test_server::{FakeBehavior, FakeMember, HASHING};
 
 fn with_input(member: &FakeMember, words: &[&str], input: &str) -> String {
@@ -145,7 +145,7 @@ fn client_renews_expired_token() {
     let member = FakeMember::start();
     member.require_login("ann", "pw");
     let words = ["watch", "a", "--rev", "1", "--user", "ann:pw"];
-    let mut watch = Running::start(&[&member.address], &words);
+    let mut watch = RunningProcess::start(&[&member.address], &words);
     member.put("a", "1");
     assert_eq!(watch.line(), "2\tPUT\ta\t1\n");
     // Setting the password again invalidates the token.

@@ -1,7 +1,7 @@
 //! Tests commands, flags and variables as users and scripts of etcdctl write them.
 
 use super::{done, json, refused};
-use crate::client::process::{Running, almadia, command, outcome};
+use crate::client::process::{RunningProcess, almadia, command, outcome};
 use almadia_test_server::FakeMember;
 
 #[test]
@@ -100,7 +100,7 @@ fn watch_runs_command_for_each_event() {
     ];
     let expected = "2\tPUT\ta\t1 \"\n\"PUT\" \"a\" \"1 \\\"\"\n3\tDELETE\ta\n\"DELETE\" \"a\" \"\"\n";
     assert_eq!(done(&member, &words), expected);
-    let failing = Running::start(&[&member.address], &["watch", "a", "--rev", "2", "--", "false"]);
+    let failing = RunningProcess::start(&[&member.address], &["watch", "a", "--rev", "2", "--", "false"]);
     let (_, complaint, code) = failing.end();
     assert!(
         code == 1 && complaint.contains("the command false failed"),

@@ -1,7 +1,7 @@
 //! Tests `lease`: grant, renew, list, revoke.
 
 use super::{almadia, done, json, outcome, refused};
-use crate::client::process::Running;
+use crate::client::process::RunningProcess;
 use almadia_etcd::proto::etcdserverpb::LeaseKeepAliveRequest;
 use almadia_test_server::FakeMember;
 
@@ -55,8 +55,8 @@ fn keep_alive_survives_member_failure() {
     done(&first, &["lease", "grant", "6", "--id", "5c"]);
     let endpoints = [first.address.clone(), second.address.clone()];
     let endpoints = [endpoints[0].as_str(), endpoints[1].as_str()];
-    let mut keeping = Running::start(&endpoints, &["lease", "keep-alive", "5b", "-o", "json"]);
-    let mut other = Running::start(&endpoints, &["lease", "keep-alive", "5c"]);
+    let mut keeping = RunningProcess::start(&endpoints, &["lease", "keep-alive", "5b", "-o", "json"]);
+    let mut other = RunningProcess::start(&endpoints, &["lease", "keep-alive", "5c"]);
     assert_eq!(json(&keeping.line())["ttl"], 6);
     assert_eq!(other.line(), "lease 5c renewed for 6 seconds\n");
     first.stop();

@@ -3,15 +3,15 @@
 use rustix::process::Signal;
 
 use super::{done, json, refused};
-use crate::client::process::Running;
+use crate::client::process::RunningProcess;
 use almadia_test_server::FakeMember;
 
 fn has_keys(member: &FakeMember, prefix: &str) -> bool {
     done(member, &["get", "--prefix", prefix, "--count"]) != "0\n"
 }
 
-fn lock(member: &FakeMember, words: &[&str]) -> Running {
-    Running::start(&[&member.address], &[&["lock", "deploy"], words].concat())
+fn lock(member: &FakeMember, words: &[&str]) -> RunningProcess {
+    RunningProcess::start(&[&member.address], &[&["lock", "deploy"], words].concat())
 }
 
 /// No key may remain afterwards.
@@ -96,7 +96,7 @@ fn command_is_stopped_when_lock_is_lost() {
 fn lost_leadership_is_reported() {
     let member = FakeMember::start();
     let words = ["elect", "boss", "ann", "--ttl", "2s"];
-    let mut ann = Running::start(&[&member.address], &words);
+    let mut ann = RunningProcess::start(&[&member.address], &words);
     assert_eq!(ann.line(), "boss/5b00\tann\n");
     member.end_lease(0x5b00);
     let (_, complaint, code) = ann.end();
@@ -107,11 +107,11 @@ fn lost_leadership_is_reported() {
 #[test]
 fn candidate_leads_until_interrupted() {
     let member = FakeMember::start();
-    let mut listening = Running::start(&[&member.address], &["elect", "boss", "--listen"]);
-    let mut ann = Running::start(&[&member.address], &["elect", "boss", "ann"]);
+    let mut listening = RunningProcess::start(&[&member.address], &["elect", "boss", "--listen"]);
+    let mut ann = RunningProcess::start(&[&member.address], &["elect", "boss", "ann"]);
     assert_eq!(ann.line(), "boss/5b00\tann\n");
     assert_eq!(listening.line(), "boss/5b00\tann\n");
-    let mut bob = Running::start(&[&member.address], &["elect", "boss", "bob", "-o", "json"]);
+    let mut bob = RunningProcess::start(&[&member.address], &["elect", "boss", "bob", "-o", "json"]);
     member.wait_until(|member| member.leases().len() == 2);
     assert_eq!(ann.interrupt(), (String::new(), String::new(), 0));
     assert_eq!(json(&bob.line())["value"], "bob");

@@ -3,7 +3,7 @@
 use std::iter::repeat_with;
 
 use super::{done, json, refused};
-use crate::client::process::Running;
+use crate::client::process::RunningProcess;
 use almadia_test_server::{FakeBehavior, FakeMember};
 
 /// Ctrl-C counts as success.
@@ -11,7 +11,7 @@ use almadia_test_server::{FakeBehavior, FakeMember};
 fn watch_prints_events_as_they_arrive() {
     let member = FakeMember::start();
     member.put("app/a", "old");
-    let mut watch = Running::start(
+    let mut watch = RunningProcess::start(
         &[&member.address],
         &["watch", "--prefix", "app/", "--prev-kv", "--rev", "2"],
     );
@@ -58,10 +58,10 @@ fn watch_supports_filters_limits_and_json() {
 fn progress_is_shown_on_request() {
     let member = FakeMember::start();
     member.put("other", "1");
-    let mut watch = Running::start(&[&member.address], &["watch", "a", "--progress-notify"]);
+    let mut watch = RunningProcess::start(&[&member.address], &["watch", "a", "--progress-notify"]);
     assert_eq!(watch.line(), "2\tPROGRESS\n");
     let words = ["watch", "a", "--progress-notify", "-o", "json"];
-    let mut programs = Running::start(&[&member.address], &words);
+    let mut programs = RunningProcess::start(&[&member.address], &words);
     assert_eq!(json(&programs.line())["type"], "progress");
     member.put("a", "1");
     // The notification repeats while the watch is idle.
@@ -76,7 +76,7 @@ fn progress_is_shown_on_request() {
 fn watch_resumes_on_another_member() {
     let mut first = FakeMember::start();
     let second = first.start_peer();
-    let mut watch = Running::start(
+    let mut watch = RunningProcess::start(
         &[&first.address, &second.address],
         &["watch", "--prefix", "k", "--rev", "1"],
     );
