@@ -3,15 +3,15 @@
 //! Each check is a function from a [`Checkout`] to [`Problem`]s, in a file of its own, with tests that show that it finds problems. It only
 //! reads files.
 
-mod arrows;
 mod bans;
 mod checkout;
+mod crate_layers;
 mod documents;
+mod module_layers;
 mod names;
 mod packages;
 mod prose;
 mod references;
-mod rooms;
 mod rows;
 mod skips;
 mod source;
@@ -49,14 +49,14 @@ impl fmt::Display for Problem {
 type Check = fn(&Checkout) -> Vec<Problem>;
 
 const CHECKS: &[Check] = &[
-    arrows::check,
+    crate_layers::check,
     bans::check,
     documents::check,
     names::check,
     packages::check,
     prose::check,
     references::check,
-    rooms::check,
+    module_layers::check,
     rows::check,
     skips::check,
     source::check_docs,

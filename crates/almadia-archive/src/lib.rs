@@ -6,7 +6,7 @@ pub mod archive;
 mod bucket;
 pub mod encryption;
 pub mod key_range;
-pub mod place;
+pub mod location;
 pub mod point;
 
 use std::path::Path;

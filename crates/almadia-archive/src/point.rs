@@ -4,7 +4,7 @@
 //! bad time can name the nearest restorable point.
 
 use almadia_client::error::CommandError;
-use almadia_client::read;
+use almadia_client::parse;
 use chrono::{DateTime, NaiveDateTime, NaiveTime, SecondsFormat, Utc};
 
 /// A point in the history, on the command line.
@@ -194,7 +194,7 @@ fn age_ms(text: &str) -> Option<u64> {
         if number.starts_with(['+', '-']) {
             return None;
         }
-        let part = read::duration(&format!("{number}{unit}")).ok()?;
+        let part = parse::duration(&format!("{number}{unit}")).ok()?;
         let part_ms = u64::try_from(part.as_millis()).ok()?.checked_mul(factor)?;
         total_ms = Some(part_ms.checked_add(total_ms.unwrap_or(0))?);
         rest = after;
@@ -214,7 +214,7 @@ const DATE_FORMATS: [&str; 5] = [
 /// Reads a timestamp with a zone from upper-case text.
 fn timestamp_ms(text: &str) -> Option<i64> {
     if let Some(seconds) = text.strip_prefix('@') {
-        let since_1970 = read::duration(&format!("{seconds}s")).ok()?;
+        let since_1970 = parse::duration(&format!("{seconds}s")).ok()?;
         return i64::try_from(since_1970.as_millis()).ok();
     }
     // The output of `date -u`, and of `date -R`.

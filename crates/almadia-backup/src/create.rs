@@ -6,7 +6,7 @@ use almadia_archive::Deletion;
 use almadia_archive::archive::{self, Catalog};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::{Recipients, SUFFIX};
-use almadia_archive::place::{self, BackupLocation};
+use almadia_archive::location::{self, BackupLocation};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, tell_line};
@@ -30,7 +30,7 @@ pub(crate) async fn run(
             "almadia: warning: {place} has encrypted backups, but this one is not encrypted; specify --recipient"
         ));
     }
-    let name = place::new_name() + if recipients.is_empty() { "" } else { SUFFIX };
+    let name = location::new_name() + if recipients.is_empty() { "" } else { SUFFIX };
     let file = place.stage()?;
     let path = file.path().to_owned();
     let mut out = recipients

@@ -3,7 +3,7 @@
 use almadia_archive::archive::{Archive, Interval, Transition};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::IdentityArguments;
-use almadia_archive::place::BackupLocation;
+use almadia_archive::location::BackupLocation;
 use almadia_archive::point::format_time;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, table, tell_line};

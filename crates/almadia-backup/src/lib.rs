@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almadia_archive::encryption::{IdentityArguments, RecipientArguments};
-use almadia_archive::place::BackupLocation;
+use almadia_archive::location::BackupLocation;
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
@@ -49,7 +49,7 @@ pub struct BackupArguments {
     #[command(subcommand)]
     command: Command,
     /// How long to retry each request while the object store is unreachable or busy. `follow` never gives up.
-    #[arg(long, global = true, default_value = "3m", value_name = "TIME", value_parser = almadia_client::read::duration)]
+    #[arg(long, global = true, default_value = "3m", value_name = "TIME", value_parser = almadia_client::parse::duration)]
     retry_for: Duration,
 }
 

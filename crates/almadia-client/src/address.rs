@@ -1,7 +1,7 @@
 //! Parses the client addresses of members.
 
 use super::error::CommandError;
-use super::read::{ClientUrl, UrlError};
+use super::parse::{ClientUrl, UrlError};
 use super::security::Security;
 
 /// A member's client address.

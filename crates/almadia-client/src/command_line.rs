@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use clap::{Arg, ArgAction, Command};
 
 pub use crate::dialect::Dialect;
-use crate::read;
+use crate::parse;
 
 /// Flags that etcdctl lacks. After the command of `lock` they belong to that command.
 const ALMADIA_FLAGS: [&str; 4] = ["-o", "--output", "--timeout", "--wait"];
@@ -170,7 +170,7 @@ impl<'a> CommandLineView<'a> {
         self.rest = rest;
         // A switch with a variable needs its `false`, to override the variable.
         let is_switch = matches!(flag.get_action(), ArgAction::SetTrue) && flag.get_env().is_none();
-        let truth = value.and_then(|value| read::boolean(value.to_str()?.strip_prefix('=')?).ok());
+        let truth = value.and_then(|value| parse::boolean(value.to_str()?.strip_prefix('=')?).ok());
         let words = match truth.filter(|_| is_switch) {
             None => words.to_vec(),
             Some(true) => vec![name.into()],

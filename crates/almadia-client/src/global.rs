@@ -6,7 +6,7 @@ pub use super::address::{Address, address, addresses};
 use super::error::CommandError;
 use super::etcdctl::{EtcdctlFlags, EtcdctlFormat};
 use super::security::{Security, TlsArguments};
-use crate::read;
+use crate::parse;
 
 #[doc(hidden)]
 pub use self::GlobalOptions as Global;
@@ -103,7 +103,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let wrong = "expected a duration such as 250ms, 5s or 1m30s";
     let time = match text.trim().parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| wrong)?,
-        Err(_) => read::duration(text).map_err(|_| wrong)?,
+        Err(_) => parse::duration(text).map_err(|_| wrong)?,
     };
     if !(TIME_MIN..=TIME_MAX).contains(&time) {
         return Err("the duration must be between 1ms and 30 years".to_owned());

@@ -1,6 +1,6 @@
 //! Implements the client commands: arguments, a request, a printed response, an exit code.
 //!
-//! `cluster` talks to the members, `output` prints, and `read` parses the values that people type.
+//! `cluster` talks to the members, `output` prints, and `parse` parses the values that people type.
 //! No command starts a member.
 
 mod address;
@@ -48,18 +48,18 @@ pub mod member_start;
 pub mod members;
 pub mod migrate;
 pub mod move_leader;
-mod not_yet;
 pub mod output;
+pub mod parse;
 pub mod position;
 mod progress;
 pub mod put;
 pub mod quota;
-pub mod read;
 mod released;
 pub mod role;
 mod security;
 mod slow;
 pub mod snapshot;
+mod startup_probe;
 pub mod status;
 mod status_cluster;
 mod status_health;
@@ -79,6 +79,9 @@ use std::process::ExitCode;
 
 use self::dialect::Dialect;
 use self::error::CommandError;
+
+#[doc(hidden)]
+pub use self::parse as read;
 
 /// Converts an outcome to an exit code; prints an error in one line on standard error.
 pub fn finish(outcome: Result<u8, CommandError>) -> ExitCode {

@@ -79,7 +79,7 @@ pub struct MakeMirrorArguments {
     #[arg(long, value_name = "FILE")]
     pub dest_key: Option<PathBuf>,
     /// Use plain HTTP for destination endpoints without a scheme.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::read::boolean)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::parse::boolean)]
     pub dest_insecure_transport: Option<bool>,
     /// User name for the destination cluster.
     #[arg(long, value_name = "NAME[:PASSWORD]")]

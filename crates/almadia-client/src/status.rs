@@ -16,9 +16,9 @@ use super::fan_out::{self, EndpointResponse, FanOutArguments};
 use super::global::Address;
 use super::login::Login;
 use super::members;
-use super::not_yet;
 use super::output::{Report, size, table};
 use super::slow;
+use super::startup_probe;
 use super::status_cluster;
 use super::status_health;
 
@@ -47,7 +47,7 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
     let given = cluster.addresses().to_vec();
     let listed = tokio::select! {
         listed = members::list(cluster, false) => Some(listed),
-        () = not_yet::none_serves(given.clone()) => None,
+        () = startup_probe::none_serves(given.clone()) => None,
     };
     let members = match listed {
         Some(Err(error)) if arguments.each.cluster => return Err(error),
@@ -91,7 +91,7 @@ async fn ask_or_hear(addresses: Vec<Address>, cluster: &Cluster) -> Vec<MemberSt
             let began = Instant::now();
             tokio::select! {
                 mut asked = asked => asked.pop().expect("one was asked"),
-                Some(reason) = not_yet::why(&address) => MemberStatus {
+                Some(reason) = startup_probe::why(&address) => MemberStatus {
                     address: address.clone(),
                     answer: Err(reason),
                     refusal: None,

@@ -19,7 +19,7 @@ use super::login::piped_line;
 use super::output::{Report, tell_line};
 use super::role::permissions;
 use super::terminal;
-use crate::read;
+use crate::parse;
 
 /// The subcommands of `almadia user`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -72,7 +72,7 @@ pub struct UserAddArguments {
     #[arg(long, value_name = "PASSWORD", conflicts_with = "no_password")]
     pub new_user_password: Option<String>,
     /// Prompt for the password. With --interactive=false, read it from standard input.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = read::boolean)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
     pub interactive: Option<bool>,
 }
 
@@ -89,7 +89,7 @@ pub struct UserPasswdArguments {
     /// Name of the user.
     pub name: String,
     /// Prompt for the password. With --interactive=false, read it from standard input.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = read::boolean)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
     pub interactive: Option<bool>,
 }
 

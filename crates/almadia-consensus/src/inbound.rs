@@ -7,11 +7,11 @@ mod control_lane;
 pub use control_lane::{ControlService, ControlTraffic};
 
 use crate::error::to_text;
-use crate::keeper::StorageHandle;
 use crate::liveness::Liveness;
 use crate::network::Pipe;
 use crate::raft::{RaftSnapshotMeta, RaftVote, from_position};
 use crate::state_machine::{Raft, RaftSnapshot, SnapshotData};
+use crate::storage_thread::StorageHandle;
 use crate::wire::append::{decode_batch, encode_response};
 use crate::wire::snapshot;
 use crate::wire::snapshot::{FrameKind, Receipt, ReceiptKind, SnapshotFrame};

@@ -5,7 +5,6 @@
 use crate::applier::{AppliedBatch, ApplySink};
 use crate::entry::to_entry;
 use crate::inbound::{install, to_snapshot};
-use crate::keeper::{NewestView, StorageHandle};
 use crate::liveness::Liveness;
 use crate::log_storage::LogStorage;
 use crate::membership::decode_stored;
@@ -14,6 +13,7 @@ use crate::outbound::{Outbound, PeerClient, StateSource};
 use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_position, to_vote};
 use crate::settings::Settings;
 use crate::state_machine::{Raft, RaftSnapshot, SnapshotData, StateMachine};
+use crate::storage_thread::{NewestView, StorageHandle};
 use crate::wire::WireVote;
 use crate::wire::control::{self, ControlRequest, ControlResponse, ResponseKind, WireVoteResponse};
 use almadia_command::membership::MemberInfo;

@@ -2,12 +2,12 @@
 
 use crate::clock::ClusterClock;
 use crate::error::{ConsensusStopped, ended};
+use crate::leader_state::LeaderState;
 use crate::liveness::{HeartbeatResponse, Liveness};
 use crate::membership::{ClusterMember, list};
 use crate::raft::{
     CommittedLeader, Payload, RejectionResponder, RejectionSink, Types, to_index, to_position,
 };
-use crate::standing::LeaderState;
 use crate::state_machine::Raft;
 use almadia_command::{Actor, Control, ControlKind, Entry, LogIndex, MemberId, Proposal, Term, Ticket};
 use almadia_store::View;

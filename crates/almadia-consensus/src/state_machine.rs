@@ -5,13 +5,13 @@
 
 use crate::applier::{AppliedBatch, Applier, ApplyThread, PendingBatch};
 use crate::background::{BackgroundJob, Foreground};
-use crate::keeper::StorageHandle;
 use crate::liveness::Liveness;
 use crate::membership::decode_stored;
 use crate::metrics::RaftMetrics;
 use crate::raft::{
     Payload, RaftEntry, RaftLogId, RaftSnapshotMeta, RaftStoredMembership, Types, from_position, to_position,
 };
+use crate::storage_thread::StorageHandle;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_store::View;

@@ -1,7 +1,7 @@
 //! Defines what the services need from a member, as traits for members and test doubles.
 
 use almadia_command::{AlarmKind, ClusterId, Command, Entry, LeaseId, LogIndex, MemberId};
-use almadia_member::log::LogPage;
+use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::{ChangeResult, DatabaseSize, DefragmentError, MemberChangeError, MoveLeaderError};
 use almadia_member::{ClientId, SubmitError};

@@ -103,7 +103,7 @@ impl<B: Backend> ApiService<B> {
         let (metrics, connections) = (Arc::clone(&self.state.metrics), self.state.connections.clone());
         let tracer = self.state.tracer.clone();
         let shared = Arc::new(Shared::new(backend, config, metrics, connections, tracer));
-        crate::http::console::figures::offer(&shared);
+        crate::http::console::process_stats::offer(&shared);
         let _ = self.state.shared.set(shared);
     }
 

@@ -9,31 +9,31 @@
 //! votes.
 //!
 //! [`decide`] and [`BootstrapState`] are pure; [`BootstrapService`] performs the I/O. This module does not open sockets
-//! or decide which members join an existing cluster (see [`Admission`]). `docs/internals/founding.md` has the proof.
+//! or decide which members join an existing cluster (see [`Admission`]). `docs/internals/bootstrap.md` has the proof.
 
+mod acceptor;
 mod ballot;
-mod keeping;
 mod message;
-mod proposing;
+mod persistence;
+mod proposer;
 mod rules;
 mod service;
 mod state;
-mod voting;
 
+pub use acceptor::ChosenCluster;
 pub use almadia_identity::{FOUNDING_FILE, InitialState};
 pub use ballot::{Acceptor, Ballot, Choice, Proposer};
-pub use keeping::AcceptorStorageError;
 pub use message::{
     Accepted, Frame, FrameError, InitialConfig, InitialConfigAck, JoinAccepted, MembershipQuery,
     MembershipReply, Prepare, Promise,
 };
+pub use persistence::AcceptorStorageError;
 pub use rules::{BootstrapInput, QueryResult, Step, WaitReason, decide};
 pub use service::{
     Admission, AdmissionFuture, AdmissionResult, BootstrapError, BootstrapOptions, BootstrapService,
     establish,
 };
 pub use state::{BootstrapState, OfferRefusal, PendingQuery};
-pub use voting::ChosenCluster;
 
 #[doc(hidden)]
 pub use self::{

@@ -10,7 +10,7 @@ use crate::fair_queue::ClientId;
 use crate::forward::service;
 use crate::leader::{LeaderRequest, LeaderRequestError, LeaderResponse};
 use crate::leases::LeaseClient;
-use crate::log::LogPage;
+use crate::log_dump::LogPage;
 use crate::membership::own::OwnMembership;
 use crate::overview::OverviewState;
 use crate::proposer::ProposalQueue;

@@ -25,7 +25,7 @@ use crate::member::Member;
 use crate::membership::ChangeRules;
 use crate::membership::read_replica::ReadReplica;
 use crate::membership::reconcile::{EligibleMembers, ReconcileOptions};
-use crate::naming::MemberNamePattern;
+use crate::name_pattern::MemberNamePattern;
 use crate::start::MemberOptions;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterVersion, GroupId};

@@ -14,6 +14,9 @@ pub use almadia_consensus::{Counted, Durations, PeerTally};
 #[doc(hidden)]
 pub use crate::{AppliedCommand as Applied, ChangeResult as Changed, LeaderState as Standing};
 
+#[doc(hidden)]
+pub use crate::{handshake as hello, log_dump as log, name_pattern as naming};
+
 /// Now in `almadia_identity`.
 pub mod identity {
     pub use almadia_identity::{IDENT_FILE, Identity, IdentityError, InitialMember};

@@ -3,7 +3,7 @@
 //! Only consensus writes to the log. Other components can read it and close it.
 
 use crate::gate::SpaceGate;
-use crate::log::LogPage;
+use crate::log_dump::LogPage;
 use crate::maintenance::Sizes;
 use almadia_command::LogIndex;
 use almadia_consensus::StorageHandle;
@@ -83,7 +83,7 @@ impl MemberStorage {
         let wal = self.wal.clone();
         let read = self
             .keeper
-            .run(move |_| crate::log::read(&wal, from, limit, committed));
+            .run(move |_| crate::log_dump::read(&wal, from, limit, committed));
         read.await.map_err(|gone| gone.to_string())?
     }
 

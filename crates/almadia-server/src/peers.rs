@@ -22,7 +22,7 @@ pub use resolver::{Resolve, ResolveFuture, SystemResolver};
 use crate::metrics::Traffic;
 use almadia_command::MemberId;
 use almadia_identity::Identity;
-use almadia_member::hello::PeerProcess;
+use almadia_member::handshake::PeerProcess;
 use almadia_member::node::PeerIdentity;
 use duplicates::ProcessTable;
 use reverse::ReverseConnections;

@@ -1,6 +1,6 @@
 //! Draws the optional features of a run, independently of its faults and of each other.
 
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use crate::scenario::{ALL, Scenario};
 
 /// The checkpoint interval of a run with stress, so that its logs pass their retention many times.

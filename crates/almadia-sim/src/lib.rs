@@ -7,7 +7,6 @@
 // The future of a simulated client contains those of the API layer, the member and openraft.
 #![recursion_limit = "256"]
 
-pub mod chance;
 pub mod checks;
 pub mod clients;
 pub mod faults;
@@ -15,13 +14,17 @@ mod features;
 pub mod history;
 pub mod jobs;
 pub mod mutants;
-pub mod pace;
 pub mod panics;
 pub mod report;
+pub mod rng;
 pub mod run;
 pub mod scenario;
 pub mod shrink;
+pub mod speed;
 pub mod theme;
 pub mod trace;
 pub mod watchdog;
 pub mod world;
+
+#[doc(hidden)]
+pub use self::{rng as chance, speed as pace};

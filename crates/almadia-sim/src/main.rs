@@ -1,10 +1,10 @@
 //! `almadia-sim`: runs whole clusters from seeds and reports the results.
 
 use almadia_sim::jobs::Share;
-use almadia_sim::pace::core_us;
 use almadia_sim::report::{MinimumCoverage, Sum, print_batch_failure, print_failure, print_timeline};
 use almadia_sim::run::{Plan, Report, is_same_again, run};
 use almadia_sim::scenario::{ALL, Scenario};
+use almadia_sim::speed::core_us;
 use std::process::ExitCode;
 use std::time::Instant;
 

@@ -3,9 +3,9 @@
 use crate::checks::cluster::Failure;
 use crate::faults::KINDS;
 use crate::history::{Call, Outcome};
-use crate::pace::SimulationSpeed;
 use crate::run::{Plan, Report};
 use crate::shrink::shrink_within;
+use crate::speed::SimulationSpeed;
 use almadia_command::planted::Mutant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -3,13 +3,13 @@
 //! To check liveness, the faults stop at the end and the cluster must recover: it has a leader, all members have
 //! applied the same entries, and every member serves requests.
 
-use crate::chance::{SeededRng, mix};
 use crate::checks::cluster::{Failure, Observer};
 use crate::checks::{LeaseBounds, check_all};
 use crate::clients::{Clients, WorkloadConfig};
 use crate::faults::stress::Stress;
 use crate::faults::{self, Applier, ScheduledFault};
 use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
+use crate::rng::{SeededRng, mix};
 use crate::theme::RunProfile;
 use crate::trace::Trace;
 use crate::watchdog;

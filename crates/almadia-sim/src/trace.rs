@@ -1,6 +1,6 @@
 //! Records a hash of all events in a run, and a human-readable timeline.
 
-use crate::chance::mix;
+use crate::rng::mix;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Maximum number of timeline lines. Later lines are dropped.

@@ -11,7 +11,7 @@ use almadia_disk::MemDisk;
 use almadia_identity::Identity;
 use almadia_member::Member;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
-use almadia_member::naming::MemberNamePattern;
+use almadia_member::name_pattern::MemberNamePattern;
 use almadia_member::node::{JoiningNode, Node, NodeOptions, PeerAcceptor, PeerIdentity, Random, StopReason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -67,7 +67,7 @@ struct Program {
 #[derive(Debug, Parser)]
 #[command(name = "etcdutl", subcommand_required = true, arg_required_else_help = true)]
 // etcdutl's --timeout is for a file lock, and may be 0.
-#[command(mut_arg("timeout", |flag| flag.value_parser(almadia_client::read::duration)))]
+#[command(mut_arg("timeout", |flag| flag.value_parser(almadia_client::parse::duration)))]
 struct Etcdutl {
     #[command(flatten)]
     global: global::GlobalOptions,

@@ -1,7 +1,7 @@
 //! Names of earlier releases, kept for programs written against them.
 
 pub use almadia_bench as bench;
-pub use almadia_client::{cert, read};
+pub use almadia_client::{cert, parse as read};
 
 /// Former paths of the helpers for client commands.
 pub mod commands {

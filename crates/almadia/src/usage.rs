@@ -8,7 +8,7 @@ use clap::error::{ContextValue, ErrorKind};
 use almadia_client::command_line::Dialect;
 use almadia_client::error::{ETCDCTL_BAD_ARGUMENTS, EXIT_FAILED, EXIT_USAGE};
 use almadia_client::output::{tell_line, without_controls};
-use almadia_client::read;
+use almadia_client::parse;
 
 use crate::server;
 
@@ -116,7 +116,7 @@ fn with_truth(command: clap::Command, words: &[OsString]) -> clap::Command {
     let command = command.mut_args(|argument| {
         let is_set = matches!(argument.get_action(), clap::ArgAction::Set);
         if is_set && argument.get_value_parser().type_id() == truth {
-            return argument.value_parser(read::boolean);
+            return argument.value_parser(parse::boolean);
         }
         let is_switch = matches!(argument.get_action(), clap::ArgAction::SetTrue);
         if !is_switch || !argument.get_long().is_some_and(has_value) {
@@ -128,7 +128,7 @@ fn with_truth(command: clap::Command, words: &[OsString]) -> clap::Command {
             .require_equals(true)
             .default_value("false")
             .default_missing_value("true")
-            .value_parser(read::boolean)
+            .value_parser(parse::boolean)
     });
     command.mut_subcommands(|command| with_truth(command, words))
 }

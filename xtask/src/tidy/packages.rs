@@ -4,8 +4,8 @@
 //! `cargo deny` decides which ones are allowed.
 
 use super::Problem;
-use super::arrows::dependencies;
 use super::checkout::Checkout;
+use super::crate_layers::dependencies;
 use std::collections::BTreeSet;
 
 /// Raised with decisions 0006 (from 25 and 250: passwords, signed tokens), 0008 (TLS), 0010 (hyper, metrics, gzip), 0016 (S3),

@@ -9,7 +9,7 @@ use std::fmt;
 use almadia_client::error::CommandError;
 
 use super::name::{Chunk, Mark, NAME_PREFIX, Position, Snapshot, Timeline};
-use crate::place::BackupLocation;
+use crate::location::BackupLocation;
 use crate::point::format_point;
 
 /// The objects of an archive, each kind sorted by timeline and then by position.

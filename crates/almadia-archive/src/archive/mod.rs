@@ -44,7 +44,7 @@ use self::timelines::Route;
 pub use self::timelines::Transition;
 pub use self::walk::{WalkItem, Window};
 use crate::encryption::{Identities, IdentityArguments};
-use crate::place::BackupLocation;
+use crate::location::BackupLocation;
 
 /// The folder of a backup location that has the archive. `backup create --keep` never looks into it.
 pub const FOLDER: &str = "archive";

@@ -7,7 +7,7 @@ use almadia_client::error::CommandError;
 use bytes::Bytes;
 
 use crate::encryption::{Identities, UnlockError};
-use crate::place::BackupLocation;
+use crate::location::BackupLocation;
 
 /// age encrypts frames of this size, and appends a tag to each.
 const FRAME_BYTES: u64 = 64 << 10;

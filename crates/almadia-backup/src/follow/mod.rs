@@ -1,16 +1,16 @@
 //! Archives every change of a cluster: `almadia backup follow`.
 //!
 //! Three activities share one thread. The [feed](feed) reads changes from a member into a bounded queue, the
-//! [writer](writer) stores them as chunks, and the [upkeep](upkeep) takes snapshots and deletes what is no longer needed.
+//! [writer](writer) stores them as chunks, and the [upkeep](maintenance) takes snapshots and deletes what is no longer needed.
 //! The job keeps no state of its own: after a restart, the names of the archive's objects tell where to continue.
 
 mod backlog;
 mod feed;
+mod maintenance;
 mod monitor;
 mod snapshot;
 mod source;
 mod timeline;
-mod upkeep;
 mod writer;
 
 use std::cell::Cell;
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use almadia_archive::archive::{self, Chunk};
 use almadia_archive::encryption::{RecipientArguments, Recipients};
-use almadia_archive::place::BackupLocation;
+use almadia_archive::location::BackupLocation;
 use almadia_archive::point::{Target, format_time, parse_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
@@ -181,7 +181,7 @@ impl<'a> Job<'a> {
             };
             ended = tokio::select! {
                 ended = self.extend(&progress, stop) => ended,
-                never = upkeep::run(self, &progress) => match never {},
+                never = maintenance::run(self, &progress) => match never {},
             };
             if ended.is_none() {
                 self.finish(&progress).await;
@@ -212,7 +212,7 @@ impl<'a> Job<'a> {
 
     async fn finish(&self, progress: &Progress) {
         // The next run deletes what is left.
-        let _ = timeout(STOP_STEP_MAX, upkeep::delete_covered(self)).await;
+        let _ = timeout(STOP_STEP_MAX, maintenance::delete_covered(self)).await;
         let head = *progress.stored.borrow();
         if *progress.is_restorable.borrow() {
             let (revision, time) = (head.end.position.revision, format_time(head.end.time_ms));

@@ -15,7 +15,7 @@ use std::time::Duration;
 use almadia_archive::archive::{self, Archive, Point, Scope, Target};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::IdentityArguments;
-use almadia_archive::place::{self, BackupLocation};
+use almadia_archive::location::{self, BackupLocation};
 use almadia_archive::point::PointArguments;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, tell};
@@ -140,7 +140,7 @@ async fn choose_point(
             .await?
             .keys()
             .next_back()
-            .and_then(|name| place::time_ms(name));
+            .and_then(|name| location::time_ms(name));
         if archive.is_none() || backup_ms > end.map(|end| end.time_ms.cast_signed()) {
             return Ok(None);
         }

@@ -11,8 +11,8 @@ use almadia_proto::etcdserverpb::{
 };
 use almadia_proto::mvccpb::KeyValue;
 
-use super::answer::{Health, PrintableResponse};
 use super::go::{duration, quoted};
+use super::response::{Health, PrintableResponse};
 use crate::text::alarm_name;
 
 struct Fields {

@@ -13,8 +13,8 @@ use almadia_proto::etcdserverpb::{
 use almadia_proto::mvccpb::{Event, KeyValue};
 use serde_json::Value;
 
-use super::answer::{Health, MembersResponse, PrintableResponse};
 use super::go;
+use super::response::{Health, MembersResponse, PrintableResponse};
 use crate::text::base64;
 
 /// An object under construction.

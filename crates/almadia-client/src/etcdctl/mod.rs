@@ -2,18 +2,18 @@
 //!
 //! The commands are those of `almadia`; only the output differs. It never calls a cluster.
 
-mod answer;
 mod fields;
 mod go;
 mod json;
 pub(crate) mod record;
+mod response;
 mod simple;
 mod table;
 
 use serde_json::Value;
 
-pub use answer::{Health, MembersResponse, PrintableResponse};
 pub use go::{duration, quoted};
+pub use response::{Health, MembersResponse, PrintableResponse};
 
 use super::dialect::Dialect;
 pub use super::dialect::is_called_etcdctl;

@@ -9,7 +9,7 @@ use almadia_proto::etcdserverpb::{
 };
 use almadia_proto::mvccpb::KeyValue;
 
-use super::answer::PrintableResponse;
+use super::response::PrintableResponse;
 use super::{go, table};
 use crate::key_range::prefix_end;
 use crate::text::alarm_name;

@@ -2,8 +2,8 @@
 
 use almadia_proto::etcdserverpb::{HashKvResponse, Member, StatusResponse};
 
-use super::answer::{Health, PrintableResponse};
 use super::go;
+use super::response::{Health, PrintableResponse};
 use crate::text::column_widths;
 
 /// Formats a response as a table; `None` where etcdctl has none.

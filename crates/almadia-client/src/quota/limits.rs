@@ -2,7 +2,7 @@
 
 use almadia_proto::almadia_v1::{Priority, Quota};
 
-use crate::read;
+use crate::parse;
 
 /// The new value of a limit; `None` removes the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Limits {
 
 pub(super) fn bytes(text: &str) -> Result<Limit<u64>, String> {
     limit(text, |text| {
-        read::size(text).or_else(|expected| fractional_size(text).ok_or(expected))
+        parse::size(text).or_else(|expected| fractional_size(text).ok_or(expected))
     })
 }
 
@@ -64,7 +64,7 @@ fn fractional_size(text: &str) -> Option<u64> {
         text.trim()
             .find(|letter: char| !matches!(letter, '0'..='9' | '.'))?,
     );
-    let unit_bytes = read::size(&format!("1{unit}"))
+    let unit_bytes = parse::size(&format!("1{unit}"))
         .ok()
         .filter(|_| unit.contains(['i', 'I']))?;
     let bytes = number.parse::<f64>().ok()? * unit_bytes as f64;
@@ -72,13 +72,13 @@ fn fractional_size(text: &str) -> Option<u64> {
 }
 
 pub(super) fn keys(text: &str) -> Result<Limit<u64>, String> {
-    limit(text, read::whole)
+    limit(text, parse::whole)
 }
 
 /// 0 is rejected, because it could mean either no writes or no limit.
 pub(super) fn rate(text: &str) -> Result<Limit<u64>, String> {
     limit(text, |text| {
-        let rate = read::whole(text).ok().filter(|rate| *rate > 0);
+        let rate = parse::whole(text).ok().filter(|rate| *rate > 0);
         rate.ok_or("expected a whole number of at least 1")
     })
 }

@@ -24,7 +24,7 @@ impl FromStr for MaxRate {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim().to_ascii_lowercase();
-        let bytes_per_second = crate::read::size(text.strip_suffix("/s").unwrap_or(&text))?;
+        let bytes_per_second = crate::parse::size(text.strip_suffix("/s").unwrap_or(&text))?;
         if bytes_per_second < BYTES_PER_SECOND_MIN {
             return Err("expected at least 1MiB per second, for example 20MiB; omit the flag for no limit");
         }

@@ -21,7 +21,7 @@ use super::unpack_progress;
 use crate::dialect::Dialect;
 use crate::error::CommandError;
 use crate::output::{Report, tell};
-use crate::read::split_urls;
+use crate::parse::split_urls;
 
 /// The arguments of `almadia snapshot restore`.
 #[derive(Clone, Debug, clap::Args)]

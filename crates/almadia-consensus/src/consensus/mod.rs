@@ -17,8 +17,8 @@ use crate::error::{ConsensusStopped, ended};
 use crate::group_commit::{GroupCommit, ProposalBatch};
 use crate::idle::{self, Ticker};
 use crate::inbound::{self, ControlService, ControlTraffic};
-use crate::keeper::{NewestView, StorageHandle};
 use crate::leader_lease::{Announcements, LeaderLease};
+use crate::leader_state::{self, LastContact, RaftStatus};
 use crate::liveness::Liveness;
 use crate::log_storage::LogStorage;
 use crate::metrics::RaftMetrics;
@@ -29,8 +29,8 @@ use crate::raft_handle::RaftHandle;
 use crate::read_index::ReadIndexService;
 use crate::saved_term::SavedTerm;
 use crate::settings::Settings;
-use crate::standing::{self, LastContact, RaftStatus};
 use crate::state_machine::{Checkpoints, Raft, StateMachine};
+use crate::storage_thread::{NewestView, StorageHandle};
 use almadia_command::membership::MemberInfo;
 use almadia_command::{ClusterVersion, LogIndex, MemberId, Proposal, Term};
 use almadia_store::{Store, View};
@@ -192,7 +192,7 @@ impl Consensus {
         );
         let (last_contact, term) = (LastContact::default(), saved_term.clone());
         let (standing, raft_status) =
-            standing::follow(&raft, own, metrics.clone(), last_contact.clone(), term);
+            leader_state::follow(&raft, own, metrics.clone(), last_contact.clone(), term);
         let handle = RaftHandle {
             raft,
             own,

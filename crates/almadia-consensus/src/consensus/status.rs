@@ -3,10 +3,10 @@
 use super::Consensus;
 use crate::clock::ClusterClock;
 use crate::cluster_version::ClusterVersionStatus;
+use crate::leader_state::{LeaderState, RaftStatus};
 use crate::liveness::{Health, LeaderLossCause};
 use crate::metrics::{RaftMetrics, SnapshotsSent};
 use crate::raft_handle::Progress;
-use crate::standing::{LeaderState, RaftStatus};
 use almadia_command::{LogIndex, MemberId, Term};
 use std::sync::Arc;
 use tokio::sync::watch;

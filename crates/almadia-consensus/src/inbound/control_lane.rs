@@ -2,13 +2,13 @@
 
 use crate::elections::RestartVoteDelay;
 use crate::error::to_text;
+use crate::leader_state::LastContact;
 use crate::liveness::health::STALL_MAX;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::network::Pipe;
 use crate::raft::{RaftLogId, RaftVote, Types, from_position};
 use crate::saved_term::SavedTerm;
 use crate::settings::VOTE_TIMEOUT;
-use crate::standing::LastContact;
 use crate::state_machine::Raft;
 use crate::wire::control::{
     self, ControlRequest, ControlResponse, RequestKind, ResponseKind, WireHeartbeat, WireHeartbeatResponse,

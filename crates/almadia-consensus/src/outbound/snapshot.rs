@@ -4,10 +4,10 @@
 //! the disk space reports how much it has; the leader then removes the garbage from its files, and may compact its history.
 
 use crate::background::{BackgroundJob, Urgency};
-use crate::keeper::{NewestView, StorageHandle};
 use crate::network::Pipe;
 use crate::purge_guard::PurgeGuards;
 use crate::raft::{RaftVote, Types};
+use crate::storage_thread::{NewestView, StorageHandle};
 use crate::wire::snapshot::{Chunk, FrameKind, Receipt, ReceiptKind, SnapshotFrame, SnapshotHeader, decode};
 use almadia_store::disk::SnapshotSource;
 use bytes::Bytes;

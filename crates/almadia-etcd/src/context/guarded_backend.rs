@@ -12,7 +12,7 @@ use almadia_command::{
 };
 use almadia_member::access::Permit;
 use almadia_member::backup::UnconfirmedSnapshot;
-use almadia_member::log::LogPage;
+use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::overview::ProcessStatsSource;
 use almadia_member::{

@@ -3,10 +3,10 @@
 //! The services of this process answer them. No connection is dialled, so the gateway has no identity of its own: the
 //! caller is the client of the HTTP connection.
 
-use super::answers::GrpcMessages;
 use super::requests::{Calls, Objects, frame};
+use super::responses::GrpcMessages;
 use super::routes::{self, PREFIXES, Route};
-use super::{FullBody, Grpc, refusal};
+use super::{FullBody, Grpc, errors};
 use crate::backend::Backend;
 use crate::context::{Caller, Shared};
 use crate::transport::activity::Activity;
@@ -51,10 +51,10 @@ pub(super) async fn serve<B: Backend>(
     grpc: Grpc<B>,
 ) -> Response<Body> {
     let Some(route) = routes::find(path) else {
-        return refusal::no_such_path();
+        return errors::no_such_path();
     };
     if parts.method != Method::POST {
-        return refusal::only_post();
+        return errors::only_post();
     }
     let bytes_max = json_bytes_max(shared.config.message_bytes_max());
     let headers = metadata(&parts.headers);
@@ -192,9 +192,9 @@ fn add_metadata(headers: &mut HeaderMap, name: &HeaderName, value: &HeaderValue)
 
 fn refuse(route: &Route, status: &Status) -> Response<Body> {
     if route.gives_stream {
-        refusal::stream(status)
+        errors::stream(status)
     } else {
-        refusal::respond(status)
+        errors::respond(status)
     }
 }
 

@@ -3,14 +3,14 @@
 //! Requests that are not clearly gRPC ([`crate::transport::wire::is_grpc`]) come here. Nothing is kept between them.
 
 mod access;
-mod answers;
 pub(crate) mod console;
+mod errors;
 mod gateway;
 mod health;
 mod metrics;
 mod read;
-mod refusal;
 mod requests;
+mod responses;
 mod routes;
 pub(crate) mod startup;
 

@@ -41,6 +41,6 @@ pub(crate) fn refuse(is_grpc: bool, status: &StartupStatus) -> Response<Body> {
     let refusal = Status::unavailable(status().1);
     match is_grpc {
         true => refusal.into_http(),
-        false => super::refusal::respond(&refusal),
+        false => super::errors::respond(&refusal),
     }
 }

@@ -10,7 +10,7 @@ use crate::slow::{SlowRequest, in_words, request_trace};
 use crate::transport::wire::ProstResponse;
 use almadia_command::{Import, Kind, LogIndex};
 use almadia_member::access::Freshness;
-use almadia_member::log::LogRow;
+use almadia_member::log_dump::LogRow;
 use almadia_member::membership::reconcile::MemberStatus;
 use almadia_store::{CommandResponse, RequiredPermission};
 use std::sync::Arc;

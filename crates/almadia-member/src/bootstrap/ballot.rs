@@ -1,7 +1,7 @@
 //! Chooses the cluster to bootstrap, using single-decree Paxos.
 //!
 //! This module does no I/O. A member persists its [`Acceptor`] before it responds, and deletes it once it belongs to a
-//! cluster and no initial member is missing. `docs/internals/founding.md` proves that at most one cluster is created.
+//! cluster and no initial member is missing. `docs/internals/bootstrap.md` proves that at most one cluster is created.
 
 use super::message::{Accepted, InitialConfig, Promise};
 use almadia_command::planted::{Bug, planted};

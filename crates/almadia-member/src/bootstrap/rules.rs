@@ -345,7 +345,7 @@ fn ids(situation: &BootstrapInput) -> BTreeMap<String, MemberId> {
 }
 
 /// Checks that a peer has seen exactly the instances that would form the cluster. Once a member has queried a peer,
-/// that peer rejects offers from the member's earlier instances (see `docs/internals/founding.md`).
+/// that peer rejects offers from the member's earlier instances (see `docs/internals/bootstrap.md`).
 fn incomplete_view(
     situation: &BootstrapInput,
     ids: &BTreeMap<String, MemberId>,

@@ -4,10 +4,10 @@
 //! directly in the task, because nothing else runs before the member has an identity.
 
 use super::ballot::Acceptor;
-use super::keeping::AcceptorStorageError;
 use super::message::{
     Frame, InitialConfig, InitialConfigAck, JoinAccepted, MembershipQuery, MembershipReply,
 };
+use super::persistence::AcceptorStorageError;
 use super::rules::{Step, WaitReason};
 use super::state::{BootstrapState, PendingQuery};
 use super::{InitialPeer, InitialState};

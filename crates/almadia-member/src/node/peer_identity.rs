@@ -1,6 +1,6 @@
 //! Identifies a member to its peers in the handshake of every connection.
 
-use crate::hello::{Hello, HelloRefusal, PROTOCOL_VERSION, admit, check, protocol_version_min};
+use crate::handshake::{Hello, HelloRefusal, PROTOCOL_VERSION, admit, check, protocol_version_min};
 use almadia_command::{ClusterId, ClusterVersion, GroupId, MemberId};
 use almadia_consensus::{Lane, PeerAddress};
 use almadia_identity::Identity;

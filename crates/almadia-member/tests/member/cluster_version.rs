@@ -3,7 +3,7 @@
 use almadia_command::{ClusterVersion, DowngradeChange, Kind, MemberId};
 use almadia_consensus::Lane;
 use almadia_member::Member;
-use almadia_member::hello::{Hello, HelloRefusal, check};
+use almadia_member::handshake::{Hello, HelloRefusal, check};
 use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 use tokio::time::sleep;

@@ -29,7 +29,7 @@ mod once;
 mod overview;
 mod power_loss;
 mod reconcile;
-mod restoring;
+mod restore;
 mod retention;
 mod rollback;
 mod round_trips;

@@ -1,7 +1,7 @@
 //! Configures member naming and the target size source of a self-managed cluster.
 
 use almadia_member::bootstrap::InitialPeer;
-use almadia_member::naming::{MEMBERS_MAX, MemberNamePattern};
+use almadia_member::name_pattern::{MEMBERS_MAX, MemberNamePattern};
 use std::path::PathBuf;
 
 /// The settings with which members find each other by ordinal.

@@ -17,7 +17,7 @@ use crate::transport::Socket;
 use almadia_command::MemberId;
 use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::bootstrap::InitialPeer;
-use almadia_member::hello::Hello;
+use almadia_member::handshake::Hello;
 use almadia_net::tls::Connector;
 use almadia_net::url::ClientUrl;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::tests::{TestListener, identity, listen};
 use super::*;
 use almadia_consensus::{DialError, Lane, PeerNetwork, Pipe};
-use almadia_member::hello::{FirstFrame, decode};
+use almadia_member::handshake::{FirstFrame, decode};
 use tokio::task::JoinSet;
 
 /// Member 1, which verifies the processes that claim to be member 2.

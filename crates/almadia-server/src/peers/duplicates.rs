@@ -4,7 +4,7 @@
 //! none answers there, the member may have moved, so its connections are accepted. `dialer/verify.rs` does the dialing.
 
 use almadia_command::MemberId;
-use almadia_member::hello::{Hello, PeerProcess};
+use almadia_member::handshake::{Hello, PeerProcess};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

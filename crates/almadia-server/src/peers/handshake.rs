@@ -1,12 +1,12 @@
 //! Exchanges the first frame in each direction of a stream.
 //!
-//! The rules are in `almadia_member::hello`.
+//! The rules are in `almadia_member::handshake`.
 
 use super::LocalPeer;
 use super::duplicates::{DuplicateError, VerdictReceiver};
 use super::frame::{FrameError, put_header, read_one};
 use almadia_command::MemberId;
-use almadia_member::hello::{
+use almadia_member::handshake::{
     FirstFrame, HELLO_BYTES_MAX, Hello, HelloError, HelloRefusal, PeerProcess, admit, check, decode,
     encode_refusal, encode_removed, is_joining, is_offering, is_probing,
 };

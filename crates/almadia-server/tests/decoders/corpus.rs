@@ -9,7 +9,7 @@ use almadia_command::{
 use almadia_disk::{Disk, MemDisk};
 use almadia_identity::{IDENT_FILE, Identity};
 use almadia_member::bootstrap::{Frame, MembershipQuery};
-use almadia_member::hello::{self, Hello};
+use almadia_member::handshake::{self, Hello};
 use almadia_store::View;
 use almadia_store::disk::{ArchiveSource, DiskStore, Options};
 use almadia_wal::{Entry, EntryKind, Wal};
@@ -164,8 +164,8 @@ pub fn hellos() -> Vec<Vec<u8>> {
     };
     vec![
         hello.encode().to_vec(),
-        hello::encode_refusal("not today").to_vec(),
-        hello::encode_removed(ClusterId(5)).to_vec(),
+        handshake::encode_refusal("not today").to_vec(),
+        handshake::encode_removed(ClusterId(5)).to_vec(),
     ]
 }
 

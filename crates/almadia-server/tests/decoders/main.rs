@@ -13,8 +13,8 @@ use almadia_command::{Command, Proposal};
 use almadia_disk::{Disk, DiskFile, MemDisk};
 use almadia_identity::{IDENT_FILE, Identity};
 use almadia_member::bootstrap::Frame;
-use almadia_member::hello;
-use almadia_member::naming::{MEMBERS_MAX, MemberNamePattern};
+use almadia_member::handshake;
+use almadia_member::name_pattern::{MEMBERS_MAX, MemberNamePattern};
 use almadia_server::target_size::{size_after, size_of};
 use almadia_server::url::ClientUrl;
 use almadia_store::View;
@@ -43,7 +43,7 @@ fn proposal_decoder_does_not_panic() {
 #[test]
 fn handshake_decoder_does_not_panic() {
     fuzz("first frame", corpus::hellos(), |bytes| {
-        hello::decode(bytes).is_ok()
+        handshake::decode(bytes).is_ok()
     });
 }
 

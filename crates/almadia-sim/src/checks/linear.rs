@@ -7,7 +7,7 @@
 //! serializable read may be stale, but never from the future.
 
 use super::explain::{self, Writer};
-use super::place::{self, LinearizationPoint};
+use super::linearization_point::{self, LinearizationPoint};
 use super::witness::Witness;
 use super::{Findings, Invariant};
 use crate::history::{Call, History, Lease, Revision};
@@ -109,7 +109,7 @@ impl Timeline {
 /// Orders the calls, finds the cause of every revision, and compares the order with real time.
 pub(super) fn check(history: &History, witness: &Witness, model: &Model, findings: &mut Findings) -> Order {
     let mut writers = BTreeMap::new();
-    let mut places = place::all(history, witness, model, &mut writers, findings);
+    let mut places = linearization_point::all(history, witness, model, &mut writers, findings);
     let timeline = Timeline::of(&history.calls, &places, witness.last());
     explain::rest(history, witness, model, &timeline, &mut writers, findings);
     for (revision, writer) in &writers {

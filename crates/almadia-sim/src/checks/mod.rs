@@ -14,8 +14,8 @@ mod explain;
 mod large_history_tests;
 mod leases;
 mod linear;
+mod linearization_point;
 mod locks;
-mod place;
 mod revisions;
 #[cfg(test)]
 mod sample;

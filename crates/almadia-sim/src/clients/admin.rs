@@ -3,7 +3,7 @@
 //! This client runs only when authentication is disabled.
 
 use super::SharedClientState;
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use almadia_command::{
     AuthChange, AuthChangeKind, Command, Kind, Permission, RoleGrantPermission, RoleName,
     RoleRevokePermission, UserAdd, UserChangePassword, UserName, UserRole,

@@ -3,7 +3,7 @@
 //! Clients log in by certificate, because tokens depend on the wall clock.
 
 use super::SharedClientState;
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthEnable, Author, Command, Entry, Kind, LogIndex, UserAdd, UserRole,
 };

@@ -3,10 +3,10 @@
 //! Half of these clients stay on one machine; the others fail over when a request fails.
 
 use super::SharedClientState;
-use crate::chance::SeededRng;
 use crate::history::{
     LeaseGrantRequest, LeaseKeepAliveRequest, Outcome, PutRequest, Refusal, Request, Response,
 };
+use crate::rng::SeededRng;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -6,8 +6,8 @@
 use super::SharedClientState;
 use super::authentication::{self, GUEST, connect};
 use super::call::{WatchStream, call};
-use crate::chance::SeededRng;
 use crate::history::range_of;
+use crate::rng::SeededRng;
 use crate::world::directory::Entry;
 use almadia_command::{Author, LogIndex};
 use almadia_etcd::proto::etcdserverpb as pb;

@@ -5,13 +5,13 @@
 
 use super::holder::is_gone;
 use super::{SharedClientState, watcher};
-use crate::chance::SeededRng;
 use crate::history::compare::{CompareResult, TargetUnion};
 use crate::history::request_op::Request::{RequestPut, RequestRange};
 use crate::history::{
     DeleteRangeRequest, KeyValue, Lease, LeaseGrantRequest, LeaseKeepAliveRequest, LockHold, Outcome,
     PutRequest, Request, Response, TxnRequest, comparing, operation, range_of,
 };
+use crate::rng::SeededRng;
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

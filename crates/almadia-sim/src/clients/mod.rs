@@ -17,8 +17,8 @@ pub mod serve;
 mod traffic;
 mod watcher;
 
-use crate::chance::{SeededRng, mix};
 use crate::history::{Call, Outcome, PutRequest, Refusal, Request};
+use crate::rng::{SeededRng, mix};
 use crate::theme::RunProfile;
 use crate::trace::Trace;
 use crate::world::World;

@@ -3,7 +3,7 @@
 //! The limits are close to what the ten keys use, so that many writes are rejected, and some quotas begin below their usage.
 
 use super::SharedClientState;
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use almadia_command::{Control, ControlKind, Priority, Quota};
 use bytes::Bytes;
 use std::time::Duration;

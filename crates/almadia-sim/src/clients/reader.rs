@@ -4,8 +4,8 @@
 //! leader does not serve stale data.
 
 use super::SharedClientState;
-use crate::chance::SeededRng;
 use crate::history::{RangeRequest, range_of};
+use crate::rng::SeededRng;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 //! The backups are restored and verified at the end of the run.
 
 use super::SharedClientState;
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use almadia_member::Member;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

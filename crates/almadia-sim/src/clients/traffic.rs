@@ -2,7 +2,6 @@
 
 use super::holder::is_gone;
 use super::{SharedClientState, serve};
-use crate::chance::SeededRng;
 use crate::history::compare::{CompareResult, TargetUnion};
 use crate::history::request_op::Request::{RequestPut, RequestRange};
 use crate::history::{
@@ -10,6 +9,7 @@ use crate::history::{
     LeaseTimeToLiveRequest, Outcome, PutRequest, RangeRequest, Refusal, Request, Response, TxnRequest,
     comparing, operation, range_of,
 };
+use crate::rng::SeededRng;
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use super::SharedClientState;
 use super::authentication::{ROOT, connect};
 use super::call::WatchStream;
-use crate::chance::SeededRng;
 use crate::history::{EventExt, FilterType, Watch, WatchCreateRequest, WatchMessage, WatchResponse};
+use crate::rng::SeededRng;
 use crate::world::directory::Entry;
 use almadia_etcd::ApiService;
 use almadia_member::Member;

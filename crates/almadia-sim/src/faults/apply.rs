@@ -3,8 +3,8 @@
 use super::operator::{Job, Operator, OperatorAction};
 use super::quorum::KnownMembers;
 use super::{Fault, ScheduledFault};
-use crate::chance::SeededRng;
 use crate::history::Disturbance;
+use crate::rng::SeededRng;
 use crate::world::World;
 use crate::world::host::{DiskPace, Event, Host, PLENTY_BYTES, PowerState};
 use crate::world::net::{Net, NetworkConditions};

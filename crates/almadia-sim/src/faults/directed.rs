@@ -4,7 +4,7 @@
 //! paused while clients send it requests.
 
 use super::{Fault, LEADER, ScheduledFault};
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use almadia_disk::Loss;
 
 /// Length of the seed cycle. The last five seeds of each cycle are directed.

@@ -3,20 +3,20 @@
 //! A failure is shrunk by removing faults. [`apply`] injects them into a simulated cluster.
 
 mod apply;
+mod degraded;
 mod directed;
-mod draw;
+mod display;
+mod generate;
 mod operator;
 mod platform;
 mod quorum;
 mod sets;
-mod sick;
 pub(crate) mod stress;
 mod themes;
 pub(crate) mod version_hold;
-mod words;
 
 pub use apply::Applier;
-pub use draw::draw;
+pub use generate::draw;
 pub use platform::scale;
 pub use sets::draw as draw_for_set;
 pub use themes::draw as draw_for_theme;

@@ -3,7 +3,7 @@
 //! The plan mixes machine faults and platform faults. They start at time zero, so that they also affect bootstrap.
 
 use super::{Fault, ScheduledFault};
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use crate::world::set::{PODS_MAX, SPARE};
 use almadia_disk::Loss;
 

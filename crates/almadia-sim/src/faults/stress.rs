@@ -1,9 +1,9 @@
 //! Adds episodes of heavy work and scarce resources to a run, beside its planned faults.
 
 use super::apply::leader_of;
-use crate::chance::SeededRng;
 use crate::clients::Clients;
 use crate::history::Disturbance;
+use crate::rng::SeededRng;
 use crate::world::World;
 
 pub(super) const LARGE_BATCH: &str = "large batch";

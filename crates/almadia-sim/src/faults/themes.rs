@@ -3,7 +3,7 @@
 //! Each theme repeats a few faults at varying times (see `theme.rs`).
 
 use super::{Fault, LEADER, ScheduledFault};
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use crate::theme::RunProfile;
 use almadia_disk::Loss;
 

@@ -1,7 +1,7 @@
 //! Holds the cluster version back in some runs, and releases it with a rolling restart.
 
 use super::{Fault, ScheduledFault};
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 
 /// The seeds, modulo 20, in which the version is held back.
 const HELD: std::ops::RangeInclusive<u64> = 5..=6;

@@ -5,13 +5,13 @@
 //! with a write and its sync as separate events.
 
 use super::calls::Calls;
-use super::life::{Flags, ProcessEnvironment, SharedProcessState, live_in, look};
+use super::incarnation::{Flags, ProcessEnvironment, SharedProcessState, live_in, look};
 use super::load::ProcessLoad;
 use super::net::{GrantedVote, Net};
 use super::wall_clock::WallClock;
-use crate::chance::SeededRng;
 use crate::faults::version_hold;
 use crate::features::Features;
+use crate::rng::SeededRng;
 use almadia_command::{ClusterVersion, MemberId};
 use almadia_disk::{Loss, MemDisk};
 use almadia_member::Member;
@@ -403,7 +403,7 @@ impl Host {
 
     fn start(&mut self, now_ms: u64, net: &Net) {
         self.lives += 1;
-        let seed = crate::chance::mix(self.seed ^ (self.index as u64) << 32 ^ self.lives);
+        let seed = crate::rng::mix(self.seed ^ (self.index as u64) << 32 ^ self.lives);
         let runtime = seeded_runtime(seed);
         let signs = SharedProcessState::default();
         look(&signs).keeper_ms_max = self.pace.keeper_ms_max;

@@ -6,14 +6,14 @@
 pub mod calls;
 pub mod directory;
 pub mod host;
-pub mod life;
+pub mod incarnation;
 pub(crate) mod load;
 pub mod net;
 pub mod set;
 pub(crate) mod wall_clock;
 
-use crate::chance::SeededRng;
 use crate::features::Features;
+use crate::rng::SeededRng;
 use crate::theme::RunProfile;
 use crate::trace::Trace;
 use almadia_command::GroupId;
@@ -21,7 +21,7 @@ use almadia_member::Settings;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use directory::Directory;
 use host::{Event, Host, seeded_runtime};
-use life::Flags;
+use incarnation::Flags;
 use net::Net;
 use set::StatefulSet;
 use std::time::Duration;
@@ -31,6 +31,9 @@ use wall_clock::WallClock;
 
 #[doc(hidden)]
 pub use self::WorldConfig as Beginning;
+
+#[doc(hidden)]
+pub use self::incarnation as life;
 
 /// Duration of one step. Shorter steps would cost as much each; events within a step are ordered randomly, not by time.
 pub const STEP_MS: u64 = 10;
@@ -105,10 +108,10 @@ impl World {
     /// Creates a simulation with all machines on except the spares. Events are recorded in `trace`.
     pub fn new(beginning: &WorldConfig, trace: Trace) -> Self {
         let WorldConfig { seed, size, .. } = *beginning;
-        almadia_consensus::seed_rng(crate::chance::mix(seed));
+        almadia_consensus::seed_rng(crate::rng::mix(seed));
         align_task_ids();
-        let roads = Side::new(crate::chance::mix(seed ^ 1));
-        let clients = Side::new(crate::chance::mix(seed ^ 2));
+        let roads = Side::new(crate::rng::mix(seed ^ 1));
+        let clients = Side::new(crate::rng::mix(seed ^ 2));
         let net = Net::new(
             (roads.runtime.handle().clone(), roads.base),
             SeededRng::new(seed, "net"),

@@ -8,7 +8,7 @@ mod dial;
 
 pub use dial::Wire;
 
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use crate::trace::Trace;
 use almadia_command::{MemberId, Term};
 use almadia_consensus::{Lane, PIPE_FRAMES_MAX, brings_own_term, vote_given, vote_question};

@@ -5,10 +5,10 @@
 
 use super::host::{Host, PowerState};
 use super::net::Net;
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 use almadia_member::Member;
 use almadia_member::bootstrap::InitialState;
-use almadia_member::naming::MemberNamePattern;
+use almadia_member::name_pattern::MemberNamePattern;
 use almadia_member::node::TargetSize;
 use std::collections::BTreeMap;
 use std::pin::Pin;

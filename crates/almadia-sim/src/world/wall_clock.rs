@@ -2,7 +2,7 @@
 //!
 //! Wall clocks are a function of the seed and not part of the plan's faults, so shrinking keeps them.
 
-use crate::chance::{SeededRng, mix};
+use crate::rng::{SeededRng, mix};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -11,10 +11,10 @@
 //! checksum.
 
 use super::archive_records::ArchiveRecords;
+use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
 use super::fields::{Fields, put_u32};
 use super::inspect::{self, Inspection, Summary};
-use super::keeper::DiskStore;
 use super::manifest::{self, FORMAT_VERSION, MANIFEST_BYTES_MAX, Manifest};
 use super::snapshot_sink::SnapshotSink;
 use super::snapshot_source::SnapshotSource;

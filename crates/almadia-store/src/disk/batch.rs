@@ -4,7 +4,7 @@ use almadia_disk::{Disk, DiskError};
 use std::sync::Arc;
 
 use super::block::StoredRecord;
-use super::keeper::Options;
+use super::disk_store::Options;
 use super::lookup::OpenSegment;
 use super::segment::SegmentInfo;
 use super::segment_writer::SegmentWriter;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::batch::{Batch, infos, remove_all};
 use super::block::StoredRecord;
+use super::disk_store::DiskStore;
 use super::error::StorageError;
-use super::keeper::DiskStore;
 use super::lookup::{OpenSegment, Segments};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;

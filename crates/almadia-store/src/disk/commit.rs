@@ -3,8 +3,8 @@
 use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskError};
 
+use super::disk_store::DiskStore;
 use super::error::{StorageError, is_no_space};
-use super::keeper::DiskStore;
 use super::manifest::{MANIFEST_BYTES_MAX, Manifest};
 use super::names;
 use super::reserve;

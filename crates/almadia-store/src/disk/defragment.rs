@@ -4,9 +4,9 @@
 
 use almadia_command::Revision;
 
+use super::disk_store::DiskStore;
 use super::error::StorageError;
 use super::garbage::RECORD_OVERHEAD_BYTES;
-use super::keeper::DiskStore;
 use crate::View;
 
 impl DiskStore {

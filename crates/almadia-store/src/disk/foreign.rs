@@ -2,8 +2,8 @@
 
 use super::archive::RestoreOverrides;
 use super::batch::{Batch, infos};
+use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
-use super::keeper::{DiskStore, Options};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
 use crate::cluster;

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering;
 use almadia_command::Revision;
 use almadia_disk::Space;
 
+use super::disk_store::{DiskStore, Options};
 use super::error::StorageError;
-use super::keeper::{DiskStore, Options};
 use super::segment::SegmentInfo;
 use crate::View;
 use crate::bounds::{Bounds, End};

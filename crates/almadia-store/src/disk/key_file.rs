@@ -15,9 +15,9 @@ use almadia_command::{LeaseId, Revision};
 use almadia_disk::{Disk, DiskError};
 
 use super::block::{BlockEncoder, StoredRecord, read_block};
+use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
 use super::fields::{Fields, put_u32, put_varint};
-use super::keeper::DiskStore;
 use super::lookup::{BlockLocation, OpenSegment};
 use super::names;
 use super::segment::{self, HEADER_BYTES, SegmentInfo};

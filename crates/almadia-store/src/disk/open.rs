@@ -6,9 +6,9 @@ use std::sync::Arc;
 use almadia_command::Revision;
 use almadia_disk::Disk;
 
+use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
 use super::garbage::Garbage;
-use super::keeper::{DiskStore, Options};
 use super::key_file;
 use super::load::load;
 use super::manifest::{self, Manifest};

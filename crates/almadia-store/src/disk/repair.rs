@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use almadia_command::Revision;
 
+use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
 use super::garbage::Garbage;
-use super::keeper::DiskStore;
 use super::rewrite::Rewrite;
 use super::segment::SegmentInfo;
 use super::segment_reader::verify_file;

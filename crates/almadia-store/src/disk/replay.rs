@@ -6,8 +6,8 @@
 use super::archive::{Archive, RestoreOverrides};
 use super::archive_records::ArchiveRecords;
 use super::batch::{Batch, infos};
+use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
-use super::keeper::{DiskStore, Options};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
 use crate::alarm::AlarmTable;

@@ -9,9 +9,9 @@ use std::ops::Range;
 use super::batch::{Batch, infos};
 use super::block::StoredRecord;
 use super::checkpoint::Replacement;
+use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
 use super::garbage::tombstones_needed_after;
-use super::keeper::{DiskStore, Options};
 
 use super::segment::SegmentInfo;
 use super::segment_reader::SegmentReader;

@@ -7,9 +7,9 @@ use almadia_command::{LogIndex, Revision, Term};
 use almadia_disk::{Disk, DiskFile};
 use bytes::Bytes;
 
+use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
 use super::garbage::Garbage;
-use super::keeper::DiskStore;
 use super::load::load;
 use super::manifest::Manifest;
 use super::names::{self, INCOMING_DIR, SEGMENT_DIR};

@@ -7,8 +7,8 @@ use almadia_command::{LogIndex, Term};
 use almadia_disk::{Disk, DiskFile};
 use bytes::Bytes;
 
+use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
-use super::keeper::DiskStore;
 use super::manifest::Manifest;
 use super::names::{self, OUTGOING_DIR};
 use super::segment_reader::{differs, file_checksum};

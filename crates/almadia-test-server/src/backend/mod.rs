@@ -150,7 +150,7 @@ impl Backend for FakeBackend {
         &self,
         _from: almadia_command::LogIndex,
         _limit: usize,
-    ) -> Result<almadia_member::log::LogPage, String> {
+    ) -> Result<almadia_member::log_dump::LogPage, String> {
         Err("a double has no log".to_owned())
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct SourceArguments {
     #[command(flatten)]
     pub identity: IdentityArguments,
     /// How long to retry each request while the object store is unreachable or busy.
-    #[arg(long, default_value = "30s", value_name = "TIME", value_parser = almadia_client::read::duration)]
+    #[arg(long, default_value = "30s", value_name = "TIME", value_parser = almadia_client::parse::duration)]
     retry_for: Duration,
 }
 

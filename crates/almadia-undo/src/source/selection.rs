@@ -6,7 +6,7 @@ use std::ffi::OsString;
 
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyArguments, KeyRange};
-use almadia_client::read;
+use almadia_client::parse;
 
 /// Keys on a command line.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -39,7 +39,7 @@ impl SelectionArguments {
             (Some(key), None) => (key, false),
             (Some(key), Some(None)) => (key, true),
             // etcdctl's `KEY --prefix=true`.
-            (Some(key), Some(Some(value))) => match value.to_str().map(read::boolean) {
+            (Some(key), Some(Some(value))) => match value.to_str().map(parse::boolean) {
                 Some(Ok(is_prefix)) => (key, is_prefix),
                 _ => {
                     return Err(CommandError::usage(

@@ -103,7 +103,7 @@ pub(super) struct CommonArguments {
     pub assume_readable: Vec<String>,
     /// How long written Kubernetes objects must stay before the command ends [default: 5s, or 20s if a controller may
     /// still be deleting].
-    #[arg(long, value_name = "TIME", value_parser = almadia_client::read::duration)]
+    #[arg(long, value_name = "TIME", value_parser = almadia_client::parse::duration)]
     pub settle: Option<Duration>,
     /// Treat every change after this revision as a conflict [default: the revision when the plan was made].
     #[arg(long, value_name = "REVISION", value_parser = point::revision)]

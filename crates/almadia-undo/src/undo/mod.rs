@@ -32,7 +32,7 @@ use crate::source::{Point, Source};
 pub(crate) use arguments::KubeUndoArguments;
 pub use arguments::UndoArguments;
 use keys::KeyPlan;
-use kubernetes::moment::Search;
+use kubernetes::undo_point::Search;
 use kubernetes::{ObjectPlan, UndoTarget};
 use plan::{Comparison, Differences};
 use report::Reporter;

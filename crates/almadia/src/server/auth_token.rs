@@ -2,7 +2,7 @@
 //!
 //! For example: `jwt,sign-method=…,pub-key=…,priv-key=…,ttl=…`. The caller reads the key files.
 
-use almadia_client::read;
+use almadia_client::parse;
 use almadia_etcd::{Jwt, TokenKind};
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ impl JwtFiles {
                 "priv-key" => files.private = file(),
                 "pub-key" => files.public = file(),
                 "ttl" if !value.is_empty() => {
-                    let ttl = read::duration(value).ok().filter(|ttl| !ttl.is_zero());
+                    let ttl = parse::duration(value).ok().filter(|ttl| !ttl.is_zero());
                     let ttl = ttl.ok_or_else(|| format!("ttl={value} is not a duration such as 5m"))?;
                     files.ttl = Some(ttl);
                 }

@@ -8,7 +8,7 @@ use super::log::{LogFormat, LogOutput};
 use super::table::{self, SettingSupport};
 use super::values::{Values, asks_for_nothing};
 use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, read_replica, tls};
-use almadia_client::read;
+use almadia_client::parse;
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_etcd::proto::almadia_v1::Quota;
 use almadia_etcd::quota_preset;
@@ -327,9 +327,9 @@ fn listed(values: &Values) -> Result<Option<Vec<InitialPeer>>, ConfigError> {
 
 /// `--quota-backend-bytes`. As in etcd a negative one means none; 0, which there means 2 GiB, means none too.
 fn quota(values: &Values) -> Result<Option<u64>, ConfigError> {
-    let quota = values.parsed("quota-backend-bytes", |text| match read::signed(text) {
+    let quota = values.parsed("quota-backend-bytes", |text| match parse::signed(text) {
         Ok(..=0) => Ok(None),
-        _ => read::size(text).map(Some),
+        _ => parse::size(text).map(Some),
     });
     Ok(quota?.flatten())
 }
@@ -367,10 +367,10 @@ fn edge(
         slow_request_threshold: slow_request_threshold(values, defaults.slow_request_threshold)?,
         json_gateway: values.switch("enable-grpc-gateway", defaults.json_gateway)?,
         console: values.switch("enable-console", defaults.console)?,
-        cors: values.written("cors").map_or(defaults.cors, read::list),
+        cors: values.written("cors").map_or(defaults.cors, parse::list),
         host_whitelist: values
             .written("host-whitelist")
-            .map_or(defaults.host_whitelist, read::list),
+            .map_or(defaults.host_whitelist, parse::list),
         ..defaults
     })
 }
@@ -410,10 +410,12 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
         return Ok(AutoCompaction::WhenFull);
     };
     // Hours and revisions are decimal in etcd, so "08" is valid.
-    let number: Option<i64> = text.parse().or_else(|_| read::signed(text)).ok();
+    let number: Option<i64> = text.parse().or_else(|_| parse::signed(text)).ok();
     let number = number.filter(|number| *number >= 0);
     // As in etcd, a duration counts as nanoseconds where revisions are asked for.
-    let nanoseconds = read::nanoseconds(text).ok().map(|nanoseconds| nanoseconds.max(0));
+    let nanoseconds = parse::nanoseconds(text)
+        .ok()
+        .map(|nanoseconds| nanoseconds.max(0));
     match (by_revision, number, nanoseconds) {
         (_, Some(0), _) | (_, None, Some(0)) => Ok(AutoCompaction::Off),
         (true, Some(revisions), _) | (true, None, Some(revisions)) => {
@@ -472,7 +474,7 @@ fn refuse(values: &Values) -> Result<(), ConfigError> {
             return Err(values.complain(setting.name, reason));
         }
         // Left empty by a script, it would admit every certificate.
-        if setting.name.contains("-allowed-") && !text.is_empty() && read::list(text).is_empty() {
+        if setting.name.contains("-allowed-") && !text.is_empty() && parse::list(text).is_empty() {
             return Err(values.complain(setting.name, "the list must contain at least one name"));
         }
     }
@@ -522,7 +524,7 @@ fn initial_state(values: &Values, may_found: bool) -> Result<InitialState, Confi
 fn urls(values: &Values, name: &str, default: &[String]) -> Vec<String> {
     values
         .written(name)
-        .map_or_else(|| default.to_vec(), read::split_urls)
+        .map_or_else(|| default.to_vec(), parse::split_urls)
 }
 
 /// Derives advertised URLs from listen URLs. As in etcd, a wildcard becomes the address of the default route.
@@ -598,7 +600,7 @@ fn log_level(values: &Values) -> Result<tracing::Level, ConfigError> {
 
 fn log_outputs(values: &Values) -> Vec<LogOutput> {
     let text = values.written("log-outputs").unwrap_or("default");
-    read::list(text)
+    parse::list(text)
         .iter()
         .map(|output| LogOutput::parse(output))
         .collect()

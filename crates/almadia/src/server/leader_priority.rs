@@ -2,7 +2,7 @@
 
 use super::ConfigError;
 use super::values::Values;
-use almadia_client::read;
+use almadia_client::parse;
 use std::collections::BTreeMap;
 
 const ALLOWED: &str = "must be an integer from 0 to 4294967295, or a list such as m0=10,m1=5";
@@ -18,7 +18,7 @@ fn parse(text: &str, own_name: &str) -> Result<u32, String> {
         return number(text);
     }
     let mut priorities = BTreeMap::new();
-    for entry in read::list(text) {
+    for entry in parse::list(text) {
         let (name, priority) = entry.split_once('=').ok_or(ALLOWED)?;
         let (name, priority) = (name.trim(), number(priority)?);
         if name.is_empty() {
@@ -32,7 +32,7 @@ fn parse(text: &str, own_name: &str) -> Result<u32, String> {
 }
 
 fn number(text: &str) -> Result<u32, String> {
-    let number = read::whole(text.trim())
+    let number = parse::whole(text.trim())
         .ok()
         .and_then(|number| u32::try_from(number).ok());
     number.ok_or_else(|| ALLOWED.to_owned())

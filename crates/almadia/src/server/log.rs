@@ -1,15 +1,15 @@
 //! Sends log messages to the outputs in `--log-outputs`: standard error, standard output, files.
 //!
-//! The member continues when an output fails ([`outlet`]). It rotates no files: a log rotator may copy and truncate a file, or move
+//! The member continues when an output fails ([`log_writer`]). It rotates no files: a log rotator may copy and truncate a file, or move
 //! it away.
 
 mod json;
-mod outlet;
+mod log_writer;
 mod shutdown_filter;
 
 use super::values::Values;
 use super::{ConfigError, Settings, called_as_etcd};
-use outlet::{LogFile, LogWriter};
+use log_writer::{LogFile, LogWriter};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};

@@ -5,7 +5,7 @@
 use super::values::Values;
 use super::{ConfigError, read_replica};
 use almadia_member::bootstrap::InitialPeer;
-use almadia_member::naming::{MEMBERS_MAX, MemberNamePattern, before_ordinal, set_of_replica};
+use almadia_member::name_pattern::{MEMBERS_MAX, MemberNamePattern, before_ordinal, set_of_replica};
 use almadia_net::tls::TlsSettings;
 use almadia_net::url::{ClientUrl, Url};
 use almadia_server::config::{ApiObject, Ordinals, TargetSizeSource};

@@ -2,7 +2,7 @@
 
 use super::ConfigError;
 use super::values::Values;
-use almadia_client::read;
+use almadia_client::parse;
 use almadia_member::bootstrap::InitialPeer;
 use almadia_server::config::ServerConfig;
 
@@ -13,7 +13,7 @@ pub(super) fn own_peer(values: &Values, name: &str) -> Result<Option<InitialPeer
     if !values.switch(FLAG, false)? {
         return Ok(None);
     }
-    let peer_urls = read::split_urls(values.written("initial-advertise-peer-urls").unwrap_or_default());
+    let peer_urls = parse::split_urls(values.written("initial-advertise-peer-urls").unwrap_or_default());
     if peer_urls.is_empty() {
         return Err(values.complain(FLAG, "requires --initial-advertise-peer-urls"));
     }

@@ -4,7 +4,7 @@
 
 use super::ConfigError;
 use super::values::Values;
-use almadia_client::read;
+use almadia_client::parse;
 use almadia_net::tls::{CipherSuite, Scope, TlsFiles, TlsSettings, Version};
 use std::path::PathBuf;
 
@@ -61,7 +61,7 @@ pub fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<TlsSettin
 fn files(values: &Values, names: &Names) -> Result<TlsFiles, ConfigError> {
     let name = |name: &str| format!("{}{name}", names.prefix);
     let path = |setting: &str| values.written(setting).map(PathBuf::from);
-    let list = |setting: &str| read::list(values.written(setting).unwrap_or_default());
+    let list = |setting: &str| parse::list(values.written(setting).unwrap_or_default());
     // etcd's client certificate for dialing is for its gateway, which dials its own client port; Almadia never does.
     let dials = names.scope == Scope::Peer;
     Ok(TlsFiles {

@@ -4,7 +4,7 @@
 
 use super::ConfigError;
 use super::values::Values;
-use almadia_client::read;
+use almadia_client::parse;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -30,14 +30,14 @@ impl Values {
     }
 
     pub(super) fn switch(&self, name: &str, default: bool) -> Result<bool, ConfigError> {
-        Ok(self.parsed(name, read::boolean)?.unwrap_or(default))
+        Ok(self.parsed(name, parse::boolean)?.unwrap_or(default))
     }
 
     pub(super) fn number<T>(&self, name: &str, range: RangeInclusive<T>) -> Result<Option<T>, ConfigError>
     where
         T: TryFrom<u64> + PartialOrd + Display,
     {
-        self.parsed(name, |text| within(read::whole(text).ok(), &range))
+        self.parsed(name, |text| within(parse::whole(text).ok(), &range))
     }
 
     /// Like [`Values::number`], and with `KiB`, `MiB` or `GiB` too.
@@ -45,14 +45,14 @@ impl Values {
     where
         T: TryFrom<u64> + PartialOrd + Display,
     {
-        self.parsed(name, |text| within(Some(read::size(text)?), &range))
+        self.parsed(name, |text| within(Some(parse::size(text)?), &range))
     }
 
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, ConfigError> {
         // In etcd's config file a duration is an integer of nanoseconds. A negative one is treated as 0.
-        let nanoseconds = self.parsed(name, |text| match read::signed(text) {
+        let nanoseconds = self.parsed(name, |text| match parse::signed(text) {
             Ok(nanoseconds) if self.is_from_file(name) => Ok(nanoseconds),
-            _ => read::nanoseconds(text),
+            _ => parse::nanoseconds(text),
         })?;
         Ok(nanoseconds.map(|nanoseconds| Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))))
     }

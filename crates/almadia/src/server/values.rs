@@ -8,7 +8,7 @@ use super::file::{self, Entry};
 use super::suggestion::{self, concerns_safety};
 use super::table::{self, Setting, Value};
 use super::variables::{self, is_of_a_service};
-use almadia_client::read;
+use almadia_client::parse;
 use almadia_server::config::ApiObject;
 use std::collections::BTreeMap;
 
@@ -277,5 +277,5 @@ pub fn asks_for_nothing(setting: &Setting, text: &str) -> bool {
 }
 
 fn says_no(text: &str) -> bool {
-    text.is_empty() || read::boolean(text) == Ok(false)
+    text.is_empty() || parse::boolean(text) == Ok(false)
 }

@@ -2,7 +2,7 @@
 
 mod chains;
 mod reading;
-mod restoring;
+mod restore;
 mod walking;
 
 use std::path::PathBuf;

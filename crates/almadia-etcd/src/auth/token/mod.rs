@@ -3,12 +3,12 @@
 //! A token names its user and the revision of users and roles at which it was issued. The store decides on each request
 //! whether it is still valid: a changed password or a deleted user invalidates all earlier tokens.
 
+mod cache;
 mod jwt;
 #[cfg(test)]
 mod jwt_tests;
 mod keys;
 mod secret;
-mod seen;
 mod simple;
 
 pub use jwt::{Jwt, JwtError};
@@ -17,7 +17,7 @@ pub(crate) use secret::SECRET_USER;
 use crate::error::ApiError;
 use almadia_command::Actor;
 use almadia_store::{AuthRefusal, AuthTable};
-use seen::TokenCache;
+use cache::TokenCache;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

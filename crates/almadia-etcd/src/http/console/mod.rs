@@ -4,17 +4,17 @@
 //! cannot read any of it, regardless of `--cors`.
 
 pub(crate) mod broadcaster;
-pub(crate) mod figures;
 mod files;
 mod frame;
 mod history;
 mod latency;
 mod origins;
+pub(crate) mod process_stats;
 mod reports;
 mod stream;
 mod usage;
 
-use super::{access, json_response, only_get, refusal};
+use super::{access, errors, json_response, only_get};
 use crate::backend::Backend;
 use crate::context::{Caller, Shared};
 use almadia_member::access::Freshness;
@@ -64,7 +64,7 @@ impl Page {
             Method::GET => self
                 .show(shared, parts)
                 .await
-                .unwrap_or_else(|status| refusal::respond(&status)),
+                .unwrap_or_else(|status| errors::respond(&status)),
             // Also HAProxy's default health check. Only the headers below permit a browser anything.
             Method::OPTIONS => Response::new(Body::empty()),
             _ => only_get(),

@@ -8,7 +8,7 @@ use super::latency::{Latencies, LatencyWindow};
 use crate::auth::now_ms;
 use crate::backend::Backend;
 use crate::context::{Caller, RootPermit, Shared};
-use crate::http::refusal;
+use crate::http::errors;
 use crate::transport::activity::under_way;
 use crate::transport::activity::{InFlightRequests, StreamGuard};
 use almadia_member::access::Freshness;
@@ -50,7 +50,7 @@ pub(super) fn respond<B: Backend>(
     let Some(subscriber) = shared.console.subscribe(greet, begin) else {
         let text =
             format!("too many open consoles on this member (limit {SUBSCRIBERS_MAX}); close one and retry");
-        return refusal::respond(&Status::resource_exhausted(text));
+        return errors::respond(&Status::resource_exhausted(text));
     };
     let (ready, messages) = mpsc::channel(READY_MAX);
     let asked = Arc::clone(shared);

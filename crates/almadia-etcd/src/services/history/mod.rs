@@ -1,6 +1,6 @@
 //! Serves the History service: changes with their time and author, and lookups by time.
 //!
-//! `docs/internals/edge.md` explains the bounds of a stream and what its position promises.
+//! `docs/internals/api.md` explains the bounds of a stream and what its position promises.
 
 mod body;
 mod encode;

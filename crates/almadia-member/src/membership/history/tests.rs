@@ -1,7 +1,7 @@
 //! Tests the descriptions, retention and merging of the membership history.
 
 use super::*;
-use crate::naming::MemberNamePattern;
+use crate::name_pattern::MemberNamePattern;
 use almadia_consensus::MemberInfo;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 //! A scale-down removes the highest ranks first.
 
 use crate::bootstrap::InitialPeer;
-use crate::naming::MemberNamePattern;
+use crate::name_pattern::MemberNamePattern;
 use almadia_consensus::ClusterMember;
 use tokio::sync::watch;
 

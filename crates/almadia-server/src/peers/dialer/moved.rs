@@ -9,7 +9,7 @@ use crate::peers::handshake::{self, Purpose};
 use crate::peers::{Accept, AcceptedPipe, CONNECT_MAX};
 use almadia_command::MemberId;
 use almadia_consensus::{DialError, Lane, Pipe};
-use almadia_member::hello::Hello;
+use almadia_member::handshake::Hello;
 use almadia_net::url::ClientUrl;
 use std::collections::BTreeSet;
 use std::time::Duration;

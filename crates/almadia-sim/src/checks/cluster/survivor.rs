@@ -6,7 +6,7 @@
 use super::Observation;
 use super::commit::CommittedTerms;
 use super::state::Reference;
-use crate::chance::{SeededRng, mix};
+use crate::rng::{SeededRng, mix};
 use crate::world::host::{Host, seeded_runtime};
 use almadia_command::{ClusterId, GroupId};
 use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, StorageHandle};
@@ -210,7 +210,7 @@ impl PeerNetwork for IsolatedHost {
 
 impl StorageDriver for IsolatedHost {
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> Options {
-        crate::world::life::log_options(life)
+        crate::world::incarnation::log_options(life)
     }
 
     fn drive_log(&mut self, _: &Wal, mut writer: Writer) -> io::Result<()> {

@@ -1,7 +1,7 @@
 //! Tests changes of users and roles through the log, and the permissions that follow.
 
 mod changes;
-mod passing;
+mod in_flight;
 mod rights;
 
 use crate::apply;

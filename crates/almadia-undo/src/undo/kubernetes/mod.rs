@@ -1,6 +1,6 @@
 //! Undoes changes to Kubernetes objects, whether they are selected by name or by key.
 //!
-//! `moment` finds the point, `graph` the objects, `planner` what to write, `links` the UIDs, and `order` the sequence.
+//! `undo_point` finds the point, `graph` the objects, `planner` what to write, `links` the UIDs, and `order` the sequence.
 //! `settle` writes and watches. Memory grows with the number of objects, but not with their values.
 
 mod content;
@@ -8,7 +8,6 @@ mod deletion;
 mod graph;
 mod inventory;
 mod links;
-pub(super) mod moment;
 mod order;
 mod planner;
 mod readable;
@@ -16,6 +15,7 @@ mod round;
 mod settle;
 #[cfg(test)]
 mod tests;
+pub(super) mod undo_point;
 
 use std::collections::BTreeSet;
 

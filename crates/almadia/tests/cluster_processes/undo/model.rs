@@ -9,7 +9,7 @@ use std::process::Stdio;
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use almadia_model::{KeyValue, Model};
-use almadia_sim::chance::SeededRng;
+use almadia_sim::rng::SeededRng;
 use bytes::Bytes;
 use serde_json::Value;
 use tonic::transport::Channel;

@@ -3,7 +3,7 @@
 //! Each period lasts longer than the bound of the progress check, so that a cluster which merely waits for its end fails.
 
 use super::{Fault, LEADER, ScheduledFault};
-use crate::chance::SeededRng;
+use crate::rng::SeededRng;
 
 /// The number of kinds of periods.
 pub(super) const KINDS: u64 = 4;

@@ -106,7 +106,7 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
         }
         let Some(granted) = row(&[SHARED, SERVER, TOOLS, OTHERS].concat(), package) else {
             let message =
-                format!("add a row for {package} in xtask/src/tidy/arrows.rs and in ARCHITECTURE.md");
+                format!("add a row for {package} in xtask/src/tidy/crate_layers.rs and in ARCHITECTURE.md");
             problems.push(Problem::new(&manifest.path, 1, message));
             continue;
         };
@@ -136,7 +136,7 @@ fn refusal(package: &str, granted: &str, dependency: &str) -> Option<&'static st
         return Some("the server and the tools are independent; move the common code to a shared crate");
     }
     (!lists(granted, dependency))
-        .then_some("a crate may depend only on the crates below it (xtask/src/tidy/arrows.rs)")
+        .then_some("a crate may depend only on the crates below it (xtask/src/tidy/crate_layers.rs)")
 }
 
 fn row(table: &[Row], package: &str) -> Option<&'static str> {

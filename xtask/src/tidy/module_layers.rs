@@ -43,7 +43,7 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
                 && !importers.contains(&module)
             {
                 let message = format!(
-                    "`{module}` is below `{imported}` and may not import it: take what you need as an argument (xtask/src/tidy/rooms.rs)"
+                    "`{module}` is below `{imported}` and may not import it: take what you need as an argument (xtask/src/tidy/module_layers.rs)"
                 );
                 problems.push(Problem::new(&file.path, line_of(&code, at), message));
             }

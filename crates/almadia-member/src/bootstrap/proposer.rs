@@ -3,12 +3,12 @@
 //! A ballot uses a single exchange with each peer. The bootstrap state decides which responses are allowed.
 
 use super::InitialPeer;
+use super::acceptor::ChosenCluster;
 use super::ballot::{Choice, Proposer};
-use super::keeping::AcceptorStorageError;
 use super::message::{Accepted, Frame, InitialConfigAck, Prepare};
+use super::persistence::AcceptorStorageError;
 use super::rules::WaitReason;
 use super::service::{BootstrapError, BootstrapService, ExchangeError, address_of, listen, say};
-use super::voting::ChosenCluster;
 use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{Lane, Pipe};
 use std::time::Duration;

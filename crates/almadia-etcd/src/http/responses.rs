@@ -1,7 +1,7 @@
 //! Converts gRPC responses to the gateway's JSON: an object, or lines for a stream.
 
 use super::routes::Route;
-use super::{FullBody, refusal};
+use super::{FullBody, errors};
 use crate::transport::activity::Activity;
 use crate::transport::chunked_body::{self, PIECE_BYTES, UnsentData};
 use crate::transport::response_budget::{ResponseBudget, ResponsePermit};
@@ -67,7 +67,7 @@ impl GrpcMessages {
     async fn line(mut self) -> Option<(Body, Option<Self>)> {
         match self.result().await {
             Ok(shown) => shown.map(|line| (line, Some(self))),
-            Err(status) => Some((Body::new(refusal::line(&status)), None)),
+            Err(status) => Some((Body::new(errors::line(&status)), None)),
         }
     }
 

@@ -1,14 +1,14 @@
 //! Generates the kinds, times and overlaps of faults from a seed, without injecting them.
 
 use super::directed::directed;
-use super::{Fault, ScheduledFault, sick};
-use crate::chance::SeededRng;
+use super::{Fault, ScheduledFault, degraded};
+use crate::rng::SeededRng;
 use almadia_disk::Loss;
 
-/// The number of kinds of single faults. The kinds of [`sick`] follow them.
+/// The number of kinds of single faults. The kinds of [`degraded`] follow them.
 const KINDS: u64 = 26;
 
-/// Time between two long periods of [`sick`], which would otherwise leave no time for anything else.
+/// Time between two long periods of [`degraded`], which would otherwise leave no time for anything else.
 const SICK_PAUSE_MS: u64 = 30_000;
 
 /// Minimum interval between faults that permanently corrupt a disk. The first member must be replaced before the next
@@ -20,11 +20,11 @@ pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64
     if let Some(directed) = directed(seed, size, from_ms, until_ms) {
         return directed;
     }
-    if let Some(sick) = sick::draw(seed, size, from_ms, until_ms) {
+    if let Some(sick) = degraded::draw(seed, size, from_ms, until_ms) {
         return sick;
     }
     let mut chance = SeededRng::new(seed, "faults");
-    let kinds: Vec<u64> = (0..KINDS + sick::KINDS)
+    let kinds: Vec<u64> = (0..KINDS + degraded::KINDS)
         .filter(|_| chance.per_mille(350))
         .collect();
     if kinds.is_empty() {
@@ -48,7 +48,7 @@ pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64
         }
         let kind = *drawing.chance.pick(&kinds);
         if kind >= KINDS && at_ms >= sick_after_ms {
-            let for_ms = sick::period(kind - KINDS, &mut drawing.chance, size, at_ms, &mut planned);
+            let for_ms = degraded::period(kind - KINDS, &mut drawing.chance, size, at_ms, &mut planned);
             sick_after_ms = at_ms + for_ms + SICK_PAUSE_MS;
         }
         if let Some(fault) = drawing.fault(kind, at_ms) {
