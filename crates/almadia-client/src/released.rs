@@ -22,9 +22,9 @@ pub mod etcd_directory {
         if !almadia_data_dir::needs_import(directory) {
             return Ok(None);
         }
-        let mut chance =
+        let mut rng =
             OsRng::open().map_err(|error| CommandError::failed(ImportError::new(directory, error)))?;
-        let random = move || chance.draw();
+        let random = move || rng.draw();
         let imported =
             etcd_directory::import(directory, wal_dir, group, random, unpack_progress(), |write| {
                 almadia_data_dir::import(directory, write)

@@ -214,8 +214,8 @@ impl Drop for Marker {
 }
 
 fn new_id() -> Result<String, DiskError> {
-    let mut chance = OsRng::open().map_err(failed("read", Path::new("/dev/urandom")))?;
-    Ok(format!("{:016x}", chance.draw()))
+    let mut rng = OsRng::open().map_err(failed("read", Path::new("/dev/urandom")))?;
+    Ok(format!("{:016x}", rng.draw()))
 }
 
 fn unusable(root: &Path, reason: impl Into<String>) -> DiskError {

@@ -20,11 +20,11 @@ impl OsRng {
     /// # Errors
     /// Fails if it is unavailable, for example if `/dev` is not mounted.
     pub fn open() -> io::Result<Self> {
-        let mut chance = Self {
+        let mut rng = Self {
             source: File::open("/dev/urandom")?,
         };
-        chance.try_draw()?;
-        Ok(chance)
+        rng.try_draw()?;
+        Ok(rng)
     }
 
     /// Returns the next random number.

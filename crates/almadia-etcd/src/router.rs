@@ -17,7 +17,7 @@ use crate::services::{
 };
 use crate::slow::{CompletedRequest, request_trace};
 use crate::spans::{Observer, Recording, Tracer};
-use crate::transport::activity::{InFlightRequests, WorkGuard, under_way};
+use crate::transport::activity::{InFlightRequests, WorkGuard, in_flight};
 use crate::transport::connection::Protocol;
 use crate::transport::connection_info::ServedProtocols;
 use crate::transport::connection_table::ConnectionTable;
@@ -168,7 +168,7 @@ impl<B: Backend> Service<http::Request<Body>> for ApiService<B> {
         let Some(shared) = self.state.shared.get().cloned() else {
             return Box::pin(self.clone().answer_early(request));
         };
-        let working = under_way(request.extensions()).map(InFlightRequests::begin);
+        let working = in_flight(request.extensions()).map(InFlightRequests::begin);
         let served = self.served;
         if !(served.has_grpc() && is_grpc(&request)) {
             // Boxed separately, so that it does not enlarge the gRPC future.

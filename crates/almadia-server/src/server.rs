@@ -405,9 +405,9 @@ fn random() -> Result<Random, ServerError> {
         what: "random numbers",
         cause,
     })?;
-    let chance = Mutex::new(opened);
+    let rng = Mutex::new(opened);
     Ok(Arc::new(move || {
-        chance.lock().expect("drawing a number does not panic").draw()
+        rng.lock().expect("drawing a number does not panic").draw()
     }))
 }
 

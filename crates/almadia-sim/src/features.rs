@@ -35,11 +35,11 @@ impl Features {
         if scenarios.any(|scenario| scenario.plan.seed == seed) {
             return Self::default();
         }
-        let mut chance = SeededRng::new(seed, "features");
+        let mut rng = SeededRng::new(seed, "features");
         Self {
-            has_stress: chance.per_mille(300),
-            has_priorities: chance.per_mille(200),
-            has_replica: chance.per_mille(200),
+            has_stress: rng.per_mille(300),
+            has_priorities: rng.per_mille(200),
+            has_replica: rng.per_mille(200),
         }
     }
 }

@@ -15,9 +15,9 @@ impl SeededRng {
         let salt = concern.bytes().fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
         });
-        let mut chance = Self(seed ^ salt);
-        chance.draw();
-        chance
+        let mut rng = Self(seed ^ salt);
+        rng.draw();
+        rng
     }
 
     /// Draws the next number.
@@ -76,10 +76,10 @@ mod tests {
 
     #[test]
     fn between_covers_exactly_the_inclusive_range() {
-        let mut chance = SeededRng::new(3, "bounds");
-        let drawn: Vec<u64> = (0..200).map(|_| chance.between(4, 6)).collect();
+        let mut rng = SeededRng::new(3, "bounds");
+        let drawn: Vec<u64> = (0..200).map(|_| rng.between(4, 6)).collect();
         assert!((4..=6).all(|wanted| drawn.contains(&wanted)));
         assert!(drawn.iter().all(|number| (4..=6).contains(number)));
-        assert_eq!(chance.below(0), 0);
+        assert_eq!(rng.below(0), 0);
     }
 }

@@ -81,8 +81,8 @@ impl Plan {
         if let Some(theme) = RunProfile::of(seed) {
             return Self::draw_for_theme(theme, seed, until_ms);
         }
-        let mut chance = SeededRng::new(seed, "plan");
-        let size = *chance.pick(&[1, 3, 3, 3, 3, 3, 5, 5, 7]);
+        let mut rng = SeededRng::new(seed, "plan");
+        let size = *rng.pick(&[1, 3, 3, 3, 3, 3, 5, 5, 7]);
         let mut faults = faults::draw(seed, size, machines(size), QUIET_MS, until_ms);
         faults::version_hold::add_restarts(&mut faults, seed, machines(size), until_ms);
         Self {
@@ -98,8 +98,8 @@ impl Plan {
     }
 
     fn draw_for_theme(theme: RunProfile, seed: u64, until_ms: u64) -> Self {
-        let mut chance = SeededRng::new(seed, "theme plan");
-        let size = *chance.pick(&[3, 3, 3, 5]);
+        let mut rng = SeededRng::new(seed, "theme plan");
+        let size = *rng.pick(&[3, 3, 3, 5]);
         Self {
             seed,
             size,
@@ -114,8 +114,8 @@ impl Plan {
 
     /// Generates the plan for a StatefulSet, with faults from time zero.
     fn draw_for_set(seed: u64, until_ms: u64) -> Self {
-        let mut chance = SeededRng::new(seed, "set plan");
-        let size = *chance.pick(&[1, 3, 3, 3, 5]);
+        let mut rng = SeededRng::new(seed, "set plan");
+        let size = *rng.pick(&[1, 3, 3, 3, 5]);
         Self {
             seed,
             size,
@@ -139,13 +139,13 @@ impl Plan {
 
 /// In a third of the runs some machines start late: the others may have formed the cluster long before, or are about to.
 fn draw_late(seed: u64, size: usize) -> Vec<(usize, u64)> {
-    let mut chance = SeededRng::new(seed, "late");
-    if !chance.per_mille(333) {
+    let mut rng = SeededRng::new(seed, "late");
+    if !rng.per_mille(333) {
         return Vec::new();
     }
-    let count = chance.below(size.div_ceil(2) as u64) as usize;
-    let first = chance.below(size as u64) as usize;
-    let mut late = |place| ((first + place) % size, *chance.pick(&[500, 2_000, 5_000, 12_000]));
+    let count = rng.below(size.div_ceil(2) as u64) as usize;
+    let first = rng.below(size as u64) as usize;
+    let mut late = |place| ((first + place) % size, *rng.pick(&[500, 2_000, 5_000, 12_000]));
     (0..count).map(&mut late).collect()
 }
 
@@ -228,18 +228,18 @@ fn run_into(plan: &Plan, trace: Trace) -> Report {
 }
 
 fn simulate(plan: &Plan, trace: Trace) -> Report {
-    let mut chance = SeededRng::new(plan.seed, "manner");
+    let mut rng = SeededRng::new(plan.seed, "manner");
     let beginning = WorldConfig {
         seed: plan.seed,
         size: plan.size,
         spare: plan.spare(),
         is_set: plan.is_set,
-        request_limit: Duration::from_millis(*chance.pick(&[1_500, 3_000, 7_000])),
+        request_limit: Duration::from_millis(*rng.pick(&[1_500, 3_000, 7_000])),
         settings: plan.settings,
         late: plan.late.clone(),
     };
     let world = World::new(&beginning, trace);
-    let manner = WorkloadConfig::draw(&mut chance);
+    let manner = WorkloadConfig::draw(&mut rng);
     let manner = plan.theme.map_or(manner, |theme| manner.for_theme(theme));
     let clients = Clients::start(&world, plan.seed, manner);
     let applier = Applier::new(&world, plan.faults.clone(), mix(plan.seed));
@@ -249,7 +249,7 @@ fn simulate(plan: &Plan, trace: Trace) -> Report {
         applier,
         stress: Stress::new(plan.seed, plan.until_ms),
         observer: Observer::new(plan.is_set),
-        last_size: *chance.pick(&[1, 3, 5]),
+        last_size: *rng.pick(&[1, 3, 5]),
         failures: Vec::new(),
         is_peaceful: plan.seed.is_multiple_of(PEACEFUL_EVERY),
         leader_after_ms: None,

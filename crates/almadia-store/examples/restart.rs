@@ -38,24 +38,24 @@ fn main() -> Result<(), Failure> {
     };
 
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&root)?);
-    let (mut keeper, mut store) = measure("open, fresh", || DiskStore::open(Arc::clone(&disk), options))?;
+    let (mut disk_store, mut store) = measure("open, fresh", || DiskStore::open(Arc::clone(&disk), options))?;
     measure("apply", || fill(&mut store, keys, value_bytes));
     let view = store.publish();
-    measure("checkpoint of everything", || keeper.checkpoint(&view))?;
+    measure("checkpoint of everything", || disk_store.checkpoint(&view))?;
     println!(
         "{} keys, {} bytes live in memory, {} on disk in {} segments",
         view.sizes().keys,
         view.sizes().live_bytes,
-        keeper.disk_bytes(),
-        keeper.segment_count()
+        disk_store.disk_bytes(),
+        disk_store.segment_count()
     );
     for key in 0..1000 {
         put_some(&mut store, keys / TOGETHER + 1 + key, key, 1, value_bytes);
     }
     let view = store.publish();
-    measure("checkpoint of 1000 changes", || keeper.checkpoint(&view))?;
+    measure("checkpoint of 1000 changes", || disk_store.checkpoint(&view))?;
     let revision = view.revision();
-    drop((keeper, store, view));
+    drop((disk_store, store, view));
 
     let (_, mut store) = measure("open again", || DiskStore::open(disk, options))?;
     assert_eq!(store.publish().revision(), revision, "what was written is found");

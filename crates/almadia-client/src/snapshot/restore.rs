@@ -147,7 +147,7 @@ fn wishes_of(arguments: &RestoreArguments) -> Result<RestoreOptions<'static>, Co
         Some(text) => parse_group(text).map_err(CommandError::usage)?,
         None => group_from_token(&arguments.initial_cluster_token),
     };
-    let mut chance = OsRng::open().map_err(|error| {
+    let mut rng = OsRng::open().map_err(|error| {
         CommandError::failed(format!("cannot open the system's random number source: {error}"))
     })?;
     Ok(RestoreOptions {
@@ -157,7 +157,7 @@ fn wishes_of(arguments: &RestoreArguments) -> Result<RestoreOptions<'static>, Co
         revisions_more: arguments.bump_revision,
         mark_compacted: arguments.mark_compacted,
         digest: &short_digest,
-        life: Box::new(move || chance.draw()),
+        life: Box::new(move || rng.draw()),
     })
 }
 

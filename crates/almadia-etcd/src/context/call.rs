@@ -49,7 +49,7 @@ impl Call {
 
     /// Returns the connection's counter of in-flight requests.
     pub(crate) fn connection(&self) -> Option<&InFlightRequests> {
-        self.activity.as_ref().map(Activity::under_way)
+        self.activity.as_ref().map(Activity::in_flight)
     }
 
     /// Returns the client's address.

@@ -10,7 +10,7 @@ use super::{FullBody, Grpc, errors};
 use crate::backend::Backend;
 use crate::context::{Caller, Shared};
 use crate::transport::activity::Activity;
-use crate::transport::activity::under_way;
+use crate::transport::activity::in_flight;
 use crate::transport::message_reader::{Encoding, MessageReader};
 use bytes::BytesMut;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ pub(super) async fn serve<B: Backend>(
     let bytes_max = json_bytes_max(shared.config.message_bytes_max());
     let headers = metadata(&parts.headers);
     let caller = Caller::of(&headers, &parts.extensions);
-    let connection = under_way(&parts.extensions).cloned();
+    let connection = in_flight(&parts.extensions).cloned();
     let reader = MessageReader::new(
         Encoding::of(&headers),
         body,

@@ -353,7 +353,7 @@ fn keep_alive<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body>
         messages: Some(call.messages(shared)),
         shared: Arc::clone(shared),
         caller,
-        under_way: VecDeque::new(),
+        in_flight: VecDeque::new(),
         failure: None,
         is_over: false,
         wake: WakeFlag::default(),
@@ -376,7 +376,7 @@ struct KeepAliveStream<B> {
     /// `None` once the client has closed its side.
     messages: Option<Messages<pb::LeaseKeepAliveRequest>>,
     /// Pending renewals, in request order.
-    under_way: VecDeque<Renewal>,
+    in_flight: VecDeque<Renewal>,
     /// The error in the client's messages; sent after the responses to earlier ones.
     failure: Option<Status>,
     /// Resolves when the server must terminate the stream.
@@ -391,7 +391,7 @@ struct KeepAliveStream<B> {
 impl<B: Backend> KeepAliveStream<B> {
     /// Reads requests until none is ready or the queue is full.
     fn take_requests(&mut self, context: &mut Context<'_>) {
-        while self.under_way.len() < RENEWALS_MAX
+        while self.in_flight.len() < RENEWALS_MAX
             && let Some(messages) = &mut self.messages
         {
             // Created again at each poll: what has been read is kept.
@@ -419,31 +419,31 @@ impl<B: Backend> KeepAliveStream<B> {
 
     fn begin(&mut self, lease: i64) {
         if let Some(renewed) = self.shared.renew_at_once(lease) {
-            self.under_way.push_back(Renewal::Done(Ok(renewed)));
+            self.in_flight.push_back(Renewal::Done(Ok(renewed)));
             return;
         }
         let (shared, caller) = (Arc::clone(&self.shared), Arc::clone(&self.caller));
         let renewal = Box::pin(async move { shared.renew(&caller, lease).await });
-        self.under_way.push_back(Renewal::UnderWay(renewal));
+        self.in_flight.push_back(Renewal::UnderWay(renewal));
         // The new renewal has not been polled yet.
         self.wake.raise();
     }
 
     /// The response to the oldest request. The others proceed meanwhile, so that they share one trip to the leader.
     fn poll_first(&mut self, context: &mut Context<'_>) -> Poll<KeepAliveResult> {
-        if !matches!(self.under_way.front(), Some(Renewal::Done(_))) {
-            for renewal in &mut self.under_way {
-                if let Renewal::UnderWay(under_way) = renewal
-                    && let Poll::Ready(renewed) = under_way.as_mut().poll(context)
+        if !matches!(self.in_flight.front(), Some(Renewal::Done(_))) {
+            for renewal in &mut self.in_flight {
+                if let Renewal::UnderWay(in_flight) = renewal
+                    && let Poll::Ready(renewed) = in_flight.as_mut().poll(context)
                 {
                     *renewal = Renewal::Done(renewed);
                 }
             }
         }
-        match self.under_way.pop_front() {
+        match self.in_flight.pop_front() {
             Some(Renewal::Done(renewed)) => Poll::Ready(renewed),
             Some(first) => {
-                self.under_way.push_front(first);
+                self.in_flight.push_front(first);
                 Poll::Pending
             }
             None => Poll::Pending,
@@ -470,7 +470,7 @@ impl<B: Backend> Stream for KeepAliveStream<B> {
         let mut context = Context::from_waker(&waker);
         let context = &mut context;
         // Responses that are ready go first: then all of them leave in one piece before more requests are read.
-        if !matches!(self.under_way.front(), Some(Renewal::Done(_))) {
+        if !matches!(self.in_flight.front(), Some(Renewal::Done(_))) {
             // Without further requests nothing wakes the task at the end.
             if !self.wake.take() && self.messages.is_some() {
                 return Poll::Pending;
@@ -483,7 +483,7 @@ impl<B: Backend> Stream for KeepAliveStream<B> {
         match self.poll_first(context) {
             Poll::Ready(Ok(renewed)) => Poll::Ready(Some(Ok(ProstResponse(renewed)))),
             Poll::Ready(Err(error)) => self.end(Some(error.into())),
-            Poll::Pending if self.messages.is_none() && self.under_way.is_empty() => {
+            Poll::Pending if self.messages.is_none() && self.in_flight.is_empty() => {
                 let failure = self.failure.take();
                 self.end(failure)
             }

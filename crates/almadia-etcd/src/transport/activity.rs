@@ -35,7 +35,7 @@ struct Inner {
     /// The client's remaining cancellation budget; `None` if unlimited.
     cancellable: Option<Mutex<Bucket>>,
     last_pause: LastPause,
-    under_way: InFlightRequests,
+    in_flight: InFlightRequests,
     connection: ClientConnection,
     over: OnceLock<CloseReason>,
     told: Notify,
@@ -163,8 +163,8 @@ impl Activity {
     }
 
     /// Returns the counter of in-flight requests.
-    pub(crate) fn under_way(&self) -> &InFlightRequests {
-        &self.0.under_way
+    pub(crate) fn in_flight(&self) -> &InFlightRequests {
+        &self.0.in_flight
     }
 
     /// Counts a request. It is in flight until the guard is dropped, and counts as cancelled unless it was answered
@@ -200,7 +200,7 @@ impl Activity {
             read: load(&self.0.read),
             written: load(&self.0.written),
             begun: load(&self.0.begun),
-            is_working: self.0.under_way.is_any(),
+            is_working: self.0.in_flight.is_any(),
             is_http2: self.is_http2(),
         }
     }
@@ -238,8 +238,8 @@ impl Drop for RequestGuard {
 }
 
 /// Returns the in-flight counter of a request's connection, if it has one.
-pub(crate) fn under_way(request: &Extensions) -> Option<&InFlightRequests> {
-    request.get::<Activity>().map(Activity::under_way)
+pub(crate) fn in_flight(request: &Extensions) -> Option<&InFlightRequests> {
+    request.get::<Activity>().map(Activity::in_flight)
 }
 
 /// Returns the connection of a request. A request without an [`Activity`] may carry it by itself.

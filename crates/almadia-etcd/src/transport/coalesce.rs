@@ -229,7 +229,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalesced<IO> {
             return Poll::Ready(Ok(()));
         }
         self.due = true;
-        if self.activity.under_way().have_met() {
+        if self.activity.in_flight().have_met() {
             self.busy_flushes = BUSY_FLUSHES;
         }
         if self.busy_flushes == 0 && self.buffer.len() < FRAME_BYTES {

@@ -88,8 +88,8 @@ fn shut_down(transport: &mut Transport) -> Poll<io::Result<()>> {
 fn responses_of_one_poll_are_coalesced() {
     let mut transport = transport(usize::MAX);
     drop((
-        transport.activity.under_way().begin(),
-        transport.activity.under_way().begin(),
+        transport.activity.in_flight().begin(),
+        transport.activity.in_flight().begin(),
     ));
     for _ in 0..16 {
         assert!(matches!(write(&mut transport, &[7; 300]), Poll::Ready(Ok(300))));
@@ -105,7 +105,7 @@ fn responses_of_one_poll_are_coalesced() {
 #[test]
 fn single_response_is_written_immediately() {
     let mut transport = transport(usize::MAX);
-    drop(transport.activity.under_way().begin());
+    drop(transport.activity.in_flight().begin());
     assert!(write(&mut transport, b"an answer").is_ready());
     assert!(flush(&mut transport).is_ready());
     assert_eq!(transport.io.taken, b"an answer");
@@ -129,8 +129,8 @@ fn frames_of_large_response_are_coalesced() {
 fn connection_stays_busy_after_concurrent_requests() {
     let mut transport = transport(usize::MAX);
     drop((
-        transport.activity.under_way().begin(),
-        transport.activity.under_way().begin(),
+        transport.activity.in_flight().begin(),
+        transport.activity.in_flight().begin(),
     ));
     for flushes in 1..=BUSY_FLUSHES + 1 {
         let writes = transport.io.writes;
@@ -238,7 +238,7 @@ proptest! {
                 Step::Flush => prop_assert!(flush(&mut transport).is_ready()),
                 Step::Turn => turn(&mut transport),
                 Step::Room(room) => transport.io.room = room,
-                Step::Begin => others.push(transport.activity.under_way().begin()),
+                Step::Begin => others.push(transport.activity.in_flight().begin()),
                 Step::End => drop(others.pop()),
             }
             prop_assert!(transport.buffer.len() <= BUFFER_BYTES_MAX);

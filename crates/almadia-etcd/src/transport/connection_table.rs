@@ -133,7 +133,7 @@ impl ConnectionTable {
     /// Returns the number of in-flight requests and streams: the total, and the maximum per connection.
     pub(crate) fn requests(&self) -> (usize, usize) {
         let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts = open.entries().map(|entry| entry.activity.under_way().count());
+        let counts = open.entries().map(|entry| entry.activity.in_flight().count());
         counts.fold((0, 0), |(all, most), count| (all + count, most.max(count)))
     }
 
@@ -243,12 +243,12 @@ mod tests {
         places[0].note_quiet_since(now + Duration::from_secs(2));
         places[1].note_quiet_since(now);
         places[2].note_quiet_since(now + Duration::from_secs(1));
-        let _working = places[1].activity().under_way().begin();
+        let _working = places[1].activity().in_flight().begin();
         let newcomer = table.enter(Pool::Clients).expect("one of them is idle");
         assert_eq!(places[2].activity().ended().await, CloseReason::Evicted);
-        let _first = newcomer.activity().under_way().begin();
-        let _last = places[0].activity().under_way().begin();
-        let _stream = places[0].activity().under_way().open();
+        let _first = newcomer.activity().in_flight().begin();
+        let _last = places[0].activity().in_flight().begin();
+        let _stream = places[0].activity().in_flight().open();
         assert_eq!(table.requests(), (4, 2));
         assert!(table.enter(Pool::Clients).is_none(), "all have something to do");
         let metrics = &table.0.metrics;

@@ -255,18 +255,18 @@ async fn put_p99(member: Member, until: Instant) -> Duration {
 }
 
 async fn side_by_side(member: &Member, count: i64, ttl: i64) {
-    let mut under_way = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     for lease in 1..=count {
         let member = member.clone();
-        under_way.spawn(async move {
+        in_flight.spawn(async move {
             grant(&member, lease, ttl).await;
             put_on(&member, &format!("key-{lease:05}"), lease).await;
         });
         if lease % 1000 == 0 {
-            while under_way.join_next().await.is_some() {}
+            while in_flight.join_next().await.is_some() {}
         }
     }
-    while under_way.join_next().await.is_some() {}
+    while in_flight.join_next().await.is_some() {}
 }
 
 /// Ten thousand leases that expire together are revoked within about a second, without blocking client puts.

@@ -52,13 +52,13 @@ pub(super) fn rest(
     writers: &mut BTreeMap<Revision, Writer>,
     findings: &mut Findings,
 ) {
-    let chances = CandidateIndex::of(history);
+    let candidate_index = CandidateIndex::of(history);
     let mut wanting: Vec<UnexplainedRevision> = Vec::new();
     for (revision, events) in witness.iter() {
         if writers.contains_key(&revision) {
             continue;
         }
-        let fitting = chances.fitting(history, events, revision, model, timeline);
+        let fitting = candidate_index.fitting(history, events, revision, model, timeline);
         match lease_that_ended(events, revision, model) {
             Some(lease) if fitting.is_empty() => {
                 writers.insert(revision, Writer::LeaseEnd(lease));
@@ -68,19 +68,19 @@ pub(super) fn rest(
             None => wanting.push(UnexplainedRevision { revision, fitting }),
         }
     }
-    for (wanting, chance) in wanting.iter().zip(matching(&wanting, chances.all.len())) {
-        let Some(chance) = chance else {
+    for (wanting, candidate_write) in wanting.iter().zip(matching(&wanting, candidate_index.all.len())) {
+        let Some(candidate_write) = candidate_write else {
             findings.add(Invariant::Linear, || {
                 let events = witness.at(wanting.revision);
                 format!("no call explains revision {}: {events:?}", wanting.revision)
             });
             continue;
         };
-        let chance = &chances.all[chance];
-        let is_answered = matches!(history.calls[chance.call].outcome, Outcome::Done(_));
-        let writer = match chance.deed {
-            WriteEffect::Whole if !is_answered => Writer::Call(chance.call),
-            _ => Writer::Within(chance.call),
+        let candidate_write = &candidate_index.all[candidate_write];
+        let is_answered = matches!(history.calls[candidate_write.call].outcome, Outcome::Done(_));
+        let writer = match candidate_write.deed {
+            WriteEffect::Whole if !is_answered => Writer::Call(candidate_write.call),
+            _ => Writer::Within(candidate_write.call),
         };
         writers.insert(wanting.revision, writer);
     }
@@ -94,23 +94,23 @@ struct UnexplainedRevision {
 }
 
 /// Returns the candidate matched to each revision.
-fn matching(wanting: &[UnexplainedRevision], chances: usize) -> Vec<Option<usize>> {
+fn matching(wanting: &[UnexplainedRevision], candidate_index: usize) -> Vec<Option<usize>> {
     // For each candidate, the index of the revision that it explains.
-    let mut taken = vec![None; chances];
+    let mut taken = vec![None; candidate_index];
     for place in 0..wanting.len() {
         // The augmenting path holds revisions, each with the next candidate to try.
         let mut seen = std::collections::BTreeSet::new();
         let mut path = vec![(place, 0)];
         while let Some((revision, next)) = path.last_mut() {
-            let Some(chance) = wanting[*revision].fitting.get(*next).copied() else {
+            let Some(candidate_write) = wanting[*revision].fitting.get(*next).copied() else {
                 path.pop();
                 continue;
             };
             *next += 1;
-            if !seen.insert(chance) {
+            if !seen.insert(candidate_write) {
                 continue;
             }
-            match taken[chance] {
+            match taken[candidate_write] {
                 Some(holder) => path.push((holder, 0)),
                 None => {
                     // The candidate is unmatched, so every revision on the path takes the candidate it tried last.
@@ -123,9 +123,9 @@ fn matching(wanting: &[UnexplainedRevision], chances: usize) -> Vec<Option<usize
         }
     }
     let mut found = vec![None; wanting.len()];
-    for (chance, place) in taken.into_iter().enumerate() {
+    for (candidate_write, place) in taken.into_iter().enumerate() {
         if let Some(place) = place {
-            found[place] = Some(chance);
+            found[place] = Some(candidate_write);
         }
     }
     found
@@ -142,7 +142,7 @@ struct CandidateIndex {
 
 impl CandidateIndex {
     fn of(history: &History) -> CandidateIndex {
-        let mut chances = CandidateIndex {
+        let mut candidate_index = CandidateIndex {
             all: Vec::new(),
             by_key: BTreeMap::new(),
             by_lease: BTreeMap::new(),
@@ -164,9 +164,9 @@ impl CandidateIndex {
         });
         numbers.sort_by_key(|number| history.calls[*number].invoked_us);
         for number in numbers {
-            chances.add(history, number);
+            candidate_index.add(history, number);
         }
-        chances
+        candidate_index
     }
 
     fn add(&mut self, history: &History, number: usize) {
@@ -206,16 +206,23 @@ impl CandidateIndex {
         }
     }
 
-    fn touch(&mut self, request: &Request, chance: usize) {
+    fn touch(&mut self, request: &Request, candidate_write: usize) {
         match request {
-            Request::Put(put) => self.by_key.entry(put.key.clone()).or_default().push(chance),
+            Request::Put(put) => self
+                .by_key
+                .entry(put.key.clone())
+                .or_default()
+                .push(candidate_write),
             Request::DeleteRange(delete) if delete.range_end.is_empty() => {
-                self.by_key.entry(delete.key.clone()).or_default().push(chance);
+                self.by_key
+                    .entry(delete.key.clone())
+                    .or_default()
+                    .push(candidate_write);
             }
-            Request::DeleteRange(_) => self.wide.push(chance),
+            Request::DeleteRange(_) => self.wide.push(candidate_write),
             Request::Txn(txn) => {
                 let requests = Request::operations(&txn.success).chain(Request::operations(&txn.failure));
-                requests.for_each(|request| self.touch(&request, chance));
+                requests.for_each(|request| self.touch(&request, candidate_write));
             }
             _ => {}
         }
@@ -243,12 +250,13 @@ impl CandidateIndex {
         let mut fitting: Vec<usize> = by_key.chain(by_lease).chain(&self.wide).copied().collect();
         fitting.sort_unstable();
         fitting.dedup();
-        fitting.retain(|chance| {
-            let chance = &self.all[*chance];
+        fitting.retain(|candidate_write| {
+            let candidate_write = &self.all[*candidate_write];
             let is_in_time = timeline.at(revision).is_none_or(|moment| {
-                chance.invoked_us <= moment.latest_us && chance.until_us >= moment.earliest_us
+                candidate_write.invoked_us <= moment.latest_us
+                    && candidate_write.until_us >= moment.earliest_us
             });
-            is_in_time && would_make(history, chance, events, revision, model)
+            is_in_time && would_make(history, candidate_write, events, revision, model)
         });
         fitting
     }
@@ -256,13 +264,13 @@ impl CandidateIndex {
 
 fn would_make(
     history: &History,
-    chance: &CandidateWrite,
+    candidate_write: &CandidateWrite,
     events: &[Event],
     revision: Revision,
     model: &Model,
 ) -> bool {
-    let request: Request = match &chance.deed {
-        WriteEffect::Whole => history.calls[chance.call].request.clone(),
+    let request: Request = match &candidate_write.deed {
+        WriteEffect::Whole => history.calls[candidate_write.call].request.clone(),
         WriteEffect::Enter(key, lease) => PutRequest {
             key: key.clone(),
             lease: *lease,

@@ -20,27 +20,27 @@ const ROLES: u64 = 3;
 const PAUSE_MS_MAX: u64 = 700;
 
 /// Changes users and roles until the run stops it.
-pub(super) async fn administer(common: SharedClientState, mut chance: SeededRng) {
+pub(super) async fn administer(common: SharedClientState, mut rng: SeededRng) {
     let mut passwords = 0;
     while !common.stops() {
-        sleep(Duration::from_millis(chance.between(20, PAUSE_MS_MAX))).await;
-        let machine = chance.below(common.machines as u64) as usize;
+        sleep(Duration::from_millis(rng.between(20, PAUSE_MS_MAX))).await;
+        let machine = rng.below(common.machines as u64) as usize;
         passwords += 1;
         let change = AuthChange {
-            kind: Some(draw(&mut chance, passwords)),
+            kind: Some(draw(&mut rng, passwords)),
         };
         let command = Command::from(Kind::Auth(change));
         common.beside(machine, command.into()).await;
     }
 }
 
-fn draw(chance: &mut SeededRng, password: u64) -> AuthChangeKind {
-    let name = format!("u{}", chance.below(USERS));
-    let role = format!("r{}", chance.below(ROLES));
-    let key = Bytes::from(format!("k{}", chance.below(4)));
+fn draw(rng: &mut SeededRng, password: u64) -> AuthChangeKind {
+    let name = format!("u{}", rng.below(USERS));
+    let role = format!("r{}", rng.below(ROLES));
+    let key = Bytes::from(format!("k{}", rng.below(4)));
     // Never a real hash: no client logs in here, and bcrypt is slow by design.
     let password_hash = Bytes::from(format!("hash {password}"));
-    match chance.below(10) {
+    match rng.below(10) {
         0 | 1 => AuthChangeKind::UserAdd(UserAdd {
             name,
             password_hash,
@@ -51,7 +51,7 @@ fn draw(chance: &mut SeededRng, password: u64) -> AuthChangeKind {
         4 | 5 => AuthChangeKind::UserGrantRole(UserRole { user: name, role }),
         6 => AuthChangeKind::UserRevokeRole(UserRole { user: name, role }),
         7 => AuthChangeKind::RoleAdd(RoleName { name: role }),
-        8 if chance.per_mille(300) => AuthChangeKind::RoleDelete(RoleName { name: role }),
+        8 if rng.per_mille(300) => AuthChangeKind::RoleDelete(RoleName { name: role }),
         8 => AuthChangeKind::RoleRevokePermission(RoleRevokePermission {
             role,
             key,
@@ -60,7 +60,7 @@ fn draw(chance: &mut SeededRng, password: u64) -> AuthChangeKind {
         _ => AuthChangeKind::RoleGrantPermission(RoleGrantPermission {
             role,
             permission: Some(Permission {
-                kind: chance.below(3) as i32,
+                kind: rng.below(3) as i32,
                 key,
                 range_end: Bytes::new(),
             }),

@@ -28,29 +28,24 @@ pub(super) fn is_in_run(seed: u64) -> bool {
 }
 
 /// Adds the users and enables authentication. Returns an index at which it is enabled; `None` if the run stops first.
-pub(super) async fn enable(common: &SharedClientState, chance: &mut SeededRng) -> Option<LogIndex> {
+pub(super) async fn enable(common: &SharedClientState, rng: &mut SeededRng) -> Option<LogIndex> {
     // With the longer delays, some members are down or partitioned and miss the change.
-    sleep(Duration::from_secs(*chance.pick(&[0, 0, 5, 12]))).await;
+    sleep(Duration::from_secs(*rng.pick(&[0, 0, 5, 12]))).await;
     for name in [ROOT, GUEST] {
         let add = UserAdd {
             name: name.to_owned(),
             password_hash: Bytes::new(),
             no_password: true,
         };
-        apply(common, chance, AuthChangeKind::UserAdd(add)).await?;
+        apply(common, rng, AuthChangeKind::UserAdd(add)).await?;
     }
     let grant = UserRole {
         user: ROOT.to_owned(),
         role: ROOT.to_owned(),
     };
-    apply(common, chance, AuthChangeKind::UserGrantRole(grant)).await?;
+    apply(common, rng, AuthChangeKind::UserGrantRole(grant)).await?;
     let token_secret = Bytes::from_static(b"simulated");
-    apply(
-        common,
-        chance,
-        AuthChangeKind::Enable(AuthEnable { token_secret }),
-    )
-    .await
+    apply(common, rng, AuthChangeKind::Enable(AuthEnable { token_secret })).await
 }
 
 /// The actor of administrative commands, for which the auth revision does not matter.
@@ -85,17 +80,14 @@ pub(crate) fn as_if_disabled(mut entry: Entry) -> Entry {
 }
 
 /// Repeats a change until it is acknowledged.
-async fn apply(common: &SharedClientState, chance: &mut SeededRng, kind: AuthChangeKind) -> Option<LogIndex> {
+async fn apply(common: &SharedClientState, rng: &mut SeededRng, kind: AuthChangeKind) -> Option<LogIndex> {
     let command = Command {
         kind: Some(Kind::Auth(AuthChange { kind: Some(kind) })),
         actor: Some(root_actor()),
     };
     while !common.stops() {
         sleep(Duration::from_millis(50)).await;
-        let Some(entry) = common
-            .directory
-            .get(chance.below(common.machines as u64) as usize)
-        else {
+        let Some(entry) = common.directory.get(rng.below(common.machines as u64) as usize) else {
             continue;
         };
         let command = command.clone();

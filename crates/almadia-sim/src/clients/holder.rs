@@ -18,12 +18,12 @@ const FIRST: u64 = 100;
 const RENEWAL_MS: (u64, u64) = (150, 500);
 
 /// Holds leases until the run stops it.
-pub(super) async fn hold_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
+pub(super) async fn hold_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
     let stays = number.is_multiple_of(2);
     let mut machine = (number / 2) as usize % common.machines;
     while !common.stops() {
         let id = common.ids.fetch_add(1, Ordering::Relaxed) as i64;
-        let ttl = chance.between(2, 3) as i64;
+        let ttl = rng.between(2, 3) as i64;
         let put = PutRequest {
             key: format!("lease-{number}").into(),
             value: format!("held-{id}").into(),
@@ -39,9 +39,9 @@ pub(super) async fn hold_on(common: SharedClientState, number: u64, mut chance: 
                 Outcome::Refused(Refusal::LeaseNotFound) => break,
                 Outcome::Done(_) => {}
                 _ if stays => {}
-                _ => machine = chance.below(common.machines as u64) as usize,
+                _ => machine = rng.below(common.machines as u64) as usize,
             }
-            let pause_ms = chance.between(RENEWAL_MS.0, RENEWAL_MS.1);
+            let pause_ms = rng.between(RENEWAL_MS.0, RENEWAL_MS.1);
             sleep(Duration::from_millis(pause_ms)).await;
         }
     }

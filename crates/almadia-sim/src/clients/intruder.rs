@@ -43,8 +43,8 @@ struct Machine {
 }
 
 /// Enables authentication, and then tries to get past it until the run stops.
-pub(super) async fn run(common: SharedClientState, mut chance: SeededRng) {
-    let Some(enabled_at) = authentication::enable(&common, &mut chance).await else {
+pub(super) async fn run(common: SharedClientState, mut rng: SeededRng) {
+    let Some(enabled_at) = authentication::enable(&common, &mut rng).await else {
         return;
     };
     common.trace.tell(
@@ -64,13 +64,11 @@ pub(super) async fn run(common: SharedClientState, mut chance: SeededRng) {
             };
             let attempts = match std::mem::replace(&mut machine.is_up, true) {
                 false => &Attempt::ALL[..],
-                true if chance.per_mille(ATTEMPTS_PER_MILLE) => {
-                    std::slice::from_ref(chance.pick(&Attempt::ALL))
-                }
+                true if rng.per_mille(ATTEMPTS_PER_MILLE) => std::slice::from_ref(rng.pick(&Attempt::ALL)),
                 true => &[],
             };
             for &attempt in attempts {
-                let user = *chance.pick(&[None, Some(GUEST)]);
+                let user = *rng.pick(&[None, Some(GUEST)]);
                 let (target, breach, started_later) =
                     (entry.clone(), common.breach.clone(), machine.was_down);
                 entry.process.spawn(async move {

@@ -33,7 +33,7 @@ struct Locker {
     common: SharedClientState,
     client: u64,
     machine: usize,
-    chance: SeededRng,
+    rng: SeededRng,
 }
 
 /// The client's position in the lock queue.
@@ -49,18 +49,18 @@ enum QueuePosition {
 }
 
 /// Acquires and releases the lock until the run ends.
-pub(super) async fn lock_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
-    let machine = chance.below(common.machines as u64) as usize;
+pub(super) async fn lock_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
+    let machine = rng.below(common.machines as u64) as usize;
     let client = FIRST + number;
     let mut locker = Locker {
         common,
         client,
         machine,
-        chance,
+        rng,
     };
     while !locker.common.stops() {
         locker.once().await;
-        let pause_ms = locker.chance.between(20, 600);
+        let pause_ms = locker.rng.between(20, 600);
         sleep(Duration::from_millis(pause_ms)).await;
     }
 }
@@ -69,14 +69,14 @@ impl Locker {
     async fn call(&mut self, request: impl Into<Request>) -> Outcome {
         let outcome = self.common.call(self.client, self.machine, request).await;
         if !matches!(outcome, Outcome::Done(_)) {
-            self.machine = self.chance.below(self.common.machines as u64) as usize;
+            self.machine = self.rng.below(self.common.machines as u64) as usize;
         }
         outcome
     }
 
     async fn once(&mut self) {
         let lease = self.common.ids.fetch_add(1, Ordering::Relaxed) as Lease;
-        let ttl = self.chance.between(2, 5) as i64;
+        let ttl = self.rng.between(2, 5) as i64;
         let granted = self.call(LeaseGrantRequest { id: lease, ttl }).await;
         if !matches!(granted, Outcome::Done(_)) {
             return;
@@ -97,7 +97,7 @@ impl Locker {
                         return;
                     }
                     let from = before.mod_revision + 1;
-                    let limit = Duration::from_millis(self.chance.between(200, 900));
+                    let limit = Duration::from_millis(self.rng.between(200, 900));
                     watcher::wait_for_end(&self.common, self.machine, before.key, from, limit).await;
                 }
                 QueuePosition::Lost => return,
@@ -127,9 +127,9 @@ impl Locker {
     /// Holds the lock for a random time, and then releases it or lets the lease expire.
     async fn hold(&mut self, key: Bytes, lease: Lease) {
         let from_us = self.common.now_us();
-        sleep(Duration::from_millis(self.chance.between(10, 1_500))).await;
+        sleep(Duration::from_millis(self.rng.between(10, 1_500))).await;
         let until_us = self.common.now_us();
-        let gives_back = self.chance.per_mille(700);
+        let gives_back = self.rng.per_mille(700);
         self.common.recorder.hold(LockHold {
             name: NAME.into(),
             key: key.clone(),

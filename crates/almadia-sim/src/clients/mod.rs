@@ -72,20 +72,20 @@ pub struct WorkloadConfig {
 
 impl WorkloadConfig {
     /// Generates a random workload.
-    pub fn draw(chance: &mut SeededRng) -> Self {
+    pub fn draw(rng: &mut SeededRng) -> Self {
         Self {
-            callers: chance.between(4, 8),
-            watchers: chance.between(2, 5),
-            think_ms_max: *chance.pick(&[100, 300, 800, 1_500]),
-            patience: Duration::from_millis(*chance.pick(&[500, 2_000, 6_000])),
+            callers: rng.between(4, 8),
+            watchers: rng.between(2, 5),
+            think_ms_max: *rng.pick(&[100, 300, 800, 1_500]),
+            patience: Duration::from_millis(*rng.pick(&[500, 2_000, 6_000])),
             holders: 0,
             readers: 0,
             readers_confirm: false,
-            lockers: *chance.pick(&[0, 0, 0, 3]),
-            has_admin: chance.per_mille(350),
-            has_saver: chance.per_mille(350),
-            retries_per_mille: *chance.pick(&[0, 300, 800]),
-            large_per_mille: *chance.pick(&[0, 0, 100]),
+            lockers: *rng.pick(&[0, 0, 0, 3]),
+            has_admin: rng.per_mille(350),
+            has_saver: rng.per_mille(350),
+            retries_per_mille: *rng.pick(&[0, 300, 800]),
+            large_per_mille: *rng.pick(&[0, 0, 100]),
             watchers_ask: false,
             reads_back: false,
         }
@@ -171,24 +171,24 @@ impl Clients {
             ids: Arc::new(AtomicU64::new(1)),
         };
         let callers = (0..manner.callers).map(|number| {
-            let chance = SeededRng::new(seed, &format!("caller {number}"));
-            runtime.spawn(traffic::call_on(common.clone(), number, chance))
+            let rng = SeededRng::new(seed, &format!("caller {number}"));
+            runtime.spawn(traffic::call_on(common.clone(), number, rng))
         });
         let watchers = (0..manner.watchers).map(|number| {
-            let chance = SeededRng::new(seed, &format!("watcher {number}"));
-            runtime.spawn(watcher::watch_on(common.clone(), chance))
+            let rng = SeededRng::new(seed, &format!("watcher {number}"));
+            runtime.spawn(watcher::watch_on(common.clone(), rng))
         });
         let holders = (0..manner.holders).map(|number| {
-            let chance = SeededRng::new(seed, &format!("holder {number}"));
-            runtime.spawn(holder::hold_on(common.clone(), number, chance))
+            let rng = SeededRng::new(seed, &format!("holder {number}"));
+            runtime.spawn(holder::hold_on(common.clone(), number, rng))
         });
         let readers = (0..manner.readers).map(|number| {
-            let chance = SeededRng::new(seed, &format!("reader {number}"));
-            runtime.spawn(reader::read_on(common.clone(), number, chance))
+            let rng = SeededRng::new(seed, &format!("reader {number}"));
+            runtime.spawn(reader::read_on(common.clone(), number, rng))
         });
         let lockers = (0..manner.lockers).map(|number| {
-            let chance = SeededRng::new(seed, &format!("locker {number}"));
-            runtime.spawn(locker::lock_on(common.clone(), number, chance))
+            let rng = SeededRng::new(seed, &format!("locker {number}"));
+            runtime.spawn(locker::lock_on(common.clone(), number, rng))
         });
         let mut tasks: Vec<_> = callers.chain(watchers).chain(holders).chain(readers).collect();
         tasks.extend(lockers);
@@ -199,8 +199,8 @@ impl Clients {
             tasks.push(runtime.spawn(admin::administer(common.clone(), SeededRng::new(seed, "admin"))));
         }
         if common.has_quotas {
-            let chance = SeededRng::new(seed, "quotas");
-            tasks.push(runtime.spawn(quota_admin::administer(common.clone(), chance)));
+            let rng = SeededRng::new(seed, "quotas");
+            tasks.push(runtime.spawn(quota_admin::administer(common.clone(), rng)));
         }
         if world.features.has_stress {
             tasks.push(runtime.spawn(heavy::hold_persistently(common.clone())));
@@ -308,12 +308,12 @@ impl SharedClientState {
                 Outcome::Refused(Refusal::Other("connection refused".to_owned())),
                 None,
             ),
-            Some((under_way, entry)) => {
+            Some((in_flight, entry)) => {
                 let request = request.clone();
                 let process = entry.process.clone();
                 let user = self.has_authentication.then_some(authentication::ROOT);
                 let served = process.spawn(async move {
-                    let _under_way = under_way;
+                    let _in_flight = in_flight;
                     serve::serve_as(client, user, entry, request).await
                 });
                 match timeout(self.manner.patience, served).await {

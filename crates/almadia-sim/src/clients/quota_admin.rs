@@ -18,27 +18,25 @@ pub(super) fn is_in_run(seed: u64) -> bool {
 }
 
 /// Changes quotas until the run stops it.
-pub(super) async fn administer(common: SharedClientState, mut chance: SeededRng) {
+pub(super) async fn administer(common: SharedClientState, mut rng: SeededRng) {
     while !common.stops() {
-        sleep(Duration::from_millis(chance.between(200, 4_000))).await;
-        let machine = chance.below(common.machines as u64) as usize;
-        common
-            .beside(machine, Control::from(draw(&mut chance)).into())
-            .await;
+        sleep(Duration::from_millis(rng.between(200, 4_000))).await;
+        let machine = rng.below(common.machines as u64) as usize;
+        common.beside(machine, Control::from(draw(&mut rng)).into()).await;
     }
 }
 
-fn draw(chance: &mut SeededRng) -> ControlKind {
-    let prefix = Bytes::from(*chance.pick(&PREFIXES));
-    if chance.per_mille(150) {
+fn draw(rng: &mut SeededRng) -> ControlKind {
+    let prefix = Bytes::from(*rng.pick(&PREFIXES));
+    if rng.per_mille(150) {
         return ControlKind::DeleteQuota(prefix);
     }
     let mut quota = Quota::default();
     quota.prefix = prefix;
-    quota.keys = *chance.pick(&[None, Some(0), Some(4), Some(5), Some(6), Some(8)]);
-    quota.bytes = *chance.pick(&[None, None, Some(6), Some(45), Some(3_000)]);
-    let priority = *chance.pick(&[None, Some(Priority::Low), Some(Priority::High)]);
+    quota.keys = *rng.pick(&[None, Some(0), Some(4), Some(5), Some(6), Some(8)]);
+    quota.bytes = *rng.pick(&[None, None, Some(6), Some(45), Some(3_000)]);
+    let priority = *rng.pick(&[None, Some(Priority::Low), Some(Priority::High)]);
     quota.priority = priority.map(i32::from);
-    quota.writes_per_second = chance.per_mille(150).then_some(3);
+    quota.writes_per_second = rng.per_mille(150).then_some(3);
     ControlKind::SetQuota(quota)
 }

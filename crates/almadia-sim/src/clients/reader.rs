@@ -16,14 +16,14 @@ const FIRST: u64 = 200;
 const PAUSE_MS_MAX: u64 = 40;
 
 /// Reads until the run stops it.
-pub(super) async fn read_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
+pub(super) async fn read_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
     let machine = number as usize % common.machines;
     while !common.stops() {
         let read = RangeRequest {
             serializable: !common.manner.readers_confirm,
-            ..range_of(format!("k{}", chance.below(10)), "")
+            ..range_of(format!("k{}", rng.below(10)), "")
         };
         common.call(FIRST + number, machine, read).await;
-        sleep(Duration::from_millis(chance.between(1, PAUSE_MS_MAX))).await;
+        sleep(Duration::from_millis(rng.between(1, PAUSE_MS_MAX))).await;
     }
 }

@@ -18,13 +18,13 @@ const PIECE_BYTES: usize = 4096;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Takes backups until the run stops it.
-pub(super) async fn save_on(common: SharedClientState, mut chance: SeededRng) {
+pub(super) async fn save_on(common: SharedClientState, mut rng: SeededRng) {
     for _ in 0..BACKUPS_MAX {
-        sleep(Duration::from_millis(chance.between(2_000, 9_000))).await;
+        sleep(Duration::from_millis(rng.between(2_000, 9_000))).await;
         if common.stops() {
             return;
         }
-        let machine = chance.below(common.machines as u64) as usize;
+        let machine = rng.below(common.machines as u64) as usize;
         let Some(entry) = common.directory.get(machine) else {
             continue;
         };

@@ -33,7 +33,7 @@ struct HeldLease {
 struct Caller {
     common: SharedClientState,
     number: u64,
-    chance: SeededRng,
+    rng: SeededRng,
     /// The machine in use, which rarely changes.
     machine: usize,
     values: u64,
@@ -43,19 +43,19 @@ struct Caller {
 }
 
 /// Sends calls until the run stops it.
-pub async fn call_on(common: SharedClientState, number: u64, mut chance: SeededRng) {
-    let machine = chance.below(common.machines as u64) as usize;
+pub async fn call_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
+    let machine = rng.below(common.machines as u64) as usize;
     let mut caller = Caller {
         common,
         number,
-        chance,
+        rng,
         machine,
         values: 0,
         held: None,
         seen: None,
     };
     while !caller.common.stops() {
-        let pause_ms = caller.chance.between(1, caller.common.manner.think_ms_max);
+        let pause_ms = caller.rng.between(1, caller.common.manner.think_ms_max);
         sleep(Duration::from_millis(pause_ms)).await;
         if caller.common.stops() {
             return;
@@ -66,8 +66,8 @@ pub async fn call_on(common: SharedClientState, number: u64, mut chance: SeededR
 
 impl Caller {
     async fn once(&mut self) {
-        if self.chance.per_mille(100) {
-            self.machine = self.chance.below(self.common.machines as u64) as usize;
+        if self.rng.per_mille(100) {
+            self.machine = self.rng.below(self.common.machines as u64) as usize;
         }
         let request = self.next();
         let mut outcome = self.common.call(self.number, self.machine, request.clone()).await;
@@ -78,7 +78,7 @@ impl Caller {
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_)
         );
         while can_retry && matches!(outcome, Outcome::Unknown) && !self.common.stops() {
-            if !self.chance.per_mille(self.common.manner.retries_per_mille) {
+            if !self.rng.per_mille(self.common.manner.retries_per_mille) {
                 return;
             }
             self.common
@@ -102,7 +102,7 @@ impl Caller {
             },
             // Fail over to a random machine.
             Outcome::Unknown | Outcome::Refused(Refusal::Other(_)) => {
-                self.machine = self.chance.below(self.common.machines as u64) as usize;
+                self.machine = self.rng.below(self.common.machines as u64) as usize;
             }
             Outcome::Refused(Refusal::LeaseNotFound) => self.held = None,
             Outcome::Refused(_) => {}
@@ -110,16 +110,16 @@ impl Caller {
     }
 
     fn key(&mut self) -> Bytes {
-        format!("k{}", self.chance.below(KEYS)).into()
+        format!("k{}", self.rng.below(KEYS)).into()
     }
 
     /// A value that was never written before.
     fn value(&mut self) -> Bytes {
         self.values += 1;
         let mut value = format!("{}-{}", self.number, self.values);
-        if self.chance.per_mille(self.common.manner.large_per_mille) {
+        if self.rng.per_mille(self.common.manner.large_per_mille) {
             // Span several sectors, so that a power loss can tear the write.
-            let bytes = self.chance.between(LARGE_BYTES.0, LARGE_BYTES.1);
+            let bytes = self.rng.between(LARGE_BYTES.0, LARGE_BYTES.1);
             value.extend(std::iter::repeat_n('.', bytes as usize));
         }
         value.into()
@@ -127,9 +127,9 @@ impl Caller {
 
     /// Returns a read of one key or a range at the latest revision.
     fn range(&mut self) -> RangeRequest {
-        match self.chance.below(4) {
+        match self.rng.below(4) {
             0 => range_of("k", "l"),
-            1 => range_of(format!("k{}", self.chance.below(5)), "k7"),
+            1 => range_of(format!("k{}", self.rng.below(5)), "k7"),
             _ => range_of(self.key(), ""),
         }
     }
@@ -137,13 +137,13 @@ impl Caller {
     /// The lease that a put attaches its key to, if any.
     fn lease_of_put(&mut self) -> i64 {
         match self.held {
-            Some(held) if self.chance.per_mille(300) => held.lease,
+            Some(held) if self.rng.per_mille(300) => held.lease,
             _ => 0,
         }
     }
 
     fn next(&mut self) -> Request {
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0..=34 => self.put().into(),
             35..=59 => self.read().into(),
             60..=67 => self.delete().into(),
@@ -159,7 +159,7 @@ impl Caller {
 
     /// Picks a recent revision.
     fn old_revision(&mut self, back_max: u64) -> i64 {
-        (self.common.newest() - self.chance.between(0, back_max) as i64).max(1)
+        (self.common.newest() - self.rng.between(0, back_max) as i64).max(1)
     }
 
     fn put(&mut self) -> PutRequest {
@@ -167,33 +167,33 @@ impl Caller {
             lease: self.lease_of_put(),
             key: self.key(),
             value: self.value(),
-            prev_kv: self.chance.per_mille(200),
+            prev_kv: self.rng.per_mille(200),
             ..PutRequest::default()
         }
     }
 
     fn delete(&mut self) -> DeleteRangeRequest {
-        let RangeRequest { key, range_end, .. } = match self.chance.per_mille(100) {
+        let RangeRequest { key, range_end, .. } = match self.rng.per_mille(100) {
             true => self.range(),
             false => range_of(self.key(), ""),
         };
         DeleteRangeRequest {
             key,
             range_end,
-            prev_kv: self.chance.per_mille(200),
+            prev_kv: self.rng.per_mille(200),
         }
     }
 
     fn read(&mut self) -> RangeRequest {
         RangeRequest {
-            revision: if self.chance.per_mille(150) {
+            revision: if self.rng.per_mille(150) {
                 self.old_revision(30)
             } else {
                 0
             },
-            limit: *self.chance.pick(&[0, 0, 0, 2]),
-            serializable: self.chance.per_mille(200),
-            keys_only: self.chance.per_mille(50),
+            limit: *self.rng.pick(&[0, 0, 0, 2]),
+            serializable: self.rng.per_mille(200),
+            keys_only: self.rng.per_mille(50),
             ..self.range()
         }
     }
@@ -203,13 +203,13 @@ impl Caller {
             Some(seen) => seen,
             None => (self.key(), 0),
         };
-        let operand = match self.chance.below(4) {
+        let operand = match self.rng.below(4) {
             0 => TargetUnion::Version(i64::from(revision > 0)),
             // No value is empty, but a member must read the value to know.
             1 | 2 if self.common.manner.reads_back => TargetUnion::Value(Bytes::new()),
             _ => TargetUnion::ModRevision(revision),
         };
-        let result = match self.chance.below(4) {
+        let result = match self.rng.below(4) {
             _ if matches!(operand, TargetUnion::Value(_)) => CompareResult::Greater,
             3 => CompareResult::NotEqual,
             _ => CompareResult::Equal,
@@ -220,7 +220,7 @@ impl Caller {
             value: self.value(),
             ..PutRequest::default()
         }))];
-        if self.chance.per_mille(400) {
+        if self.rng.per_mille(400) {
             // Write two different keys in one revision, which must never be split.
             let under_same_quota = self.common.has_quotas.then(|| self.key());
             success.push(operation(RequestPut(PutRequest {
@@ -231,7 +231,7 @@ impl Caller {
         }
         let old = self.old_revision(30);
         let read = RangeRequest {
-            revision: if self.chance.per_mille(200) { old } else { 0 },
+            revision: if self.rng.per_mille(200) { old } else { 0 },
             ..self.range()
         };
         TxnRequest {
@@ -246,8 +246,8 @@ impl Caller {
             None => {
                 let held = HeldLease {
                     lease: self.common.ids.fetch_add(1, Ordering::Relaxed) as i64,
-                    ttl_s: self.chance.between(2, 8) as i64,
-                    renewals: self.chance.below(12),
+                    ttl_s: self.rng.between(2, 8) as i64,
+                    renewals: self.rng.below(12),
                 };
                 self.held = Some(held);
                 let (id, ttl) = (held.lease, held.ttl_s);
@@ -259,11 +259,11 @@ impl Caller {
             }
             Some(held) => {
                 let id = held.lease;
-                if self.chance.per_mille(300) {
+                if self.rng.per_mille(300) {
                     self.held = None;
                     return LeaseRevokeRequest { id }.into();
                 }
-                if self.chance.per_mille(500) {
+                if self.rng.per_mille(500) {
                     // Let the lease expire.
                     self.held = None;
                 }

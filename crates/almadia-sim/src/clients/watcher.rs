@@ -18,11 +18,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const STREAM_MAX: usize = 4;
 
 /// Watches until the run stops it.
-pub async fn watch_on(common: SharedClientState, mut chance: SeededRng) {
+pub async fn watch_on(common: SharedClientState, mut rng: SeededRng) {
     // The revision at which to resume after the last stream.
     let mut resume = None;
     while !common.stops() {
-        let machine = chance.below(common.machines as u64) as usize;
+        let machine = rng.below(common.machines as u64) as usize;
         let Some(entry) = common.directory.get(machine) else {
             sleep(Duration::from_millis(100)).await;
             continue;
@@ -30,21 +30,21 @@ pub async fn watch_on(common: SharedClientState, mut chance: SeededRng) {
         let start_revision = match resume.take() {
             Some(revision) => revision,
             // The oldest revision that can still be watched.
-            None if common.manner.watchers_ask && chance.per_mille(500) => common.compacted(),
-            None if chance.per_mille(300) => 0,
-            None => (common.newest() + chance.between(0, 40) as i64 - 30).max(1),
+            None if common.manner.watchers_ask && rng.per_mille(500) => common.compacted(),
+            None if rng.per_mille(300) => 0,
+            None => (common.newest() + rng.between(0, 40) as i64 - 30).max(1),
         };
         let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
-        let (key, range_end) = range(&mut chance);
+        let (key, range_end) = range(&mut rng);
         let request = WatchCreateRequest {
             key,
             range_end,
             start_revision,
-            prev_kv: chance.per_mille(400),
-            filters: filters.into_iter().filter(|_| chance.per_mille(50)).collect(),
+            prev_kv: rng.per_mille(400),
+            filters: filters.into_iter().filter(|_| rng.per_mille(50)).collect(),
             ..WatchCreateRequest::default()
         };
-        let ask_ms = chance.between(50, 2_000);
+        let ask_ms = rng.between(50, 2_000);
         let asks = ProgressSchedule {
             idle: Duration::from_millis(ask_ms),
             any_time: common
@@ -53,7 +53,7 @@ pub async fn watch_on(common: SharedClientState, mut chance: SeededRng) {
                 .then(|| Duration::from_millis(ask_ms / 4)),
         };
         let mut opened = OpenWatch::begin(&common, machine, entry, request, asks);
-        resume = opened.listen(&common, &mut chance).await;
+        resume = opened.listen(&common, &mut rng).await;
         if common.stops() && !opened.is_over {
             opened.hear_the_last(&common, start_revision).await;
         }
@@ -104,9 +104,9 @@ fn note(common: &SharedClientState, place: usize, received: WatchMessage) {
 }
 
 /// Picks the key and range end to watch.
-fn range(chance: &mut SeededRng) -> (Bytes, Bytes) {
-    match chance.below(4) {
-        0 => (format!("k{}", chance.below(10)).into(), Bytes::new()),
+fn range(rng: &mut SeededRng) -> (Bytes, Bytes) {
+    match rng.below(4) {
+        0 => (format!("k{}", rng.below(10)).into(), Bytes::new()),
         1 => ("k3".into(), "k8".into()),
         _ => ("\0".into(), "\0".into()),
     }
@@ -153,9 +153,9 @@ impl OpenWatch {
     }
 
     /// Records responses for a random time. Returns the revision at which to resume.
-    async fn listen(&mut self, common: &SharedClientState, chance: &mut SeededRng) -> Option<i64> {
-        let limit = Duration::from_millis(chance.between(1_000, 30_000));
-        let slow_ms = *chance.pick(&[0, 0, 20, 400]);
+    async fn listen(&mut self, common: &SharedClientState, rng: &mut SeededRng) -> Option<i64> {
+        let limit = Duration::from_millis(rng.between(1_000, 30_000));
+        let slow_ms = *rng.pick(&[0, 0, 20, 400]);
         let mut next = None;
         let listening = async {
             while !self.is_over && !common.stops() {

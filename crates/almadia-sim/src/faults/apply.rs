@@ -69,7 +69,7 @@ pub struct Applier {
     pub(super) cancels: Option<(u32, u64, u64)>,
     undo: Vec<(u64, Undo)>,
     operator: Operator,
-    pub(super) chance: SeededRng,
+    pub(super) rng: SeededRng,
     /// How often each kind of fault was applied.
     pub done: BTreeMap<&'static str, u64>,
     /// How many partitions block each direction.
@@ -110,7 +110,7 @@ impl Applier {
             cancels: None,
             undo: Vec::new(),
             operator,
-            chance: SeededRng::new(seed, "apply"),
+            rng: SeededRng::new(seed, "apply"),
             done: BTreeMap::new(),
             cuts: BTreeMap::new(),
             fastest_ppm: 0,
@@ -410,7 +410,7 @@ impl Applier {
                 let Ok(space) = disk.space() else { return false };
                 // A member that evicts early writes small segments, and those must fail too.
                 let left = self
-                    .chance
+                    .rng
                     .below(world.hosts[host].flags.recent_bytes.unwrap_or(64 * 1024));
                 disk.set_capacity(space.total_bytes - space.free_bytes + left);
                 self.later(world, for_ms, Undo::Capacity(host));
@@ -505,7 +505,7 @@ impl Applier {
             world.hosts[machine].disk.flip_bit(&name, offset, bit);
             self.inspect(machine, world);
         } else {
-            let by_bytes = 512 * self.chance.between(1, 64);
+            let by_bytes = 512 * self.rng.between(1, 64);
             disk.inject(DiskFault {
                 operation: Operation::Write,
                 prefix: "seg/".to_owned(),

@@ -16,10 +16,10 @@ pub(super) fn draw(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Optio
     if seed % 20 != SEED_IN_ROUND {
         return None;
     }
-    let mut chance = SeededRng::new(seed, "sick");
-    let (mut planned, mut at_ms, mut kind) = (Vec::new(), from_ms, chance.below(KINDS));
+    let mut rng = SeededRng::new(seed, "sick");
+    let (mut planned, mut at_ms, mut kind) = (Vec::new(), from_ms, rng.below(KINDS));
     while at_ms < until_ms {
-        at_ms += period(kind, &mut chance, size, at_ms, &mut planned) + chance.between(1, 5_000);
+        at_ms += period(kind, &mut rng, size, at_ms, &mut planned) + rng.between(1, 5_000);
         kind = (kind + 1) % KINDS;
     }
     planned.retain(|planned| planned.at_ms < until_ms);
@@ -29,7 +29,7 @@ pub(super) fn draw(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Optio
 /// Appends the faults of one period in chronological order, and returns its duration.
 pub(super) fn period(
     kind: u64,
-    chance: &mut SeededRng,
+    rng: &mut SeededRng,
     size: usize,
     at_ms: u64,
     planned: &mut Vec<ScheduledFault>,
@@ -38,17 +38,17 @@ pub(super) fn period(
         let at_ms = at_ms + after_ms;
         planned.push(ScheduledFault { at_ms, fault });
     };
-    let host = LEADER + *chance.pick(&[0, 0, 1]);
-    let mut for_ms = chance.between(15_000, 30_000);
+    let host = LEADER + *rng.pick(&[0, 0, 1]);
+    let mut for_ms = rng.between(15_000, 30_000);
     match kind {
         0 => after(0, Fault::hung_disk(host, for_ms)),
         1 => after(0, Fault::FullDisk { host, for_ms }),
         2 => {
-            let spread_ms = *chance.pick(&[60, 100, 150]);
+            let spread_ms = *rng.pick(&[60, 100, 150]);
             after(0, Fault::SlowNetwork { spread_ms, for_ms });
         }
         _ => {
-            let sync_ms = *chance.pick(&[320, 700, 1_500, 3_000]);
+            let sync_ms = *rng.pick(&[320, 700, 1_500, 3_000]);
             for_ms += 15 * sync_ms;
             for host in 0..size {
                 after(
@@ -62,10 +62,10 @@ pub(super) fn period(
             }
         }
     }
-    if kind >= 2 && chance.per_mille(600) {
-        let down_ms = *chance.pick(&[1_000, for_ms]);
+    if kind >= 2 && rng.per_mille(600) {
+        let down_ms = *rng.pick(&[1_000, for_ms]);
         after(
-            chance.between(1, 4_000),
+            rng.between(1, 4_000),
             Fault::Kill {
                 host: LEADER,
                 down_ms,

@@ -14,7 +14,7 @@ const ROUND: u64 = 20;
 pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<ScheduledFault>> {
     let kind = (seed % ROUND).checked_sub(ROUND - 5)?;
     let mut plan = Plan {
-        chance: SeededRng::new(seed, "directed"),
+        rng: SeededRng::new(seed, "directed"),
         size,
         planned: Vec::new(),
     };
@@ -25,7 +25,7 @@ pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<V
     } else {
         until_ms
     };
-    let mut at_ms = from_ms + plan.chance.between(500, 2_000);
+    let mut at_ms = from_ms + plan.rng.between(500, 2_000);
     while at_ms < end_ms {
         match kind {
             0 => plan.leader_pauses(at_ms),
@@ -34,7 +34,7 @@ pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<V
             3 => plan.power_goes_during_an_election(at_ms),
             _ => plan.something(at_ms),
         }
-        at_ms += plan.chance.between(shortest_ms, longest_ms);
+        at_ms += plan.rng.between(shortest_ms, longest_ms);
     }
     plan.planned.sort_by_key(|planned| planned.at_ms);
     plan.planned.retain(|planned| planned.at_ms < until_ms);
@@ -42,7 +42,7 @@ pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<V
 }
 
 struct Plan {
-    chance: SeededRng,
+    rng: SeededRng,
     size: usize,
     planned: Vec<ScheduledFault>,
 }
@@ -65,21 +65,21 @@ impl Plan {
 
     /// Pauses the leader, so that it resumes unaware of its successor.
     fn leader_pauses(&mut self, at_ms: u64) {
-        let for_ms = self.chance.between(1_500, 4_500);
+        let for_ms = self.rng.between(1_500, 4_500);
         self.at(at_ms, Fault::Pause { host: LEADER, for_ms });
     }
 
     /// Cuts a follower's power after it has applied entries that its disk has not synced.
     fn slow_follower_loses_power(&mut self, at_ms: u64) {
-        let host = LEADER + 1 + self.chance.below(self.size.max(2) as u64 - 1) as usize;
-        let sync_ms = self.chance.between(100, 800);
+        let host = LEADER + 1 + self.rng.below(self.size.max(2) as u64 - 1) as usize;
+        let sync_ms = self.rng.between(100, 800);
         self.all_disks_slow_but_leader(at_ms, sync_ms);
         let fault = Fault::PowerLoss {
             host,
             loss: Loss::DropUnsynced,
             down_ms: 100,
         };
-        let after_ms = self.chance.between(300, 1_500);
+        let after_ms = self.rng.between(300, 1_500);
         self.at(at_ms + after_ms, fault);
     }
 
@@ -98,34 +98,34 @@ impl Plan {
     /// Fails syncs and then cuts the power, which discards the unsynced data.
     fn syncs_fail_and_the_power_goes(&mut self, at_ms: u64) {
         for host in 0..self.size {
-            let skip = self.chance.below(6);
+            let skip = self.rng.below(6);
             self.at(at_ms, Fault::SyncError { host, skip });
         }
-        let after_ms = self.chance.between(20, 600);
+        let after_ms = self.rng.between(20, 600);
         let loss = Loss::DropUnsynced;
         self.at(at_ms + after_ms, Fault::PowerLossAll { loss, down_ms: 100 });
     }
 
     /// Cuts the power while slow disks are still writing votes and entries.
     fn power_goes_during_an_election(&mut self, at_ms: u64) {
-        let sync_ms = *self.chance.pick(&[50, 300, 900]);
+        let sync_ms = *self.rng.pick(&[50, 300, 900]);
         self.all_disks_slow(at_ms, sync_ms, 4_000);
-        if self.chance.per_mille(600) {
+        if self.rng.per_mille(600) {
             let fault = Fault::Kill {
                 host: LEADER,
                 down_ms: 300,
             };
             self.at(at_ms + 100, fault);
         }
-        let after_ms = self.chance.between(600, 3_000);
-        let down_ms = self.chance.between(50, 200);
+        let after_ms = self.rng.between(600, 3_000);
+        let down_ms = self.rng.between(50, 200);
         let loss = Loss::DropUnsynced;
         self.at(at_ms + after_ms, Fault::PowerLossAll { loss, down_ms });
     }
 
     fn something(&mut self, at_ms: u64) {
-        let host = self.chance.below(self.size as u64) as usize;
-        let fault = match self.chance.below(4) {
+        let host = self.rng.below(self.size as u64) as usize;
+        let fault = match self.rng.below(4) {
             0 => Fault::Kill { host, down_ms: 500 },
             1 => Fault::Purge { host },
             2 => Fault::Transfer { to: host },

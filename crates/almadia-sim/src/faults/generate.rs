@@ -23,16 +23,16 @@ pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64
     if let Some(sick) = degraded::draw(seed, size, from_ms, until_ms) {
         return sick;
     }
-    let mut chance = SeededRng::new(seed, "faults");
+    let mut rng = SeededRng::new(seed, "faults");
     let kinds: Vec<u64> = (0..KINDS + degraded::KINDS)
-        .filter(|_| chance.per_mille(350))
+        .filter(|_| rng.per_mille(350))
         .collect();
     if kinds.is_empty() {
         return Vec::new();
     }
-    let gap_ms = *chance.pick(&[400, 1_000, 2_500, 6_000]);
+    let gap_ms = *rng.pick(&[400, 1_000, 2_500, 6_000]);
     let mut drawing = FaultGenerator {
-        chance,
+        rng,
         size,
         machines,
         lasting_after_ms: from_ms,
@@ -40,15 +40,15 @@ pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64
     let mut planned: Vec<ScheduledFault> = Vec::new();
     let (mut at_ms, mut sick_after_ms) = (from_ms, from_ms);
     loop {
-        at_ms += drawing.chance.between(1, 2 * gap_ms);
+        at_ms += drawing.rng.between(1, 2 * gap_ms);
         if at_ms >= until_ms {
             planned.sort_by_key(|planned| planned.at_ms);
             planned.retain(|planned| planned.at_ms < until_ms);
             return planned;
         }
-        let kind = *drawing.chance.pick(&kinds);
+        let kind = *drawing.rng.pick(&kinds);
         if kind >= KINDS && at_ms >= sick_after_ms {
-            let for_ms = degraded::period(kind - KINDS, &mut drawing.chance, size, at_ms, &mut planned);
+            let for_ms = degraded::period(kind - KINDS, &mut drawing.rng, size, at_ms, &mut planned);
             sick_after_ms = at_ms + for_ms + SICK_PAUSE_MS;
         }
         if let Some(fault) = drawing.fault(kind, at_ms) {
@@ -58,7 +58,7 @@ pub fn draw(seed: u64, size: usize, machines: usize, from_ms: u64, until_ms: u64
 }
 
 struct FaultGenerator {
-    chance: SeededRng,
+    rng: SeededRng,
     size: usize,
     machines: usize,
     lasting_after_ms: u64,
@@ -66,22 +66,22 @@ struct FaultGenerator {
 
 impl FaultGenerator {
     fn host(&mut self) -> usize {
-        self.chance.below(self.size as u64) as usize
+        self.rng.below(self.size as u64) as usize
     }
 
     fn down_ms(&mut self) -> u64 {
-        *self.chance.pick(&[100, 500, 1_500, 4_000, 10_000])
+        *self.rng.pick(&[100, 500, 1_500, 4_000, 10_000])
     }
 
     fn for_ms(&mut self) -> u64 {
-        *self.chance.pick(&[200, 700, 1_500, 3_000, 8_000])
+        *self.rng.pick(&[200, 700, 1_500, 3_000, 8_000])
     }
 
     fn loss(&mut self) -> Loss {
-        match self.chance.below(4) {
+        match self.rng.below(4) {
             0 => Loss::DropUnsynced,
             1 => Loss::KeepAll,
-            _ => Loss::Seeded(self.chance.draw()),
+            _ => Loss::Seeded(self.rng.draw()),
         }
     }
 
@@ -112,7 +112,7 @@ impl FaultGenerator {
             },
             5 => Fault::PowerLossInside {
                 host,
-                calls: self.chance.between(0, 40),
+                calls: self.rng.between(0, 40),
                 loss: self.loss(),
             },
             6 => Fault::Pause {
@@ -122,16 +122,16 @@ impl FaultGenerator {
             7 | 8 => return self.partition(host),
             9 => Fault::OneWay {
                 host,
-                is_deaf: self.chance.per_mille(500),
+                is_deaf: self.rng.per_mille(500),
                 for_ms: self.for_ms(),
             },
             10 => Fault::Reset { host },
             11 => Fault::LossyNetwork {
-                per_mille: self.chance.between(10, 300),
+                per_mille: self.rng.between(10, 300),
                 for_ms: self.for_ms(),
             },
             12 => Fault::SlowNetwork {
-                spread_ms: *self.chance.pick(&[20, 60, 200]),
+                spread_ms: *self.rng.pick(&[20, 60, 200]),
                 for_ms: self.for_ms(),
             },
             _ => return self.more(kind, host, at_ms),
@@ -140,8 +140,8 @@ impl FaultGenerator {
 
     fn partition(&mut self, host: usize) -> Option<Fault> {
         let for_ms = self.for_ms();
-        if self.size > 2 && self.chance.per_mille(250) {
-            let other = (host + 1 + self.chance.below(self.size as u64 - 1) as usize) % self.size;
+        if self.size > 2 && self.rng.per_mille(250) {
+            let other = (host + 1 + self.rng.below(self.size as u64 - 1) as usize) % self.size;
             return Some(Fault::Link {
                 one: host,
                 other,
@@ -149,8 +149,8 @@ impl FaultGenerator {
             });
         }
         Some(Fault::Partition {
-            group: self.chance.below(1 << self.machines),
-            resets: self.chance.per_mille(500),
+            group: self.rng.below(1 << self.machines),
+            resets: self.rng.per_mille(500),
             for_ms,
         })
     }
@@ -160,46 +160,46 @@ impl FaultGenerator {
         Some(match kind {
             13 => Fault::SlowDisk {
                 host,
-                sync_ms: *self.chance.pick(&[20, 100, 600]),
+                sync_ms: *self.rng.pick(&[20, 100, 600]),
                 for_ms,
             },
             14 => Fault::FullDisk { host, for_ms },
             15 => Fault::WriteError {
                 host,
-                skip: self.chance.below(20),
+                skip: self.rng.below(20),
             },
             16 => Fault::SyncError {
                 host,
-                skip: self.chance.below(10),
+                skip: self.rng.below(10),
             },
             17 => Fault::ReadError {
                 host,
-                skip: self.chance.below(4),
+                skip: self.rng.below(4),
             },
             18 if self.may_last(at_ms) => Fault::MisdirectedWrite { host },
             19 if self.may_last(at_ms) => Fault::BitFlip {
                 host,
-                choice: self.chance.draw(),
+                choice: self.rng.draw(),
             },
             20 => Fault::ClockRate {
                 host,
-                ppm: *self.chance.pick(&[-200_000, -20_000, 20_000, 200_000]),
+                ppm: *self.rng.pick(&[-200_000, -20_000, 20_000, 200_000]),
                 for_ms: for_ms * 3,
             },
             21 => Fault::ClockLeap {
                 host,
-                by_ms: *self.chance.pick(&[100, 1_000, 3_600_000]),
+                by_ms: *self.rng.pick(&[100, 1_000, 3_600_000]),
             },
             22 => Fault::Purge { host },
             23 => Fault::Transfer { to: host },
-            24 if self.chance.per_mille(500) => Fault::Restart {
+            24 if self.rng.per_mille(500) => Fault::Restart {
                 host,
                 down_ms: self.down_ms(),
             },
             24 if self.may_last(at_ms) => Fault::Replace { host },
-            25 if self.chance.per_mille(500) => Fault::Grow,
+            25 if self.rng.per_mille(500) => Fault::Grow,
             25 => Fault::Shrink {
-                host: self.chance.below(self.machines as u64) as usize,
+                host: self.rng.below(self.machines as u64) as usize,
             },
             _ => return None,
         })

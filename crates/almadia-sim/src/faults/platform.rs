@@ -142,7 +142,7 @@ impl Applier {
     /// Propagates a pod's new address to each machine after a random delay.
     fn announce(&mut self, world: &World, ordinal: usize, stale_ms: u64) {
         for dialer in 0..world.hosts.len() {
-            let for_ms = self.chance.between(0, stale_ms);
+            let for_ms = self.rng.between(0, stale_ms);
             self.later(world, for_ms, Undo::Name { dialer, ordinal });
         }
     }
@@ -182,14 +182,14 @@ impl Applier {
             return false;
         };
         self.sick = Some(ordinal);
-        set.forget(from, now_ms + for_ms + self.chance.between(0, 8_000));
+        set.forget(from, now_ms + for_ms + self.rng.between(0, 8_000));
         let fresh = world.hosts[to].fresh_volume();
         world.hosts[to].exchange(fresh);
         set.put_on(
             &mut world.hosts,
             ordinal,
             to,
-            now_ms + self.chance.between(100, 3_000),
+            now_ms + self.rng.between(100, 3_000),
         );
         if is_cut {
             let others = (0..world.hosts.len()).filter(|other| *other != from);

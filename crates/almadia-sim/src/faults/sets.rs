@@ -23,11 +23,11 @@ enum FaultFocus {
 
 /// Generates all faults for a run of a self-managed cluster.
 pub fn draw(seed: u64, founders: usize, until_ms: u64) -> Vec<ScheduledFault> {
-    let mut chance = SeededRng::new(seed, "set faults");
+    let mut rng = SeededRng::new(seed, "set faults");
     let aim = [FaultFocus::Scaling, FaultFocus::Losses, FaultFocus::All][(seed % 3) as usize];
-    let gap_ms = *chance.pick(&[1_000, 2_500, 5_000]);
+    let gap_ms = *rng.pick(&[1_000, 2_500, 5_000]);
     let mut drawing = SetFaultGenerator {
-        chance,
+        rng,
         step: SIZES
             .iter()
             .position(|size| *size as usize == founders)
@@ -36,7 +36,7 @@ pub fn draw(seed: u64, founders: usize, until_ms: u64) -> Vec<ScheduledFault> {
     let mut planned = Vec::new();
     let mut at_ms = 0;
     loop {
-        at_ms += drawing.chance.between(1, 2 * gap_ms);
+        at_ms += drawing.rng.between(1, 2 * gap_ms);
         if at_ms >= until_ms {
             return planned;
         }
@@ -46,7 +46,7 @@ pub fn draw(seed: u64, founders: usize, until_ms: u64) -> Vec<ScheduledFault> {
 }
 
 struct SetFaultGenerator {
-    chance: SeededRng,
+    rng: SeededRng,
     step: usize,
 }
 
@@ -57,21 +57,21 @@ impl SetFaultGenerator {
             FaultFocus::Losses => (50, 500),
             FaultFocus::All => (150, 250),
         };
-        let chosen = self.chance.below(1000);
+        let chosen = self.rng.below(1000);
         if chosen < scales {
             return self.scale();
         }
         if chosen < scales + losses {
             return self.loss();
         }
-        match self.chance.below(10) {
+        match self.rng.below(10) {
             0 => Fault::ApiDown {
                 for_ms: self.for_ms(),
             },
             1 | 2 => Fault::MovePod {
                 ordinal: self.ordinal(),
                 down_ms: self.down_ms(),
-                stale_ms: *self.chance.pick(&[0, 1_000, 10_000]),
+                stale_ms: *self.rng.pick(&[0, 1_000, 10_000]),
             },
             3 => Fault::SwapVolumes {
                 one: self.ordinal(),
@@ -84,8 +84,8 @@ impl SetFaultGenerator {
 
     /// Picks the next size in the cycle, or occasionally a random size.
     fn scale(&mut self) -> Fault {
-        if self.chance.per_mille(200) {
-            let size = self.chance.between(1, PODS_MAX as u64) as u32;
+        if self.rng.per_mille(200) {
+            let size = self.rng.between(1, PODS_MAX as u64) as u32;
             return Fault::Scale { size };
         }
         self.step = (self.step + 1) % SIZES.len();
@@ -96,27 +96,27 @@ impl SetFaultGenerator {
 
     fn loss(&mut self) -> Fault {
         let ordinal = self.ordinal();
-        if self.chance.per_mille(600) {
+        if self.rng.per_mille(600) {
             let down_ms = self.down_ms();
             return Fault::LosePod { ordinal, down_ms };
         }
         Fault::Namesake {
             ordinal,
-            is_cut: self.chance.per_mille(700),
-            for_ms: *self.chance.pick(&[1_000, 4_000, 9_000]),
+            is_cut: self.rng.per_mille(700),
+            for_ms: *self.rng.pick(&[1_000, 4_000, 9_000]),
         }
     }
 
     fn common(&mut self) -> Fault {
         let host = self.machine();
-        match self.chance.below(9) {
+        match self.rng.below(9) {
             0 | 1 => Fault::Kill {
                 host,
                 down_ms: self.down_ms(),
             },
             2 => Fault::PowerLoss {
                 host,
-                loss: Loss::Seeded(self.chance.draw()),
+                loss: Loss::Seeded(self.rng.draw()),
                 down_ms: self.down_ms(),
             },
             3 => Fault::PowerLossAll {
@@ -125,21 +125,21 @@ impl SetFaultGenerator {
             },
             4 => Fault::PowerLossInside {
                 host,
-                calls: self.chance.between(0, 40),
-                loss: Loss::Seeded(self.chance.draw()),
+                calls: self.rng.between(0, 40),
+                loss: Loss::Seeded(self.rng.draw()),
             },
             5 => Fault::Pause {
                 host,
                 for_ms: self.for_ms(),
             },
             6 => Fault::Partition {
-                group: self.chance.below(1 << (PODS_MAX + SPARE)),
-                resets: self.chance.per_mille(500),
+                group: self.rng.below(1 << (PODS_MAX + SPARE)),
+                resets: self.rng.per_mille(500),
                 for_ms: self.for_ms(),
             },
             7 => Fault::OneWay {
                 host,
-                is_deaf: self.chance.per_mille(500),
+                is_deaf: self.rng.per_mille(500),
                 for_ms: self.for_ms(),
             },
             _ => Fault::Purge { host },
@@ -148,21 +148,21 @@ impl SetFaultGenerator {
 
     /// Prefers low ordinals: they always exist.
     fn ordinal(&mut self) -> usize {
-        *self.chance.pick(&[0, 0, 1, 1, 2, 2, 3, 4])
+        *self.rng.pick(&[0, 0, 1, 1, 2, 2, 3, 4])
     }
 
     fn machine(&mut self) -> usize {
-        match self.chance.per_mille(800) {
+        match self.rng.per_mille(800) {
             true => self.ordinal(),
-            false => PODS_MAX + self.chance.below(SPARE as u64) as usize,
+            false => PODS_MAX + self.rng.below(SPARE as u64) as usize,
         }
     }
 
     fn down_ms(&mut self) -> u64 {
-        *self.chance.pick(&[100, 500, 1_500, 4_000])
+        *self.rng.pick(&[100, 500, 1_500, 4_000])
     }
 
     fn for_ms(&mut self) -> u64 {
-        *self.chance.pick(&[200, 700, 1_500, 3_000, 8_000])
+        *self.rng.pick(&[200, 700, 1_500, 3_000, 8_000])
     }
 }

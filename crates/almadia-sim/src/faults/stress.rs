@@ -32,7 +32,7 @@ const AFTERMATH_MS: u64 = 6_000;
 
 /// Runs one episode at a time.
 pub(crate) struct Stress {
-    chance: SeededRng,
+    rng: SeededRng,
     until_ms: u64,
     ends_at_ms: u64,
     next_at_ms: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Stress {
 impl Stress {
     pub(crate) fn new(seed: u64, until_ms: u64) -> Self {
         Self {
-            chance: SeededRng::new(seed, "stress"),
+            rng: SeededRng::new(seed, "stress"),
             until_ms,
             ends_at_ms: u64::MAX,
             next_at_ms: MARGIN_MS,
@@ -64,14 +64,14 @@ impl Stress {
         if !world.features.has_stress || now_ms < self.next_at_ms || now_ms + MARGIN_MS >= self.until_ms {
             return None;
         }
-        let kind = *self.chance.pick(EPISODES);
-        let machine = (leader_of(world) + *self.chance.pick(&[0, 0, 1])) % world.hosts.len();
+        let kind = *self.rng.pick(EPISODES);
+        let machine = (leader_of(world) + *self.rng.pick(&[0, 0, 1])) % world.hosts.len();
         let for_ms = self.begin(kind, machine, world, clients);
         world
             .trace
             .tell(now_ms, format!("STRESS {kind} at m{machine}, for {for_ms} ms"));
         self.ends_at_ms = self.until_ms.min(now_ms + for_ms);
-        self.next_at_ms = self.ends_at_ms + self.chance.between(1_000, 8_000);
+        self.next_at_ms = self.ends_at_ms + self.rng.between(1_000, 8_000);
         if for_ms > 0 {
             self.disturbances.push(Disturbance {
                 from_us: now_ms * 1000,
@@ -86,27 +86,27 @@ impl Stress {
     fn begin(&mut self, kind: &str, machine: usize, world: &mut World, clients: &mut Clients) -> u64 {
         match kind {
             LARGE_BATCH => {
-                clients.send_burst(world, machine, self.chance.between(30, 100));
+                clients.send_burst(world, machine, self.rng.between(30, 100));
                 0
             }
             COSTLY_REQUEST => {
                 // A scan of the ten keys takes about 10 ms.
-                let scans = self.chance.between(50, 450);
+                let scans = self.rng.between(50, 450);
                 clients.send_scans(world, machine, scans);
                 scans * 10
             }
             HUNG_APPLY => {
                 world.hosts[machine].load.state().blocks_apply = true;
                 clients.send_scans(world, machine, 1);
-                self.chance.between(3_000, 14_000)
+                self.rng.between(3_000, 14_000)
             }
             MEMORY_LIMIT => {
                 world.hosts[machine].load.state().lacks_memory = true;
-                self.chance.between(1_000, 10_000)
+                self.rng.between(1_000, 10_000)
             }
             _ => {
-                let (now_ms, for_ms) = (world.now_ms(), self.chance.between(1_000, 7_000));
-                let spared = self.chance.per_mille(500).then_some(machine);
+                let (now_ms, for_ms) = (world.now_ms(), self.rng.between(1_000, 7_000));
+                let spared = self.rng.per_mille(500).then_some(machine);
                 for host in world.hosts.iter_mut().filter(|host| Some(host.index) != spared) {
                     host.paused_until_ms = host.paused_until_ms.max(now_ms + for_ms);
                 }

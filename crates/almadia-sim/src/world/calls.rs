@@ -9,7 +9,7 @@ pub use self::CallGuard as UnderWay;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct CallCount {
-    under_way: usize,
+    in_flight: usize,
     is_closed: bool,
 }
 
@@ -25,7 +25,7 @@ impl Calls {
     /// Begins a call, unless the process is stopping.
     pub fn begin(&self) -> Option<CallGuard> {
         let is_taken = self.0.send_if_modified(|counted| {
-            counted.under_way += usize::from(!counted.is_closed);
+            counted.in_flight += usize::from(!counted.is_closed);
             !counted.is_closed
         });
         is_taken.then(|| CallGuard(self.0.clone()))
@@ -41,12 +41,12 @@ impl Calls {
         self.0.send_modify(|counted| counted.is_closed = true);
         let mut counted = self.0.subscribe();
         // Cannot fail, because `self` holds the sender.
-        let _ = counted.wait_for(|counted| counted.under_way == 0).await;
+        let _ = counted.wait_for(|counted| counted.in_flight == 0).await;
     }
 }
 
 impl Drop for CallGuard {
     fn drop(&mut self) {
-        self.0.send_modify(|counted| counted.under_way -= 1);
+        self.0.send_modify(|counted| counted.in_flight -= 1);
     }
 }

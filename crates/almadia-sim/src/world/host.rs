@@ -170,7 +170,7 @@ pub struct Host {
     volume: (usize, u64),
     /// Durable state that the next process must recover.
     owed: DurableState,
-    chance: SeededRng,
+    rng: SeededRng,
     seed: u64,
     /// Whether anything may have changed during or since the last step.
     has_acted: bool,
@@ -232,7 +232,7 @@ impl Host {
         let host = flags.host;
         Self {
             index: host,
-            chance: SeededRng::new(seed, &format!("host {}", flags.host)),
+            rng: SeededRng::new(seed, &format!("host {}", flags.host)),
             flags,
             disk: MemDisk::new(),
             power: PowerState::On { start_ms: 0 },
@@ -407,7 +407,7 @@ impl Host {
         let runtime = seeded_runtime(seed);
         let signs = SharedProcessState::default();
         look(&signs).keeper_ms_max = self.pace.keeper_ms_max;
-        let chance = SeededRng::new(seed, "life");
+        let rng = SeededRng::new(seed, "life");
         let base = runtime.block_on(async { Instant::now() });
         let stop = watch::Sender::new(false);
         let holds_version = now_ms < version_hold::released_at_ms(self.seed);
@@ -423,7 +423,7 @@ impl Host {
             self.flags.clone(),
             self.disk.clone(),
             net.clone(),
-            chance,
+            rng,
             Arc::clone(&signs),
             stop.subscribe(),
         ));
@@ -669,8 +669,8 @@ impl Host {
                 }
                 Err(error) => return Some(error.to_string()),
             }
-            let mut wait_ms = self.chance.between(0, pace.sync_ms_max);
-            if self.chance.per_mille(pace.stall_per_mille) {
+            let mut wait_ms = self.rng.between(0, pace.sync_ms_max);
+            if self.rng.per_mille(pace.stall_per_mille) {
                 wait_ms += pace.stall_ms;
             }
             life.sync_at_ms = Some(now_ms + wait_ms);

@@ -103,20 +103,11 @@ pub async fn live(
     flags: Flags,
     disk: MemDisk,
     net: Net,
-    chance: SeededRng,
+    rng: SeededRng,
     signs: SharedProcessState,
     stop: watch::Receiver<bool>,
 ) {
-    live_in(
-        ProcessEnvironment::default(),
-        flags,
-        disk,
-        net,
-        chance,
-        signs,
-        stop,
-    )
-    .await;
+    live_in(ProcessEnvironment::default(), flags, disk, net, rng, signs, stop).await;
 }
 
 pub(super) async fn live_in(
@@ -124,14 +115,14 @@ pub(super) async fn live_in(
     flags: Flags,
     disk: MemDisk,
     net: Net,
-    chance: SeededRng,
+    rng: SeededRng,
     signs: SharedProcessState,
     stop: watch::Receiver<bool>,
 ) {
     let mut stopped = stop.clone();
     let started = tokio::select! {
         biased;
-        started = start(surroundings, flags, disk, net, chance, &signs) => started,
+        started = start(surroundings, flags, disk, net, rng, &signs) => started,
         _ = stopped.wait_for(|stops| *stops) => return look(&signs).ended = Some(Ok(StopReason::Stopped)),
     };
     let calls = look(&signs).calls.clone();
@@ -152,11 +143,11 @@ async fn start(
     flags: Flags,
     disk: MemDisk,
     net: Net,
-    chance: SeededRng,
+    rng: SeededRng,
     signs: &SharedProcessState,
 ) -> Result<Node, NodeError> {
-    let chance = Mutex::new(chance);
-    let random: Random = Arc::new(move || chance.lock().expect("drawing a number does not panic").draw());
+    let rng = Mutex::new(rng);
+    let random: Random = Arc::new(move || rng.lock().expect("drawing a number does not panic").draw());
     let target_size: Box<dyn TargetSize> = match &flags.set {
         Some(set) => Box::new(set.api.follow()),
         None => Box::new(watch::channel(Some(flags.initial.len() as u32)).1),

@@ -100,7 +100,7 @@ pub struct World {
     roads: Side,
     clients: Side,
     now_ms: u64,
-    chance: SeededRng,
+    rng: SeededRng,
     order: Vec<usize>,
 }
 
@@ -161,7 +161,7 @@ impl World {
             roads,
             clients,
             now_ms: 0,
-            chance: SeededRng::new(seed, "world"),
+            rng: SeededRng::new(seed, "world"),
         }
     }
 
@@ -182,7 +182,7 @@ impl World {
             set.turn(&mut self.hosts, self.now_ms);
         }
         let mut events = Vec::new();
-        self.chance.shuffle(&mut self.order);
+        self.rng.shuffle(&mut self.order);
         for index in &self.order {
             let host = &mut self.hosts[*index];
             if let Some(event) = host.turn(self.now_ms, &self.net) {

@@ -72,7 +72,7 @@ pub struct Net {
 }
 
 struct State {
-    chance: SeededRng,
+    rng: SeededRng,
     network_conditions: NetworkConditions,
     doors: BTreeMap<HostIndex, SimListener>,
     /// The machine on which a dialer finds the pod of an ordinal. Names are resolved at each dial, and may be stale.
@@ -149,9 +149,9 @@ struct DirectedLink {
 
 impl Net {
     /// Creates a network on the given runtime, whose clock started at `base`.
-    pub fn new((handle, base): (Handle, Instant), chance: SeededRng, trace: Trace) -> Self {
+    pub fn new((handle, base): (Handle, Instant), rng: SeededRng, trace: Trace) -> Self {
         let state = State {
-            chance,
+            rng,
             network_conditions: NetworkConditions::default(),
             doors: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -309,17 +309,16 @@ impl Net {
     pub fn client_delay(&self) -> Duration {
         let mut state = self.lock();
         let spread = state.network_conditions.spread_ms;
-        Duration::from_millis(state.chance.between(0, spread))
+        Duration::from_millis(state.rng.between(0, spread))
     }
 
     /// Returns the delay of the next frame, or `None` if it breaks the connection.
     fn draw(&self) -> Option<Duration> {
         let mut state = self.lock();
         let network_conditions = state.network_conditions;
-        let mut ms = network_conditions.delay_ms + state.chance.below(network_conditions.spread_ms + 1);
-        if network_conditions.loss_per_mille > 0 && state.chance.per_mille(network_conditions.loss_per_mille)
-        {
-            if state.chance.per_mille(network_conditions.break_per_mille) {
+        let mut ms = network_conditions.delay_ms + state.rng.below(network_conditions.spread_ms + 1);
+        if network_conditions.loss_per_mille > 0 && state.rng.per_mille(network_conditions.loss_per_mille) {
+            if state.rng.per_mille(network_conditions.break_per_mille) {
                 return None;
             }
             ms += network_conditions.resend_ms;

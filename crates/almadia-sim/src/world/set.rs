@@ -143,7 +143,7 @@ pub struct StatefulSet {
 impl StatefulSet {
     /// Creates a StatefulSet whose pods start in random order.
     pub fn new(hosts: &mut [Host], founders: usize, net: &Net, seed: u64) -> Self {
-        let mut chance = SeededRng::new(seed, "set");
+        let mut rng = SeededRng::new(seed, "set");
         let mut set = Self {
             naming: MemberNamePattern::new("m-0", "sim://m-%d").expect("this name fits this pattern"),
             api: Api::new(founders as u32),
@@ -153,12 +153,12 @@ impl StatefulSet {
             late_ms: 0,
             size: (founders, 0),
         };
-        let spread_ms = *chance.pick(&[0, 0, 500, START_MS_MAX]);
+        let spread_ms = *rng.pick(&[0, 0, 500, START_MS_MAX]);
         for ordinal in 0..PODS_MAX {
             set.install(&mut hosts[ordinal], ordinal);
             hosts[ordinal].power = match ordinal < founders {
                 true => PowerState::On {
-                    start_ms: chance.between(0, spread_ms),
+                    start_ms: rng.between(0, spread_ms),
                 },
                 false => PowerState::Off,
             };
@@ -167,7 +167,7 @@ impl StatefulSet {
         for host in &mut hosts[PODS_MAX..] {
             host.power = PowerState::Off;
         }
-        set.late_ms = *chance.pick(&[0, LATE_MS]);
+        set.late_ms = *rng.pick(&[0, LATE_MS]);
         set
     }
 

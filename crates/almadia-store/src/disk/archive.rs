@@ -214,7 +214,7 @@ impl<R: Read> Archive<R> {
         if let Some(beginning) = beginning {
             beginning.change(&mut self.manifest)?;
         }
-        let mut keeper = DiskStore::open_empty(&disk, options, self.paging.as_ref())?;
+        let mut disk_store = DiskStore::open_empty(&disk, options, self.paging.as_ref())?;
         let mut sink = SnapshotSink::begin(disk, &self.manifest.encode())?;
         let mut piece = vec![0; PIECE_BYTES];
         while let Some((file, offset)) = sink.next() {
@@ -230,7 +230,7 @@ impl<R: Read> Archive<R> {
             progress(wanted as u64);
         }
         check_end(&mut self.rest)?;
-        sink.finish(&mut keeper)
+        sink.finish(&mut disk_store)
     }
 }
 
@@ -240,13 +240,13 @@ impl DiskStore {
         options: super::Options,
         paging: Option<&Arc<PagingBudget>>,
     ) -> Result<Self, StorageError> {
-        let (keeper, _) = Self::open_paged(Arc::clone(disk), options, paging)?;
-        if keeper.checkpointed().0 != LogIndex(0) || keeper.segment_count() > 0 {
+        let (disk_store, _) = Self::open_paged(Arc::clone(disk), options, paging)?;
+        if disk_store.checkpointed().0 != LogIndex(0) || disk_store.segment_count() > 0 {
             return Err(StorageError::Transfer(
                 "the data directory already contains a store".to_owned(),
             ));
         }
-        Ok(keeper)
+        Ok(disk_store)
     }
 }
 

@@ -62,10 +62,10 @@ impl ForeignState {
         quotas: &[Quota],
         records: impl Iterator<Item = Result<Record, impl Display>>,
     ) -> Result<Store, StorageError> {
-        let mut keeper = DiskStore::open_empty(disk, options, Some(paging))?;
+        let mut disk_store = DiskStore::open_empty(disk, options, Some(paging))?;
         let mut batch = Batch::new(&options, 0);
         let hash = self.for_each_record(records, |record| {
-            Ok(batch.push(disk.as_ref(), &mut keeper.next_generation, &record.into())?)
+            Ok(batch.push(disk.as_ref(), &mut disk_store.next_generation, &record.into())?)
         })?;
         let mut manifest = Manifest {
             segments: infos(&batch.finish(disk.as_ref())?),
@@ -88,7 +88,7 @@ impl ForeignState {
         }
         manifest.sections = tables.sections();
         disk.sync_dir(SEGMENT_DIR)?;
-        keeper.replace_state(manifest)
+        disk_store.replace_state(manifest)
     }
 
     /// Checks each record and passes it to `take`. Returns the hash of the history.

@@ -70,28 +70,28 @@ impl DiskStore {
             None => found_fresh(disk.as_ref(), paging)?,
         };
         let is_fresh = numbers.is_empty();
-        let mut keeper = Self::with(disk, options, found.manifest, found.damages)?;
-        keeper.pager = found.store.pager();
-        keeper.next_number = numbers.first().map_or(1, |newest| newest + 1);
+        let mut disk_store = Self::with(disk, options, found.manifest, found.damages)?;
+        disk_store.pager = found.store.pager();
+        disk_store.next_number = numbers.first().map_or(1, |newest| newest + 1);
         if is_fresh {
             // An earlier first start may have ended while it wrote its manifest.
             for name in root.iter().filter(|name| names::is_temporary_manifest(name)) {
-                keeper.disk.remove(name)?;
+                disk_store.disk.remove(name)?;
             }
             // From now on segments without a manifest mean a lost manifest, not an empty store.
-            keeper.commit(Manifest::empty(0))?;
-            keeper.previous = None;
+            disk_store.commit(Manifest::empty(0))?;
+            disk_store.previous = None;
         } else {
-            keeper.previous = keeper.find_previous(&numbers);
-            keeper.remove_leftovers(&numbers);
+            disk_store.previous = disk_store.find_previous(&numbers);
+            disk_store.remove_leftovers(&numbers);
         }
-        reserve::keep(keeper.disk.as_ref(), options.reserve_bytes_max);
+        reserve::keep(disk_store.disk.as_ref(), options.reserve_bytes_max);
         let mut store = found.store;
         // Before the first command: compaction must not drop what the segments do not hold.
         store
             .publish()
-            .note_checkpointed(Revision(keeper.current.revision));
-        Ok((keeper, store))
+            .note_checkpointed(Revision(disk_store.current.revision));
+        Ok((disk_store, store))
     }
 
     fn with(

@@ -81,10 +81,10 @@ impl<R: Read> Archive<R> {
                 "revision {wanted} cannot be restored from a snapshot at revision {found}"
             )));
         }
-        let mut keeper = DiskStore::open_empty(disk, options, self.paging.as_ref())?;
+        let mut disk_store = DiskStore::open_empty(disk, options, self.paging.as_ref())?;
         let mut replay = Replay {
             disk: disk.as_ref(),
-            next_generation: &mut keeper.next_generation,
+            next_generation: &mut disk_store.next_generation,
             batch: Batch::new(&options, 0),
             target,
             base: (tables.revision, tables.journal.last_sequence()),
@@ -100,7 +100,7 @@ impl<R: Read> Archive<R> {
             beginning.change(&mut manifest)?;
         }
         disk.sync_dir(SEGMENT_DIR)?;
-        keeper.replace_state(manifest)
+        disk_store.replace_state(manifest)
     }
 }
 

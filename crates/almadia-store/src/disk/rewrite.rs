@@ -63,11 +63,11 @@ impl Rewrite {
     /// Rewrites all segments at once. For a corrupt segment, `rebuild` returns the records that are still needed.
     pub(super) fn run(
         &mut self,
-        keeper: &mut DiskStore,
+        disk_store: &mut DiskStore,
         view: &View,
         mut rebuild: impl FnMut(&SegmentInfo) -> Result<Option<Vec<Record>>, StorageError>,
     ) -> Result<(), StorageError> {
-        let (disk, next_generation) = (keeper.disk.as_ref(), &mut keeper.next_generation);
+        let (disk, next_generation) = (disk_store.disk.as_ref(), &mut disk_store.next_generation);
         let mut write = || {
             for at in 0..self.old.len() {
                 if let Some(records) = rebuild(&self.old[at])? {

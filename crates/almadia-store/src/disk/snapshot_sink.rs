@@ -224,15 +224,15 @@ impl SnapshotSink {
         result
     }
 
-    /// Verifies the snapshot and installs it atomically in `keeper`: a crash at any point leaves either the old or the
+    /// Verifies the snapshot and installs it atomically in `disk_store`: a crash at any point leaves either the old or the
     /// new state. Returns the loaded store. The log up to [`SnapshotSink::applied`] is then no longer needed. Later log
     /// entries belong to this state only if they follow without a gap.
     ///
     /// # Errors
-    /// Fails on corruption or a disk error. The state of `keeper` is unchanged, and the received files are removed.
-    pub fn finish(mut self, keeper: &mut DiskStore) -> Result<Store, StorageError> {
+    /// Fails on corruption or a disk error. The state of `disk_store` is unchanged, and the received files are removed.
+    pub fn finish(mut self, disk_store: &mut DiskStore) -> Result<Store, StorageError> {
         self.is_resumable = false;
-        let (have, sent) = (keeper.checkpointed().0, self.manifest.applied.0);
+        let (have, sent) = (disk_store.checkpointed().0, self.manifest.applied.0);
         if sent < have {
             let why = format!(
                 "it ends at log index {sent}, but this member already has a checkpoint at index {have}"
@@ -247,7 +247,7 @@ impl SnapshotSink {
             );
             return Err(StorageError::Transfer(why));
         }
-        keeper.take_over(&self.manifest)
+        disk_store.take_over(&self.manifest)
     }
 }
 

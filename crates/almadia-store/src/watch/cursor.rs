@@ -64,9 +64,9 @@ impl EventCursor {
         self
     }
 
-    /// Preloads the buffer with `parcel`, which must contain all events before `end`, fully loaded.
-    pub(super) fn buffering(mut self, parcel: Arc<EventBatch>, end: Position) -> Self {
-        self.fill(parcel, end);
+    /// Preloads the buffer with `event_batch`, which must contain all events before `end`, fully loaded.
+    pub(super) fn buffering(mut self, event_batch: Arc<EventBatch>, end: Position) -> Self {
+        self.fill(event_batch, end);
         self
     }
 
@@ -93,11 +93,11 @@ impl EventCursor {
         self.unpark();
         let slice;
         let (events, end) = match &self.buffer {
-            Buffer::Held(parcel) if from < self.buffer_end => {
-                let start = parcel
+            Buffer::Held(event_batch) if from < self.buffer_end => {
+                let start = event_batch
                     .events
                     .partition_point(|event| event.record.position() < from);
-                (&parcel.events[start..], self.buffer_end)
+                (&event_batch.events[start..], self.buffer_end)
             }
             _ => {
                 let view = self.view_from(from)?;
@@ -126,7 +126,7 @@ impl EventCursor {
             self.fill(EventBatch::new(slice.events), slice.end);
         }
         Ok(match &self.buffer {
-            Buffer::Held(parcel) => Some(&parcel.events[self.at]),
+            Buffer::Held(event_batch) => Some(&event_batch.events[self.at]),
             Buffer::Empty | Buffer::Parked(_) => None,
         })
     }
@@ -140,7 +140,7 @@ impl EventCursor {
     /// Lets the store drop the buffered events when memory is short. Call it before waiting for the client.
     pub fn park(&mut self) {
         self.buffer = match std::mem::replace(&mut self.buffer, Buffer::Empty) {
-            Buffer::Held(parcel) => Buffer::Parked(self.hub.park(parcel)),
+            Buffer::Held(event_batch) => Buffer::Parked(self.hub.park(event_batch)),
             other => other,
         };
     }
@@ -166,17 +166,17 @@ impl EventCursor {
         }
     }
 
-    fn fill(&mut self, parcel: Arc<EventBatch>, end: Position) {
-        (self.buffer, self.at, self.buffer_end) = (Buffer::Held(parcel), 0, end);
+    fn fill(&mut self, event_batch: Arc<EventBatch>, end: Position) {
+        (self.buffer, self.at, self.buffer_end) = (Buffer::Held(event_batch), 0, end);
         self.settle();
     }
 
     /// Moves `next` to the event at `at`; drops the buffer when it has none left.
     fn settle(&mut self) {
-        let Buffer::Held(parcel) = &self.buffer else {
+        let Buffer::Held(event_batch) = &self.buffer else {
             unreachable!("only an event that is in memory is taken");
         };
-        match parcel.events.get(self.at) {
+        match event_batch.events.get(self.at) {
             Some(event) => self.next = event.record.position(),
             None => (self.next, self.buffer) = (self.buffer_end, Buffer::Empty),
         }

@@ -57,7 +57,7 @@ struct State {
 #[derive(Clone, Debug)]
 pub(super) enum QueuedNotification {
     /// Events for the watcher with this number, starting no earlier than this revision.
-    Parcel(u64, Arc<EventBatch>, Revision),
+    Batch(u64, Arc<EventBatch>, Revision),
     /// From this revision on the watcher must read the revision log.
     Missed(u64, Revision),
     /// A progress response for one watcher or all, due after everything that arrived before the request.
@@ -68,7 +68,7 @@ impl QueuedNotification {
     /// Returns the first revision that the notification covers.
     fn first_revision(&self) -> Option<Revision> {
         match self {
-            Self::Parcel(_, _, from) | Self::Missed(_, from) => Some(*from),
+            Self::Batch(_, _, from) | Self::Missed(_, from) => Some(*from),
             Self::Reached(..) => None,
         }
     }
@@ -87,13 +87,13 @@ impl Inbox {
     }
 
     /// Queues events that start no earlier than `from`. Returns the task to wake.
-    pub(super) fn push(&self, watcher: u64, parcel: &Arc<EventBatch>, from: Revision) -> Option<Waker> {
+    pub(super) fn push(&self, watcher: u64, event_batch: &Arc<EventBatch>, from: Revision) -> Option<Waker> {
         let mut state = self.state();
         if state.refused.contains(&watcher) {
             return None;
         }
-        let events = state.events + parcel.events.len();
-        let bytes = state.bytes + parcel.bytes;
+        let events = state.events + event_batch.events.len();
+        let bytes = state.bytes + event_batch.bytes;
         if planted(Bug::WatchDrops) && events > 8 {
             return None;
         }
@@ -105,7 +105,7 @@ impl Inbox {
         (state.events, state.bytes) = (events, bytes);
         state
             .arrived
-            .push_back(QueuedNotification::Parcel(watcher, parcel.clone(), from));
+            .push_back(QueuedNotification::Batch(watcher, event_batch.clone(), from));
         state.reader.take()
     }
 
@@ -130,8 +130,8 @@ impl Inbox {
     /// records in memory. The affected watchers read the revision log instead.
     pub(super) fn shed_if_stalled(&self) {
         let mut state = self.state();
-        let has_parcels = state.events > 0;
-        if !std::mem::replace(&mut state.is_stalled, has_parcels) {
+        let has_batches = state.events > 0;
+        if !std::mem::replace(&mut state.is_stalled, has_batches) {
             return;
         }
         (state.events, state.bytes) = (0, 0);
@@ -139,7 +139,7 @@ impl Inbox {
         let mut missing = BTreeSet::new();
         for arrived in std::mem::take(&mut state.arrived) {
             match arrived {
-                QueuedNotification::Parcel(watcher, _, from) | QueuedNotification::Missed(watcher, from) => {
+                QueuedNotification::Batch(watcher, _, from) | QueuedNotification::Missed(watcher, from) => {
                     if missing.insert(watcher) {
                         state.arrived.push_back(QueuedNotification::Missed(watcher, from));
                     }
@@ -197,14 +197,14 @@ impl Inbox {
         state.is_stalled = false;
         let mut bytes = 0;
         while let Some(arrived) = state.arrived.pop_front() {
-            if let QueuedNotification::Parcel(_, parcel, _) = &arrived {
-                bytes += parcel.memory_bytes();
+            if let QueuedNotification::Batch(_, event_batch, _) = &arrived {
+                bytes += event_batch.memory_bytes();
                 if bytes > TAKEN_BYTES_MAX && !into.is_empty() {
                     state.arrived.push_front(arrived);
                     break;
                 }
-                state.events -= parcel.events.len();
-                state.bytes -= parcel.bytes;
+                state.events -= event_batch.events.len();
+                state.bytes -= event_batch.bytes;
             }
             into.push_back(arrived);
         }

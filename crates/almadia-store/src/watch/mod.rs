@@ -199,9 +199,9 @@ impl WatchHub {
         self.shared.views.load()
     }
 
-    fn park(&self, parcel: Arc<EventBatch>) -> Ticket {
+    fn park(&self, event_batch: Arc<EventBatch>) -> Ticket {
         let bytes_max = share_bytes(&self.view(), MemoryShare::WatchSlices);
-        self.shared.parking.park(parcel, bytes_max)
+        self.shared.parking.park(event_batch, bytes_max)
     }
 
     /// Dispatches a bounded number of newly published records. Returns true if more remain.

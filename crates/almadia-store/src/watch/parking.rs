@@ -23,7 +23,7 @@ struct State {
 /// A parked batch. Its memory is counted once, even if several streams parked it.
 #[derive(Debug)]
 struct Parked {
-    parcel: Arc<EventBatch>,
+    event_batch: Arc<EventBatch>,
     tickets: usize,
 }
 
@@ -35,25 +35,31 @@ pub(super) struct Ticket {
 }
 
 impl ParkedEvents {
-    /// Parks `parcel`, and drops older ones until all fit into `bytes_max`. The newest stays, whatever its size.
-    pub(super) fn park(self: &Arc<Self>, parcel: Arc<EventBatch>, bytes_max: u64) -> Ticket {
+    /// Parks `event_batch`, and drops older ones until all fit into `bytes_max`. The newest stays, whatever its size.
+    pub(super) fn park(self: &Arc<Self>, event_batch: Arc<EventBatch>, bytes_max: u64) -> Ticket {
         let mut dropped = Vec::new();
         let mut state = self.state();
-        let mut number = parcel.ticket_number.load(Ordering::Relaxed);
+        let mut number = event_batch.ticket_number.load(Ordering::Relaxed);
         if let Some(parked) = state.parked.get_mut(&number) {
             parked.tickets += 1;
         } else {
             state.last_number += 1;
             number = state.last_number;
-            parcel.ticket_number.store(number, Ordering::Relaxed);
-            state.bytes += parcel.memory_bytes();
+            event_batch.ticket_number.store(number, Ordering::Relaxed);
+            state.bytes += event_batch.memory_bytes();
             while state.bytes > bytes_max
                 && let Some((_, oldest)) = state.parked.pop_first()
             {
-                state.bytes -= oldest.parcel.memory_bytes();
+                state.bytes -= oldest.event_batch.memory_bytes();
                 dropped.push(oldest);
             }
-            state.parked.insert(number, Parked { parcel, tickets: 1 });
+            state.parked.insert(
+                number,
+                Parked {
+                    event_batch,
+                    tickets: 1,
+                },
+            );
         }
         Ticket {
             parking: self.clone(),
@@ -75,7 +81,10 @@ impl Ticket {
     /// Returns the batch, unless it was dropped to free memory.
     pub(super) fn redeem(self) -> Option<Arc<EventBatch>> {
         let state = self.parking.state();
-        state.parked.get(&self.number).map(|parked| parked.parcel.clone())
+        state
+            .parked
+            .get(&self.number)
+            .map(|parked| parked.event_batch.clone())
     }
 }
 
@@ -87,7 +96,7 @@ impl Drop for Ticket {
         };
         parked.tickets -= 1;
         if parked.tickets == 0 {
-            let bytes = parked.parcel.memory_bytes();
+            let bytes = parked.event_batch.memory_bytes();
             state.bytes -= bytes;
             state.parked.remove(&self.number);
         }

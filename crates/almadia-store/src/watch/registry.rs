@@ -243,11 +243,11 @@ impl Registry {
             wake.extend(followers.filter_map(|follower| follower.inbox.miss(follower.watcher, from)));
             return;
         }
-        let parcel = EventBatch::new(std::mem::take(&mut group.gathered));
+        let event_batch = EventBatch::new(std::mem::take(&mut group.gathered));
         let pushed = group
             .followers
             .iter()
-            .map(|follower| follower.inbox.push(follower.watcher, &parcel, from));
+            .map(|follower| follower.inbox.push(follower.watcher, &event_batch, from));
         wake.extend(pushed.flatten());
     }
 

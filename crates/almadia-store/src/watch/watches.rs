@@ -335,7 +335,7 @@ impl Watches {
 
     fn tell(&mut self, next: QueuedNotification) -> Option<Delivery> {
         match next {
-            QueuedNotification::Parcel(number, parcel, _) => self.open_parcel(number, parcel),
+            QueuedNotification::Batch(number, event_batch, _) => self.open_batch(number, event_batch),
             QueuedNotification::Missed(number, from) => {
                 let watcher = self.watchers.get_mut(&number);
                 let Some(watcher) = watcher.filter(|watcher| watcher.state != State::Ended) else {
@@ -365,16 +365,16 @@ impl Watches {
     }
 
     /// Selects a watcher's events from a batch, and loads their previous versions unless that takes too much memory.
-    fn open_parcel(&mut self, number: u64, parcel: Arc<EventBatch>) -> Option<Delivery> {
+    fn open_batch(&mut self, number: u64, event_batch: Arc<EventBatch>) -> Option<Delivery> {
         let watcher = self.watchers.get_mut(&number);
         let watcher = watcher.filter(|watcher| watcher.state != State::Ended)?;
         let (from, wishes) = (watcher.next, watcher.selection.wishes);
-        let last = parcel.events.last()?.record.mod_revision();
+        let last = event_batch.events.last()?.record.mod_revision();
         watcher.next = from.max(Revision(last.0 + 1));
         let is_wanted = |event: &&Event| event.record.mod_revision() >= from && wishes.include(&event.record);
         let has_stub = |event: &Event| event.prev.as_ref().is_some_and(Record::is_stub);
         if planted(Bug::WatchTwice) && last.0 % 16 == 0 {
-            let once = parcel
+            let once = event_batch
                 .events
                 .iter()
                 .filter(is_wanted)
@@ -382,14 +382,14 @@ impl Watches {
             let twice = EventBatch::new(once.clone().chain(once).cloned().collect());
             return self.deliver(number, twice, last);
         }
-        if parcel
+        if event_batch
             .events
             .iter()
             .all(|event| is_wanted(&event) && !has_stub(event))
         {
-            return self.deliver(number, parcel, last);
+            return self.deliver(number, event_batch, last);
         }
-        let mut own: Vec<Event> = parcel.events.iter().filter(is_wanted).cloned().collect();
+        let mut own: Vec<Event> = event_batch.events.iter().filter(is_wanted).cloned().collect();
         let (first, last) = (
             own.first()?.record.mod_revision(),
             own.last()?.record.mod_revision(),
@@ -416,17 +416,19 @@ impl Watches {
     }
 
     /// Delivers loaded events of whole revisions; nothing if there are none.
-    fn deliver(&self, number: u64, parcel: Arc<EventBatch>, revision: Revision) -> Option<Delivery> {
-        let first = parcel.events.first()?.record.mod_revision();
-        if parcel.memory_bytes() <= WHOLE_BYTES_MAX {
+    fn deliver(&self, number: u64, event_batch: Arc<EventBatch>, revision: Revision) -> Option<Delivery> {
+        let first = event_batch.events.first()?.record.mod_revision();
+        if event_batch.memory_bytes() <= WHOLE_BYTES_MAX {
             return Some(Delivery::Whole(WatchNotification::Events {
                 slot: WatchSlot(number),
-                events: Events(parcel),
+                events: Events(event_batch),
                 revision,
             }));
         }
-        let last = parcel.events.last()?.record.mod_revision();
-        let cursor = self.cursor(number, first, last)?.buffering(parcel, end_of(last));
+        let last = event_batch.events.last()?.record.mod_revision();
+        let cursor = self
+            .cursor(number, first, last)?
+            .buffering(event_batch, end_of(last));
         Some(streamed(number, cursor, revision))
     }
 
@@ -468,14 +470,14 @@ impl Watches {
                 self.try_to_join(number);
             }
         }
-        let parcel = EventBatch::new(slice.events);
-        if sub == 0 && parcel.memory_bytes() <= WHOLE_BYTES_MAX {
-            return self.deliver(number, parcel, view.revision());
+        let event_batch = EventBatch::new(slice.events);
+        if sub == 0 && event_batch.memory_bytes() <= WHOLE_BYTES_MAX {
+            return self.deliver(number, event_batch, view.revision());
         }
         let cursor = self.cursor(number, first, last)?.read_in(&view);
         Some(streamed(
             number,
-            cursor.buffering(parcel, slice.end),
+            cursor.buffering(event_batch, slice.end),
             view.revision(),
         ))
     }

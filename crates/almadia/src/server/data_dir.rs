@@ -71,8 +71,8 @@ pub(super) fn import_from_etcd(config: &ServerConfig, wal_dir: Option<&Path>) ->
 
 fn import(config: &ServerConfig, wal_dir: Option<&Path>) -> Result<ImportSummary, ImportError> {
     let root = &config.data_dir;
-    let mut chance = OsRng::open().map_err(|error| ImportError::new(root, error))?;
-    let random = move || chance.draw();
+    let mut rng = OsRng::open().map_err(|error| ImportError::new(root, error))?;
+    let random = move || rng.draw();
     etcd_directory::import(root, wal_dir, config.group, random, unpack_progress(), |write| {
         almadia_data_dir::import(root, write)
     })

@@ -91,7 +91,7 @@ impl LogOutput {
 pub(super) static SHUTDOWN_FILTER: shutdown_filter::ShutdownFilter = shutdown_filter::ShutdownFilter::new();
 
 /// The outputs of this process, once it logs.
-static OUTLETS: OnceLock<LogWriters> = OnceLock::new();
+static LOG_WRITERS: OnceLock<LogWriters> = OnceLock::new();
 
 struct LogWriters {
     output: LogWriter,
@@ -103,10 +103,10 @@ struct LogWriters {
 impl LogWriters {
     fn open(outputs: &[LogOutput]) -> Result<Self, ConfigError> {
         let standard = |name: &str, stream: &dyn AsStream| {
-            let outlet = stream
+            let log_writer = stream
                 .copy()
                 .and_then(|file| LogWriter::start(name.to_owned(), file));
-            outlet.map_err(|error| ConfigError::new(format!("cannot log to {name}: {error}")))
+            log_writer.map_err(|error| ConfigError::new(format!("cannot log to {name}: {error}")))
         };
         let output = standard("standard output", &io::stdout())?;
         let error = standard("standard error", &io::stderr())?;
@@ -121,8 +121,8 @@ impl LogWriters {
                 LogOutput::Error => error.clone(),
                 LogOutput::File(path) => {
                     let file = LogFile::open(Path::new(path));
-                    let outlet = file.and_then(|file| LogWriter::start(path.clone(), file));
-                    outlet.map_err(|error| {
+                    let log_writer = file.and_then(|file| LogWriter::start(path.clone(), file));
+                    log_writer.map_err(|error| {
                         ConfigError::new(format!("--log-outputs: cannot open {path}: {error}"))
                     })?
                 }
@@ -149,7 +149,7 @@ impl<T: AsFd> AsStream for T {
 /// A file cannot be opened.
 pub fn start(settings: &Settings) -> Result<(), ConfigError> {
     let opened = LogWriters::open(&settings.log_outputs)?;
-    let outlets = OUTLETS.get_or_init(|| opened);
+    let log_writers = LOG_WRITERS.get_or_init(|| opened);
     // openraft logs every tick at INFO and every missed heartbeat at WARN; we log the important events ourselves. After its core
     // has ended it also logs an error for each caller: that happens at every stop.
     let filter = Targets::new()
@@ -159,14 +159,14 @@ pub fn start(settings: &Settings) -> Result<(), ConfigError> {
         // Logs the errors of membership changes that it also returns, such as a failed precondition that we retry.
         .with_target("openraft::raft::api::management", LevelFilter::OFF);
     let is_terminal = settings.log_outputs == [LogOutput::Error] && io::stderr().is_terminal();
-    install(settings.log_format, filter, is_terminal, &outlets.log);
+    install(settings.log_format, filter, is_terminal, &log_writers.log);
     std::panic::set_hook(Box::new(tell_of_panic));
     Ok(())
 }
 
-fn install(format: LogFormat, filter: Targets, is_terminal: bool, outlets: &'static [LogWriter]) {
+fn install(format: LogFormat, filter: Targets, is_terminal: bool, log_writers: &'static [LogWriter]) {
     let builder = tracing_subscriber::fmt()
-        .with_writer(Messages(outlets))
+        .with_writer(Messages(log_writers))
         // Otherwise it would write to standard error, and panic when that fails.
         .log_internal_errors(false)
         .with_max_level(LevelFilter::TRACE)
@@ -196,33 +196,36 @@ fn install(format: LogFormat, filter: Targets, is_terminal: bool, outlets: &'sta
 
 /// Prints a line to standard output, once logging has started.
 pub fn print(line: &str) {
-    if let Some(outlets) = OUTLETS.get() {
-        outlets.output.put(format!("{line}\n").as_bytes());
+    if let Some(log_writers) = LOG_WRITERS.get() {
+        log_writers.output.put(format!("{line}\n").as_bytes());
     }
 }
 
 /// Prints the last line of this process to standard error. It waits only a moment for unwritten messages.
 pub fn end(line: Option<&str>) {
     let line = line.map(|line| format!("{line}\n")).unwrap_or_default();
-    let Some(outlets) = OUTLETS.get() else {
+    let Some(log_writers) = LOG_WRITERS.get() else {
         // No client is served yet, and there is no place to report a failure.
         let _ = io::stderr().write_all(line.as_bytes());
         return;
     };
     if !line.is_empty() {
-        outlets.error.put(line.as_bytes());
+        log_writers.error.put(line.as_bytes());
     }
-    let all = outlets.log.iter().chain([&outlets.output, &outlets.error]);
+    let all = log_writers
+        .log
+        .iter()
+        .chain([&log_writers.output, &log_writers.error]);
     let begun = std::time::Instant::now();
-    all.for_each(|outlet| outlet.flush(LAST_WORDS.saturating_sub(begun.elapsed())));
+    all.for_each(|log_writer| log_writer.flush(LAST_WORDS.saturating_sub(begun.elapsed())));
 }
 
 /// Messages dropped because their output was blocked or failed.
 pub fn lost() -> u64 {
-    let Some(outlets) = OUTLETS.get() else {
+    let Some(log_writers) = LOG_WRITERS.get() else {
         return 0;
     };
-    outlets.log.iter().map(LogWriter::lost).sum()
+    log_writers.log.iter().map(LogWriter::lost).sum()
 }
 
 /// Logs a panic like other important events: the standard library would block on an output that is not read.
@@ -244,7 +247,7 @@ struct Messages(&'static [LogWriter]);
 
 /// One message that is being formatted.
 struct Message {
-    outlets: &'static [LogWriter],
+    log_writers: &'static [LogWriter],
     is_error: bool,
 }
 
@@ -253,14 +256,14 @@ impl MakeWriter<'_> for Messages {
 
     fn make_writer(&self) -> Message {
         Message {
-            outlets: self.0,
+            log_writers: self.0,
             is_error: false,
         }
     }
 
     fn make_writer_for(&self, metadata: &Metadata<'_>) -> Message {
         Message {
-            outlets: self.0,
+            log_writers: self.0,
             is_error: *metadata.level() == Level::ERROR,
         }
     }
@@ -269,9 +272,11 @@ impl MakeWriter<'_> for Messages {
 impl Write for Message {
     /// Takes the whole message at once: the logger writes it in one call.
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
-        self.outlets.iter().for_each(|outlet| outlet.put(message));
+        self.log_writers
+            .iter()
+            .for_each(|log_writer| log_writer.put(message));
         if self.is_error {
-            self.outlets.iter().for_each(LogWriter::settle);
+            self.log_writers.iter().for_each(LogWriter::settle);
         }
         Ok(message.len())
     }

@@ -60,7 +60,7 @@ impl Mark {
 }
 
 /// Returns a random number that differs from run to run: a run with processes cannot be repeated anyway.
-fn chance(below: u64) -> u64 {
+fn rng(below: u64) -> u64 {
     RandomState::new().hash_one(0) % below
 }
 
@@ -77,7 +77,7 @@ async fn acknowledged_writes_survive_repeated_cluster_kills() {
         if round % 2 == 0 {
             mark = mark.not_behind(&deployment).await;
         }
-        tokio::time::sleep(Duration::from_millis(chance(ROUND_MS_MAX))).await;
+        tokio::time::sleep(Duration::from_millis(rng(ROUND_MS_MAX))).await;
         deployment.cluster.kill_all();
         deployment.cluster.start_all().unwrap();
     }

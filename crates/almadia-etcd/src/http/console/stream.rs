@@ -9,7 +9,7 @@ use crate::auth::now_ms;
 use crate::backend::Backend;
 use crate::context::{Caller, RootPermit, Shared};
 use crate::http::errors;
-use crate::transport::activity::under_way;
+use crate::transport::activity::in_flight;
 use crate::transport::activity::{InFlightRequests, StreamGuard};
 use almadia_member::access::Freshness;
 use bytes::Bytes;
@@ -62,7 +62,7 @@ pub(super) fn respond<B: Backend>(
             () = stop => {}
         }
     });
-    let open = under_way(&parts.extensions).map(InFlightRequests::open);
+    let open = in_flight(&parts.extensions).map(InFlightRequests::open);
     let mut response = Response::new(Body::new(Messages {
         messages,
         _open: open,

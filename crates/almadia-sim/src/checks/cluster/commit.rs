@@ -24,11 +24,11 @@ impl CommittedTerms {
     pub fn check(
         &mut self,
         checked: &mut u64,
-        glimpse: &Observation,
+        observation: &Observation,
         log: &ObservedLog,
         slots: &Slots,
     ) -> Result<(), String> {
-        let until = glimpse.committed;
+        let until = observation.committed;
         if until < *checked {
             return Err(format!("committed went from {checked} back to {until}"));
         }

@@ -29,22 +29,22 @@ impl Leaders {
     /// Checks a member after its role or term has changed.
     pub fn check(
         &mut self,
-        glimpse: &Observation,
+        observation: &Observation,
         log: &ObservedLog,
         committed: &CommittedTerms,
     ) -> Result<(), String> {
-        if !glimpse.standing.leading {
+        if !observation.standing.leading {
             return Ok(());
         }
-        let term = glimpse.standing.term.0;
-        let leader = *self.of.entry(term).or_insert(glimpse.id);
-        if leader != glimpse.id {
+        let term = observation.standing.term.0;
+        let leader = *self.of.entry(term).or_insert(observation.id);
+        if leader != observation.id {
             return Err(format!(
                 "term {term} has two leaders: {leader} and {}",
-                glimpse.id
+                observation.id
             ));
         }
-        is_complete(term, glimpse.view.applied().0.0, log, committed)
+        is_complete(term, observation.view.applied().0.0, log, committed)
     }
 }
 
@@ -85,29 +85,29 @@ pub struct Votes {
 
 impl Votes {
     /// Checks the vote of a member whose log is fully synced. Returns the term and candidate if the vote is new.
-    pub fn check(&mut self, glimpse: &Observation) -> Result<Option<(u64, MemberId)>, String> {
-        let Some(vote) = glimpse.wal.vote() else {
+    pub fn check(&mut self, observation: &Observation) -> Result<Option<(u64, MemberId)>, String> {
+        let Some(vote) = observation.wal.vote() else {
             return Ok(None);
         };
         let term = vote.term.0;
         let now = (term, vote.committed);
-        let newest = self.newest.entry(glimpse.id).or_insert(now);
+        let newest = self.newest.entry(observation.id).or_insert(now);
         if now < *newest {
             return Err(format!("it knew term {newest:?} and now knows term {now:?}"));
         }
         *newest = now;
-        let is_new = !vote.committed && !self.of.contains_key(&(glimpse.id, term));
+        let is_new = !vote.committed && !self.of.contains_key(&(observation.id, term));
         // A member that voted for itself later accepts the winner of the term.
         let (kind, first) = if vote.committed {
             ("has won", *self.won.entry(term).or_insert(vote.member))
         } else {
-            let name = (glimpse.id, term);
+            let name = (observation.id, term);
             ("got the vote", *self.of.entry(name).or_insert(vote.member))
         };
         if first != vote.member {
             return Err(format!(
                 "as member {} has it, {first} {kind} of term {term}, and so did {}",
-                glimpse.id, vote.member
+                observation.id, vote.member
             ));
         }
         Ok(is_new.then_some((term, vote.member)))

@@ -15,17 +15,17 @@ pub struct Identities {
 
 impl Identities {
     /// Checks a member that has started.
-    pub fn check(&mut self, glimpse: &Observation) -> Result<(), String> {
-        let cluster = *self.cluster.get_or_insert(glimpse.cluster);
-        if cluster != glimpse.cluster {
-            return Err(format!("two clusters: {cluster} and {}", glimpse.cluster));
+    pub fn check(&mut self, observation: &Observation) -> Result<(), String> {
+        let cluster = *self.cluster.get_or_insert(observation.cluster);
+        if cluster != observation.cluster {
+            return Err(format!("two clusters: {cluster} and {}", observation.cluster));
         }
-        let (machine, disk) = glimpse.volume;
-        let first = *self.volumes.entry(glimpse.id).or_insert(glimpse.volume);
-        if first != glimpse.volume {
+        let (machine, disk) = observation.volume;
+        let first = *self.volumes.entry(observation.id).or_insert(observation.volume);
+        if first != observation.volume {
             return Err(format!(
                 "id {} was given to disk {} of m{} and to disk {disk} of m{machine}",
-                glimpse.id, first.1, first.0
+                observation.id, first.1, first.0
             ));
         }
         Ok(())

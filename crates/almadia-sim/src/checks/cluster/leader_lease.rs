@@ -6,8 +6,8 @@ use super::Observation;
 use crate::world::World;
 
 /// `newest_term` is the highest term that has had a leader.
-pub(super) fn check(world: &World, glimpse: &Observation, newest_term: u64) -> Result<(), String> {
-    let (host, term) = (&world.hosts[glimpse.host], glimpse.standing.term.0);
+pub(super) fn check(world: &World, observation: &Observation, newest_term: u64) -> Result<(), String> {
+    let (host, term) = (&world.hosts[observation.host], observation.standing.term.0);
     // The lease assumes that no clock jumps.
     if term >= newest_term || world.hosts.iter().any(|host| host.has_leapt(world.now_ms())) {
         return Ok(());

@@ -157,19 +157,19 @@ impl Observer {
     }
 
     /// Returns whether the member belongs to the observed cluster.
-    fn is_of_cluster(&mut self, glimpse: &Observation, now_ms: u64) -> bool {
+    fn is_of_cluster(&mut self, observation: &Observation, now_ms: u64) -> bool {
         if !self.awaits_cluster {
             return true;
         }
-        let has_committed = glimpse.committed > 0;
+        let has_committed = observation.committed > 0;
         if self.cluster.is_none() && has_committed {
-            self.cluster = Some(glimpse.cluster);
+            self.cluster = Some(observation.cluster);
         }
-        let is_it = self.cluster == Some(glimpse.cluster);
+        let is_it = self.cluster == Some(observation.cluster);
         if has_committed && !is_it {
             let text = format!(
                 "m{}: two clusters, another one is {}",
-                glimpse.host, glimpse.cluster
+                observation.host, observation.cluster
             );
             self.fail("identity", now_ms, text);
         }
@@ -179,26 +179,30 @@ impl Observer {
     /// Runs the checks on the current state of the simulation.
     pub fn observe(&mut self, world: &World) {
         let now_ms = world.now_ms();
-        let glimpses: Vec<Observation> = world
+        let observations: Vec<Observation> = world
             .hosts
             .iter()
             .filter(|host| host.is_awake(now_ms) && host.has_acted())
             .filter_map(Observation::of)
-            .filter(|glimpse| self.is_of_cluster(glimpse, now_ms))
+            .filter(|observation| self.is_of_cluster(observation, now_ms))
             .collect();
-        for glimpse in &glimpses {
-            self.look(glimpse, now_ms, &world.trace);
+        for observation in &observations {
+            self.look(observation, now_ms, &world.trace);
         }
         self.reachable.look(world);
         self.replicated.look(world);
-        for glimpse in &glimpses {
-            let result = leader_lease::check(world, glimpse, self.leaders.newest_term());
-            self.note("leader lease", now_ms, glimpse.host, result);
-            self.look_at_state(glimpse, now_ms, &world.trace);
-            self.survivors
-                .look(glimpse, &world.hosts[glimpse.host], &self.committed, now_ms);
+        for observation in &observations {
+            let result = leader_lease::check(world, observation, self.leaders.newest_term());
+            self.note("leader lease", now_ms, observation.host, result);
+            self.look_at_state(observation, now_ms, &world.trace);
+            self.survivors.look(
+                observation,
+                &world.hosts[observation.host],
+                &self.committed,
+                now_ms,
+            );
         }
-        self.look_at_time_and_version(world, &glimpses);
+        self.look_at_time_and_version(world, &observations);
         let has_rate_limit = || {
             let view = self.reference.view();
             let mut quotas = view.quotas().iter();
@@ -233,19 +237,19 @@ impl Observer {
         }
     }
 
-    fn look_at_time_and_version(&mut self, world: &World, glimpses: &[Observation]) {
+    fn look_at_time_and_version(&mut self, world: &World, observations: &[Observation]) {
         let now_ms = world.now_ms();
         if world.hosts.iter().any(|host| host.has_leapt(now_ms)) {
             self.log_time.excuse(now_ms);
         }
-        if glimpses.is_empty() {
+        if observations.is_empty() {
             return;
         }
         let (view, voters) = (self.reference.view(), self.memberships.voters());
-        for glimpse in glimpses {
-            let (host, standing) = (&world.hosts[glimpse.host], glimpse.standing);
+        for observation in observations {
+            let (host, standing) = (&world.hosts[observation.host], observation.standing);
             if host.wall_clock.is_faulty() {
-                self.log_time.note_faulty_clock(glimpse.id);
+                self.log_time.note_faulty_clock(observation.id);
             }
             if standing.leading {
                 self.log_time.note_leader(standing.term, host, now_ms);
@@ -291,18 +295,18 @@ impl Observer {
         }
     }
 
-    fn look(&mut self, glimpse: &Observation, now_ms: u64, trace: &Trace) {
-        let host = glimpse.host;
+    fn look(&mut self, observation: &Observation, now_ms: u64, trace: &Trace) {
+        let host = observation.host;
         let mut seen = self.seen.remove(&host).unwrap_or_default();
-        if seen.life != glimpse.life {
+        if seen.life != observation.life {
             seen = ObservationHistory {
-                life: glimpse.life,
+                life: observation.life,
                 ..ObservationHistory::default()
             };
-            let result = self.identities.check(glimpse);
+            let result = self.identities.check(observation);
             self.note("identity", now_ms, host, result);
         }
-        let result = self.slots.follow(&mut seen.log, &glimpse.wal);
+        let result = self.slots.follow(&mut seen.log, &observation.wal);
         if let Ok(truncated) = &result
             && !truncated.is_empty()
         {
@@ -314,21 +318,21 @@ impl Observer {
         self.note("log matching", now_ms, host, result);
         let result = self
             .committed
-            .check(&mut seen.committed, glimpse, &seen.log, &self.slots);
+            .check(&mut seen.committed, observation, &seen.log, &self.slots);
         self.note("commit", now_ms, host, result);
-        let result = self.replicated.check(glimpse, &seen.log, &self.committed);
+        let result = self.replicated.check(observation, &seen.log, &self.committed);
         self.note("replicated", now_ms, host, result);
-        seen.log.forget_purged(&glimpse.wal);
-        if glimpse.standing != seen.standing {
-            tell_standing(glimpse, &seen.standing, now_ms, trace, self.committed.len());
-            seen.standing = glimpse.standing;
-            let result = self.leaders.check(glimpse, &seen.log, &self.committed);
+        seen.log.forget_purged(&observation.wal);
+        if observation.standing != seen.standing {
+            tell_standing(observation, &seen.standing, now_ms, trace, self.committed.len());
+            seen.standing = observation.standing;
+            let result = self.leaders.check(observation, &seen.log, &self.committed);
             self.note("election safety", now_ms, host, result);
         }
-        if glimpse.is_log_settled {
-            let result = self.votes.check(glimpse);
+        if observation.is_log_settled {
+            let result = self.votes.check(observation);
             if let Ok(Some((term, candidate))) = &result {
-                let whom = match *candidate == glimpse.id {
+                let whom = match *candidate == observation.id {
                     true => "itself".to_owned(),
                     false => format!("member {candidate}"),
                 };
@@ -339,26 +343,26 @@ impl Observer {
         self.seen.insert(host, seen);
     }
 
-    fn look_at_state(&mut self, glimpse: &Observation, now_ms: u64, trace: &Trace) {
+    fn look_at_state(&mut self, observation: &Observation, now_ms: u64, trace: &Trace) {
         let (reference, committed, slots) = (&mut self.reference, &self.committed, &self.slots);
         let result = almadia_command::planted::without_bugs(|| reference.catch_up(committed, slots));
-        self.note("state machine", now_ms, glimpse.host, result);
+        self.note("state machine", now_ms, observation.host, result);
         let result = self.memberships.follow(self.reference.membership_entries());
-        self.note("membership", now_ms, glimpse.host, result);
+        self.note("membership", now_ms, observation.host, result);
         for dead in self.memberships.replaced() {
             let result = self.reachable.is_dead(dead, now_ms);
-            self.note("replaced", now_ms, glimpse.host, result);
+            self.note("replaced", now_ms, observation.host, result);
         }
-        let host = glimpse.host;
+        let host = observation.host;
         let Some(seen) = self.seen.get_mut(&host) else {
             return;
         };
-        let applied = glimpse.view.applied().0.0;
-        let revision = glimpse.view.revision().0;
+        let applied = observation.view.applied().0.0;
+        let revision = observation.view.revision().0;
         let went_back = applied < seen.applied || revision < seen.revision;
         let before = (seen.applied, seen.revision);
         let is_new = applied != seen.applied;
-        let dropped = glimpse.wal.purged().map_or(0, |purged| purged.index.0);
+        let dropped = observation.wal.purged().map_or(0, |purged| purged.index.0);
         if std::mem::replace(&mut seen.is_known, true) && dropped > seen.applied {
             let text = format!("m{host} has a snapshot of {dropped} entries in the place of its log");
             trace.tell(now_ms, text);
@@ -366,7 +370,9 @@ impl Observer {
         let is_first = is_new && !seen.is_compared;
         seen.is_compared |= is_new;
         (seen.applied, seen.revision) = (applied, revision);
-        let journal = self.events.check(glimpse.view.journal(), &mut seen.journal_event);
+        let journal = self
+            .events
+            .check(observation.view.journal(), &mut seen.journal_event);
         if let Err(text) = journal {
             self.fail("journal", now_ms, format!("m{host}: {text}"));
         }
@@ -375,11 +381,11 @@ impl Observer {
             self.fail("applied goes on", now_ms, text);
         }
         if is_new {
-            let result = self.reference.check(glimpse);
+            let result = self.reference.check(observation);
             self.note("state machine", now_ms, host, result);
         }
         if is_first {
-            let result = self.reference.check_whole(&glimpse.view);
+            let result = self.reference.check_whole(&observation.view);
             self.note("whole state", now_ms, host, result);
         }
     }
@@ -486,17 +492,17 @@ impl Observer {
 }
 
 fn tell_standing(
-    glimpse: &Observation,
+    observation: &Observation,
     before: &LeaderState,
     now_ms: u64,
     trace: &Trace,
     committed_len: u64,
 ) {
-    let (host, now) = (glimpse.host, glimpse.standing);
+    let (host, now) = (observation.host, observation.standing);
     let text = match (before.leading, now.leading) {
         (false, true) => format!(
             "m{host}, member {}, leads term {}; {committed_len} entries are committed",
-            glimpse.id, now.term
+            observation.id, now.term
         ),
         (true, false) => format!("m{host} leads no more, it sees term {}", now.term),
         _ if now.term > before.term => format!("m{host} sees term {}", now.term),

@@ -34,12 +34,12 @@ impl Replicated {
 
     pub(super) fn check(
         &self,
-        glimpse: &Observation,
+        observation: &Observation,
         log: &ObservedLog,
         committed: &CommittedTerms,
     ) -> Result<(), String> {
-        let index = self.0.get(&glimpse.id).copied().unwrap_or(0);
-        let is_applied = index <= glimpse.view.applied().0.0;
+        let index = self.0.get(&observation.id).copied().unwrap_or(0);
+        let is_applied = index <= observation.view.applied().0.0;
         match committed.term_at(index) {
             Some(term) if !is_applied && log.term_at(index) != Some(term) => Err(format!(
                 "acknowledged entry {index} of term {term}, but does not have it"

@@ -154,15 +154,15 @@ impl Reference {
     }
 
     /// Compares a member's state with the reference at the same index.
-    pub fn check(&mut self, glimpse: &Observation) -> Result<(), String> {
-        let index = glimpse.view.applied().0.0;
+    pub fn check(&mut self, observation: &Observation) -> Result<(), String> {
+        let index = observation.view.applied().0.0;
         let Some(wanted) = self.sums.get(index as usize) else {
             return Err(format!(
                 "it has applied {index}, committed is {}",
                 self.sums.len() - 1
             ));
         };
-        let (found, own) = sums_of(&glimpse.view);
+        let (found, own) = sums_of(&observation.view);
         if found != *wanted {
             return Err(format!("its state at {index} is {found:?}, wanted {wanted:?}"));
         }

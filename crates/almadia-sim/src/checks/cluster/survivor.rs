@@ -53,23 +53,25 @@ pub struct Survivors {
 
 impl Survivors {
     /// Copies the member's disk if a copy is due and the member is in a suitable state.
-    pub fn look(&mut self, glimpse: &Observation, host: &Host, committed: &CommittedTerms, now_ms: u64) {
-        let Some(last) = glimpse.wal.last() else { return };
-        let applied = glimpse.view.applied().0.0;
-        let has_tail = last.index.0 > glimpse.committed;
+    pub fn look(&mut self, observation: &Observation, host: &Host, committed: &CommittedTerms, now_ms: u64) {
+        let Some(last) = observation.wal.last() else {
+            return;
+        };
+        let applied = observation.view.applied().0.0;
+        let has_tail = last.index.0 > observation.committed;
         let slot = if has_tail {
             &mut self.powerless
         } else {
             &mut self.killed
         };
         let due_ms =
-            DUE_MS.start + mix(glimpse.cluster.0 ^ u64::from(has_tail)) % (DUE_MS.end - DUE_MS.start);
+            DUE_MS.start + mix(observation.cluster.0 ^ u64::from(has_tail)) % (DUE_MS.end - DUE_MS.start);
         let is_due = slot.is_none() && now_ms >= due_ms && (has_tail || applied == last.index.0);
         // A member that is a majority by itself cannot lose quorum.
         let needs_peers =
             |member: almadia_member::Member| member.members().iter().filter(|one| one.votes).count() >= 3;
         if !(is_due
-            && glimpse.is_log_settled
+            && observation.is_log_settled
             && host.is_sound(now_ms)
             && host.member().is_some_and(needs_peers))
         {
@@ -82,7 +84,7 @@ impl Survivors {
             },
             group: host.flags.group,
             name: host.flags.name.clone(),
-            cluster: glimpse.cluster,
+            cluster: observation.cluster,
             at_ms: now_ms,
             last,
             // A failed write of the commit index is not fatal; the snapshot's warning covers that case.
@@ -165,8 +167,8 @@ impl Image {
     async fn start(&self, is_forced: bool) -> Result<Node, String> {
         let mut force = ForceNewCluster::default();
         force.is_set = is_forced;
-        let chance = Mutex::new(SeededRng::new(self.at_ms, "survivor"));
-        let random: Random = Arc::new(move || chance.lock().expect("drawing a number does not panic").draw());
+        let rng = Mutex::new(SeededRng::new(self.at_ms, "survivor"));
+        let random: Random = Arc::new(move || rng.lock().expect("drawing a number does not panic").draw());
         let options = NodeOptions::new(self.group, self.name.clone());
         let start = async {
             let opened = Node::open_with(options, Arc::new(self.disk.copy()), random, &force)?;

@@ -16,7 +16,7 @@ fn written() -> (Member, Vec<u8>) {
     member.apply(delete("key-03"));
     member.apply(compact(30));
     let view = member.store.publish();
-    let archive = ArchiveSource::new(member.keeper.snapshot(&view).unwrap());
+    let archive = ArchiveSource::new(member.disk_store.snapshot(&view).unwrap());
     let mut bytes = Vec::new();
     // An odd length, so that pieces end at every kind of position.
     while let piece = archive.read(bytes.len() as u64, 333).unwrap()
@@ -70,9 +70,9 @@ fn restore_applies_new_cluster_overrides() {
         mark_compacted: true,
     };
     let (disk, _) = unpack(&bytes, Some(beginning)).unwrap();
-    let (keeper, mut store) = open(&disk, small()).unwrap();
+    let (disk_store, mut store) = open(&disk, small()).unwrap();
     let view = store.publish();
-    assert_eq!(keeper.checkpointed(), (LogIndex(1), Term(1)));
+    assert_eq!(disk_store.checkpointed(), (LogIndex(1), Term(1)));
     assert_eq!(view.revision().0, before.revision().0 + 1000);
     assert_eq!(view.compacted(), view.revision());
     assert_eq!(view.membership(), &Bytes::from_static(b"new members"));

@@ -53,9 +53,9 @@ impl Work {
 
     fn collect_garbage(&mut self) {
         let state = self.member.state();
-        let before = self.member.keeper.checkpointed();
+        let before = self.member.disk_store.checkpointed();
         self.member.collect_garbage();
-        if self.member.keeper.checkpointed() != before {
+        if self.member.disk_store.checkpointed() != before {
             self.acknowledge(state);
         }
     }
@@ -67,7 +67,7 @@ impl Work {
             other.apply(put(&format!("other-{}", revision % 7), &noise(revision, 50)));
         }
         let view = other.view();
-        let source = other.keeper.snapshot(&view).unwrap();
+        let source = other.disk_store.snapshot(&view).unwrap();
         assert!(source.files().len() > 1);
         let disk = Arc::new(self.member.disk.clone());
         let mut sink = SnapshotSink::begin(disk, source.header()).unwrap();
@@ -75,7 +75,7 @@ impl Work {
             sink.write(file, offset, &source.read(file, offset, 700).unwrap())
                 .unwrap();
         }
-        self.member.store = sink.finish(&mut self.member.keeper).unwrap();
+        self.member.store = sink.finish(&mut self.member.disk_store).unwrap();
         self.member.log = other.log;
         self.acknowledge(state_of(&view));
     }
@@ -94,7 +94,7 @@ impl Work {
         self.collect_garbage();
         self.member.apply(put("before", b"the snapshot"));
         let view = self.member.view();
-        let source = self.member.keeper.snapshot(&view).unwrap();
+        let source = self.member.disk_store.snapshot(&view).unwrap();
         self.acknowledge(state_of(&view));
         drop(source);
         self.receive();
@@ -105,8 +105,12 @@ impl Work {
     /// Opens what a power loss after `step` calls left, and checks the state.
     fn check(&self, step: usize, image: &MemDisk, loss: Loss) {
         let what = format!("after {step} calls, {loss:?}");
-        let (keeper, mut store) = open(image, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
-        assert!(keeper.damages().is_empty(), "{what}: {:?}", keeper.damages());
+        let (disk_store, mut store) = open(image, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
+        assert!(
+            disk_store.damages().is_empty(),
+            "{what}: {:?}",
+            disk_store.damages()
+        );
         let found = state_of(&store.publish());
         let acknowledged = self
             .acknowledged
@@ -125,7 +129,7 @@ impl Work {
         let mut member = Member {
             disk: image.clone(),
             options: small(),
-            keeper,
+            disk_store,
             store,
             log: self.member.log.clone(),
         };

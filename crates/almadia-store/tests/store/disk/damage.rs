@@ -42,13 +42,13 @@ fn files(disk: &MemDisk) -> Vec<String> {
 /// Asserts that opening a corrupt disk yields one of the two states, and reports corruption if it is the older one.
 fn check_open(disk: &MemDisk, older: &State, newest: &State, what: &str) {
     match open(disk, small()) {
-        Ok((keeper, mut store)) => {
+        Ok((disk_store, mut store)) => {
             let found = state_of(&store.publish());
             if found == *newest {
-                assert!(keeper.damages().is_empty(), "{what}");
+                assert!(disk_store.damages().is_empty(), "{what}");
             } else {
                 assert_eq!(found, *older, "{what}");
-                assert_eq!(keeper.damages().len(), 1, "{what}");
+                assert_eq!(disk_store.damages().len(), 1, "{what}");
             }
         }
         Err(StorageError::NothingValid(damages)) => assert_eq!(damages.len(), 2, "{what}"),
@@ -70,8 +70,8 @@ fn every_bit_flip_is_detected() {
             disk.flip_bit(&name, offset, bit);
             let what = format!("{name} at {offset}, bit {bit}");
             check_open(&disk, &older, &newest, &what);
-            if let Ok((keeper, _)) = open(&disk, small()) {
-                assert_eq!(keeper.damages().is_empty(), !is_needed, "{what}");
+            if let Ok((disk_store, _)) = open(&disk, small()) {
+                assert_eq!(disk_store.damages().is_empty(), !is_needed, "{what}");
             }
         }
     }
@@ -103,21 +103,21 @@ fn truncated_or_missing_file_is_detected() {
 fn corrupt_manifest_is_skipped_and_repaired() {
     let (mut member, older, newest) = two_checkpoints();
     assert_eq!(
-        member.keeper.purgeable(),
+        member.disk_store.purgeable(),
         older.applied,
         "the log since the older one is kept"
     );
     member.disk.flip_bit("MANIFEST-6", 30, 0);
     assert_eq!(member.restart(), older);
     assert_eq!(
-        member.keeper.damages()[0].to_string(),
+        member.disk_store.damages()[0].to_string(),
         "MANIFEST-6: checksum mismatch"
     );
-    assert_eq!(member.keeper.purgeable(), older.applied, "there is no other");
+    assert_eq!(member.disk_store.purgeable(), older.applied, "there is no other");
     assert_eq!(member.state(), newest);
     member.checkpoint().unwrap();
     assert_eq!(member.restart(), newest);
-    assert!(member.keeper.damages().is_empty());
+    assert!(member.disk_store.damages().is_empty());
     assert!(
         member.disk.contents("MANIFEST-6").is_none(),
         "it was removed when all was well again"
@@ -137,9 +137,9 @@ fn rewrite_keeps_segments_of_previous_manifest() {
     let older = member.checkpoint().unwrap();
     member.apply(put("newest", b"z"));
     let view = member.view();
-    let segments = member.keeper.segment_count();
-    while member.keeper.segment_count() >= segments {
-        assert!(member.keeper.collect_garbage(&view).unwrap());
+    let segments = member.disk_store.segment_count();
+    while member.disk_store.segment_count() >= segments {
+        assert!(member.disk_store.collect_garbage(&view).unwrap());
     }
     let newest = member.state();
     let mut manifests = member.disk.list("").unwrap();
@@ -199,7 +199,7 @@ fn scrub_repairs_any_corrupt_segment() {
         let view = member.view();
         let mut repaired = 0;
         for _ in 0..10 {
-            if let ScrubResult::Repaired(damage) = member.keeper.scrub(&view).unwrap() {
+            if let ScrubResult::Repaired(damage) = member.disk_store.scrub(&view).unwrap() {
                 assert_eq!(damage.name, name);
                 repaired += 1;
             }
@@ -208,7 +208,7 @@ fn scrub_repairs_any_corrupt_segment() {
         let expected = member.state();
         member.checkpoint().unwrap();
         assert_eq!(member.restart(), expected, "{name}");
-        assert!(member.keeper.damages().is_empty());
+        assert!(member.disk_store.damages().is_empty());
     }
 }
 
@@ -229,6 +229,6 @@ fn rewrite_repairs_corrupt_segment() {
     member.collect_garbage();
     let expected = member.checkpoint().unwrap();
     assert_eq!(member.restart(), expected);
-    assert!(member.keeper.damages().is_empty());
+    assert!(member.disk_store.damages().is_empty());
     assert!(member.disk.contents(&rotten).is_none());
 }

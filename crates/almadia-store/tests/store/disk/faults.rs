@@ -79,17 +79,17 @@ impl Work {
 
     fn checkpoint(&mut self) {
         let view = self.member.view();
-        let result = self.member.keeper.checkpoint(&view).map(|_| ());
+        let result = self.member.disk_store.checkpoint(&view).map(|_| ());
         self.note(state_of(&view), result);
     }
 
     fn collect_garbage(&mut self) {
         for _ in 0..100 {
             let view = self.member.view();
-            let before = self.member.keeper.checkpointed();
-            match self.member.keeper.collect_garbage(&view) {
+            let before = self.member.disk_store.checkpointed();
+            match self.member.disk_store.collect_garbage(&view) {
                 Ok(more) => {
-                    if self.member.keeper.checkpointed() != before {
+                    if self.member.disk_store.checkpointed() != before {
                         self.note(state_of(&view), Ok(()));
                     }
                     if !more {
@@ -103,7 +103,7 @@ impl Work {
 
     fn send_and_receive(&mut self) {
         let view = self.member.view();
-        let (source, result) = match self.member.keeper.snapshot(&view) {
+        let (source, result) = match self.member.disk_store.snapshot(&view) {
             Ok(source) => (Some(source), Ok(())),
             Err(error) => (None, Err(error)),
         };
@@ -120,7 +120,7 @@ impl Work {
             let bytes = source.read(file, offset, 500)?;
             sink.write(file, offset, &bytes)?;
         }
-        self.member.store = sink.finish(&mut self.member.keeper)?;
+        self.member.store = sink.finish(&mut self.member.disk_store)?;
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Work {
         self.member.compact(revision);
         self.collect_garbage();
         let view = self.member.view();
-        let _ = self.member.keeper.scrub(&view);
+        let _ = self.member.disk_store.scrub(&view);
         self.check_power_loss();
         self.send_and_receive();
         self.member.apply(put("last", b"entry"));
@@ -155,9 +155,9 @@ impl Work {
         self.member.apply(put("well", b"for good"));
         let expected = self.member.checkpoint().unwrap();
         let left = self.member.disk.list("seg").unwrap();
-        assert_eq!(left.len(), self.member.keeper.segment_count(), "{left:?}");
+        assert_eq!(left.len(), self.member.disk_store.segment_count(), "{left:?}");
         assert_eq!(self.member.restart(), expected);
-        assert!(self.member.keeper.damages().is_empty());
+        assert!(self.member.disk_store.damages().is_empty());
         self.failures
     }
 }
@@ -227,12 +227,12 @@ fn possibly_committed_manifest_keeps_its_segments() {
             forever: false,
         });
         let view = work.member.view();
-        work.member.keeper.checkpoint(&view).unwrap_err();
+        work.member.disk_store.checkpoint(&view).unwrap_err();
         work.possible.push(state_of(&view));
         let image = work.member.disk.after_power_loss(Loss::Seeded(seed));
-        let (keeper, mut store) = open(&image, small()).unwrap();
+        let (disk_store, mut store) = open(&image, small()).unwrap();
         assert!(work.possible.contains(&state_of(&store.publish())));
-        assert!(keeper.damages().is_empty(), "{:?}", keeper.damages());
+        assert!(disk_store.damages().is_empty(), "{:?}", disk_store.damages());
     }
 }
 
@@ -269,17 +269,17 @@ fn reserve_allows_manifest_write_on_full_volume() {
     // Only the applied index and the compacted revision change: no segment, one manifest.
     let mut member = Member::on(disk.clone(), options);
     for _ in 0..3 {
-        let index = member.keeper.checkpointed().0.next();
+        let index = member.disk_store.checkpointed().0.next();
         member.store.note_applied(index, crate::disk::common::TERM);
         let view = member.view();
-        member.keeper.checkpoint(&view).unwrap();
+        member.disk_store.checkpoint(&view).unwrap();
     }
     assert!(disk.contents("reserve").is_none());
     disk.remove("filler").unwrap();
-    let index = member.keeper.checkpointed().0.next();
+    let index = member.disk_store.checkpointed().0.next();
     member.store.note_applied(index, crate::disk::common::TERM);
     let view = member.view();
-    member.keeper.checkpoint(&view).unwrap();
+    member.disk_store.checkpoint(&view).unwrap();
     assert_eq!(
         disk.contents("reserve").unwrap().len() as u64,
         reserve,

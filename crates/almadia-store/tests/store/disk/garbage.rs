@@ -23,7 +23,10 @@ fn check(member: &mut Member, disk_bytes_max: u64) {
     member.checkpoint().unwrap();
     member.apply(put("settled", b""));
     let expected = member.checkpoint().unwrap();
-    let (disk, live) = (member.keeper.disk_bytes(), member.keeper.disk_live_bytes());
+    let (disk, live) = (
+        member.disk_store.disk_bytes(),
+        member.disk_store.disk_live_bytes(),
+    );
     assert!(
         disk <= disk_bytes_max,
         "{disk} bytes on disk, {live} of them live, {disk_bytes_max} allowed"
@@ -44,9 +47,9 @@ fn overwritten_versions_are_reclaimed() {
         member.checkpoint().unwrap();
         member.collect_garbage();
         assert!(
-            member.keeper.segment_count() <= 10,
+            member.disk_store.segment_count() <= 10,
             "{} segments",
-            member.keeper.segment_count()
+            member.disk_store.segment_count()
         );
     }
     member.compact(member.state_revision());
@@ -65,7 +68,7 @@ fn tombstones_do_not_accumulate() {
         member.apply(put(&format!("key-{key}"), &noise(key, 200)));
     }
     member.checkpoint().unwrap();
-    let stays_bytes = member.keeper.disk_bytes();
+    let stays_bytes = member.disk_store.disk_bytes();
     for round in 0..150_u64 {
         for key in 0..20 {
             member.apply(put(&format!("event-{round}-{key}"), &noise(key, 100)));
@@ -76,7 +79,7 @@ fn tombstones_do_not_accumulate() {
         member.compact(member.state_revision() - 10);
         member.checkpoint().unwrap();
         member.collect_garbage();
-        let disk = member.keeper.disk_bytes();
+        let disk = member.disk_store.disk_bytes();
         assert!(
             disk < stays_bytes * 3,
             "round {round}: {disk} bytes, {stays_bytes} of them stay"
@@ -92,7 +95,7 @@ fn deleting_all_keys_shrinks_files() {
         member.apply(put(&format!("key-{key}"), &noise(key, 200)));
     }
     member.checkpoint().unwrap();
-    assert!(member.keeper.disk_bytes() > 100_000);
+    assert!(member.disk_store.disk_bytes() > 100_000);
     member.apply(delete_all());
     // The changes of the compacted revision itself stay for watches that start there: so compact one beyond the deletion.
     member.apply(put("settled", b""));
@@ -170,7 +173,7 @@ fn one_defragmentation_completes_on_a_full_volume() {
         let expected = member.state();
         defragment(&mut member);
         let view = member.view();
-        assert_eq!(member.keeper.reclaimable_bytes(&view), 0, "{case}");
+        assert_eq!(member.disk_store.reclaimable_bytes(&view), 0, "{case}");
         assert_eq!(member.restart(), expected, "{case}");
     }
 }
@@ -179,9 +182,9 @@ fn one_defragmentation_completes_on_a_full_volume() {
 #[test]
 fn mostly_live_segment_is_not_rewritten_without_space() {
     let (mut member, _) = on_a_full_volume(&[300], |key| key % 3 == 0, 35);
-    let before = member.keeper.disk_bytes();
+    let before = member.disk_store.disk_bytes();
     member.collect_garbage();
-    assert!(member.keeper.disk_bytes() > before / 100 * 99);
+    assert!(member.disk_store.disk_bytes() > before / 100 * 99);
 }
 
 /// Without garbage nothing is rewritten, and the second call does nothing.
@@ -238,11 +241,11 @@ fn segment_count_is_bounded() {
         member.apply(put(&format!("key-{}", key % 150), &noise(key, 100)));
         member.checkpoint().unwrap();
         member.collect_garbage();
-        let full = member.keeper.disk_bytes() / 20_000;
+        let full = member.disk_store.disk_bytes() / 20_000;
         assert!(
-            member.keeper.segment_count() as u64 <= 2 * full + 10,
+            member.disk_store.segment_count() as u64 <= 2 * full + 10,
             "{}",
-            member.keeper.segment_count()
+            member.disk_store.segment_count()
         );
     }
     let expected = member.state();
@@ -305,7 +308,7 @@ fn with_some_garbage() -> Member {
 
 fn defragment(member: &mut Member) {
     let view = member.view();
-    while member.keeper.defragment(&view, view.compacted()).unwrap() {}
+    while member.disk_store.defragment(&view, view.compacted()).unwrap() {}
 }
 
 /// Defragmentation frees roughly the reported reclaimable bytes, and leaves none.
@@ -313,16 +316,19 @@ fn defragment(member: &mut Member) {
 fn defragment_frees_reclaimable_bytes() {
     let mut member = with_some_garbage();
     let (view, expected) = (member.view(), member.state());
-    let (before, reclaimable) = (member.keeper.disk_bytes(), member.keeper.reclaimable_bytes(&view));
+    let (before, reclaimable) = (
+        member.disk_store.disk_bytes(),
+        member.disk_store.reclaimable_bytes(&view),
+    );
     defragment(&mut member);
-    let freed = before - member.keeper.disk_bytes();
+    let freed = before - member.disk_store.disk_bytes();
     assert!(freed > 100 * 200, "{freed}");
     assert!(
         reclaimable.abs_diff(freed) < freed / 4,
         "{reclaimable} reported, {freed} freed"
     );
-    assert_eq!(member.keeper.reclaimable_bytes(&view), 0);
-    assert!(!member.keeper.defragment(&view, view.compacted()).unwrap());
+    assert_eq!(member.disk_store.reclaimable_bytes(&view), 0);
+    assert!(!member.disk_store.defragment(&view, view.compacted()).unwrap());
     assert_eq!(member.restart(), expected);
 }
 
@@ -333,7 +339,7 @@ fn defragment_during_garbage_count_loses_no_records() {
         let mut member = with_some_garbage();
         let (view, expected) = (member.view(), member.state());
         for _ in 0..steps {
-            member.keeper.collect_garbage(&view).unwrap();
+            member.disk_store.collect_garbage(&view).unwrap();
         }
         defragment(&mut member);
         member.collect_garbage();

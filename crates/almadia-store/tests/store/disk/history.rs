@@ -16,19 +16,19 @@ use std::sync::Arc;
 /// A persistent store whose entries are timestamped one millisecond apart.
 pub struct TimestampedStore {
     pub disk: MemDisk,
-    pub keeper: DiskStore,
+    pub disk_store: DiskStore,
     pub store: Store,
     index: u64,
 }
 
 impl TimestampedStore {
     fn open(disk: MemDisk, options: Options, paging: &Arc<PagingBudget>) -> Self {
-        let (keeper, mut store) =
+        let (disk_store, mut store) =
             DiskStore::open_paged(Arc::new(disk.clone()), options, Some(paging)).unwrap();
         Self {
             index: store.publish().applied().0.0,
             disk,
-            keeper,
+            disk_store,
             store,
         }
     }
@@ -70,15 +70,15 @@ impl TimestampedStore {
     fn settle(&mut self) -> Arc<View> {
         while self.store.compact_slice(1000) {}
         let view = self.store.publish();
-        self.keeper.checkpoint(&view).unwrap();
-        while self.keeper.collect_garbage(&view).unwrap() {}
+        self.disk_store.checkpoint(&view).unwrap();
+        while self.disk_store.collect_garbage(&view).unwrap() {}
         while self.store.compact_slice(1000) {}
         self.store.publish()
     }
 
     /// The bytes of a backup.
     pub fn backup(&mut self) -> Vec<u8> {
-        let archive = ArchiveSource::new(self.keeper.snapshot(&self.store.publish()).unwrap());
+        let archive = ArchiveSource::new(self.disk_store.snapshot(&self.store.publish()).unwrap());
         let mut bytes = Vec::new();
         while (bytes.len() as u64) < archive.bytes() {
             bytes.extend(archive.read(bytes.len() as u64, 1 << 20).unwrap());
@@ -416,7 +416,7 @@ fn repair_from(mut dated: TimestampedStore, peer: &View) -> Arc<View> {
     let (view, mut missing) = (dated.store.publish(), Vec::new());
     for _ in 0..5 {
         let supplied = peer.records_at(missing).collect();
-        missing = dated.keeper.repair_damaged(&view, supplied).unwrap();
+        missing = dated.disk_store.repair_damaged(&view, supplied).unwrap();
     }
     assert!(!view.has_damage());
     TimestampedStore::open(dated.disk.copy(), small(), &PagingBudget::eager(1)).settle()
@@ -436,7 +436,7 @@ fn repair_preserves_delete_provenance_after_failed_requests() {
     let (mut dated, peer) = damaged_deletions();
     let view = dated.store.publish();
     for _ in 0..20 {
-        dated.keeper.repair_damaged(&view, Vec::new()).unwrap();
+        dated.disk_store.repair_damaged(&view, Vec::new()).unwrap();
     }
     assert_eq!(dated_deletions(&repair_from(dated, &peer)), [true; 4]);
 }
@@ -445,7 +445,7 @@ fn repair_preserves_delete_provenance_after_failed_requests() {
 #[test]
 fn repair_drops_only_abandoned_provenance() {
     let (mut dated, peer) = damaged_deletions();
-    dated.keeper.abandon_provenance(&[(Revision(7), 0)]);
+    dated.disk_store.abandon_provenance(&[(Revision(7), 0)]);
     let view = repair_from(dated, &peer);
     assert_eq!(dated_deletions(&view), [true, false, true, true]);
     assert_eq!(view.history(b"b", None).count(), 2);

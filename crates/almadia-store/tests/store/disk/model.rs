@@ -64,9 +64,9 @@ fn value(size: u8) -> Vec<u8> {
     (0..size).map(|at| at.wrapping_mul(size)).collect()
 }
 
-fn defragment(keeper: &mut DiskStore, view: &View) -> Result<bool, StorageError> {
-    let has_more = keeper.defragment(view, view.compacted())?;
-    assert!(has_more || keeper.reclaimable_bytes(view) == 0);
+fn defragment(disk_store: &mut DiskStore, view: &View) -> Result<bool, StorageError> {
+    let has_more = disk_store.defragment(view, view.compacted())?;
+    assert!(has_more || disk_store.reclaimable_bytes(view) == 0);
     Ok(has_more)
 }
 
@@ -111,7 +111,7 @@ impl Run {
             Step::Defragment(pieces) => self.rewrite(pieces, defragment),
             Step::Scrub => {
                 let view = member.view();
-                let scrubbed = member.keeper.scrub(&view).unwrap();
+                let scrubbed = member.disk_store.scrub(&view).unwrap();
                 assert!(!matches!(scrubbed, ScrubResult::Repaired(_)), "{scrubbed:?}");
             }
             Step::Restart => self.restart(),
@@ -122,9 +122,9 @@ impl Run {
     fn rewrite(&mut self, pieces: usize, piece: fn(&mut DiskStore, &View) -> Result<bool, StorageError>) {
         for _ in 0..pieces {
             let view = self.member.view();
-            let more = piece(&mut self.member.keeper, &view).unwrap();
+            let more = piece(&mut self.member.disk_store, &view).unwrap();
             // A piece that completes a rewrite is a checkpoint.
-            if self.member.keeper.checkpointed() != self.checkpointed.applied {
+            if self.member.disk_store.checkpointed() != self.checkpointed.applied {
                 self.checkpointed = state_of(&view);
             }
             if !more {
@@ -137,7 +137,7 @@ impl Run {
         let expected = self.member.state();
         let found = self.member.restart();
         assert_eq!(found, self.checkpointed);
-        assert!(self.member.keeper.damages().is_empty());
+        assert!(self.member.disk_store.damages().is_empty());
         assert_eq!(
             self.member.state(),
             expected,
@@ -148,7 +148,7 @@ impl Run {
     /// Sends the state to another member, which already has one.
     fn transfer(&mut self) {
         let view = self.member.view();
-        let source = self.member.keeper.snapshot(&view).unwrap();
+        let source = self.member.disk_store.snapshot(&view).unwrap();
         self.checkpointed = state_of(&view);
         if view.applied().0.0 == 0 {
             return;
@@ -161,7 +161,7 @@ impl Run {
             let bytes = source.read(file, offset, 1000).unwrap();
             sink.write(file, offset, &bytes).unwrap();
         }
-        other.store = sink.finish(&mut other.keeper).unwrap();
+        other.store = sink.finish(&mut other.disk_store).unwrap();
         other.log = self.member.log.clone();
         assert_eq!(other.state(), self.checkpointed);
         assert_eq!(other.restart(), self.checkpointed);
@@ -176,7 +176,7 @@ fn parallel_load_matches_sequential_load() {
         member.apply(put(&format!("key-{}", key % 100), &noise(key, 70)));
     }
     let expected = member.checkpoint().unwrap();
-    assert!(member.keeper.segment_count() > 5);
+    assert!(member.disk_store.segment_count() > 5);
     let segment = member.disk.list("seg").unwrap().swap_remove(3);
     let damaged = member.disk.copy();
     damaged.flip_bit(&format!("seg/{segment}"), 500, 0);

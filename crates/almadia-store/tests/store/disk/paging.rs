@@ -14,7 +14,7 @@ const BUDGET_BYTES: u64 = 1 << 20;
 struct PagedStore {
     disk: MemDisk,
     paging: Arc<PagingBudget>,
-    keeper: DiskStore,
+    disk_store: DiskStore,
     store: Store,
 }
 
@@ -25,11 +25,12 @@ impl PagedStore {
             segment_bytes: 256 << 10,
             ..Options::deterministic()
         };
-        let (keeper, store) = DiskStore::open_paged(Arc::new(disk.clone()), options, Some(&paging)).unwrap();
+        let (disk_store, store) =
+            DiskStore::open_paged(Arc::new(disk.clone()), options, Some(&paging)).unwrap();
         Self {
             disk,
             paging,
-            keeper,
+            disk_store,
             store,
         }
     }
@@ -47,7 +48,7 @@ impl PagedStore {
         let view = self.store.publish();
         if view.needs_checkpoint() {
             // It fails on a full disk.
-            let _ = self.keeper.checkpoint(&view);
+            let _ = self.disk_store.checkpoint(&view);
         }
         self.view();
     }
@@ -95,7 +96,7 @@ fn all() -> Range {
 fn large_dataset_stays_within_budget_across_restart() {
     let mut paged = PagedStore::filled(10_000, 10_000);
     let view = paged.view();
-    paged.keeper.checkpoint(&view).unwrap();
+    paged.disk_store.checkpoint(&view).unwrap();
     let restarted = PagedStore::open(paged.disk.copy(), BUDGET_BYTES);
     for mut paged in [paged, restarted] {
         let records = paged.view().range(&all()).unwrap().records;
@@ -144,8 +145,8 @@ impl PagedStore {
         (0..100).for_each(|number| paged.apply(&delete(&key(number * 7))));
         (6000..7000).for_each(|number| paged.apply(&put(&key(number), &value(number))));
         let view = paged.view();
-        paged.keeper.checkpoint(&view).unwrap();
-        while paged.keeper.collect_garbage(&view).unwrap() {}
+        paged.disk_store.checkpoint(&view).unwrap();
+        while paged.disk_store.collect_garbage(&view).unwrap() {}
         paged
     }
 
@@ -175,7 +176,7 @@ fn startup_skips_cold_segments_and_read_detects_corruption() {
 
     paged.disk.flip_bit(&paged.files(".seg")[0], 100, 0);
     let mut restarted = PagedStore::open(paged.disk.copy(), BUDGET_BYTES);
-    assert_eq!(restarted.keeper.damages(), []);
+    assert_eq!(restarted.disk_store.damages(), []);
     let oldest = Range {
         revision: 2,
         ..one(0)
@@ -186,7 +187,7 @@ fn startup_skips_cold_segments_and_read_detects_corruption() {
     let (disk, newest) = (paged.disk.copy(), paged.files(".seg").pop().unwrap());
     disk.flip_bit(&newest, 100, 0);
     let opened = DiskStore::open_paged(Arc::new(disk), Options::deterministic(), Some(&paged.paging));
-    let is_unnoticed = opened.is_ok_and(|(keeper, _)| keeper.damages().is_empty());
+    let is_unnoticed = opened.is_ok_and(|(disk_store, _)| disk_store.damages().is_empty());
     assert!(!is_unnoticed, "a start reads the newest segments");
 }
 
@@ -201,7 +202,7 @@ fn corrupt_truncated_or_mismatched_key_file_is_replaced() {
     assert!(restarted.contents() == paged.contents());
     assert_eq!(restarted.files(".keys").len(), names.len() - 4);
     let view = restarted.view();
-    while restarted.keeper.collect_garbage(&view).unwrap() {}
+    while restarted.disk_store.collect_garbage(&view).unwrap() {}
     for name in &names {
         assert_eq!(restarted.disk.contents(name), paged.disk.contents(name));
     }
@@ -214,7 +215,7 @@ fn invalid_key_file_with_valid_checksum_does_not_prevent_startup() {
     // Both manifests name the oldest segment.
     paged.apply(&put("more", b""));
     let view = paged.view();
-    paged.keeper.checkpoint(&view).unwrap();
+    paged.disk_store.checkpoint(&view).unwrap();
     let oldest = paged.files(".seg")[0].replace(".seg", ".keys");
     let (disk, name) = (
         paged.disk.copy(),
@@ -248,8 +249,8 @@ fn key_files_are_removed_when_values_fit_or_volume_is_full() {
     for paged in [&mut paged, &mut full] {
         assert!(!paged.files(".keys").is_empty());
         let view = paged.view();
-        paged.keeper.checkpoint(&view).unwrap();
-        while paged.keeper.collect_garbage(&view).unwrap() {}
+        paged.disk_store.checkpoint(&view).unwrap();
+        while paged.disk_store.collect_garbage(&view).unwrap() {}
         assert_eq!(paged.files(".keys"), [""; 0]);
     }
 }
@@ -262,8 +263,8 @@ fn key_files_are_removed_with_their_segments() {
     let revision = paged.view().revision().0;
     paged.apply(&compact(revision));
     let view = paged.view();
-    while paged.keeper.collect_garbage(&view).unwrap() {}
-    paged.keeper.remove_replaced().unwrap();
+    while paged.disk_store.collect_garbage(&view).unwrap() {}
+    paged.disk_store.remove_replaced().unwrap();
     let new = paged.files(".keys");
     assert!(!new.is_empty() && old.iter().all(|name| !new.contains(name)));
 }
@@ -363,12 +364,12 @@ fn old_view_stays_readable_after_idle_store_removes_files() {
     let old = paged.view();
     paged.apply(&compact(5001));
     let view = paged.view();
-    while paged.keeper.collect_garbage(&view).unwrap() {}
-    paged.keeper.remove_replaced().unwrap();
+    while paged.disk_store.collect_garbage(&view).unwrap() {}
+    paged.disk_store.remove_replaced().unwrap();
     assert!(
-        paged.keeper.disk_bytes() < 400_000,
+        paged.disk_store.disk_bytes() < 400_000,
         "{}",
-        paged.keeper.disk_bytes()
+        paged.disk_store.disk_bytes()
     );
     assert_eq!(
         old.range(&Range {
@@ -560,7 +561,7 @@ fn reclaim_stays_pending_until_space_is_freed() {
     paged.apply(&compact(1000));
     let view = paged.view();
     while view.reclaim_pending() {
-        paged.keeper.collect_garbage(&view).unwrap();
+        paged.disk_store.collect_garbage(&view).unwrap();
     }
     assert!(used_bytes(&paged.disk) < before / 10 * 6);
 }

@@ -14,7 +14,7 @@ fn sender() -> (Member, SnapshotSource, State) {
         member.apply(put(&format!("key-{}", revision % 40), &noise(revision, 60)));
     }
     let view = member.view();
-    let source = member.keeper.snapshot(&view).unwrap();
+    let source = member.disk_store.snapshot(&view).unwrap();
     assert!(source.files().len() > 2, "{:?}", source.files());
     (member, source, state_of(&view))
 }
@@ -66,10 +66,10 @@ fn interrupted_transfer_resumes() {
         connections += 1;
     }
     assert!(connections > 10);
-    member.store = sink.finish(&mut member.keeper).unwrap();
+    member.store = sink.finish(&mut member.disk_store).unwrap();
     assert_eq!(member.state(), sent);
     assert_eq!(
-        member.keeper.purgeable(),
+        member.disk_store.purgeable(),
         sent.applied,
         "the state before is no fallback"
     );
@@ -98,7 +98,7 @@ fn aborted_transfer_preserves_old_state() {
         let (mut member, before) = receiver();
         let mut sink = begin(&member, &source);
         assert!(!send(&source, &mut sink, chunks));
-        let error = sink.finish(&mut member.keeper).unwrap_err();
+        let error = sink.finish(&mut member.disk_store).unwrap_err();
         assert!(matches!(error, StorageError::Transfer(_)), "{error}");
         assert!(member.disk.list("snap-in").unwrap().is_empty());
         assert_eq!(member.restart(), before);
@@ -123,13 +123,13 @@ fn corrupt_transfer_is_rejected() {
         });
         let ending = format!("-{:08x}.seg", source.files()[file.unwrap()].checksum);
         member.disk.flip_bit(&received_file(&member, &ending), left, 1);
-        let error = sink.finish(&mut member.keeper).unwrap_err();
+        let error = sink.finish(&mut member.disk_store).unwrap_err();
         assert!(matches!(error, StorageError::Damaged(_)), "byte {at}: {error}");
         member.apply(put("still", b"works"));
         member.checkpoint().unwrap();
         member.log.truncate(1);
         assert_ne!(member.restart(), before);
-        assert_eq!(member.keeper.segment_count(), 2);
+        assert_eq!(member.disk_store.segment_count(), 2);
     }
 }
 
@@ -165,7 +165,7 @@ fn transfer_does_not_overwrite_files_with_same_name() {
     }
     let before = member.checkpoint().unwrap();
     let view = other.view();
-    let source = other.keeper.snapshot(&view).unwrap();
+    let source = other.disk_store.snapshot(&view).unwrap();
     assert_eq!(member.disk.list("seg").unwrap(), other.disk.list("seg").unwrap());
     let mut sink = begin(&member, &source);
     send(&source, &mut sink, usize::MAX);
@@ -176,9 +176,9 @@ fn transfer_does_not_overwrite_files_with_same_name() {
         failure: Failure::NoSpace,
         forever: false,
     });
-    assert!(sink.finish(&mut member.keeper).unwrap_err().is_no_space());
+    assert!(sink.finish(&mut member.disk_store).unwrap_err().is_no_space());
     assert_eq!(member.restart(), before);
-    assert!(member.keeper.damages().is_empty());
+    assert!(member.disk_store.damages().is_empty());
 }
 
 /// The state must never regress, because the log up to an acknowledged checkpoint may have been purged.
@@ -189,7 +189,7 @@ fn older_snapshot_is_rejected() {
     let newer = member.checkpoint().unwrap();
     let mut sink = begin(&member, &source);
     send(&source, &mut sink, usize::MAX);
-    let error = sink.finish(&mut member.keeper).unwrap_err();
+    let error = sink.finish(&mut member.disk_store).unwrap_err();
     assert!(matches!(error, StorageError::Transfer(_)), "{error}");
     assert_eq!(member.restart(), newer);
 }
@@ -211,7 +211,7 @@ fn snapshot_outlives_its_segments() {
     let (mut other, _) = receiver();
     let mut sink = begin(&other, &source);
     send(&source, &mut sink, usize::MAX);
-    other.store = sink.finish(&mut other.keeper).unwrap();
+    other.store = sink.finish(&mut other.disk_store).unwrap();
     assert_eq!(other.state(), sent);
     assert_eq!(member.disk.list("snap-out").unwrap().len(), source.files().len());
     let copy = member.disk.copy();
@@ -231,8 +231,8 @@ fn snapshot_works_without_hard_links() {
         ..Fault::once(Operation::Link, 0, Failure::Io)
     });
     let view = member.view();
-    drop(member.keeper.snapshot(&view).unwrap());
-    let source = member.keeper.snapshot(&view).unwrap();
+    drop(member.disk_store.snapshot(&view).unwrap());
+    let source = member.disk_store.snapshot(&view).unwrap();
     assert!(member.disk.list("snap-out").unwrap().is_empty());
     member.apply(crate::disk::common::delete_all());
     member.compact(member.state_revision());
@@ -243,7 +243,7 @@ fn snapshot_works_without_hard_links() {
     let (mut other, _) = receiver();
     let mut sink = begin(&other, &source);
     assert!(send(&source, &mut sink, usize::MAX));
-    other.store = sink.finish(&mut other.keeper).unwrap();
+    other.store = sink.finish(&mut other.disk_store).unwrap();
     assert_eq!(other.state(), sent);
 }
 
@@ -253,16 +253,16 @@ fn resumed_transfer_sends_each_chunk_once() {
     let (_sender, source, sent) = sender();
     let (mut member, before) = receiver();
     for attempt in 1..chunk_count(&source) {
-        let mut sink = member.keeper.resume(source.header()).unwrap();
+        let mut sink = member.disk_store.resume(source.header()).unwrap();
         assert!(!send(&source, &mut sink, 1));
         drop(sink);
         if attempt % 2 == 0 {
             assert_eq!(member.restart(), before);
         }
     }
-    let mut sink = member.keeper.resume(source.header()).unwrap();
+    let mut sink = member.disk_store.resume(source.header()).unwrap();
     assert!(send(&source, &mut sink, 1));
-    member.store = sink.finish(&mut member.keeper).unwrap();
+    member.store = sink.finish(&mut member.disk_store).unwrap();
     assert_eq!(member.state(), sent);
     assert!(member.disk.list("snap-in").unwrap().is_empty());
 }
@@ -274,16 +274,16 @@ fn newer_snapshot_transfers_only_new_files() {
     let (mut member, _) = receiver();
     send(
         &first,
-        &mut member.keeper.resume(first.header()).unwrap(),
+        &mut member.disk_store.resume(first.header()).unwrap(),
         usize::MAX,
     );
     leader.apply(put("newer", b"entry"));
     let view = leader.view();
-    let second = leader.keeper.snapshot(&view).unwrap();
-    let mut sink = member.keeper.resume(second.header()).unwrap();
+    let second = leader.disk_store.snapshot(&view).unwrap();
+    let mut sink = member.disk_store.resume(second.header()).unwrap();
     assert_eq!(sink.next(), Some((first.files().len(), 0)));
     send(&second, &mut sink, usize::MAX);
-    member.store = sink.finish(&mut member.keeper).unwrap();
+    member.store = sink.finish(&mut member.disk_store).unwrap();
     assert_eq!(member.state(), state_of(&view));
 }
 
@@ -292,17 +292,21 @@ fn newer_snapshot_transfers_only_new_files() {
 fn corrupt_partial_file_is_resent() {
     let (_sender, source, sent) = sender();
     let (mut member, _) = receiver();
-    send(&source, &mut member.keeper.resume(source.header()).unwrap(), 1);
+    send(
+        &source,
+        &mut member.disk_store.resume(source.header()).unwrap(),
+        1,
+    );
     member.disk.flip_bit(&received_file(&member, ".part"), 100, 0);
-    let mut sink = member.keeper.resume(source.header()).unwrap();
+    let mut sink = member.disk_store.resume(source.header()).unwrap();
     let rest = source.read(0, CHUNK_BYTES as u64, usize::MAX).unwrap();
     let error = sink.write(0, CHUNK_BYTES as u64, &rest).unwrap_err();
     assert!(matches!(error, StorageError::Damaged(_)), "{error}");
     drop(sink);
-    let mut sink = member.keeper.resume(source.header()).unwrap();
+    let mut sink = member.disk_store.resume(source.header()).unwrap();
     assert_eq!(sink.next(), Some((0, 0)));
     send(&source, &mut sink, usize::MAX);
-    member.store = sink.finish(&mut member.keeper).unwrap();
+    member.store = sink.finish(&mut member.disk_store).unwrap();
     assert_eq!(member.state(), sent);
 }
 
@@ -310,7 +314,11 @@ fn corrupt_partial_file_is_resent() {
 fn received_files_are_removed_after_catching_up_from_log() {
     let (_sender, source, _) = sender();
     let (mut member, _) = receiver();
-    send(&source, &mut member.keeper.resume(source.header()).unwrap(), 10);
+    send(
+        &source,
+        &mut member.disk_store.resume(source.header()).unwrap(),
+        10,
+    );
     member.restart();
     while (member.log.len() as u64) < source.applied().0.0 {
         assert!(!member.disk.list("snap-in").unwrap().is_empty());
@@ -327,10 +335,22 @@ fn space_shortage_is_predicted_and_accounts_for_received_files() {
     let space = member.disk.space().unwrap();
     let used_bytes = space.total_bytes - space.free_bytes;
     member.disk.set_capacity(used_bytes + source.bytes() - 1);
-    let shortage = member.keeper.resume(source.header()).unwrap().shortage().unwrap();
+    let shortage = member
+        .disk_store
+        .resume(source.header())
+        .unwrap()
+        .shortage()
+        .unwrap();
     assert_eq!(shortage.snapshot_bytes, source.bytes());
     assert!((source.bytes() / 10 * 9..source.bytes()).contains(&shortage.available_bytes));
     member.disk.set_capacity(used_bytes + source.bytes() / 10 * 11);
-    send(&source, &mut member.keeper.resume(source.header()).unwrap(), 15);
-    assert_eq!(member.keeper.resume(source.header()).unwrap().shortage(), None);
+    send(
+        &source,
+        &mut member.disk_store.resume(source.header()).unwrap(),
+        15,
+    );
+    assert_eq!(
+        member.disk_store.resume(source.header()).unwrap().shortage(),
+        None
+    );
 }

@@ -30,7 +30,7 @@ pub(super) fn chore() -> impl Strategy<Value = MaintenanceAction> {
 
 pub(super) struct Member {
     disk: MemDisk,
-    keeper: DiskStore,
+    disk_store: DiskStore,
     pub(super) store: Store,
     /// Every record ever written, standing in for the records that peers could supply.
     records: Vec<Record>,
@@ -44,13 +44,13 @@ impl Member {
             small_segments_max: 3,
             ..Options::deterministic()
         };
-        let (keeper, store) =
+        let (disk_store, store) =
             DiskStore::open_paged(Arc::new(disk.clone()), options, Some(&PagingBudget::eager(1)))
                 .expect("the state opens");
-        assert_eq!(keeper.damages(), []);
+        assert_eq!(disk_store.damages(), []);
         Self {
             disk,
-            keeper,
+            disk_store,
             store,
             records,
         }
@@ -87,7 +87,7 @@ impl Member {
     }
 
     pub(super) fn backup(&mut self) -> Vec<u8> {
-        let snapshot = self.keeper.snapshot(&self.store.publish());
+        let snapshot = self.disk_store.snapshot(&self.store.publish());
         let (archive, mut bytes) = (ArchiveSource::new(snapshot.expect("the disk works")), Vec::new());
         while (bytes.len() as u64) < archive.bytes() {
             bytes.extend(archive.read(bytes.len() as u64, 1 << 20).expect("the disk works"));
@@ -97,10 +97,10 @@ impl Member {
 
     pub(super) fn repair(&mut self) {
         let view = self.store.publish();
-        while self.keeper.scrub_all(&view).is_err() || view.has_damage() {
+        while self.disk_store.scrub_all(&view).is_err() || view.has_damage() {
             assert!(view.has_damage(), "a scrub reports what it cannot repair");
             let missing = self
-                .keeper
+                .disk_store
                 .repair_damaged(&view, Vec::new())
                 .expect("the disk works");
             let supplied = self
@@ -108,7 +108,7 @@ impl Member {
                 .iter()
                 .filter(|record| missing.contains(&record.position()));
             assert_eq!(
-                self.keeper
+                self.disk_store
                     .repair_damaged(&view, supplied.cloned().collect())
                     .expect("the disk works"),
                 []
@@ -120,16 +120,16 @@ impl Member {
     pub(super) fn after(mut self, chore: MaintenanceAction) -> Self {
         let view = self.store.publish();
         if !matches!(chore, MaintenanceAction::Nothing) {
-            self.keeper.checkpoint(&view).expect("the disk works");
+            self.disk_store.checkpoint(&view).expect("the disk works");
         }
         match chore {
             MaintenanceAction::Nothing | MaintenanceAction::Checkpoint => {}
             MaintenanceAction::Garbage => {
-                while self.keeper.collect_garbage(&view).expect("the disk works") {}
+                while self.disk_store.collect_garbage(&view).expect("the disk works") {}
             }
             MaintenanceAction::Defragment => {
                 while self
-                    .keeper
+                    .disk_store
                     .defragment(&view, view.compacted())
                     .expect("the disk works")
                 {}

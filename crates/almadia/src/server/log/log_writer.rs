@@ -54,12 +54,12 @@ impl LogWriter {
     /// # Errors
     /// The system cannot start another thread.
     pub fn start(name: String, sink: impl Write + Send + 'static) -> io::Result<Self> {
-        let outlet = Self(Arc::default());
-        let shared = outlet.0.clone();
+        let log_writer = Self(Arc::default());
+        let shared = log_writer.0.clone();
         std::thread::Builder::new()
             .name("log".to_owned())
             .spawn(move || shared.write_all(&name, sink))?;
-        Ok(outlet)
+        Ok(log_writer)
     }
 
     /// Queues a message.
@@ -244,35 +244,35 @@ mod tests {
     fn told() -> (LogWriter, Receiver<Vec<u8>>, Sender<io::Result<usize>>) {
         let (asked, asks) = channel();
         let (answer, answers) = channel();
-        let outlet = LogWriter::start("test".to_owned(), ScriptedWriter { asked, answers }).unwrap();
-        (outlet, asks, answer)
+        let log_writer = LogWriter::start("test".to_owned(), ScriptedWriter { asked, answers }).unwrap();
+        (log_writer, asks, answer)
     }
 
     /// Memory must stay bounded, and callers must not wait repeatedly.
     #[test]
     fn blocked_output_drops_and_counts_messages() {
-        let (outlet, asks, answer) = told();
-        outlet.put(b"first");
+        let (log_writer, asks, answer) = told();
+        log_writer.put(b"first");
         assert_eq!(asks.recv().unwrap(), b"first");
         let message = vec![b'x'; WAITING_BYTES_MAX / 4];
         for _ in 0..6 {
-            outlet.put(&message);
+            log_writer.put(&message);
         }
-        assert_eq!(outlet.lost(), 2);
-        outlet.settle();
-        assert!(outlet.0.queue().is_stuck, "an error was waited for, once");
+        assert_eq!(log_writer.lost(), 2);
+        log_writer.settle();
+        assert!(log_writer.0.queue().is_stuck, "an error was waited for, once");
         drop(answer);
-        outlet.flush(Duration::from_secs(60));
-        assert_eq!((asks.try_iter().count(), outlet.lost()), (4, 2));
-        assert!(!outlet.0.queue().is_stuck);
+        log_writer.flush(Duration::from_secs(60));
+        assert_eq!((asks.try_iter().count(), log_writer.lost()), (4, 2));
+        assert!(!log_writer.0.queue().is_stuck);
     }
 
     /// A line that a full disk has truncated must not corrupt the next one.
     #[test]
     fn failed_write_loses_only_that_message() {
-        let (outlet, asks, answer) = told();
+        let (log_writer, asks, answer) = told();
         for message in ["one\n", "two\n", "three\n"] {
-            outlet.put(message.as_bytes());
+            log_writer.put(message.as_bytes());
         }
         for result in [
             Ok(2),
@@ -283,13 +283,13 @@ mod tests {
             answer.send(result).unwrap();
         }
         drop(answer);
-        outlet.flush(Duration::from_secs(60));
+        log_writer.flush(Duration::from_secs(60));
         let asked: Vec<String> = asks
             .try_iter()
             .map(|bytes| String::from_utf8(bytes).unwrap())
             .collect();
         assert_eq!(asked, ["one\n", "e\n", "\ntwo\n", "\nthree\n", "\nthree\n"]);
-        assert_eq!(outlet.lost(), 2);
+        assert_eq!(log_writer.lost(), 2);
     }
 
     #[test]

@@ -23,7 +23,7 @@ const LEASES: [i64; 8] = [0, 0, 0, 0, 0, 0, 1, 2];
 /// Makes random changes under a prefix.
 struct Writer {
     kv: KvClient<Channel>,
-    chance: SeededRng,
+    rng: SeededRng,
     prefix: String,
     revisions: BTreeSet<i64>,
 }
@@ -32,8 +32,8 @@ impl Writer {
     /// Returns the last revision that it has written.
     async fn write(&mut self, count: u64) -> i64 {
         for _ in 0..count {
-            let key = format!("{}{}", self.prefix, self.chance.below(KEY_COUNT)).into();
-            let header = if self.chance.per_mille(300) {
+            let key = format!("{}{}", self.prefix, self.rng.below(KEY_COUNT)).into();
+            let header = if self.rng.per_mille(300) {
                 let request = DeleteRangeRequest {
                     key,
                     ..Default::default()
@@ -41,7 +41,7 @@ impl Writer {
                 let response = self.kv.delete_range(request).await.unwrap().into_inner();
                 response.header.filter(|_| response.deleted > 0)
             } else {
-                let (value, lease) = (self.chance.draw().to_string().into(), *self.chance.pick(&LEASES));
+                let (value, lease) = (self.rng.draw().to_string().into(), *self.rng.pick(&LEASES));
                 let request = PutRequest {
                     key,
                     value,
@@ -75,7 +75,7 @@ async fn run(site: &UndoFixture, seed: u64) -> Run {
     let prefix = format!("/{seed}/");
     let mut writer = Writer {
         kv: KvClient::new(client.channel()),
-        chance: SeededRng::new(seed, "undo"),
+        rng: SeededRng::new(seed, "undo"),
         prefix: prefix.clone(),
         revisions: BTreeSet::new(),
     };
@@ -102,10 +102,10 @@ async fn run(site: &UndoFixture, seed: u64) -> Run {
         child
     };
     writer.write(concurrent_count).await;
-    for _ in 0..writer.chance.below(3) {
+    for _ in 0..writer.rng.below(3) {
         let mut child = spawn();
         writer.write(concurrent_count / 3).await;
-        for _ in 0..writer.chance.below(4) {
+        for _ in 0..writer.rng.below(4) {
             site.put("/outside", "").await;
         }
         child.kill().unwrap();

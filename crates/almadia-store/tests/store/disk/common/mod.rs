@@ -141,7 +141,7 @@ pub fn open(disk: &MemDisk, options: Options) -> Result<(DiskStore, Store), Stor
 pub struct Member {
     pub disk: MemDisk,
     pub options: Options,
-    pub keeper: DiskStore,
+    pub disk_store: DiskStore,
     pub store: Store,
     /// Entry `n` is at `n - 1`. Never purged, so that a test can continue from any state.
     pub log: Vec<Entry>,
@@ -162,11 +162,11 @@ impl Member {
 
     /// Creates a member on a disk that has no state yet.
     pub fn on(disk: MemDisk, options: Options) -> Self {
-        let (keeper, store) = open(&disk, options).expect("a fresh disk opens");
+        let (disk_store, store) = open(&disk, options).expect("a fresh disk opens");
         Self {
             disk,
             options,
-            keeper,
+            disk_store,
             store,
             log: Vec::new(),
         }
@@ -211,7 +211,7 @@ impl Member {
     /// Makes a checkpoint; returns its state.
     pub fn checkpoint(&mut self) -> Result<State, StorageError> {
         let view = self.view();
-        self.keeper.checkpoint(&view)?;
+        self.disk_store.checkpoint(&view)?;
         Ok(state_of(&view))
     }
 
@@ -225,7 +225,7 @@ impl Member {
     pub fn collect_garbage(&mut self) -> usize {
         let view = self.view();
         for piece in 0..100_000 {
-            if !self.keeper.collect_garbage(&view).expect("the disk is good") {
+            if !self.disk_store.collect_garbage(&view).expect("the disk is good") {
                 return piece;
             }
         }
@@ -234,8 +234,8 @@ impl Member {
 
     /// Restarts from the disk as it is, without a checkpoint; returns the state that was found.
     pub fn restart(&mut self) -> State {
-        let (keeper, store) = open(&self.disk, self.options).expect("the state opens");
-        (self.keeper, self.store) = (keeper, store);
+        let (disk_store, store) = open(&self.disk, self.options).expect("the state opens");
+        (self.disk_store, self.store) = (disk_store, store);
         let found = self.state();
         let from = found.applied.0.0 as usize;
         for at in from..self.log.len() {
