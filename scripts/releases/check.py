@@ -256,6 +256,7 @@ def check_surface(program: str) -> None:
     for line in ("never-released", "get --never-released", "server --never-released VALUE"):
         if not is_rejected(line):
             fail(f"`{line}` is not recognized as missing")
+    # The lists of a release have only the commands, flags and metrics that it added.
     lines = {line for release in RELEASES for line in (HERE / release.name / "surface.txt").read_text().splitlines()}
     gone = [line for line in sorted(lines) if is_rejected(line)]
     # A test of the server keeps this list equal to what members export.
