@@ -14,7 +14,16 @@ const REPLACED: &[(&str, &str)] = &[
     ("mgr", "a noun that describes the job"),
     ("util", "the name of the mechanism"),
     ("utils", "the name of the mechanism"),
+    ("chance", "rng or probability"),
+    ("glimpse", "observation"),
+    ("outlet", "writer"),
+    ("parcel", "batch"),
 ];
+
+/// Former names of types and modules. Released ones remain as `use` aliases, and in the names of fields and methods.
+const RETIRED: &str = "Answer Anybody Beginning Edge Ended Ends Entrance Facts Keeper KeeperError KeeperHandle Leads Mood \
+    Naming Need Paging Place Repeat Road Scene Speaks Standing Vitals Why Wish Wishes \
+    answers arrows beside care edge farewell founding hello keeper not_yet restoring rooms standing vitals";
 
 const DECLARING: &[&str] = &[
     "fn", "struct", "enum", "trait", "type", "const", "static", "mod", "let",
@@ -23,9 +32,17 @@ const DECLARING: &[&str] = &[
 /// Checks that declared names contain no replaced word.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for file in checkout.rust() {
+    for file in checkout
+        .rust()
+        .filter(|file| !file.path.ends_with("/released.rs"))
+    {
         let code = without_comments_and_literals(&file.text);
-        for (at, name) in declared(&code) {
+        for (keyword, at, name) in declared(&code) {
+            if !["fn", "let"].contains(&keyword) && RETIRED.split(' ').any(|retired| retired == name) {
+                let message =
+                    format!("`{name}` is a retired name: use the conventional term (see CONTRIBUTING.md)");
+                problems.push(Problem::new(&file.path, line_of(&code, at), message));
+            }
             for word in words(name) {
                 if let Some((_, instead)) = REPLACED.iter().find(|(replaced, _)| *replaced == word) {
                     let message = format!(
@@ -39,8 +56,8 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     problems
 }
 
-/// Names after a declaring keyword, with their position.
-fn declared(code: &str) -> Vec<(usize, &str)> {
+/// Returns the keyword of each declaration, with the position and the text of its name.
+fn declared(code: &str) -> Vec<(&str, usize, &str)> {
     let tokens = identifiers(code);
     let mut found = Vec::new();
     for (position, (_, token)) in tokens.iter().enumerate() {
@@ -48,7 +65,7 @@ fn declared(code: &str) -> Vec<(usize, &str)> {
             continue;
         }
         let rest = tokens[position + 1..].iter().find(|(_, token)| *token != "mut");
-        found.extend(rest.copied());
+        found.extend(rest.map(|&(at, name)| (*token, at, name)));
     }
     found
 }
@@ -107,6 +124,22 @@ mod tests {
             &[1, 2, 3],
         );
         check_source("mod utils;\n", &[1]);
+    }
+
+    #[test]
+    fn retired_names_are_allowed_only_as_aliases() {
+        check_source(
+            "struct Keeper;\nmod hello;\nfn f() { let chance = 1; }\n",
+            &[1, 2, 3],
+        );
+        check_source(
+            "pub use self::DiskStore as Keeper;\nfn f() { let hello = 1; }\n",
+            &[],
+        );
+        assert_eq!(
+            check(&Checkout::of(&[("a/released.rs", "pub mod founding {}")])),
+            []
+        );
     }
 
     #[test]
