@@ -1,4 +1,4 @@
-//! Finds the commit that `--version` prints.
+//! Finds the commit that `--version` prints, and whether the build is optimized.
 //!
 //! `SOURCE_COMMIT` names it for a build outside a git checkout. A debug build does not ask git, because every commit
 //! would then rebuild this crate and its tests.
@@ -21,6 +21,10 @@ fn main() {
         .take(COMMIT_DIGITS)
         .collect();
     println!("cargo::rustc-env=BUILD_COMMIT={commit}");
+    println!("cargo::rustc-check-cfg=cfg(unoptimized)");
+    if env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
+        println!("cargo::rustc-cfg=unoptimized");
+    }
 }
 
 fn checked_out_commit() -> Option<String> {

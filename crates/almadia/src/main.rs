@@ -171,7 +171,14 @@ fn run(program: Program) -> ExitCode {
         Command::History(arguments) => almadia_undo::run_history(&arguments, &program.global, log_in),
         Command::Undo(arguments) => almadia_undo::run_undo(&arguments, &program.global, log_in),
         Command::Kube(arguments) => almadia_undo::run_kube(&arguments, &program.global, log_in),
-        Command::Bench(command) => command.run(&program.global, &program.login),
+        Command::Bench(command) => {
+            if cfg!(unoptimized) {
+                almadia_client::output::tell(
+                    "warning: this build is not optimized, which distorts the results; use `cargo build --release`",
+                );
+            }
+            command.run(&program.global, &program.login)
+        }
         Command::Backup(arguments) => almadia_backup::run(&arguments, &program.global, &program.login),
         Command::RenewSecrets(arguments) => almadia_client::finish(renew_secrets::run(arguments)),
         Command::ManPages { directory } => {

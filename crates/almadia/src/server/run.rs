@@ -30,7 +30,7 @@ use tonic::codegen::tokio_stream::Stream;
 /// The exit code for invalid settings, as clap uses it for unknown flags.
 const EXIT_USAGE: u8 = 2;
 
-/// Files reserved foreverything except served clients: the log, the store, peers, and connections that are being
+/// Files reserved for everything except served clients: the log, the store, peers, and connections that are being
 /// refused. Of a high limit an eighth is reserved: the store keeps each segment open.
 const FILES_SPARED: u64 = 512;
 
@@ -45,6 +45,11 @@ pub fn run(flags: &Flags) -> ExitCode {
     };
     if let Err(error) = log::start(&settings) {
         return complain(&error, ExitCode::from(EXIT_USAGE));
+    }
+    if cfg!(unoptimized) {
+        tracing::warn!(
+            "this build is not optimized; use `cargo build --release` for production and benchmarks"
+        );
     }
     for warning in &settings.warnings {
         tracing::warn!("{warning}");

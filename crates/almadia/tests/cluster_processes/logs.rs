@@ -76,3 +76,19 @@ async fn members_keep_serving_when_log_output_fails() {
         assert!(status.success(), "almadia-{ordinal}: {status}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_and_bench_warn_only_if_unoptimized() {
+    let mut deployment = Deployment::planned(1);
+    deployment.cluster.start(0).unwrap();
+    deployment.says(0, "ready to serve").await;
+    let log = deployment.cluster.last_words(0, usize::MAX).join("\n");
+    let bench = deployment.almadia(&["bench", "kube", "--keys", "10", "--no-preload"]);
+    for text in [log, String::from_utf8(bench.stderr).unwrap()] {
+        assert_eq!(
+            text.contains("this build is not optimized"),
+            cfg!(debug_assertions),
+            "{text}"
+        );
+    }
+}
