@@ -21,6 +21,8 @@ class Stage:
     seconds: int
     paths: tuple[str, ...]
     command: str
+    # An earlier stage of the table that must pass first in the same run.
+    prerequisite: "Stage | None" = None
     # Why this run includes the stage.
     reason: str = ""
     # Whether the run reserves time for this stage of the rotation.
@@ -31,6 +33,9 @@ class Stage:
         """Whether the stage runs only if there is time left."""
         return self.reason in ("paths", "rotation")
 
+    def is_ready(self, passed: set[str]) -> bool:
+        return not self.prerequisite or self.prerequisite.name in passed
+
 
 def parse_table(text: str) -> list[Stage]:
     stages: list[Stage] = []
@@ -38,11 +43,15 @@ def parse_table(text: str) -> list[Stage]:
         if not line.strip() or line.startswith("#"):
             continue
         cells = [cell.strip() for cell in line.split("|", 4)]
-        if len(cells) != 5 or not cells[4] or cells[1] not in TIERS or not cells[2].isdigit():
+        if len(cells) != 5 or not cells[4] or cells[1].partition("+")[0] not in TIERS or not cells[2].isdigit():
             sys.exit(f"ci: a stage must be `name | {' or '.join(TIERS)} | seconds | paths | command`: {line}")
         if any(stage.name == cells[0] for stage in stages):
             sys.exit(f"ci: two stages are named {cells[0]}")
-        stages.append(Stage(cells[0], cells[1], int(cells[2]), tuple(cells[3].split()), cells[4]))
+        tier, _, required = cells[1].partition("+")
+        prerequisite = next((stage for stage in stages if stage.name == required), None)
+        if required and not prerequisite:
+            sys.exit(f"ci: {cells[0]} requires {required}, which is not an earlier stage")
+        stages.append(Stage(cells[0], tier, int(cells[2]), tuple(cells[3].split()), cells[4], prerequisite))
     return stages
 
 
@@ -95,6 +104,17 @@ def select_by_tier(stages: list[Stage], commit: str, turns: dict[str, Turn]) -> 
         unreserved -= stage.seconds
     fixed = [dataclasses.replace(stage, reason="always") for stage in stages if stage.tier in ("always", "background")]
     return fixed + sorted(planned, key=lambda stage: stage.reason != "paths")
+
+
+def with_prerequisites(stages: list[Stage]) -> list[Stage]:
+    """Moves or inserts each prerequisite before the first stage that requires it."""
+    ordered: dict[str, Stage] = {}
+    for stage in stages:
+        if required := stage.prerequisite:
+            is_due = any(other.is_due for other in stages if (other.prerequisite or other).name == required.name)
+            ordered.setdefault(required.name, dataclasses.replace(required, reason=stage.reason, is_due=is_due))
+        ordered.setdefault(stage.name, stage)
+    return list(ordered.values())
 
 
 def reserved_after(stage: Stage, stages: list[Stage]) -> int:

@@ -97,6 +97,7 @@ class Runner:
     def __init__(self, options: argparse.Namespace, logs: Path, commit: str, stages: list[Stage]) -> None:
         self.options, self.logs, self.commit, self.stages = options, logs, commit, stages
         self.report = Report()
+        self.passed: set[str] = set()
         self.started_at = time.monotonic()
         self.estimated_seconds = self.measured_seconds = 0.0
 
@@ -150,6 +151,7 @@ class Runner:
                 self.measured_seconds += seconds
                 self.report.note_output(stage, output)
                 self.report.passed.append(f"{stage.name} {seconds:.0f}s")
+                self.passed.add(stage.name)
                 self.record(stage, "passed")
                 return f"ok ({seconds:.0f} s)"
             # 3 is also the exit code of `almadia` for an unreachable cluster, which `set -e` passes on.
@@ -191,6 +193,8 @@ class Runner:
             elif stage.tier == "background" and stage.reason != "named":
                 command = ["nice", "-n", "19", *self.shell(stage.command)]
                 background.enter_context(process_group(command, self.logs / f"{stage.name}.log"))
+            elif not stage.is_ready(self.passed):
+                self.postpone(stage, " (lacks its prerequisite)")
             elif stage.is_optional and self.scaled(stage.seconds) > self.remaining_seconds(stage):
                 self.postpone(stage)
             else:
@@ -204,9 +208,12 @@ class Runner:
 
 def print_plan(stages: list[Stage], budget: float) -> None:
     total = 0
+    planned: set[str] = set()
     for stage in stages:
         fits = not stage.is_optional or total + stage.seconds + plan.reserved_after(stage, stages) <= budget
-        total += stage.seconds if fits else 0
+        if fits := fits and stage.is_ready(planned):
+            total += stage.seconds
+            planned.add(stage.name)
         reason = stage.reason + (", due" if stage.is_due else "")
         print(f"{stage.name:<26} {reason:<13} {stage.seconds:>6} s  {stage.command if fits else '(does not fit)'}")
     print(f"ci: an estimated {total} s")
@@ -247,7 +254,7 @@ def main() -> int:
     commit = plan.git("rev-parse", "HEAD") or "unknown"
     seed = os.environ.setdefault("CI_SEED", str(plan.digest(commit)))
     print(f"ci: commit {commit}, CI_SEED={seed}")
-    stages = select_stages(options, table, commit)
+    stages = plan.with_prerequisites(select_stages(options, table, commit))
     if options.plan:
         print_plan(stages, options.budget)
         return 0

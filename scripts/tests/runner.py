@@ -157,6 +157,14 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(self.run_ci(stages), (0, ["a"]))
         self.assertFalse(Path(f"/proc/{(self.root / 'pid').read_text().strip()}").exists())
 
+    def test_a_stage_runs_only_after_its_prerequisite(self) -> None:
+        dependents = [stage(name, tier="changed+a") for name in "bc"]
+        stages = [stage("a", tier="changed", seconds=900), *dependents]
+        self.assertEqual(self.run_ci(stages, "b", "c"), (0, ["a", "b", "c"]))
+        self.assertEqual(self.run_ci(stages, "--budget=500"), (0, []))
+        self.assertEqual(self.run_ci([stage("a", "false"), *dependents], "--keep-going"), (1, ["a"]))
+        self.assertEqual(self.run_ci(dependents), (1, []))
+
     def test_named_stages_and_the_plan(self) -> None:
         stages = [stage("a"), stage("b", tier="full")]
         self.assertEqual(self.run_ci(stages, "b"), (0, ["b"]))
