@@ -2,12 +2,12 @@
 # The runner sets CI_SEED, a number derived from the commit hash, and ALMADIA_ARTEFACTS.
 # shellcheck shell=bash
 
-export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 RUST_BACKTRACE=1 PYTHONDONTWRITEBYTECODE=1
-# A panic names its line without debug information, and the tests build faster.
-export CARGO_PROFILE_DEV_DEBUG=0
+# Nothing here may change how Cargo compiles, or CI would not share its artifacts with the everyday build.
+export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 PYTHONDONTWRITEBYTECODE=1
 # With the same flags, all Go builds and go vet share their compiled packages.
 export GOFLAGS="-trimpath ${GOFLAGS:-}"
-export ALMADIA=${ALMADIA:-$PWD/target/release/almadia}
+release_binary=${ALMADIA:-$PWD/target/release/almadia}
+export ALMADIA=${ALMADIA:-$PWD/target/debug/almadia}
 # The start of a round of 20 seeds, beyond the 10,000 that FULL=1 runs.
 export FRESH_SEED=$((10001 + CI_SEED * 20))
 export TEST_FILTER=""
@@ -37,7 +37,7 @@ reuse_dependencies() {
         ln -s "$cache/$profile" "target/$profile"
     done
     find "$cache" -mindepth 1 -maxdepth 4 -regextype posix-extended \
-        -regex '.*/((lib)?(almadia|xtask|base2histogram)[^/]*|incremental)' -prune -exec rm -rf {} +
+        -regex '.*/((lib)?(almadia|xtask|workspace.hack|base2histogram)[^/]*|incremental)' -prune -exec rm -rf {} +
 }
 
 deny() {
@@ -58,9 +58,11 @@ deny() {
     fi
 }
 
+use_release() { ALMADIA=$release_binary; }
+
 prints_commit() {
     local version commit
-    version=$("$ALMADIA" --version) commit=$(git rev-parse HEAD)
+    version=$(target/release/almadia --version) commit=$(git rev-parse HEAD)
     echo "$version"
     [[ $version = *"(commit ${commit:0:12})" ]] || { echo "FAILED: --version does not name the commit $commit"; return 1; }
 }
@@ -91,12 +93,12 @@ simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
 # more_seeds FIRST: the fixed seeds run in parts that fit into the rotation.
 more_seeds() { simulate 80 --from "$1" --at-least-hours 7 --at-least-operations 340000 --at-least-at-once 5 --every-fault; }
 
-# fuzz SECONDS, soak SECONDS: for each target. Without --workspace, Cargo would rebuild with other features.
+# fuzz SECONDS, soak SECONDS: for each target.
 fuzz() {
-    ALMADIA_FUZZ_SECONDS=$1 cargo test --workspace --test fuzz --test decoders -- --nocapture --test-threads=2
-    ALMADIA_FUZZ_SECONDS=$1 cargo test --workspace --lib fuzz:: -- --nocapture
+    ALMADIA_FUZZ_SECONDS=$1 cargo test --workspace --test decoders -- --nocapture --test-threads=2
+    ALMADIA_FUZZ_SECONDS=$1 cargo test --workspace --lib --test api fuzz:: -- --nocapture --test-threads=2
 }
-soak() { ALMADIA_SOAK_SECONDS=$1 cargo test --workspace --test soak -- --nocapture --test-threads=1; }
+soak() { ALMADIA_SOAK_SECONDS=$1 cargo test --workspace --test cluster_processes soak:: -- --nocapture --test-threads=1; }
 
 # For this machine only and without optimisation, in a third of the time of a release build.
 quick_dist() { TRAIN=0 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off scripts/dist.sh "$(uname -m)"; }

@@ -5,7 +5,7 @@
 use super::Problem;
 use super::checkout::Checkout;
 
-const DEMO: &str = "cargo run --release -- demo";
+const DEMO: &str = "cargo run -- demo";
 const TEST: &str = "cargo test --workspace";
 
 const WANTED: &[&str] = &[
